@@ -159,7 +159,8 @@ pub(crate) trait Disk: DiskFiles {
         None
     }
 
-    /// Returns how many bytes are free for new segments, and the size of the whole disk, if it knows.
+    /// Returns how many bytes are free for new segments, and the size of the whole disk, if it
+    /// knows.
     fn space(&self) -> Option<(u64, u64)> {
         None
     }

@@ -8,10 +8,11 @@
 //! at most [`MAX_CHUNK_BYTES`], each identified by the hash of its bytes, so that data shared by
 //! two snapshots is written and stored once. To save a snapshot, a server puts the missing chunks,
 //! waits until they are durable, and then writes the snapshot itself, which is one write to the log
-//! of 32 bytes per chunk; a large file store names lists of chunks instead (`lists.rs`). Snapshots that a server has taken itself and those it has received from a
-//! leader are treated alike, except that a received one may replace the log (`keep_log`). The log
-//! up to the snapshot's last entry may then be [compacted](Storage::compact), immediately or later:
-//! a tail is kept for followers that lag.
+//! of 32 bytes per chunk; a large file store names lists of chunks instead (`lists.rs`). Snapshots
+//! that a server has taken itself and those it has received from a leader are treated alike, except
+//! that a received one may replace the log (`keep_log`). The log up to the snapshot's last entry
+//! may then be [compacted](Storage::compact), immediately or later: a tail is kept for followers
+//! that lag.
 //!
 //! **Chunk retention.** The storage keeps the chunks of the latest snapshot and of the one before
 //! it, which may still be on its way to a peer. A transfer that two newer snapshots have overtaken

@@ -4,9 +4,9 @@
 //! lists in it, in order. Two snapshots share every list in which nothing has changed, so the next
 //! one is written, sent and collected in proportion to the change.
 //!
-//! The bytes of a list are the IDs in it. Its own ID is the beginning of their blake3 hash, followed
-//! by [`TAG`]. So the ID alone tells a list from content, which clients choose: they would have to
-//! try 2^96 contents to get one with such a hash.
+//! The bytes of a list are the IDs in it. Its own ID is the beginning of their blake3 hash,
+//! followed by [`TAG`]. So the ID alone tells a list from content, which clients choose: they would
+//! have to try 2^96 contents to get one with such a hash.
 
 use std::sync::Arc;
 

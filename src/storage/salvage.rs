@@ -16,8 +16,9 @@ use super::lists::{ChunkWalk, is_list};
 use super::segments::{Identity, SegmentLog};
 use super::{ChunkReader, ChunkWrite, Storage, StorageError};
 
-/// How many bytes of entries or chunks are written at a time, because a log accepts only a limited backlog.
-const PIECE: u64 = 8 << 20;
+/// How many bytes of entries or chunks are written at a time, because a log accepts only a limited
+/// backlog.
+const COPY_BATCH_BYTES: u64 = 8 << 20;
 
 /// What one server still had of a cluster that lost its majority. Whatever was acknowledged after
 /// `last` is lost. Some of the entries between `snapshot` and `last` may never have been committed.
@@ -145,7 +146,7 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
             }
             unflushed += bytes.len() as u64;
             put = fresh.put_chunk(id, bytes);
-            if unflushed >= PIECE {
+            if unflushed >= COPY_BATCH_BYTES {
                 flush_chunks(fresh, put)?;
                 unflushed = 0;
             }
@@ -154,7 +155,7 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
         fresh.save_snapshot(snapshot, true);
     }
     loop {
-        let behind = old.read(last, Index(u64::MAX), PIECE);
+        let behind = old.read(last, Index(u64::MAX), COPY_BATCH_BYTES);
         if behind.is_empty() {
             break;
         }

@@ -91,7 +91,7 @@ impl ServerDisk {
             Self::Memory(_, identity) => identity.cluster == cluster,
             Self::Simulated(simulated) => {
                 simulated.identity.cluster == cluster
-                    && simulated.look(|log| log.verify_chunks().is_ok())
+                    && simulated.with_log(|log| log.verify_chunks().is_ok())
             }
         }
     }
@@ -149,7 +149,7 @@ impl ServerDisk {
     pub fn sizes(&self) -> DiskUsage {
         match self {
             Self::Memory(disk, _) => disk.sizes(),
-            Self::Simulated(simulated) => simulated.look(SegmentLog::sizes),
+            Self::Simulated(simulated) => simulated.with_log(SegmentLog::sizes),
         }
     }
 
@@ -184,7 +184,7 @@ impl ServerDisk {
     pub fn summary(&self) -> (Term, Option<ServerId>, Position) {
         match self {
             Self::Memory(disk, _) => disk.summary(),
-            Self::Simulated(simulated) => simulated.look(SegmentLog::summary),
+            Self::Simulated(simulated) => simulated.with_log(SegmentLog::summary),
         }
     }
 
@@ -192,7 +192,7 @@ impl ServerDisk {
     pub fn log_base(&self) -> Index {
         match self {
             Self::Memory(disk, _) => disk.log_base(),
-            Self::Simulated(simulated) => simulated.look(SegmentLog::log_base),
+            Self::Simulated(simulated) => simulated.with_log(SegmentLog::log_base),
         }
     }
 
@@ -200,7 +200,9 @@ impl ServerDisk {
     pub fn read(&self, after: Index, last: Index, max_bytes: u64) -> Entries {
         match self {
             Self::Memory(disk, _) => disk.read(after, last, max_bytes),
-            Self::Simulated(simulated) => simulated.look(|log| log.read(after, last, max_bytes)),
+            Self::Simulated(simulated) => {
+                simulated.with_log(|log| log.read(after, last, max_bytes))
+            }
         }
     }
 
@@ -282,7 +284,7 @@ impl ServerDisk {
 
 impl Simulated {
     /// Returns what `look` finds in the log; the default if the log cannot be read.
-    fn look<T: Default>(&self, look: impl FnOnce(&SegmentLog<SimulatedDisk>) -> T) -> T {
+    fn with_log<T: Default>(&self, look: impl FnOnce(&SegmentLog<SimulatedDisk>) -> T) -> T {
         self.log.as_ref().map(|log| look(&log.borrow())).unwrap_or_default()
     }
 

@@ -84,8 +84,8 @@ impl Snapshots {
     }
 
     /// Records that every write up to `durable` is durable. If that includes another snapshot,
-    /// returns a generation, and the snapshots that are no longer kept. Chunks of a lower generation
-    /// are kept only if they are [`referenced`](Self::referenced).
+    /// returns a generation, and the snapshots that are no longer kept. Chunks of a lower
+    /// generation are kept only if they are [`referenced`](Self::referenced).
     pub(super) fn mark_durable(&mut self, durable: WriteId) -> Option<(u64, Vec<Snapshot>)> {
         let durable_count = self.kept.partition_point(|(write, _)| *write <= durable);
         let number = self.saved - (self.kept.len() - durable_count) as u64;

@@ -42,7 +42,8 @@ impl Lock {
         let failed = |error| DataDirError::within(directory, "lock", &path, &error);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
-        // Others may be allowed to write to the directory, and a link's target would be overwritten.
+        // Others may be allowed to write to the directory, and a link's target would be
+        // overwritten.
         options.custom_flags(OFlags::NOFOLLOW.bits() as i32);
         let mut file = options.open(&path).map_err(failed)?;
         let mut locked = file.try_lock();

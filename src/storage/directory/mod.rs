@@ -10,10 +10,10 @@
 //! | `log/00000001.pack` ... | the chunks of the snapshots |
 //! | `log/*.new` | the reserve, and unused files, which are removed when the directory is opened |
 //! | `blackbox/00000001.box` ... | a recording of what entered the core (`blackbox/`) |
-//! | `machine/`, `addresses` | only of a node: the files of a machine on disk, and where the others are |
-//! | `applied/hashes-1` | only of a node: the hashes that its state has had after the latest commands |
-//! | `applied/program-1.json` | only of a node: the program that has served last, and the shapes of its types |
-//! | `skip` | only of a node: the commands that an operator has left out |
+//! | `machine/`, `addresses` | of a node: the files of a machine on disk; its peers' addresses |
+//! | `applied/hashes-1` | of a node: the hashes of its state after the latest commands |
+//! | `applied/program-1.json` | of a node: the last program to serve, and its types' shapes |
+//! | `skip` | of a node: the commands that an operator has left out |
 //! | `damaged-1` ... | logs that [`DataDir::reformat_joining`] moved aside |
 //! | `log.new` | a log that is being created |
 //!
@@ -21,7 +21,6 @@
 //! that mounts the directory may own it and set other modes. `segments/record.rs` and
 //! `segments/payload.rs` show every byte.
 
-mod carried;
 mod disk;
 mod error;
 mod identity_file;
@@ -29,6 +28,7 @@ mod inspect;
 mod lock;
 mod machine;
 mod metrics;
+mod node_files;
 mod reader;
 #[cfg(test)]
 mod tests;
@@ -164,8 +164,8 @@ impl DataDir {
 
     /// Creates a data directory with everything that is in the one at `old`: for the same server,
     /// but as the only member of `cluster`. This is for a server whose cluster has permanently lost
-    /// its majority. It can still start from the old directory. Of a node's own files, the new one has
-    /// `skip` and `applied/program-1.json`.
+    /// its majority. It can still start from the old directory. Of a node's own files, the new one
+    /// has `skip` and `applied/program-1.json`.
     ///
     /// The old log may be damaged, as long as its latest vote, its latest snapshot and the entries
     /// after that are intact.
@@ -217,10 +217,10 @@ impl DataDir {
             };
             let copied = copied
                 .map_err(failed)
-                .and_then(|it| carried::copy(old, path, it.last.index).map(|()| it));
+                .and_then(|it| node_files::copy(old, path, it.last.index).map(|()| it));
             copied.inspect_err(|_| {
                 // An incomplete copy takes up space.
-                carried::remove(path);
+                node_files::remove(path);
                 let _ = fs::remove_dir_all(&folder);
             })
         })
@@ -574,7 +574,9 @@ fn ensure_unused(path: &Path) -> Result<(), DataDirError> {
             Some(LOCK | NEW_LOG | identity_file::NEW_IDENTITY_FILE)
             // A new volume of ext4, NetApp or ZFS has these.
             | Some("lost+found" | ".snapshot" | ".zfs") => true,
-            Some(identity_file::IDENTITY_FILE | carried::SKIP | carried::APPLIED) => cut_short,
+            Some(identity_file::IDENTITY_FILE | node_files::SKIP | node_files::APPLIED) => {
+                cut_short
+            }
             _ => false,
         };
         if !harmless {

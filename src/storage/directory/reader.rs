@@ -151,8 +151,8 @@ fn open(id: FileId, path: &Path) -> Result<File, DiskError> {
     })
 }
 
-/// Drops the beginning of a file from the page cache, in whole pages. Not every file system supports
-/// this; then, the page cache is used as it is.
+/// Drops the beginning of a file from the page cache, in whole pages. Not every file system
+/// supports this; then, the page cache is used as it is.
 #[cfg(target_os = "linux")]
 fn drop_cached_pages(file: &File, length: u64) {
     /// A multiple of the page size.

@@ -173,7 +173,7 @@ impl<F: Vfs> Writer<F> {
         if renamed {
             self.vfs.sync_dir().map_err(|error| self.sync_error("", &error))?;
         }
-        self.close();
+        self.close_finished_files();
         Ok(())
     }
 
@@ -367,7 +367,7 @@ impl<F: Vfs> Writer<F> {
     }
 
     /// Keeps only the files open that are written to next: the last segment and the last pack.
-    fn close(&mut self) {
+    fn close_finished_files(&mut self) {
         let last_log = self.open.keys().rfind(|id| matches!(id, FileId::Log(_))).copied();
         let last_pack = self.open.keys().rfind(|id| matches!(id, FileId::Pack(_))).copied();
         self.open.retain(|id, _| Some(*id) == last_log || Some(*id) == last_pack);

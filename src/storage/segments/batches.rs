@@ -16,7 +16,7 @@ use crate::disk::{Change, Disk, Outcome};
 use crate::{Durable, FileId, Reserve, Snapshot, Storage, StorageError, WriteId};
 
 /// The maximum number of bytes that are merged into one write.
-const GATHERED: usize = 256 << 10;
+const MAX_MERGED_WRITE_BYTES: usize = 256 << 10;
 /// How many more files than it creates a batch of the log may remove. Each may take 10 ms, and the
 /// log waits for that.
 const REMOVALS: usize = 2;
@@ -285,7 +285,7 @@ impl<D: Disk> SegmentLog<D> {
         let bytes = match before {
             // A large record gets a write of its own, so that it is not copied when others follow.
             Some(Change::Write { file: last, bytes, .. })
-                if *last == file && bytes.len() + size <= GATHERED =>
+                if *last == file && bytes.len() + size <= MAX_MERGED_WRITE_BYTES =>
             {
                 bytes
             }

@@ -18,7 +18,7 @@ const REMOVALS_WHEN_FULL: usize = 64;
 
 /// The size of a short file is a multiple of this fraction of a segment, so that writes waiting for
 /// space do not end up in a file each.
-pub(super) const PART: u64 = 64;
+pub(super) const SHORT_FILE_PART: u64 = 64;
 
 /// What chunks leave of the reserve in any case, for the record that saves their snapshot and the
 /// headers of short files. It matters only where segments are as small as in a simulation.
@@ -163,7 +163,7 @@ impl<D: Disk> SegmentLog<D> {
     /// Reduces the files for which there was no space to the size of their contents, and lets them
     /// use the reserve. Returns whether that is new for any of them.
     fn shorten(&mut self, changes: &mut [Change]) -> bool {
-        let part = (self.options.segment_bytes / PART).max(1);
+        let part = (self.options.segment_bytes / SHORT_FILE_PART).max(1);
         let mut is_new = false;
         for place in 0..changes.len() {
             let Change::Create { file, bytes, urgent } = changes[place] else { continue };

@@ -33,8 +33,8 @@ const SMALL: Options = Options {
 /// up to some record and continues from there. It never panics.
 pub fn log_recovery(data: &[u8]) {
     match data.split_first() {
-        Some((mode, edits)) if mode % 2 == 0 => edited(edits),
-        Some((_, records)) => sealed(records),
+        Some((mode, edits)) if mode % 2 == 0 => recover_edited_log(edits),
+        Some((_, records)) => recover_arbitrary_records(records),
         None => {}
     }
 }
@@ -87,7 +87,7 @@ fn command(index: u64) -> Entry {
 
 /// Recovers from an intact log after some edits. Each consists of the file, the offset (two bytes),
 /// and the new byte.
-fn edited(edits: &[u8]) {
+fn recover_edited_log(edits: &[u8]) {
     let disk = sample_log();
     let files = disk.files().expect("invariant: nothing is wrong with the disk");
     let (edits, _) = edits.as_chunks::<4>();
@@ -110,7 +110,7 @@ fn edited(edits: &[u8]) {
 
 /// Recovers from records with valid checksums. Each consists of the kind, the lag, the length and
 /// the payload.
-fn sealed(mut data: &[u8]) {
+fn recover_arbitrary_records(mut data: &[u8]) {
     let mut disk = formatted();
     let file = FileId::Log(1);
     let bytes = disk.read(file).expect("invariant: it was made a moment ago");

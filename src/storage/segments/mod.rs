@@ -93,8 +93,8 @@ use super::{
 
 /// How long the log has to be idle before the sync mark is written.
 const MARK_DELAY: Duration = Duration::from_millis(50);
-/// How long after a step of releasing chunks the next one begins. Without a pause, the runtime would
-/// run dozens of them before it looks at its timers.
+/// How long after a step of releasing chunks the next one begins. Without a pause, the runtime
+/// would run dozens of them before it looks at its timers.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait before a full disk is tried again.
 const RETRY: Duration = Duration::from_millis(100);
@@ -168,8 +168,8 @@ pub(crate) struct SegmentLog<D> {
     /// Whether the last batch consisted of chunks alone, because there is no space for the log.
     chunks_alone: bool,
     queued_bytes: u64,
-    /// The size of the latest snapshot's record, which may list every chunk. It adds to the limit of
-    /// the backlog, because it does not mean that the disk is slow.
+    /// The size of the latest snapshot's record, which may list every chunk. It adds to the limit
+    /// of the backlog, because it does not mean that the disk is slow.
     snapshot_bytes: u64,
     obsolete_files: VecDeque<FileId>,
     /// Segments that a lost list may refer to. They are obsolete once another snapshot is durable.

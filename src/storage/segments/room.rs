@@ -16,7 +16,7 @@
 
 use super::SegmentLog;
 use super::compaction::SegmentFile;
-use super::disk_full::PART;
+use super::disk_full::SHORT_FILE_PART;
 use crate::disk::Disk;
 use crate::{Reserve, Storage};
 
@@ -62,7 +62,7 @@ impl<D: Disk> SegmentLog<D> {
     /// Returns the size of the next segment, of which `needed` bytes are about to be used.
     pub(super) fn next_segment_bytes(&self, needed: u64) -> u64 {
         let whole = self.options.segment_bytes;
-        let part = (whole / PART).max(1);
+        let part = (whole / SHORT_FILE_PART).max(1);
         let slack = whole / SLACK_PART;
         // Small entries may take some of the slack.
         let least = if needed <= part { part } else { needed + slack };
@@ -99,7 +99,7 @@ impl<D: Disk> SegmentLog<D> {
         let whole = self.options.segment_bytes;
         let gain = self.gain_from(self.segments.all()).saturating_sub(self.rest() + unsaved);
         // The snapshot's record may have grown since the last one.
-        let short = (whole / PART + 2 * self.snapshot_bytes).next_multiple_of(8);
+        let short = (whole / SHORT_FILE_PART + 2 * self.snapshot_bytes).next_multiple_of(8);
         // Without space for the short segment, a pack and the next segment, writes would have to
         // wait.
         let fits = self.disk.space().is_some_and(|(free, _)| free >= 3 * short);

@@ -42,8 +42,8 @@ impl Chunks {
     /// Returns the next chunk of a round through all. The lowest byte of the cursor is the number
     /// of a shard, and the rest says how many of its chunks are left.
     ///
-    /// A shard is visited from its end. A removal moves its last chunk forward, so one may come twice
-    /// in a round, but none is missed that was there all the time.
+    /// A shard is visited from its end. A removal moves its last chunk forward, so one may come
+    /// twice in a round, but none is missed that was there all the time.
     pub(super) fn next(&self, cursor: &mut u64) -> Option<ChunkId> {
         let (mut number, mut left) = (*cursor as u8, *cursor >> u8::BITS);
         for _ in 0..=self.shards.len() {

@@ -5,9 +5,9 @@
 //! or pinned chunks that names it, and by each `put` until a later snapshot is durable. References
 //! are added at once, and removed a few at a time: deleting one file may release millions.
 //!
-//! A pack is removed when none of its chunks is needed. When the packs that are no longer written to
-//! contain more dead than live bytes, the live chunks of the worst one are rewritten elsewhere, a
-//! batch at a time. When they are durable, the old pack is removed, and the next one follows.
+//! A pack is removed when none of its chunks is needed. When the packs that are no longer written
+//! to contain more dead than live bytes, the live chunks of the worst one are rewritten elsewhere,
+//! a batch at a time. When they are durable, the old pack is removed, and the next one follows.
 //!
 //! On a disk with little space, a file is rewritten as soon as more than a quarter of it is dead,
 //! if its chunks fit. The files then take at most 4/3 of what is live, besides the unused ends of
@@ -77,9 +77,9 @@ impl Packs {
         !self.released.is_empty()
     }
 
-    /// Removes some of the references that were released. Chunks without any are dropped, also those
-    /// that are not on the disk yet: there may be no space for them, and then they would keep the
-    /// next snapshot from being written.
+    /// Removes some of the references that were released. Chunks without any are dropped, also
+    /// those that are not on the disk yet: there may be no space for them, and then they would keep
+    /// the next snapshot from being written.
     pub(in crate::segments) fn release_some(&mut self) {
         for _ in 0..RELEASE_STEP {
             let Some(ids) = self.released.last_mut() else { break };

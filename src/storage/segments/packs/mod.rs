@@ -27,7 +27,7 @@ use bytes::Bytes;
 use jangada_raft::ChunkId;
 
 use super::Identity;
-use super::disk_full::PART;
+use super::disk_full::SHORT_FILE_PART;
 use super::payload::{CHUNK_NAME, ChunkInLog, encode_chunk, encode_list, list_length};
 use super::payload_index::LogLocation;
 use super::record::{self, CrcSeed, HEAD, Record, RecordKind};
@@ -428,7 +428,7 @@ impl Packs {
         // one pack would otherwise be rewritten in turn, without end.
         if self.little_space.is_some() {
             let waiting = self.queue.iter().map(|(id, _)| record_bytes(self.waiting[id].len()));
-            bytes = (size + waiting.sum::<u64>()).clamp(bytes / PART, bytes);
+            bytes = (size + waiting.sum::<u64>()).clamp(bytes / SHORT_FILE_PART, bytes);
         }
         let (file, bytes) = (FileId::Pack(self.next_pack), bytes.max(size));
         batch.push(Change::Create { file, bytes, urgent: false });

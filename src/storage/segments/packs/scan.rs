@@ -1,13 +1,13 @@
 //! When a server starts, it scans its packs to rebuild the index of its chunks.
 //!
-//! Chunks are not read here, but [verified](Packs::read) whenever they are read later. The header of
-//! each record in a pack says where the next one begins, and the records of the snapshot and of its
-//! lists say where their chunks in the log are. Packs are read completely only if one of the
+//! Chunks are not read here, but [verified](Packs::read) whenever they are read later. The header
+//! of each record in a pack says where the next one begins, and the records of the snapshot and of
+//! its lists say where their chunks in the log are. Packs are read completely only if one of the
 //! snapshot's chunks is not found like this.
 //!
-//! Of several intact records of a list, the last one counts: the chunks may have been elsewhere when
-//! the others were written. For that reason, too, a list that the snapshot does not reference is
-//! not kept.
+//! Of several intact records of a list, the last one counts: the chunks may have been elsewhere
+//! when the others were written. For that reason, too, a list that the snapshot does not reference
+//! is not kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -278,7 +278,8 @@ fn read_pack(identity: &Identity, file: FileId, bytes: &[u8]) -> PackContents {
     }
 }
 
-/// Returns the records of those chunks and lists of a disk's snapshot that are in the packs only once.
+/// Returns the records of those chunks and lists of a disk's snapshot that are in the packs only
+/// once.
 ///
 /// # Errors
 /// If the disk is damaged already.

@@ -1,14 +1,14 @@
 //! [`DamagedLog`] walks through a damaged log and past the records that it has lost, so that an
 //! inspection or a salvage can use the rest.
 //!
-//! A *hole* is a run of sequence numbers without a valid record, although a later record states that
-//! the first of them was synced. The log goes on with the next valid record, unless that may be left
-//! over from a torn tail, whose numbers were used again in a later file.
+//! A *hole* is a run of sequence numbers without a valid record, although a later record states
+//! that the first of them was synced. The log goes on with the next valid record, unless that may
+//! be left over from a torn tail, whose numbers were used again in a later file.
 
 use bytes::Bytes;
 use jangada_raft::Index;
 
-use super::worn::WornDisk;
+use super::tolerant_reader::TolerantReader;
 use super::{LogEnd, LogFile, LogFiles};
 use crate::segments::Identity;
 use crate::segments::payload::{SnapshotRecord, VOTE_LENGTH, unverified_entries};
@@ -61,7 +61,7 @@ impl DamagedLog {
         disk: &impl DiskFiles,
         identity: &Identity,
     ) -> Result<Self, StorageError> {
-        let disk = WornDisk::new(disk);
+        let disk = TolerantReader::new(disk);
         let files = LogFiles::read_from(&disk, identity, false)?;
         Ok(Self { files, unreadable: disk.unreadable.get() })
     }
@@ -163,8 +163,8 @@ impl LogFile {
         record::unverified_length(&self.bytes[end.at..])
     }
 
-    /// Returns the size of the payload of the record after `end`, with padding. This is for the last
-    /// record of a file, whose size only its own head tells.
+    /// Returns the size of the payload of the record after `end`, with padding. This is for the
+    /// last record of a file, whose size only its own head tells.
     fn last_payload(&self, end: LogEnd) -> Option<usize> {
         if self.has_checksum_of_mark(end) {
             return Some(0);
@@ -177,8 +177,8 @@ impl LogFile {
         }
     }
 
-    /// Returns whether the record after `end` has the checksum that a sync mark would have there, if
-    /// that follows the sync of all records before it.
+    /// Returns whether the record after `end` has the checksum that a sync mark would have there,
+    /// if that follows the sync of all records before it.
     fn has_checksum_of_mark(&self, end: LogEnd) -> bool {
         let (mut mark, numbers) = (Vec::new(), (RecordKind::SyncMark, end.next, end.next - 1));
         record::write(&mut mark, self.crc_seed, end.at as u64, numbers, |_| {});

@@ -30,7 +30,7 @@
 
 mod holes;
 mod rescue;
-mod worn;
+mod tolerant_reader;
 
 use std::collections::BTreeMap;
 

@@ -110,8 +110,8 @@ impl Replay {
 
     fn append(&mut self, first: Index, entries: Entries) {
         let MemoryLog { base, last, .. } = self.log;
-        // One leader created all entries of a term, so these two follow each other in every log, and
-        // so do all before them (Log Matching, section 5.3).
+        // One leader created all entries of a term, so these two follow each other in every log,
+        // and so do all before them (Log Matching, section 5.3).
         let continues = first == last.index.next()
             && entries.iter().next().is_some_and(|entry| entry.term == last.term);
         let is_within = base.index < first && first <= last.index.next();

@@ -219,7 +219,8 @@ fn waiting_entry_does_not_stop_compaction() {
     assert_eq!(state(&reopened(&log).unwrap()), state(&log));
 }
 
-/// The room that a server tells of is there only if a large batch does not skip the rest of a segment.
+/// The room that a server tells of is there only if a large batch does not skip the rest of a
+/// segment.
 #[test]
 fn large_batches_fill_their_segments() {
     let options = Options { segment_bytes: 2 << 20, backlog_bytes: 8 << 20, ..SMALL };

@@ -123,8 +123,8 @@ impl Sample {
         disk
     }
 
-    /// Returns whether a salvage accepts this disk. If so, checks that it finds all that was written,
-    /// and that the lost chunks are exactly those whose bytes have changed.
+    /// Returns whether a salvage accepts this disk. If so, checks that it finds all that was
+    /// written, and that the lost chunks are exactly those whose bytes have changed.
     fn is_salvaged(&self, disk: TestDisk) -> bool {
         let is_intact = |text: &str| {
             let has = |bytes: &Vec<u8>| bytes.windows(text.len()).any(|it| it == text.as_bytes());

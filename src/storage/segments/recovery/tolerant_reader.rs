@@ -14,13 +14,13 @@ const SECTOR_BYTES: usize = 4096;
 
 /// A disk on which sectors that cannot be read count as zeros, and whose headers are corrected if a
 /// single byte is wrong.
-pub(super) struct WornDisk<'a, D> {
+pub(super) struct TolerantReader<'a, D> {
     disk: &'a D,
     /// The last byte of the log that could not be read.
     pub(super) unreadable: Cell<Option<(FileId, u64)>>,
 }
 
-impl<'a, D: DiskFiles> WornDisk<'a, D> {
+impl<'a, D: DiskFiles> TolerantReader<'a, D> {
     pub(super) fn new(disk: &'a D) -> Self {
         Self { disk, unreadable: Cell::new(None) }
     }
@@ -41,7 +41,7 @@ impl<'a, D: DiskFiles> WornDisk<'a, D> {
     }
 }
 
-impl<D: DiskFiles> DiskFiles for WornDisk<'_, D> {
+impl<D: DiskFiles> DiskFiles for TolerantReader<'_, D> {
     fn files(&self) -> Result<Vec<FileId>, DiskError> {
         self.disk.files()
     }
