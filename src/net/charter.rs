@@ -26,7 +26,7 @@ pub(crate) struct Charter {
 
 /// What one end of a connection tells the other about its founding.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct FoundingStatus {
     /// The number of its disk, if it began as a founder with an empty log.
     pub(crate) disk: Option<Uuid>,
     pub(crate) charter: Option<Charter>,
@@ -43,7 +43,7 @@ pub(crate) enum Stage {
     Final,
     /// The end has announced no status, like the servers of older releases. Its log may be empty or
     /// not.
-    Untold,
+    Unannounced,
 }
 
 /// What a server keeps on its disk about its founding. As text, it is `DISK ROUND N=DISK,...`, with
@@ -68,10 +68,10 @@ impl Charter {
     }
 }
 
-impl Standing {
+impl FoundingStatus {
     /// The status that is assumed for a server that announces none.
-    pub(crate) fn untold() -> Self {
-        Self { disk: Some(OLD_DISK), charter: Some(Charter::default()), stage: Stage::Untold }
+    pub(crate) fn unannounced() -> Self {
+        Self { disk: Some(OLD_DISK), charter: Some(Charter::default()), stage: Stage::Unannounced }
     }
 
     pub(crate) fn id(&self) -> Option<Uuid> {

@@ -28,7 +28,7 @@ use jangada_raft::{MachineName, ServerId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::charter::{Stage, Standing};
+use super::charter::{FoundingStatus, Stage};
 use super::packet::WIRE_VERSION;
 
 const MAGIC: [u8; 8] = *b"jangada\0";
@@ -103,7 +103,7 @@ pub(super) struct Appendix {
     /// The newest feature level that the sender understands.
     pub(super) level: u32,
     pub(super) claim: Claim,
-    pub(super) standing: Standing,
+    pub(super) status: FoundingStatus,
 }
 
 /// The answer to a greeting.
@@ -215,7 +215,7 @@ impl Claim {
 impl Appendix {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         out.extend(to_postcard(&self.level));
-        let tells = self.standing.stage != Stage::Untold;
+        let tells = self.status.stage != Stage::Unannounced;
         match self.claim {
             Claim::Nothing if tells => out.extend(to_postcard(&NO_NAME)),
             Claim::Nothing => {}
@@ -223,7 +223,7 @@ impl Appendix {
             Claim::Machine(name) => out.extend(to_postcard(&name.as_str())),
         }
         if tells {
-            out.extend(to_postcard(&self.standing));
+            out.extend(to_postcard(&self.status));
         }
     }
 
@@ -235,8 +235,8 @@ impl Appendix {
             Ok("") => Claim::Any,
             Ok(name) => Claim::Machine(name.parse().map_err(|_| HandshakeError::Malformed)?),
         };
-        let standing = postcard::from_bytes(rest).unwrap_or_else(|_| Standing::untold());
-        Ok(Self { level, claim, standing })
+        let status = postcard::from_bytes(rest).unwrap_or_else(|_| FoundingStatus::unannounced());
+        Ok(Self { level, claim, status })
     }
 }
 

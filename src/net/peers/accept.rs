@@ -18,12 +18,12 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
 use super::founding::{LinkFounding, OtherFounding};
-use super::level::{Behind, LinkLevel, NEWEST_LEVEL};
+use super::level::{LevelTooLow, LinkLevel, NEWEST_LEVEL};
 use super::machine::OtherMachine;
 use super::outbox::Outbox;
 use super::transport::{ByteStream, Listener};
 use super::{CONNECT_TIMEOUT, Caller, Delivery, Peer, Security, Shared, lock};
-use crate::charter::{Stage, Standing};
+use crate::charter::{FoundingStatus, Stage};
 use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
 use crate::handshake::{
     Appendix, Claim, ConnectionRefused, FIRST_LEVEL, HandshakeError, Hello, Lane, OLDEST_VERSION,
@@ -65,7 +65,7 @@ enum AcceptError {
     #[error("{from} was refused: {why}")]
     Refused { from: Role, why: ConnectionRefused },
     #[error("{from} was refused: {why}")]
-    Behind { from: ServerId, why: Behind },
+    LevelTooLow { from: ServerId, why: LevelTooLow },
     #[error("{from} was refused: {why}")]
     Machine { from: Role, why: OtherMachine },
     #[error("{from} was refused: {why}")]
@@ -237,26 +237,28 @@ async fn handshake(
     let admission = admit(shared, hello, own, &other, address, certificate.as_ref());
     // The reply has only those optional fields that the other end has shown that it understands.
     let claim = if other.claim == Claim::Nothing { Claim::Nothing } else { own };
-    let appendix = |claim, standing| Appendix { level: NEWEST_LEVEL, claim, standing };
+    let appendix = |claim, status| Appendix { level: NEWEST_LEVEL, claim, status };
     match &admission {
         Ok(Admission { peer, founding, .. }) => {
-            let founding = founding.as_ref().filter(|_| other.standing.stage != Stage::Untold);
+            let founding = founding.as_ref().filter(|_| other.status.stage != Stage::Unannounced);
             let knows_levels = peer.is_some() && other.level > FIRST_LEVEL;
             let knows_any = knows_levels || claim != Claim::Nothing || founding.is_some();
-            let standing = founding.map_or_else(Standing::untold, LinkFounding::told);
-            let appendix = knows_any.then(|| appendix(claim, standing));
+            let status = founding.map_or_else(FoundingStatus::unannounced, LinkFounding::told);
+            let appendix = knows_any.then(|| appendix(claim, status));
             reply(&mut stream, &Ok(Welcome { version }), appendix).await?;
         }
         Err(AcceptError::Machine { why, .. }) => {
-            let named = (claim != Claim::Nothing).then(|| appendix(claim, Standing::untold()));
+            let named =
+                (claim != Claim::Nothing).then(|| appendix(claim, FoundingStatus::unannounced()));
             reply(&mut stream, &Err(why.refusal()), named).await?;
         }
         Err(AcceptError::Founding { why, .. }) => {
-            let appendix = appendix(Claim::Nothing, Standing::clone(&shared.founding.standing()));
+            let appendix =
+                appendix(Claim::Nothing, FoundingStatus::clone(&shared.founding.status()));
             reply(&mut stream, &Err(why.refusal(shared.config.cluster)), Some(appendix)).await?;
         }
         // Of the refusals that release a9fd7c1e can decode, this one tells it what to do.
-        Err(AcceptError::Behind { why, .. }) => {
+        Err(AcceptError::LevelTooLow { why, .. }) => {
             let (oldest, latest) = (why.current as u16, NEWEST_LEVEL as u16);
             refuse(&mut stream, ConnectionRefused::Version { oldest, latest }).await?;
         }
@@ -321,9 +323,9 @@ fn admit(
         admitted.map_err(|why| AcceptError::Machine { from: hello.from.clone(), why })
     };
     let compare_foundings = |server| {
-        let (founding, standing) = (&shared.founding, &other.standing);
-        let own = founding.compare(server, standing);
-        let admitted = own.and_then(|own| founding.admit(server, own, standing.clone()));
+        let (founding, status) = (&shared.founding, &other.status);
+        let own = founding.compare(server, status);
+        let admitted = own.and_then(|own| founding.admit(server, own, status.clone()));
         admitted.map_err(|why| AcceptError::Founding { from: hello.from.clone(), why })
     };
     if hello.cluster != config.cluster {
@@ -351,7 +353,7 @@ fn admit(
             }
             compare_machines(Some(id))?;
             let level = shared.levels.admit(other.level);
-            let level = level.map_err(|why| AcceptError::Behind { from: id, why })?;
+            let level = level.map_err(|why| AcceptError::LevelTooLow { from: id, why })?;
             let founding = Some(compare_foundings(Some(id))?);
             let Some(peer) = shared.peer_or_insert(id) else {
                 return refused(ConnectionRefused::Full);
@@ -379,8 +381,8 @@ fn admit(
             if other.claim != Claim::Any {
                 compare_machines(None)?;
             }
-            let has_told = other.standing.stage != Stage::Untold;
-            let founding = has_told.then(|| compare_foundings(None)).transpose()?;
+            let has_announced = other.status.stage != Stage::Unannounced;
+            let founding = has_announced.then(|| compare_foundings(None)).transpose()?;
             let Ok(permit) = shared.clients.clone().try_acquire_owned() else {
                 return refused(ConnectionRefused::Full);
             };

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
 use super::founding::{LinkFounding, OtherFounding};
-use super::level::{Behind, LinkLevel};
+use super::level::{LevelTooLow, LinkLevel};
 use super::load::{FrameWatch, LinkLoad, is_notice};
 use super::outbox::Outbox;
 use super::stats::Counters;
@@ -52,7 +52,7 @@ pub(super) enum ConnectionError {
     #[error("this end has named its state machine, and connects again")]
     Named,
     #[error(transparent)]
-    Behind(#[from] Behind),
+    LevelTooLow(#[from] LevelTooLow),
     #[error("its feature level cannot be taken over: {0}")]
     Unrecorded(String),
     #[error(transparent)]
@@ -60,7 +60,7 @@ pub(super) enum ConnectionError {
     #[error("this end has learnt which founding of the cluster it is of, and connects again")]
     Founded,
     #[error("the founding of its cluster cannot be recorded: {0}")]
-    Uncharted(String),
+    FoundingNotRecorded(String),
 }
 
 impl From<io::Error> for ConnectionError {
@@ -160,8 +160,8 @@ impl Activity {
 }
 
 impl Connection {
-    /// Reads and writes until the connection breaks, or is silent for `timeout`. Returns why. `take`
-    /// gets every packet.
+    /// Reads and writes until the connection breaks, or is silent for `timeout`. Returns why.
+    /// `take` gets every packet.
     pub(super) async fn run(
         self,
         timeout: Duration,
@@ -212,7 +212,7 @@ async fn read_loop(
             match Frame::decode(&bytes)? {
                 Frame::Ping(number) if activity.load.take_notice(number) => {}
                 Frame::Ping(number) => {
-                    match activity.level.as_ref().and_then(|it| it.told_by(number)) {
+                    match activity.level.as_ref().and_then(|it| it.announced_by(number)) {
                         Some(level) => told_level = Some(level),
                         None => outbox.pong(number),
                     }
@@ -226,7 +226,7 @@ async fn read_loop(
                 }
                 Frame::Packet(packet) => {
                     let is_call = matches!(packet, Packet::Call { .. });
-                    if founding.map_or(Ok(true), |it| it.passes(&packet))? {
+                    if founding.map_or(Ok(true), |it| it.may_deliver(&packet))? {
                         activity.take_level(&mut told_level)?;
                         take(packet)?;
                     } else if let Packet::Call { number, .. } = packet {
@@ -279,8 +279,8 @@ async fn write_loop(
         outbox.next_batch(&mut batch).await;
         // Check the founding status and the feature level only after taking the batch: either may
         // have changed just before its last frame was queued.
-        if let Some(standing) = activity.founding.as_ref().map_or(Ok(None), LinkFounding::notice)? {
-            write_frame(&mut buffer, |out| out.extend(standing));
+        if let Some(status) = activity.founding.as_ref().map_or(Ok(None), LinkFounding::notice)? {
+            write_frame(&mut buffer, |out| out.extend(status));
         }
         let notice = activity.level.as_ref().map_or(Ok(None), LinkLevel::notice)?;
         for frame in notice.map(Frame::Ping).into_iter().chain(batch.drain(..)) {

@@ -10,12 +10,12 @@ use tokio::time::{Instant, timeout};
 use super::backoff::{Backoff, TRIGGERED_DELAY};
 use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
 use super::founding::OtherFounding;
-use super::level::{Behind, NEWEST_LEVEL};
+use super::level::{LevelTooLow, NEWEST_LEVEL};
 use super::log_limiter::LogLimiter;
 use super::machine::OtherMachine;
 use super::transport::ByteStream;
 use super::{CONNECT_TIMEOUT, Delivery, Peer, Security, Shared, lock};
-use crate::charter::{Stage, Standing};
+use crate::charter::{FoundingStatus, Stage};
 use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
 use crate::handshake::{
     Appendix, Claim, ConnectionRefused, HandshakeError, Lane, Role, decode_reply_with_appendix,
@@ -48,7 +48,7 @@ enum DialError {
     #[error("it refuses: {0}")]
     Refused(ConnectionRefused),
     #[error(transparent)]
-    Behind(#[from] Behind),
+    LevelTooLow(#[from] LevelTooLow),
     #[error(transparent)]
     Machine(#[from] OtherMachine),
     #[error(transparent)]
@@ -167,8 +167,8 @@ async fn handshake(
         Security::Insecure => stream,
     };
     let mut greeting = Vec::new();
-    let told = shared.founding.standing();
-    let own = Some(Appendix { level: NEWEST_LEVEL, claim, standing: Standing::clone(&told) });
+    let told = shared.founding.status();
+    let own = Some(Appendix { level: NEWEST_LEVEL, claim, status: FoundingStatus::clone(&told) });
     write_frame(&mut greeting, |out| shared.hello(peer.id, lane).encode_with(own, out));
     stream.write_all(&greeting).await?;
     stream.flush().await?;
@@ -179,11 +179,11 @@ async fn handshake(
         Err(error) if is_too_large(&error) => return Err(HandshakeError::UnknownProtocol.into()),
         reply => reply?.ok_or(DialError::Closed)?,
     };
-    let (reply, Appendix { level: understands, claim: other, standing }) =
+    let (reply, Appendix { level: understands, claim: other, status }) =
         decode_reply_with_appendix(&reply)?;
     // A refusal carries a founding status only if the founding is its reason.
-    if reply.is_err() && standing.stage != Stage::Untold {
-        shared.founding.compare(Some(peer.id), &standing)?;
+    if reply.is_err() && status.stage != Stage::Unannounced {
+        shared.founding.compare(Some(peer.id), &status)?;
     }
     // A refusal carries the name of a state machine only if the machine is its reason.
     if reply.is_ok() || other != Claim::Nothing {
@@ -193,7 +193,7 @@ async fn handshake(
     shared.levels.remember(peer.id, understands);
     let is_server = matches!(shared.config.role, Role::Server(_));
     let level = is_server.then(|| shared.levels.admit(understands)).transpose()?;
-    let founding = Some(shared.founding.admit(Some(peer.id), told, standing)?);
+    let founding = Some(shared.founding.admit(Some(peer.id), told, status)?);
     let outgoing = peer.lane(lane);
     let (outbox, counters) = (outgoing.outbox.clone(), outgoing.counters.clone());
     let load = peer.load.clone();

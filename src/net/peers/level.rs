@@ -41,7 +41,7 @@ pub struct Levels {
 /// A server is too old for its cluster.
 #[derive(Debug, thiserror::Error)]
 #[error("it understands feature level {understands}, but the cluster is at {current}: upgrade it")]
-pub(super) struct Behind {
+pub(super) struct LevelTooLow {
     understands: u32,
     pub(super) current: u32,
 }
@@ -99,13 +99,13 @@ impl Levels {
 
     /// Returns the current level, or an error if it is higher than what another server
     /// `understands`.
-    fn check(&self, understands: u32) -> Result<u32, Behind> {
+    fn check(&self, understands: u32) -> Result<u32, LevelTooLow> {
         let current = self.current();
-        if understands < current { Err(Behind { understands, current }) } else { Ok(current) }
+        if understands < current { Err(LevelTooLow { understands, current }) } else { Ok(current) }
     }
 
     /// Admits a connection with a server that understands this level.
-    pub(super) fn admit(self: &Arc<Self>, understands: u32) -> Result<LinkLevel, Behind> {
+    pub(super) fn admit(self: &Arc<Self>, understands: u32) -> Result<LinkLevel, LevelTooLow> {
         self.check(understands)?;
         Ok(LinkLevel { levels: self.clone(), understands, told: FIRST_LEVEL.into() })
     }
@@ -113,14 +113,14 @@ impl Levels {
 
 impl LinkLevel {
     /// Returns the number of a ping that has to precede whatever has been queued so far, if any.
-    pub(super) fn notice(&self) -> Result<Option<u64>, Behind> {
+    pub(super) fn notice(&self) -> Result<Option<u64>, LevelTooLow> {
         let current = self.levels.check(self.understands)?;
         let is_news = self.told.swap(current, Ordering::Relaxed) < current;
         Ok(is_news.then_some(NOTICE << 32 | u64::from(current)))
     }
 
     /// Returns the level that a ping from the other end announces, if it announces one.
-    pub(super) fn told_by(&self, number: u64) -> Option<u32> {
+    pub(super) fn announced_by(&self, number: u64) -> Option<u32> {
         (number >> 32 == NOTICE && self.understands > FIRST_LEVEL).then_some(number as u32)
     }
 

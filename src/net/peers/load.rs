@@ -84,9 +84,9 @@ impl FrameWatch {
     /// one is due.
     pub(super) fn frame_continues(&mut self, load: &LinkLoad, round_trip: Duration) -> Option<u64> {
         let now = Instant::now();
-        // TCP delivers nothing while it repairs a loss, which takes some round trips, and this frame
-        // may have made them as long as it has taken itself. On a fast link this is no time at all,
-        // and delays no failover.
+        // TCP delivers nothing while it repairs a loss, which takes some round trips, and this
+        // frame may have made them as long as it has taken itself. On a fast link this is no time
+        // at all, and delays no failover.
         let taken = now - *self.began.get_or_insert(now);
         let pause = (2 * taken + 4 * round_trip).min(KEEPALIVE_TIMEOUT);
         load.incoming.extend(now, pause);

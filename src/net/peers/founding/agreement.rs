@@ -18,19 +18,19 @@ use std::sync::Arc;
 
 use jangada_raft::{Message, Position, ServerId, Term, majority};
 
-use crate::charter::{Charter, Record, Stage, Standing};
+use crate::charter::{Charter, FoundingStatus, Record, Stage};
 
 /// Durably keeps a record, or says why it cannot.
-pub(super) type Keep = Box<dyn FnMut(&Record) -> Result<(), String> + Send>;
+pub(super) type Persist = Box<dyn FnMut(&Record) -> Result<(), String> + Send>;
 
 /// What one end knows about the founding of its cluster.
 pub(super) struct Agreement {
-    own: Arc<Standing>,
-    keep: Keep,
+    own: Arc<FoundingStatus>,
+    persist: Persist,
     /// This server and all founders, if it is a founder with an empty log.
     founders: Option<(ServerId, Vec<ServerId>)>,
     /// The latest status of each other founder that is connected.
-    others: BTreeMap<ServerId, Arc<Standing>>,
+    others: BTreeMap<ServerId, Arc<FoundingStatus>>,
     /// Whether this server may have voted in a first election.
     has_voted: bool,
     /// The latest term in which this server has received votes, and from whom. They are void if it
@@ -40,13 +40,13 @@ pub(super) struct Agreement {
 
 impl Agreement {
     /// Creates the state of an end that is not a founder.
-    pub(super) fn new(own: Standing, keep: Keep) -> Self {
+    pub(super) fn new(own: FoundingStatus, persist: Persist) -> Self {
         let (others, votes) = (BTreeMap::new(), (Term(0), None));
-        Self { own: Arc::new(own), keep, founders: None, others, has_voted: false, votes }
+        Self { own: Arc::new(own), persist, founders: None, others, has_voted: false, votes }
     }
 
     /// Makes `server` one of these founders. A sole founder has nobody to agree with.
-    pub(super) fn found(
+    pub(super) fn become_founder(
         &mut self,
         server: ServerId,
         founders: Vec<ServerId>,
@@ -54,41 +54,41 @@ impl Agreement {
     ) -> Result<(), String> {
         let is_alone = founders == [server];
         (self.founders, self.has_voted) = (Some((server, founders)), has_voted);
-        self.settle()?;
+        self.sign_next_charter()?;
         if is_alone {
-            self.finish();
+            self.finalize();
         }
         Ok(())
     }
 
-    pub(super) fn own(&self) -> &Arc<Standing> {
+    pub(super) fn own(&self) -> &Arc<FoundingStatus> {
         &self.own
     }
 
     /// Records the status of another server, or `None` when the last connection with it has ended.
-    pub(super) fn see(
+    pub(super) fn observe(
         &mut self,
         id: ServerId,
-        standing: Option<Arc<Standing>>,
+        status: Option<Arc<FoundingStatus>>,
     ) -> Result<(), String> {
         let is_founder = self.founders.as_ref().is_some_and(|(_, all)| all.contains(&id));
-        match standing.filter(|_| is_founder) {
-            Some(standing) => self.others.insert(id, standing),
+        match status.filter(|_| is_founder) {
+            Some(status) => self.others.insert(id, status),
             None => self.others.remove(&id),
         };
-        self.settle()
+        self.sign_next_charter()
     }
 
     /// Whether this message may be delivered to Raft. Its sender's status must not conflict with
     /// this server's. A message that is refused counts as lost.
-    pub(super) fn passes(
+    pub(super) fn may_deliver(
         &mut self,
-        (from, sender): (ServerId, &Standing),
+        (from, sender): (ServerId, &FoundingStatus),
         message: &Message,
     ) -> Result<bool, String> {
         let is_open = self.own.is_open();
         Ok(match message {
-            _ if self.own.stage == Stage::Untold => true,
+            _ if self.own.stage == Stage::Unannounced => true,
             // Pre-votes and refusals bind nobody. By them, Raft finds out whether the cluster
             // exists.
             Message::RequestVote(request) if request.pre_vote => true,
@@ -102,11 +102,11 @@ impl Agreement {
                 may_vote
             }
             Message::RequestVoteReply(reply) if is_open => {
-                self.own.founds_with(sender) && self.count(from, reply.term)
+                self.own.founds_with(sender) && self.count_vote(from, reply.term)
             }
             Message::RequestVoteReply(_) if sender.is_open() => self.own.founds_with(sender),
             Message::RequestVote(_) | Message::AppendEntries(_) | Message::InstallSnapshot(_) => {
-                self.follow(sender)?
+                self.adopt_final_charter(sender)?
             }
             _ => !is_open && !sender.is_open(),
         })
@@ -120,7 +120,8 @@ impl Agreement {
             return Vec::new();
         };
         let is_present = |id: &ServerId| id == server || self.others.contains_key(id);
-        let (present, absent): (Vec<_>, Vec<_>) = self.staying(charter).partition(is_present);
+        let (present, absent): (Vec<_>, Vec<_>) =
+            self.possible_voters(charter).partition(is_present);
         // A founder with a final charter can tell this one how the election has ended.
         let is_decided = self.others.values().any(|other| !other.is_open());
         let waits = self.own.is_open() && self.has_voted && !is_decided;
@@ -130,27 +131,27 @@ impl Agreement {
 
     /// Takes over the final charter of another end, unless this one has its own. Returns whether
     /// the other has one.
-    pub(super) fn follow(&mut self, other: &Standing) -> Result<bool, String> {
+    pub(super) fn adopt_final_charter(&mut self, other: &FoundingStatus) -> Result<bool, String> {
         let Some(charter) = other.charter.as_ref().filter(|_| !other.is_open()) else {
             return Ok(false);
         };
         if self.own.is_open() {
             self.sign(charter.clone())?;
-            self.finish();
+            self.finalize();
         }
         Ok(true)
     }
 
     /// Gives an end that keeps no record the id of the first server that has one.
-    pub(super) fn borrow(&mut self, other: &Standing) {
-        if self.own.stage == Stage::Untold && !other.is_open() && other.id().is_some() {
-            self.own = Arc::new(Standing { disk: None, ..other.clone() });
+    pub(super) fn adopt_id_of(&mut self, other: &FoundingStatus) {
+        if self.own.stage == Stage::Unannounced && !other.is_open() && other.id().is_some() {
+            self.own = Arc::new(FoundingStatus { disk: None, ..other.clone() });
         }
     }
 
     /// Counts a vote for this server, and returns whether it is valid. The one that wins the
     /// election makes the charter final, before the first entry is written.
-    fn count(&mut self, voter: ServerId, term: Term) -> bool {
+    fn count_vote(&mut self, voter: ServerId, term: Term) -> bool {
         if term > self.votes.0 {
             self.votes = (term, Some(BTreeSet::new()));
         }
@@ -161,12 +162,12 @@ impl Agreement {
         }
         voters.insert(voter);
         if voters.len() + 1 >= needed {
-            self.finish();
+            self.finalize();
         }
         true
     }
 
-    fn settle(&mut self) -> Result<(), String> {
+    fn sign_next_charter(&mut self) -> Result<(), String> {
         self.next_charter().map_or(Ok(()), |charter| self.sign(charter))
     }
 
@@ -192,12 +193,12 @@ impl Agreement {
 
     /// Whether a majority may have voted under a charter, or may still.
     fn is_viable(&self, charter: &Charter) -> bool {
-        self.staying(charter).count() >= self.majority()
+        self.possible_voters(charter).count() >= self.majority()
     }
 
     /// The founders that may have voted under a charter, or may still. That excludes those that
     /// have lost the disk that it names, or have gone on to another charter.
-    fn staying(&self, charter: &Charter) -> impl Iterator<Item = ServerId> {
+    fn possible_voters(&self, charter: &Charter) -> impl Iterator<Item = ServerId> {
         let stays = move |(id, disk): &(&ServerId, &uuid::Uuid)| {
             self.others.get(id).is_none_or(|other| match (other.stage, &other.charter) {
                 _ if other.disk != Some(**disk) => false,
@@ -215,14 +216,14 @@ impl Agreement {
     fn sign(&mut self, charter: Charter) -> Result<(), String> {
         if self.own.charter.as_ref() != Some(&charter) {
             let record = Record { disk: self.own.disk, charter };
-            (self.keep)(&record)?;
+            (self.persist)(&record)?;
             Arc::make_mut(&mut self.own).charter = Some(record.charter);
             self.votes.1 = None;
         }
         Ok(())
     }
 
-    fn finish(&mut self) {
+    fn finalize(&mut self) {
         Arc::make_mut(&mut self.own).stage = Stage::Final;
     }
 }

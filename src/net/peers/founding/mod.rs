@@ -33,7 +33,7 @@ use uuid::Uuid;
 use self::agreement::Agreement;
 use super::MAX_PEERS;
 use super::connection::ConnectionError;
-use crate::charter::{Charter, OLD_DISK, Record, Stage, Standing};
+use crate::charter::{Charter, FoundingStatus, OLD_DISK, Record, Stage};
 use crate::handshake::{ConnectionRefused, Role};
 use crate::lock;
 use crate::packet::Packet;
@@ -41,7 +41,7 @@ use crate::packet::Packet;
 /// The first byte of a frame that announces a founding status.
 const NOTICE: u8 = 11;
 /// For how long a refused server is remembered. One that runs tries again every second.
-const MEMORY: Duration = Duration::from_secs(10);
+const REFUSAL_RETENTION: Duration = Duration::from_secs(10);
 
 /// The founding that a process belongs to, and the servers that it has refused for belonging to
 /// another.
@@ -57,7 +57,7 @@ struct State {
     agreement: Agreement,
     /// How many connections there are with each server.
     links: BTreeMap<ServerId, usize>,
-    strangers: BTreeMap<ServerId, (Instant, OtherFounding)>,
+    refused: BTreeMap<ServerId, (Instant, OtherFounding)>,
     /// The absent founders about which a warning has been logged already.
     awaited: BTreeSet<ServerId>,
 }
@@ -78,7 +78,7 @@ pub(super) struct OtherFounding {
     own: Option<Uuid>,
     other: Option<Uuid>,
     /// Whether the other end has announced no status.
-    is_untold: bool,
+    is_unannounced: bool,
     is_client: bool,
 }
 
@@ -95,8 +95,8 @@ pub(super) struct LinkFounding {
 
 struct Ends {
     /// The status that was last announced to the other end.
-    told: Arc<Standing>,
-    other: Arc<Standing>,
+    told: Arc<FoundingStatus>,
+    other: Arc<FoundingStatus>,
 }
 
 impl Founding {
@@ -113,7 +113,7 @@ impl Founding {
         server: ServerId,
         empty: Option<&PersistentState>,
         record: Option<&str>,
-        mut keep: impl FnMut(&str) -> Result<(), String> + Send + 'static,
+        mut persist: impl FnMut(&str) -> Result<(), String> + Send + 'static,
     ) -> Result<Arc<Self>, FoundingError> {
         let founders = match (record, empty) {
             (Some("salvaged"), _) => vec![server],
@@ -133,16 +133,22 @@ impl Founding {
         };
         let own = if founds {
             let charter = charter.filter(|it| disk.is_some_and(|disk| it.names(disk)));
-            Standing { disk, charter, stage: Stage::Open }
+            FoundingStatus { disk, charter, stage: Stage::Open }
         } else if empty.is_some() {
-            Standing::default()
+            FoundingStatus::default()
         } else {
-            Standing { disk, charter: charter.or(Some(Charter::default())), stage: Stage::Final }
+            FoundingStatus {
+                disk,
+                charter: charter.or(Some(Charter::default())),
+                stage: Stage::Final,
+            }
         };
-        let mut agreement = Agreement::new(own, Box::new(move |it| keep(&it.to_string())));
+        let mut agreement = Agreement::new(own, Box::new(move |it| persist(&it.to_string())));
         if founds {
             let has_voted = empty.is_some_and(|state| !state.recovering);
-            agreement.found(server, founders, has_voted).map_err(FoundingError::Unrecorded)?;
+            agreement
+                .become_founder(server, founders, has_voted)
+                .map_err(FoundingError::Unrecorded)?;
         }
         Ok(Self::new(agreement, false))
     }
@@ -152,13 +158,13 @@ impl Founding {
     /// its own.
     pub(super) fn in_memory(role: &Role) -> Arc<Self> {
         let is_client = matches!(role, Role::Client(_));
-        let own = if is_client { Standing::default() } else { Standing::untold() };
+        let own = if is_client { FoundingStatus::default() } else { FoundingStatus::unannounced() };
         Self::new(Agreement::new(own, Box::new(|_| Ok(()))), is_client)
     }
 
     fn new(agreement: Agreement, is_client: bool) -> Arc<Self> {
-        let (links, strangers, awaited) = Default::default();
-        let state = State { agreement, links, strangers, awaited };
+        let (links, refused, awaited) = Default::default();
+        let state = State { agreement, links, refused, awaited };
         Arc::new(Self { is_client, id: OnceLock::new(), state: Mutex::new(state) })
     }
 
@@ -167,23 +173,23 @@ impl Founding {
         if let Some(id) = self.id.get() {
             return *id;
         }
-        let own = Some(self.standing()).filter(|own| own.stage == Stage::Final)?;
+        let own = Some(self.status()).filter(|own| own.stage == Stage::Final)?;
         *self.id.get_or_init(|| own.id())
     }
 
     /// The servers that were refused lately for being of another founding, each with the reason.
     pub fn strangers(&self) -> Vec<(ServerId, String)> {
-        let strangers = &lock(&self.state).strangers;
-        let recent = strangers.iter().filter(|(_, (at, _))| at.elapsed() < MEMORY);
+        let refused = &lock(&self.state).refused;
+        let recent = refused.iter().filter(|(_, (at, _))| at.elapsed() < REFUSAL_RETENTION);
         recent.map(|(id, (_, why))| (*id, why.to_string())).collect()
     }
 
     /// Whether this server was refused lately for being of another founding.
     pub fn is_stranger(&self, id: ServerId) -> bool {
-        lock(&self.state).strangers.get(&id).is_some_and(|(at, _)| at.elapsed() < MEMORY)
+        lock(&self.state).refused.get(&id).is_some_and(|(at, _)| at.elapsed() < REFUSAL_RETENTION)
     }
 
-    pub(super) fn standing(&self) -> Arc<Standing> {
+    pub(super) fn status(&self) -> Arc<FoundingStatus> {
         lock(&self.state).agreement.own().clone()
     }
 
@@ -192,25 +198,23 @@ impl Founding {
     pub(super) fn compare(
         &self,
         peer: Option<ServerId>,
-        other: &Standing,
-    ) -> Result<Arc<Standing>, OtherFounding> {
-        let State { agreement, strangers, .. } = &mut *lock(&self.state);
+        other: &FoundingStatus,
+    ) -> Result<Arc<FoundingStatus>, OtherFounding> {
+        let State { agreement, refused, .. } = &mut *lock(&self.state);
         if peer.is_some() {
-            agreement.borrow(other);
+            agreement.adopt_id_of(other);
         }
         let own = agreement.own();
         if !own.conflicts_with(other) {
             return Ok(own.clone());
         }
-        let (is_untold, is_client) =
-            (other.stage == Stage::Untold, self.is_client || peer.is_none());
-        let why = OtherFounding { own: own.id(), other: other.id(), is_untold, is_client };
-        strangers.retain(|_, (at, _)| at.elapsed() < MEMORY);
+        let (is_unannounced, is_client) =
+            (other.stage == Stage::Unannounced, self.is_client || peer.is_none());
+        let why = OtherFounding { own: own.id(), other: other.id(), is_unannounced, is_client };
+        refused.retain(|_, (at, _)| at.elapsed() < REFUSAL_RETENTION);
         // Servers that are refused never become peers, and so need a limit of their own.
-        if let Some(id) =
-            peer.filter(|id| strangers.len() < MAX_PEERS || strangers.contains_key(id))
-        {
-            strangers.insert(id, (Instant::now(), why));
+        if let Some(id) = peer.filter(|id| refused.len() < MAX_PEERS || refused.contains_key(id)) {
+            refused.insert(id, (Instant::now(), why));
         }
         Err(why)
     }
@@ -220,16 +224,16 @@ impl Founding {
     pub(super) fn admit(
         self: &Arc<Self>,
         peer: Option<ServerId>,
-        told: Arc<Standing>,
-        other: Standing,
+        told: Arc<FoundingStatus>,
+        other: FoundingStatus,
     ) -> Result<LinkFounding, OtherFounding> {
         self.compare(peer, &other)?;
         let other = Arc::new(other);
         if let Some(id) = peer {
             let state = &mut *lock(&self.state);
             *state.links.entry(id).or_default() += 1;
-            state.strangers.remove(&id);
-            state.see(id, Some(other.clone()));
+            state.refused.remove(&id);
+            state.observe(id, Some(other.clone()));
         }
         let (is_settled, ends) = (AtomicBool::new(false), Mutex::new(Ends { told, other }));
         Ok(LinkFounding { founding: self.clone(), peer, is_settled, ends })
@@ -237,8 +241,8 @@ impl Founding {
 }
 
 impl State {
-    fn see(&mut self, id: ServerId, standing: Option<Arc<Standing>>) {
-        if let Err(why) = self.agreement.see(id, standing) {
+    fn observe(&mut self, id: ServerId, status: Option<Arc<FoundingStatus>>) {
+        if let Err(why) = self.agreement.observe(id, status) {
             log::error!("this server cannot take part in founding the cluster: {why}");
         }
         let awaited = self.agreement.awaited();
@@ -256,14 +260,14 @@ impl State {
 
 impl LinkFounding {
     /// The status that is announced to the other end in the handshake.
-    pub(super) fn told(&self) -> Standing {
-        Standing::clone(&lock(&self.ends).told)
+    pub(super) fn told(&self) -> FoundingStatus {
+        FoundingStatus::clone(&lock(&self.ends).told)
     }
 
     /// Whether both ends have a final status, which is the same as long as the connection lasts.
     pub(super) fn is_joined(&self) -> bool {
         self.is_settled.load(Relaxed)
-            || !lock(&self.ends).other.is_open() && !self.founding.standing().is_open()
+            || !lock(&self.ends).other.is_open() && !self.founding.status().is_open()
     }
 
     /// Returns the frame that has to precede whatever has been queued so far, if any.
@@ -278,29 +282,29 @@ impl LinkFounding {
         if before == own {
             return Ok(None);
         }
-        if before.stage == Stage::Untold {
+        if before.stage == Stage::Unannounced {
             return Err(ConnectionError::Founded);
         }
         let frame = || postcard::to_extend(&*own, vec![NOTICE]).expect("invariant: a vector grows");
-        Ok((other.stage != Stage::Untold).then(frame))
+        Ok((other.stage != Stage::Unannounced).then(frame))
     }
 
     /// Handles a frame from the other end if it announces a status. Returns whether it did.
     pub(super) fn take_notice(&self, frame: &[u8]) -> Result<bool, ConnectionError> {
-        let [NOTICE, standing @ ..] = frame else { return Ok(false) };
+        let [NOTICE, status @ ..] = frame else { return Ok(false) };
         let other = &mut lock(&self.ends).other;
         let is_due = other.is_open() && frame.len() <= crate::frame::MAX_HANDSHAKE_FRAME;
-        let Some(Ok(standing)) = is_due.then(|| postcard::from_bytes(standing)) else {
+        let Some(Ok(status)) = is_due.then(|| postcard::from_bytes(status)) else {
             return Err(ConnectionError::Forbidden("its founding is final, or cannot be decoded"));
         };
-        *other = Arc::new(standing);
+        *other = Arc::new(status);
         self.founding.compare(self.peer, other)?;
-        self.peer.inspect(|id| lock(&self.founding.state).see(*id, Some(other.clone())));
+        self.peer.inspect(|id| lock(&self.founding.state).observe(*id, Some(other.clone())));
         Ok(true)
     }
 
     /// Whether a packet from the other end may be delivered.
-    pub(super) fn passes(&self, packet: &Packet) -> Result<bool, ConnectionError> {
+    pub(super) fn may_deliver(&self, packet: &Packet) -> Result<bool, ConnectionError> {
         let asks_for_vote =
             matches!(packet, Packet::Message { message: Message::RequestVote(_), .. });
         if self.is_settled.load(Relaxed) && !asks_for_vote {
@@ -314,15 +318,19 @@ impl LinkFounding {
             return Err(ConnectionError::Founded);
         }
         let passes = match (packet, self.peer) {
-            (Packet::Message { message, .. }, Some(id)) => agreement.passes((id, &other), message),
+            (Packet::Message { message, .. }, Some(id)) => {
+                agreement.may_deliver((id, &other), message)
+            }
             (Packet::Audit(_), _) => Ok(!own.is_open() && !other.is_open()),
             // By the time that the call is carried out, this server may be of another founding.
             (Packet::Call { .. }, _) => Ok(!own.is_open() || other.stage != Stage::Final),
             // An answer may open a session, which means something in this founding only.
-            (Packet::Answer { answer: Ok(_), .. }, _) => agreement.follow(&other).map(|_| true),
+            (Packet::Answer { answer: Ok(_), .. }, _) => {
+                agreement.adopt_final_charter(&other).map(|_| true)
+            }
             _ => Ok(true),
         };
-        passes.map_err(ConnectionError::Uncharted)
+        passes.map_err(ConnectionError::FoundingNotRecorded)
     }
 }
 
@@ -334,7 +342,7 @@ impl Drop for LinkFounding {
         *links -= 1;
         if *links == 0 {
             state.links.remove(&id);
-            state.see(id, None);
+            state.observe(id, None);
         }
     }
 }
@@ -353,7 +361,7 @@ impl fmt::Display for OtherFounding {
             id.map_or("a founding without an id".to_owned(), |id| format!("the founding {id}"))
         };
         let (own, other) = (name(self.own), name(self.other));
-        if self.is_untold && !self.is_client {
+        if self.is_unannounced && !self.is_client {
             return write!(
                 f,
                 "it does not say which founding of the cluster it is of, and this end is of {own}: \

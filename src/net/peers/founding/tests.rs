@@ -28,7 +28,7 @@ struct Founder {
     used: BTreeSet<Uuid>,
 }
 
-/// One end of a connection, and what is on the way to it: a standing, or else a message.
+/// One end of a connection, and what is on the way to it: a status, or else a message.
 struct End {
     link: LinkFounding,
     inbox: VecDeque<Result<Vec<u8>, Message>>,
@@ -91,9 +91,9 @@ impl World {
         if one == other || self.ends.contains_key(&(one, other)) {
             return;
         }
-        let standings = [one, other].map(|id| self.founders[&id].founding.standing());
+        let statuses = [one, other].map(|id| self.founders[&id].founding.status());
         for (at, to, [own, others]) in [(one, other, [0, 1]), (other, one, [1, 0])] {
-            let (own, others) = (standings[own].clone(), Standing::clone(&standings[others]));
+            let (own, others) = (statuses[own].clone(), FoundingStatus::clone(&statuses[others]));
             let Ok(link) = self.founders[&at].founding.admit(Some(to), own, others) else {
                 return self.disconnect(one, other);
             };
@@ -117,7 +117,7 @@ impl World {
     fn campaign(&mut self, id: ServerId) {
         let founder = self.founders.get_mut(&id).unwrap();
         // It would get no pre-votes.
-        if founder.founding.standing().charter.is_none() {
+        if founder.founding.status().charter.is_none() {
             return;
         }
         founder.term = founder.term.next();
@@ -144,7 +144,7 @@ impl World {
             Some(Ok(notice)) => link.take_notice(&notice).map(|_| None),
             Some(Err(message)) => {
                 let packet = Packet::Message { message, attachment: Attachment::Empty };
-                link.passes(&packet).map(|passes| passes.then_some(message))
+                link.may_deliver(&packet).map(|passes| passes.then_some(message))
             }
         };
         match passed {
