@@ -3,8 +3,8 @@
 //!
 //! The time counts from when the renewal was first applied, which is after it was sent. It is
 //! measured by the *fastest clock*, which runs as fast as the fastest server's, never slower than
-//! true time, and makes every jump forward. That is true time if all clocks are right, and leaves no
-//! fault of a clock under which nothing is checked. A guard must give up in time as long as the
+//! true time, and makes every jump forward. That is true time if all clocks are right, and leaves
+//! no fault of a clock under which nothing is checked. A guard must give up in time as long as the
 //! fastest clock has gained no more than [`MAX_DRIFT`] since the renewal.
 
 use std::collections::{BTreeMap, BTreeSet};

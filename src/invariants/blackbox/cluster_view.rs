@@ -96,7 +96,7 @@ impl<'a> ClusterView<'a> {
     pub(super) fn restart_monitor(
         &mut self,
         replayers: &[(&NodeReplayer, bool)],
-        newborn: &BTreeSet<ServerId>,
+        new_servers: &BTreeSet<ServerId>,
     ) {
         let members =
             replayers.iter().flat_map(|(replayer, _)| replayer.node.configuration().members());
@@ -130,7 +130,7 @@ impl<'a> ClusterView<'a> {
         self.muted.clear();
         self.under_way.clear();
         let here: BTreeSet<_> = replayers.iter().map(|(replayer, _)| replayer.node.id()).collect();
-        for server in members.iter().filter(|id| !here.contains(id) && !newborn.contains(id)) {
+        for server in members.iter().filter(|id| !here.contains(id) && !new_servers.contains(id)) {
             self.tell(&Fact::Unobserved { server: *server });
         }
         for (replayer, seen) in replayers {
@@ -144,7 +144,7 @@ impl<'a> ClusterView<'a> {
                 self.mute(server);
                 continue;
             }
-            self.found(replayer);
+            self.report_current_state(replayer);
             if !seen {
                 self.tell(&Fact::Unobserved { server });
             }
@@ -163,7 +163,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Tells the monitor the current state of a server.
-    fn found(&mut self, replayer: &NodeReplayer) {
+    fn report_current_state(&mut self, replayer: &NodeReplayer) {
         self.started(replayer);
         let (node, server) = (&replayer.node, replayer.node.id());
         self.under_way.extend(replayer.under_way().map(|write| (server, write)));

@@ -22,7 +22,7 @@
 //! | bytes | what |
 //! |---|---|
 //! | 4 | length |
-//! | 4 | CRC-32 of the block's number (8 bytes, from 0 on) and the length, begun with the file's own sum |
+//! | 4 | CRC-32 of the block's number (8 bytes, from 0) and length, begun with the header's sum |
 //! | 4 | CRC-32 of the records, begun with the one before |
 //! | length | records (`record.rs`), one behind the other; the first block is a checkpoint |
 //!

@@ -12,26 +12,26 @@ use jangada_raft::{Index, Message, Node, ServerId, Term, Time};
 
 use super::cluster_view::{ClusterView, SKEW};
 use super::file::Header;
+use super::lookahead::Lookahead;
 use super::reader::{Event, Gap, Recording, RecordingError, Stream};
 use super::record::{Record, RecordedInput, StateSummary, Step};
 use super::replayer::{Divergence, NodeReplayer};
 use super::report::{Difference, Report, ServerReport};
-use super::scout::Scout;
 use crate::Fact;
 
 /// For how long after a gap in a server's recording messages may arrive that it sent during the
 /// gap, in nanoseconds: they take up to a second, and clocks differ.
-const LATE: u64 = 1_000_000_000 + SKEW;
+const MAX_MESSAGE_DELAY: u64 = 1_000_000_000 + SKEW;
 /// A server without an event for this long, in nanoseconds, may have been paused. It then receives
 /// what was sent to it meanwhile.
-const STOPPED: u64 = 500_000_000;
+const PAUSE_THRESHOLD: u64 = 500_000_000;
 /// The most differences that the report names; further ones are only counted.
 const MAX_DIFFERENCES: usize = 20;
 
 struct Participant {
     server: ServerId,
     stream: Stream,
-    scout: Scout,
+    lookahead: Lookahead,
     next: Option<Event>,
     /// The Unix time of `next`, in nanoseconds.
     due: u64,
@@ -89,16 +89,16 @@ pub fn replay_watched(
     // A server that has lost its disk begins with an empty one, too. A server that may found the
     // cluster is assumed to be new.
     let founds = |node: &&Node| !node.is_recovering() || node.may_bootstrap();
-    let mut newborn = BTreeSet::new();
+    let mut new_servers = BTreeSet::new();
     for participant in participants.iter_mut().filter(|it| it.initial().filter(founds).is_some()) {
-        newborn.insert(participant.server);
+        new_servers.insert(participant.server);
         participant.seen_since = Some(0);
     }
     let cluster_view = ClusterView::new(servers, trace, begun);
     let mut join = Join {
         participants,
         waiting,
-        newborn,
+        new_servers,
         cluster_view,
         differences: Vec::new(),
         more: 0,
@@ -123,7 +123,7 @@ struct Join<'a> {
     /// have begun, the monitor would not know enough.
     waiting: BTreeSet<ServerId>,
     /// Servers that did nothing before their recordings.
-    newborn: BTreeSet<ServerId>,
+    new_servers: BTreeSet<ServerId>,
     cluster_view: ClusterView<'a>,
     differences: Vec<Difference>,
     /// How many differences are not named.
@@ -136,7 +136,7 @@ impl Participant {
         let mut participant = Self {
             server: recording.server(),
             stream: recording.stream(),
-            scout: Scout::new(recording),
+            lookahead: Lookahead::new(recording),
             next: None,
             due: 0,
             pause: (0, 0),
@@ -159,7 +159,7 @@ impl Participant {
             (Some(Event::Record(_, record)), Some(replayer)) => replayer.wall_at(record),
             _ => self.due,
         };
-        if self.due > before.saturating_add(STOPPED) {
+        if self.due > before.saturating_add(PAUSE_THRESHOLD) {
             self.pause = (before, self.due);
         }
         Ok(())
@@ -178,9 +178,9 @@ impl Participant {
     }
 
     /// Returns since when the message that the server receives next may have been in flight.
-    fn hears_from(&self) -> u64 {
+    fn in_flight_since(&self) -> u64 {
         let (stopped, went_on) = self.pause;
-        if self.due <= went_on.saturating_add(LATE) { stopped } else { self.due }
+        if self.due <= went_on.saturating_add(MAX_MESSAGE_DELAY) { stopped } else { self.due }
     }
 
     /// Returns the message that the server receives next, and the sender.
@@ -201,9 +201,9 @@ impl Join<'_> {
         let free = there().filter(|(_, participant)| !self.waits(participant));
         let earliest =
             |(_, participant): &(usize, &Participant)| (participant.due, participant.server);
-        let may_be_dark = || there().filter(|(_, participant)| !self.never_sent(participant));
+        let may_be_from_gap = || there().filter(|(_, participant)| !self.never_sent(participant));
         let first = free.min_by_key(earliest);
-        let first = first.or_else(|| may_be_dark().min_by_key(earliest));
+        let first = first.or_else(|| may_be_from_gap().min_by_key(earliest));
         first.or_else(|| there().min_by_key(earliest)).map(|(place, _)| place)
     }
 
@@ -212,7 +212,7 @@ impl Join<'_> {
     /// waited for only if the sender is going to send it.
     fn waits(&self, participant: &Participant) -> bool {
         let is_coming = |(sender, (_, message)): (usize, (ServerId, &Message))| {
-            self.participants[sender].scout.has_seen(participant.server, message)
+            self.participants[sender].lookahead.has_seen(participant.server, message)
         };
         self.never_sent(participant)
             || self.possible_sender(participant).zip(participant.awaits()).is_some_and(is_coming)
@@ -222,7 +222,7 @@ impl Join<'_> {
     /// in a gap.
     fn possible_sender(&self, participant: &Participant) -> Option<usize> {
         let (from, _) = participant.awaits()?;
-        if self.is_known(from, participant.hears_from()) || self.has_been_sent(participant) {
+        if self.is_known(from, participant.in_flight_since()) || self.has_been_sent(participant) {
             return None;
         }
         let place = self.participants.iter().position(|sender| sender.server == from)?;
@@ -238,7 +238,7 @@ impl Join<'_> {
             let until = self.participants[receiver].due.saturating_add(SKEW);
             if let Some(sender) = self.possible_sender(&self.participants[receiver]) {
                 let sender = &mut self.participants[sender];
-                sender.scout.advance(sender.file, until)?;
+                sender.lookahead.advance(sender.file, until)?;
             }
         }
         Ok(())
@@ -252,7 +252,7 @@ impl Join<'_> {
     /// Whether the participant receives a message next that was never sent, by a server whose
     /// messages are all known.
     fn never_sent(&self, participant: &Participant) -> bool {
-        let sent_from = participant.hears_from();
+        let sent_from = participant.in_flight_since();
         let known = participant.awaits().is_some_and(|(from, _)| self.is_known(from, sent_from));
         known && !self.has_been_sent(participant)
     }
@@ -261,7 +261,7 @@ impl Join<'_> {
     fn is_known(&self, server: ServerId, wall: u64) -> bool {
         let participant = self.participants.iter().find(|participant| participant.server == server);
         let since = participant.and_then(|participant| participant.seen_since);
-        since.is_some_and(|since| wall >= since.saturating_add(LATE) || since == 0)
+        since.is_some_and(|since| wall >= since.saturating_add(MAX_MESSAGE_DELAY) || since == 0)
     }
 
     fn advance(&mut self, place: usize) -> Result<(), RecordingError> {
@@ -314,11 +314,12 @@ impl Join<'_> {
         let participant = &mut self.participants[place];
         let replayer = NodeReplayer::new(header, checkpoint);
         let starts = header.part == 0;
-        let born = participant.replayer.is_none() && self.newborn.contains(&participant.server);
+        let born = participant.replayer.is_none() && self.new_servers.contains(&participant.server);
         let ended_well = std::mem::take(&mut participant.server_report.ended_well);
         // If the disk has changed since then, the server has run without a recording.
         let before = participant.replayer.as_ref().filter(|_| starts && ended_well);
-        let continues = before.is_some_and(|it| it.promised() == replayer.promised());
+        let continues =
+            before.is_some_and(|it| it.persistent_state() == replayer.persistent_state());
         participant.lost = false;
         // Even if its disk has not changed, it may have sent messages without a recording.
         participant.seen_since = Some(if born { 0 } else { header.wall });
@@ -350,7 +351,7 @@ impl Join<'_> {
             Some((participant.replayer.as_ref()?, participant.seen_since.is_some()))
         });
         let replayers: Vec<_> = replayers.collect();
-        self.cluster_view.restart_monitor(&replayers, &self.newborn);
+        self.cluster_view.restart_monitor(&replayers, &self.new_servers);
     }
 
     fn play(&mut self, place: usize, record: &Record, unsent: bool) {

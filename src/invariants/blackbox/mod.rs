@@ -31,12 +31,12 @@ mod file;
 mod fuzzing;
 mod hashes;
 mod join;
+mod lookahead;
 mod reader;
 mod record;
 mod recorder;
 mod replayer;
 mod report;
-mod scout;
 #[cfg(test)]
 mod tests;
 mod writer;

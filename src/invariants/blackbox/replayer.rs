@@ -77,7 +77,7 @@ impl NodeReplayer {
     }
 
     /// Returns what must survive a restart: term, vote and log.
-    pub(super) fn promised(&self) -> (Term, Option<ServerId>, Position, &Hashes) {
+    pub(super) fn persistent_state(&self) -> (Term, Option<ServerId>, Position, &Hashes) {
         let Self { node, hashes, .. } = self;
         (node.term(), node.voted_for(), node.last_log(), hashes)
     }

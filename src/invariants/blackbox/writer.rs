@@ -84,7 +84,7 @@ const QUEUE_BYTES: usize = 8 << 20;
 const RETRY: Duration = Duration::from_secs(1);
 /// How long the end of a recording waits for the disk. Tests must not depend on how busy the
 /// machine is.
-const LAST: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
+const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
 const SUFFIX: &str = ".box";
 
 impl WriterHandle {
@@ -145,7 +145,7 @@ impl WriterHandle {
         let (end, written) = channel();
         self.send(Item::End { _written: end });
         // Nothing is ever sent: the wait ends when the sender is dropped, or the time is over.
-        let _ = written.recv_timeout(LAST);
+        let _ = written.recv_timeout(FINAL_WRITE_TIMEOUT);
     }
 
     fn unwritten(&self) -> usize {

@@ -9,11 +9,11 @@
 //! locality of Herlihy and Wing). Properties of files keep the search short (see `search`). If it
 //! takes too long anyway, it ends with the verdict "undecided".
 
-mod books;
 mod locks;
 mod model;
 mod required_calls;
 mod search;
+mod search_state;
 #[cfg(test)]
 mod tests;
 
@@ -83,7 +83,7 @@ pub enum LinearizabilityError {
 const MAX_CONFIGURATIONS: usize = 1 << 20;
 /// The maximum number of configurations in the first search for each group of files, in addition to
 /// two per call.
-const FIRST_PATIENCE: usize = 1 << 13;
+const FIRST_SEARCH_BUDGET: usize = 1 << 13;
 
 /// Checks that every call on a file behaved as if it took effect at one instant between its
 /// invocation and its response (Herlihy and Wing 1990). A call with an unknown outcome may have
@@ -120,7 +120,7 @@ fn check_within(history: &History, most: usize) -> (Result<Summary, Linearizabil
     while left > 0 && !open.is_empty() {
         let mut undecided = Vec::new();
         for model in open {
-            let first = FIRST_PATIENCE + 2 * (model.answered.len() + model.unknown.len());
+            let first = FIRST_SEARCH_BUDGET + 2 * (model.answered.len() + model.unknown.len());
             match explain(&model, first.saturating_mul(factor), &mut left) {
                 Ok(true) => {}
                 Ok(false) => undecided.push(model),

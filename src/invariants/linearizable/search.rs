@@ -37,13 +37,13 @@ use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::NotLinearizable;
-use super::books::{Counters, Events, Unknowns, Visited, set};
 use super::model::{Effect, Model, Slot, Step};
 use super::required_calls::RequiredCalls;
+use super::search_state::{Counters, Events, Unknowns, Visited, set};
 
 /// The most contents, calls or files that are examined to decide whether to abandon a
 /// configuration.
-const SIGHT: usize = 64;
+const PRUNING_LIMIT: usize = 64;
 
 pub(super) struct Search<'m, 'h> {
     model: &'m Model<'h>,
@@ -350,7 +350,7 @@ impl<'m, 'h> Search<'m, 'h> {
 
     /// The first of these contents that are yet to be read.
     fn awaited_among(&self, ranks: Range<usize>) -> impl Iterator<Item = usize> {
-        self.awaited.range(ranks).copied().take(SIGHT)
+        self.awaited.range(ranks).copied().take(PRUNING_LIMIT)
     }
 
     /// The answered calls to try next, the one answered first at the end.
@@ -425,7 +425,7 @@ impl<'m, 'h> Search<'m, 'h> {
 
     /// The files to look at after the calls from `since` on were placed: all, if they are few.
     fn focus(&self, since: usize) -> Vec<usize> {
-        if self.slots.len() <= SIGHT {
+        if self.slots.len() <= PRUNING_LIMIT {
             return (0..self.slots.len()).collect();
         }
         let steps = self.trail[since..].iter().map(|placed| placed.step);
@@ -560,7 +560,7 @@ impl<'m, 'h> Search<'m, 'h> {
 
 /// Whether one of the first [`PRUNING_LIMIT`] items matches, or there are more items than that.
 fn may_have<T>(mut items: impl Iterator<Item = T>, is_such: impl FnMut(T) -> bool) -> bool {
-    items.by_ref().take(SIGHT).any(is_such) || items.next().is_some()
+    items.by_ref().take(PRUNING_LIMIT).any(is_such) || items.next().is_some()
 }
 
 fn slot_key(name: usize, slot: Slot) -> u128 {

@@ -12,7 +12,7 @@ use super::reader::{Event, Recording, RecordingError, Stream};
 use super::replayer::NodeReplayer;
 
 /// A second replay of a server, which goes on only when it is asked.
-pub(super) struct Scout {
+pub(super) struct Lookahead {
     server: ServerId,
     stream: Stream,
     replayer: Option<NodeReplayer>,
@@ -22,7 +22,7 @@ pub(super) struct Scout {
     view: ClusterView<'static>,
 }
 
-impl Scout {
+impl Lookahead {
     pub(super) fn new(recording: &Recording) -> Self {
         let (server, stream) = (recording.server(), recording.stream());
         Self { server, stream, replayer: None, reached: 0, view: ClusterView::default() }
