@@ -1,4 +1,6 @@
-//! A machine without its types, so that the laboratory and the console need not be generic.
+//! A [`Blueprint`] stands for a program's machine with its types erased. The laboratory and the
+//! console use it to build the machine and to convert its values from and to JSON, so that they
+//! need not be generic.
 
 use std::fmt;
 use std::rc::Rc;
@@ -34,7 +36,8 @@ struct Parts {
     answer_hash: fn(&[u8]) -> Option<StateHash>,
 }
 
-/// Is given the earlier program if a cluster has begun with that.
+/// Builds a copy of the machine. Its argument is the earlier program, if the cluster began with
+/// one.
 type Build = Box<dyn Fn(Option<&(Blueprint, Shapes)>) -> Box<dyn StateMachine> + Send + Sync>;
 
 struct Codec {
@@ -49,19 +52,22 @@ impl Codec {
 }
 
 impl Blueprint {
+    /// Returns the blueprint of `M`, without an observer.
     pub fn of<M: AnyMachine>() -> Self {
         Self::new::<M>(None, None)
     }
 
-    /// Every copy shows its state to `after_apply` after each command, and when it is restored.
+    /// Returns a blueprint whose copies pass their state to `after_apply` after each command and
+    /// each restore.
     pub fn observed<M: AnyMachine>(
         after_apply: impl Fn(&M::State) + Send + Sync + 'static,
     ) -> Self {
         Self::new::<M>(Some(Arc::new(after_apply)), None)
     }
 
-    /// As [`observed`](Self::observed), for an upgrade of an earlier program. Its copies show their
-    /// states only after entries that they apply while their own version is in force.
+    /// Returns an [`observed`](Self::observed) blueprint of an upgrade from the `earlier` program.
+    /// Its copies show their states only after entries that they apply while their own version is
+    /// in force.
     pub fn upgraded<M: AnyMachine>(
         earlier: Self,
         after_apply: impl Fn(&M::State) + Send + Sync + 'static,
@@ -101,14 +107,17 @@ impl Blueprint {
         }))
     }
 
+    /// Returns the name of the machine.
     pub fn name(&self) -> &'static str {
         self.0.name
     }
 
+    /// Returns the newest version that the machine's program knows.
     pub fn version(&self) -> u32 {
         self.0.version
     }
 
+    /// Whether the machine's entries carry the leader's time.
     pub fn uses_time(&self) -> bool {
         self.0.uses_time
     }
@@ -135,34 +144,42 @@ impl Blueprint {
         (self.0.build)(self.0.earlier.as_ref())
     }
 
+    /// Encodes a command that is given as JSON.
     pub fn command_from_json(&self, json: &str) -> Result<Bytes, String> {
         (self.0.command.from_json)(json)
     }
 
+    /// Encodes a reply that is given as JSON.
     pub fn reply_from_json(&self, json: &str) -> Result<Bytes, String> {
         (self.0.reply.from_json)(json)
     }
 
+    /// Encodes a query that is given as JSON.
     pub fn query_from_json(&self, json: &str) -> Result<Bytes, String> {
         (self.0.query.from_json)(json)
     }
 
+    /// Encodes an answer that is given as JSON.
     pub fn answer_from_json(&self, json: &str) -> Result<Bytes, String> {
         (self.0.answer.from_json)(json)
     }
 
+    /// Shows an encoded command as JSON.
     pub fn command_to_json(&self, command: &[u8]) -> String {
         (self.0.command.to_json)(command)
     }
 
+    /// Shows an encoded reply as JSON.
     pub fn reply_to_json(&self, reply: &[u8]) -> String {
         (self.0.reply.to_json)(reply)
     }
 
+    /// Shows an encoded query as JSON.
     pub fn query_to_json(&self, query: &[u8]) -> String {
         (self.0.query.to_json)(query)
     }
 
+    /// Shows an encoded answer as JSON.
     pub fn answer_to_json(&self, answer: &[u8]) -> String {
         (self.0.answer.to_json)(answer)
     }

@@ -1,4 +1,5 @@
-//! What a machine is told beside a command.
+//! A machine must be deterministic, so it cannot ask its environment for the time or the version.
+//! [`Context`] gives it both from the log, with the index of the entry, and lets it set an alarm.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -37,8 +38,8 @@ impl Default for Setting {
 }
 
 impl Setting {
-    /// Adds the setting to the hash of a state. That of a machine without versions and alarms stays
-    /// what release 0.1.0 computes.
+    /// Mixes the setting into the hash of a state. For a machine without versions and alarms, the
+    /// hash stays what release cfe76432 computes.
     pub(crate) fn mix_into(self, hash: u64) -> u64 {
         match (self.version, self.alarm) {
             (1, None) => hash,
@@ -87,14 +88,15 @@ impl<M: AnyMachine> Context<M> {
         Duration::from_millis(self.setting.time)
     }
 
-    /// Asks for a call of [`wake`](crate::Machine::wake) as soon as the [time](Self::time) is this or
-    /// later: before the first command of such a time, or else by an entry that the leader logs for
-    /// it.
+    /// Asks for a call of [`wake`](crate::Machine::wake) as soon as the [time](Self::time) is this
+    /// or later: before the first command of such a time, or else by an entry that the leader logs
+    /// for it.
     ///
     /// A machine has one alarm, which is the earliest time that it has asked for since it was last
     /// woken. So `wake` must ask again for the next thing that is due.
     pub fn wake_at(&mut self, time: Duration) {
-        // Not before the next millisecond, so that a machine that keeps asking cannot fill the log.
+        // The alarm is at least a millisecond ahead, so that a machine that keeps asking to be
+        // woken cannot fill the log.
         let time = milliseconds(time.max(self.time())).max(self.setting.time.saturating_add(1));
         self.setting.alarm = Some(self.setting.alarm.map_or(time, |earlier| earlier.min(time)));
     }

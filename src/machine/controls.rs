@@ -1,4 +1,6 @@
-//! What a machine shares with the thread of its server, which prepares entries and watches the clock.
+//! A machine may run on another thread than its server, and [`Controls`] is what the two share.
+//! Through it, a leader learns when the machine's alarm is due, and prepares each entry before
+//! logging it: it adds the time, and strikes out the commands that some server could not read.
 
 use std::panic::catch_unwind;
 use std::sync::atomic::Ordering::Relaxed;
@@ -35,7 +37,7 @@ pub struct Controls {
     is_new: AtomicBool,
     /// An earlier version that the cluster was in, and the commands that its program could read.
     earlier: Mutex<Option<(u32, Shape)>>,
-    /// Whether a node still runs that program, although it has this version.
+    /// Whether a node still runs the earlier program, even if that has the same version.
     has_elder: AtomicBool,
     is_pausing: AtomicBool,
     /// The commands that are not applied, because they panic.
@@ -70,7 +72,8 @@ impl Controls {
         self.version.load(Relaxed)
     }
 
-    /// The same, but for a cluster without a session the version at which it will begin.
+    /// The version in force or, if the cluster has had no session yet, the version at which it will
+    /// begin.
     pub fn effective_version(&self) -> u32 {
         let first = || lock(&self.earlier).as_ref().map_or(self.newest, |(version, _)| *version);
         if self.is_new.load(Relaxed) { first().max(self.version()) } else { self.version() }
@@ -84,8 +87,8 @@ impl Controls {
         }
     }
 
-    /// Says whether a node still runs the program that this one [succeeds](Self::succeed). A leader then
-    /// refuses what that cannot read, even if both have the same version.
+    /// Says whether a node still runs the program that this one [succeeds](Self::succeed). A leader
+    /// then refuses what that cannot read, even if both have the same version.
     pub fn set_elder(&self, is_running: bool) {
         self.has_elder.store(is_running, Relaxed);
     }
@@ -106,9 +109,9 @@ impl Controls {
         done
     }
 
-    /// Strikes from a request what some server may be unable to read. So all of them refuse the same
-    /// commands, whichever version they run.
-    fn strike(&self, entry: &Bytes, message: Message<'_>) -> Option<Bytes> {
+    /// Strikes from a request what some server may be unable to read. So all of them refuse the
+    /// same commands, whichever version they run.
+    fn strike_unreadable(&self, entry: &Bytes, message: Message<'_>) -> Option<Bytes> {
         let earlier = (self.version() < self.newest || self.has_elder.load(Relaxed))
             .then(|| lock(&self.earlier));
         let earlier = earlier.as_deref().and_then(Option::as_ref);
@@ -136,8 +139,9 @@ impl Controls {
         }
     }
 
-    /// A program of release 0.1.0 cannot read an entry with a time. So a cluster that has had entries
-    /// without one gets them when the version that uses them is in force.
+    /// Whether the leader must add its time to this message. A program of release cfe76432 cannot
+    /// read such an entry, so a cluster that has had entries without times gets them only once the
+    /// version that uses them is in force.
     fn needs_time(&self, message: Message<'_>) -> bool {
         self.uses_time
             && (self.has_times.load(Relaxed)
@@ -152,7 +156,8 @@ impl MachineControls for Controls {
         let Some(message) = Message::parse(&entry) else {
             return if backup::is_step(&entry) { entry } else { Bytes::new() };
         };
-        let (struck, needs_time) = (self.strike(&entry, message), self.needs_time(message));
+        let (struck, needs_time) =
+            (self.strike_unreadable(&entry, message), self.needs_time(message));
         let entry = struck.unwrap_or(entry);
         match needs_time && !entry.is_empty() {
             true => wire::timed((date().nanos() / NANOS_PER_MILLISECOND).max(0) as u64, &entry),

@@ -1,4 +1,5 @@
-//! Says what entries and outcomes are, for people.
+//! This module turns a machine's log entries into short texts for events and error messages, and
+//! tells whether an outcome is a refusal.
 
 use jangada_files::escape_control;
 

@@ -1,4 +1,5 @@
-//! Why a call of a client failed.
+//! Every call of a client fails with the same error type, which tells the caller why, and whether
+//! the command may have been applied nonetheless.
 
 use jangada_actors::{NotDone, RequestError};
 use jangada_raft::Refusal;
@@ -50,7 +51,8 @@ pub enum Error {
         /// The machine of this client.
         expected: &'static str,
     },
-    /// A [watch](crate::Watch) needs a change that no server has any more, or the state was replaced.
+    /// A [watch](crate::Watch) needs a change that no server has any more, or the state was
+    /// replaced.
     #[error(
         "the watch is at entry {next}, but the history of the servers begins at entry {oldest}: read \
          the state with `query_with_index` and watch from the next index, or watch from {oldest} and \
@@ -77,7 +79,8 @@ impl Error {
     }
 }
 
-/// The protocol has one refusal for a server that is overloaded, and for one that does not serve yet.
+/// Returns a hint to append to a `Busy` refusal. The protocol uses that refusal both for a server
+/// that is overloaded and for one that does not serve yet.
 fn hint(reason: &NotDone) -> &'static str {
     match reason {
         NotDone::Refused { refusal: Refusal::Busy, .. } => {

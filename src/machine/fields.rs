@@ -1,4 +1,5 @@
-//! Fields of a state that exist in some versions of a machine only.
+//! [`Since`] and [`Before`] mark the fields of a state that exist in only some versions of a
+//! machine, so that an old and a new program can store the same bytes during an upgrade.
 //!
 //! serde passes no argument down to a field. So the version for which a state is written, read,
 //! hashed or traced is a variable of the thread.
@@ -9,11 +10,12 @@ use std::ops::{Deref, DerefMut};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 thread_local! {
-    /// `None` whenever the program itself uses serde, which then sees all fields.
+    /// The version whose fields serde sees. It is `None` when the program itself uses serde, which
+    /// then sees all fields.
     static STORED_VERSION: Cell<Option<u32>> = const { Cell::new(None) };
 }
 
-/// Calls `work`, to which states look as they are stored while this version is in force.
+/// Calls `work`, during which serde sees only the fields that are stored in this version.
 pub(crate) fn as_of<T>(version: u32, work: impl FnOnce() -> T) -> T {
     struct Reset(Option<u32>);
     impl Drop for Reset {
@@ -25,11 +27,12 @@ pub(crate) fn as_of<T>(version: u32, work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// A field of the state that version `VERSION` of the machine has added. It dereferences to its value.
+/// A field of the state that version `VERSION` of the machine has added. It dereferences to its
+/// value.
 ///
-/// While an earlier version is in force, the field is in neither snapshots nor hashes, so the earlier
-/// program reads and computes the same. `apply` must not rely on it then: the field has its default
-/// value after each restore, and again when [`migrate`](crate::Machine::migrate) is called.
+/// While an earlier version is in force, the field is in neither snapshots nor hashes, so the
+/// earlier program reads and computes the same. `apply` must not rely on it then: the field has its
+/// default value after each restore, and again when [`migrate`](crate::Machine::migrate) is called.
 ///
 /// ```
 /// use jangada_machine::Since;
@@ -46,15 +49,16 @@ pub(crate) fn as_of<T>(version: u32, work: impl FnOnce() -> T) -> T {
 /// # Ok::<(), serde_json::Error>(())
 /// ```
 ///
-/// It is for the state and for records. Commands, replies, queries and answers travel between programs
-/// of both versions, and so can only gain variants.
+/// It is for the state and for records. Commands, replies, queries and answers travel between
+/// programs of both versions, and so can only gain variants.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Since<const VERSION: u32, T>(pub T);
 
-/// A field of the state that version `VERSION` of the machine has dropped: the reverse of [`Since`].
+/// A field of the state that version `VERSION` of the machine has dropped: the reverse of
+/// [`Since`].
 ///
-/// [`migrate`](crate::Machine::migrate) can still read it, and afterwards it has its default value. To
-/// change the type of a field, drop it, add another one, and move the contents there.
+/// [`migrate`](crate::Machine::migrate) can still read it, and afterwards it has its default value.
+/// To change the type of a field, drop it, add another one, and move the contents there.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Before<const VERSION: u32, T>(pub T);
 

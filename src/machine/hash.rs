@@ -1,5 +1,6 @@
-//! The hash of a state, from serde. Servers of different releases compare it, so it must not
-//! change.
+//! Servers compare hashes of their states to detect a machine that is not deterministic. This
+//! module computes the hash through serde, independently of the order of a `HashMap`. Servers of
+//! different releases compare it too, so the function must not change.
 
 use std::any::type_name;
 use std::fmt;
@@ -37,7 +38,8 @@ impl StateHash {
     /// `Vec` and `VecDeque`; not in maps, sets and other collections, where it may be an accident.
     pub fn of<T: Serialize + ?Sized>(value: &T) -> Self {
         let mut hasher = Hasher(Self::from(0));
-        // A value that fails does so on every server, but perhaps after other elements.
+        // A value that fails to serialize does so on every server, but perhaps after different
+        // elements, so the partial hash is discarded.
         value.serialize(&mut hasher).map_or(Self::from(0), |()| hasher.0)
     }
 
@@ -56,12 +58,13 @@ impl From<u64> for StateHash {
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct LastHash {
     value: u64,
-    /// How many more commands pay for it.
+    /// How many more commands may pass before the hash is computed again.
     owed: u64,
 }
 
 impl LastHash {
-    /// Counts commands that were applied, and computes the hash if it is due. Returns whether it was.
+    /// Counts commands that were applied, and computes the hash if it is due. Returns whether it
+    /// was.
     pub(crate) fn advance(&mut self, commands: u64, hash: impl FnOnce() -> StateHash) -> bool {
         let is_due = commands > self.owed;
         if is_due {

@@ -1,4 +1,5 @@
-//! A typed state machine of your own for jangada, with sessions and clients.
+//! This crate replicates a typed state machine of your own. The servers of `jangada-actors` know
+//! only bytes; it adds types, sessions and clients.
 //!
 //! Implement [`Machine`], and call it through a [`Client`]. Each command is applied once, whichever
 //! server crashes in between. Snapshots, and the hash by which servers compare their states, follow

@@ -1,4 +1,6 @@
-//! The traits that a program implements, and that clients and nodes are generic over.
+//! A program implements [`Machine`] for a state that it keeps in memory. [`AnyMachine`] covers both
+//! those machines and the ones on disk, and is what clients, nodes and simulations are generic
+//! over.
 
 use std::sync::Arc;
 
@@ -24,13 +26,13 @@ use crate::{threaded, value};
 /// `HashSet` is fine; but sandboxes and simulations compare replies byte by byte, so return ordered
 /// collections. A server whose state differs from that of the majority stops.
 ///
-/// **It applies one command at a time**, so commands and queries should take microseconds. The whole
-/// state is encoded for each snapshot, and now and then hashed, and commands wait meanwhile. In a
-/// `Node` the machine has a thread of its own, so that heartbeats do not. In a sandbox or a `Replica` it
-/// shares the thread of its server, which suits up to some 10 MiB.
+/// **It applies one command at a time**, so commands and queries should take microseconds. The
+/// whole state is encoded for each snapshot, and now and then hashed, and commands wait meanwhile.
+/// In a `Node` the machine has a thread of its own, so that heartbeats do not. In a sandbox or a
+/// `Replica` it shares the thread of its server, which suits up to some 10 MiB.
 ///
-/// **A panic** of a query is an error for its caller. A panic of a command stops the server, and names
-/// the command.
+/// **A panic** of a query is an error for its caller. A panic of a command stops the server, and
+/// names the command.
 ///
 /// **Values are encoded by [postcard](https://docs.rs/postcard)**, in at most
 /// [`MAX_VALUE_BYTES`](crate::MAX_VALUE_BYTES) each. It has no names of fields, and therefore does
@@ -39,12 +41,12 @@ use crate::{threaded, value};
 ///
 /// # Changing the program
 ///
-/// A new program replays the log of the old one, and runs beside it while the nodes are replaced. So it
-/// must do with every old command what the old program did. To change a rule, raise
-/// [`VERSION`](Self::VERSION), and follow the new rule only if [`Context::version`] says so. To change
-/// the state, use [`Since`](crate::Since), [`Before`](crate::Before) and [`migrate`](Self::migrate).
-/// Commands, replies, queries and answers can gain variants at the end of an enum, and
-/// `#[serde(alias = "old")]` declares a rename.
+/// A new program replays the log of the old one, and runs beside it while the nodes are replaced.
+/// So it must do with every old command what the old program did. To change a rule, raise
+/// [`VERSION`](Self::VERSION), and follow the new rule only if [`Context::version`] says so. To
+/// change the state, use [`Since`](crate::Since), [`Before`](crate::Before) and
+/// [`migrate`](Self::migrate). Commands, replies, queries and answers can gain variants at the end
+/// of an enum, and `#[serde(alias = "old")]` declares a rename.
 ///
 /// A `Node` checks all that: it refuses a program whose types would misread its data, and stops if
 /// the replay of its log has other results than were acknowledged.
@@ -54,12 +56,12 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
     const NAME: &'static str;
 
     /// The newest version of the machine that this program knows. A new cluster begins with it. Any
-    /// other stays at the version in force until it is raised (`Node::raise_version`), and until then
-    /// its nodes can go back to the earlier program.
+    /// other stays at the version in force until it is raised (`Node::raise_version`), and until
+    /// then its nodes can go back to the earlier program.
     const VERSION: u32 = 1;
 
-    /// Whether leaders put their time into each entry, for [`Context::time`] and [`wake`](Self::wake).
-    /// That costs a copy of the entry.
+    /// Whether leaders put their time into each entry, for [`Context::time`] and
+    /// [`wake`](Self::wake). That costs a copy of the entry.
     const USES_TIME: bool = false;
 
     /// What changes the state.
@@ -81,14 +83,14 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
         self.apply(command)
     }
 
-    /// Is called when the time has come that the machine has [asked for](Context::wake_at), at the same
-    /// place in the log on all servers.
+    /// Is called when the time has come that the machine has [asked for](Context::wake_at), at the
+    /// same place in the log on all servers.
     fn wake(&mut self, _context: &mut Context<Self>) {}
 
-    /// Is called when the version in force rises, once for each new [version](Context::version), at the
-    /// same place in the log on all servers. Before and after it, the state is
-    /// [restored](Self::restore) from a snapshot of itself. It is not called for the versions up to the one
-    /// at which the cluster was founded.
+    /// Is called when the version in force rises, once for each new [version](Context::version), at
+    /// the same place in the log on all servers. Before and after it, the state is
+    /// [restored](Self::restore) from a snapshot of itself. It is not called for the versions up to
+    /// the one at which the cluster was founded.
     fn migrate(&mut self, _context: &mut Context<Self>) {}
 
     /// Answers a query. Only one server does, and nothing is logged.
@@ -114,8 +116,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
     /// Returns the hash by which servers compare their states. The more it costs, the more
     /// commands pass until it is called again. Replies are compared after each of them.
     ///
-    /// Nodes keep these hashes, so another way to compute them needs a version like a new rule: choose
-    /// it by a [`Since`](crate::Since) field that [`migrate`](Self::migrate) sets.
+    /// Nodes keep these hashes, so another way to compute them needs a version like a new rule:
+    /// choose it by a [`Since`](crate::Since) field that [`migrate`](Self::migrate) sets.
     fn state_hash(&self) -> StateHash {
         StateHash::of(self)
     }
@@ -124,22 +126,22 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
 /// What clients, nodes and simulations are generic over. Every [`Machine`] is one; it cannot be
 /// implemented otherwise.
 pub trait AnyMachine: Sealed + Sized + 'static {
-    /// As [`Machine::NAME`].
+    /// The name of the machine. See [`Machine::NAME`].
     const NAME: &'static str;
-    /// As [`Machine::VERSION`].
+    /// The newest version that this program knows. See [`Machine::VERSION`].
     const VERSION: u32;
-    /// As [`Machine::USES_TIME`].
+    /// Whether entries carry the leader's time. See [`Machine::USES_TIME`].
     const USES_TIME: bool;
 
     /// What commands are applied to.
     type State: 'static;
-    /// As [`Machine::Command`].
+    /// What changes the state.
     type Command: Serialize + DeserializeOwned + Send + 'static;
-    /// As [`Machine::Reply`].
+    /// What a command returns.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
-    /// As [`Machine::Query`].
+    /// What reads the state.
     type Query: Serialize + DeserializeOwned + Send + 'static;
-    /// As [`Machine::Answer`].
+    /// What a query returns.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
     /// Builds an empty state machine that needs no directory.
@@ -179,6 +181,7 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     ) -> DiskResult;
 }
 
+/// Keeps other crates from implementing [`AnyMachine`].
 pub trait Sealed {}
 
 impl<M: Machine> Sealed for M {}
@@ -202,7 +205,7 @@ impl<M: Machine> AnyMachine for M {
         Arc::new(threaded::Opener(recipe))
     }
 
-    /// A machine that encodes its snapshots in another way knows best what it can read.
+    /// The shape is unknown if the machine encodes its snapshots itself, and is then not compared.
     fn stored_shape(examples: &[Vec<u8>]) -> Shape {
         let empty = M::default();
         let is_by_postcard = empty.snapshot().ok() == value::encode(&empty).ok();
@@ -231,7 +234,8 @@ impl<M: Machine> AnyMachine for M {
         Ok(())
     }
 
-    /// A server that has restarted lacks what is not stored, so all others must lose it, too.
+    /// Passes the state through a snapshot before and after the migration. A server that has
+    /// restarted lacks the fields that are not stored, so all others must lose them too.
     fn call_migrate(state: &mut M, context: &mut Context<M>, recipe: &Recipe<M>) -> DiskResult {
         *state = recipe.set_up(replicated::as_stored(state, context.version() - 1)?);
         state.migrate(context);

@@ -1,4 +1,6 @@
-//! How the states of one server's machine are made, and who looks at them.
+//! A server makes a new state for its machine at each start and each restore. A [`Recipe`] holds
+//! what it needs for that: the program's constructor and setup function, the controls, and the
+//! observer that a simulation may add.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,13 +9,13 @@ use crate::controls::Controls;
 use crate::disk::DiskResult;
 use crate::machine::AnyMachine;
 
-/// Is shown the state after each command, and when it is restored.
+/// A function that is called with the state after each command and each restore.
 pub(crate) type Observer<S> = Arc<dyn Fn(&S) + Send + Sync>;
 /// Makes the state that a machine begins with. One on disk is given its directory.
 type Make<S> = Arc<dyn Fn(&Path) -> DiskResult<S> + Send + Sync>;
 type Setup<S> = Arc<dyn Fn(&mut S) + Send + Sync>;
 
-/// What a program has said about the states of its machine.
+/// The functions that a program has given for making the states of its machine.
 #[doc(hidden)]
 pub struct Arguments<S> {
     /// Takes the place of `Default::default` or `DiskMachine::open`.
@@ -25,15 +27,17 @@ pub struct Arguments<S> {
 /// All that one server needs to make its machine. Clones share the controls.
 #[doc(hidden)]
 pub struct Recipe<M: AnyMachine> {
+    /// What the machine shares with the thread of its server.
     pub controls: Arc<Controls>,
-    /// Whether a machine on disk begins from the snapshot, as one in memory does, so that its replay
-    /// can be compared with what was acknowledged.
+    /// Whether a machine on disk begins from the snapshot, as one in memory does, so that its
+    /// replay can be compared with what was acknowledged.
     pub rebuilds: bool,
     pub(crate) arguments: Arguments<M::State>,
     pub(crate) observer: Option<Observer<M::State>>,
 }
 
 impl<M: AnyMachine> Recipe<M> {
+    /// Returns a recipe with new controls and no observer.
     pub fn new(arguments: Arguments<M::State>) -> Self {
         Self { controls: Controls::of::<M>(), rebuilds: false, arguments, observer: None }
     }

@@ -1,4 +1,5 @@
-//! A [`Machine`] with its sessions, as the state machine of a server.
+//! [`Replicated`] adapts a [`Machine`] in memory to the byte-level state machine that a server
+//! drives. It adds snapshots and state hashes to the instance that applies the entries.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub fn state_machine<M: Machine>() -> impl StateMachine {
 pub(crate) struct Replicated<M: Machine> {
     pub(crate) instance: Instance<M>,
     hash: LastHash,
-    /// Whether that is the hash of the state as it is now.
+    /// Whether `hash` is of the current state.
     is_hash_current: bool,
 }
 
@@ -61,10 +62,12 @@ impl<M: Machine> Replicated<M> {
         Ok(self.instance.outcome())
     }
 
-    /// Does what follows a raise, or else the founding of the cluster at a later version than 1.
+    /// Resets the hash after the version was raised, or the cluster was founded at a version above
+    /// 1.
     #[cold]
     fn begin_version(&mut self, is_founding: bool) {
-        // The hash is due at once, so that a migration which is not deterministic shows before a snapshot.
+        // The hash is due at once, so that a migration which is not deterministic shows before a
+        // snapshot.
         (self.hash, self.is_hash_current) = Default::default();
         if is_founding {
             // The state may be from a snapshot of version 1, which lacks the `Since` fields.
@@ -86,8 +89,8 @@ impl<M: Machine> Replicated<M> {
         self.instance.query(query).expect("invariant: a machine in memory returns no error")
     }
 
-    /// Returns a snapshot, and the encoded state in it. Before the log is dropped for it, that must be
-    /// [read back](read_back): if it could not be read, that would show too late.
+    /// Returns a snapshot, and the encoded state in it. The caller must [read that state
+    /// back](read_back) before the log is dropped, or an unreadable snapshot would show too late.
     pub(crate) fn encode(&self) -> Result<(Snapshot, Bytes), String> {
         let Instance { state, sessions, recipe, .. } = &self.instance;
         let setting = self.instance.setting();
@@ -138,7 +141,7 @@ fn cannot_be_stored<M: Machine>(reason: &dyn std::error::Error) -> String {
     )
 }
 
-/// That is how a state machine stops its server.
+/// Panics on an error, which is how a state machine stops its server.
 fn or_panic<T>(result: Result<T, String>) -> T {
     result.unwrap_or_else(|reason| panic!("{reason}"))
 }
@@ -203,7 +206,7 @@ impl<M: Machine> StateMachine for Replicated<M> {
 impl<M: Machine> Restorer<M> {
     pub(crate) fn add(&mut self, chunk: &[u8]) -> Result<(), String> {
         self.bytes.extend_from_slice(chunk);
-        // That of a file store may be larger than the memory.
+        // Refuse a foreign snapshot at its first chunk: a file store's may not fit into memory.
         snapshot::check_beginning(M::NAME, &self.bytes).map(|_| ())
     }
 

@@ -1,4 +1,6 @@
-//! Commands that an operator has ordered to be left out, because they make the machine panic.
+//! A committed command that makes the machine panic would stop every server at every start. An
+//! operator can therefore list commands to skip. This module names those commands, and holds a
+//! server's list.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,13 +15,14 @@ use jangada_net::lock;
 use jangada_raft::Index;
 use serde::{Deserialize, Serialize};
 
-/// Names one call of a machine, as `ENTRY.PLACE.CHECK`. The check is a hash of the entry and of both
-/// numbers, so that a mistyped name, or one from another cluster, skips nothing.
+/// Names one call of a machine, as `ENTRY.PLACE.CHECK`. The check is a hash of the entry and of
+/// both numbers, so that a mistyped name, or one from another cluster, skips nothing.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Skip {
     index: u64,
-    /// From 1 for commands; 0 is `wake`, and in an entry that raises the version, 1 is `migrate`.
+    /// The number of the command in its entry, from 1. Place 0 is `wake`, and in an entry that
+    /// raises the version, place 1 is `migrate`.
     place: usize,
     check: u16,
 }
@@ -32,7 +35,7 @@ pub struct Skips {
     has_any: AtomicBool,
     /// Whether another program has applied the current entry without a panic.
     is_applied_before: AtomicBool,
-    /// Where an operator lists them, if there is such a place.
+    /// The file in which an operator lists the skips, if the server has one.
     file: OnceLock<PathBuf>,
 }
 
@@ -44,19 +47,24 @@ impl Skip {
 }
 
 impl Skips {
+    /// Sets the file that the message of a panic tells the operator to edit.
     pub fn set_file(&self, file: PathBuf) {
         self.file.get_or_init(|| file);
     }
 
+    /// Sets whether another program has applied the current entry. If so, the message of a panic
+    /// advises going back to that program, and not skipping the command.
     pub fn set_applied_before(&self, is_applied: bool) {
         self.is_applied_before.store(is_applied, Relaxed);
     }
 
+    /// Adds calls that are to be left out.
     pub fn add(&self, skips: &[Skip]) {
         self.has_any.fetch_or(!skips.is_empty(), Relaxed);
         lock(&self.all).extend(skips);
     }
 
+    /// Returns all skips, in the order of the log.
     pub fn all(&self) -> Vec<Skip> {
         lock(&self.all).iter().copied().collect()
     }

@@ -1,12 +1,12 @@
-//! The snapshot of a machine in memory.
+//! This module encodes and parses the snapshot of a machine in memory, which has this layout:
 //!
 //! ```text
 //! snapshot = "jangada machine\n", ( 1, head | 2, head, setting ), state
 //! ```
 //!
-//! A machine at version 1 that has had no time keeps format 1, which release 0.1.0 reads. [`Head`] and
-//! [`Setting`] are encoded by postcard, and the state by the machine. Each begins a chunk, so the
-//! chunks of a state that has not changed are not stored again.
+//! A machine at version 1 that has had no time keeps format 1, which release cfe76432 reads.
+//! [`Head`] and [`Setting`] are encoded by postcard, and the state by the machine. Each begins a
+//! chunk, so the chunks of a state that has not changed are not stored again.
 
 use bytes::Bytes;
 use jangada_actors::StateSnapshot;

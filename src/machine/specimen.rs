@@ -1,4 +1,5 @@
-//! A copy of a machine outside any server, whose state a simulation may look at between two calls.
+//! A specimen is a copy of a machine that runs outside any server. A simulation feeds it a
+//! committed log one call at a time, so that it can inspect the state between any two calls.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::table::SessionTable;
 use crate::value;
 use crate::wire::{self, Item, Message};
 
-/// What an entry means for a machine. One entry may have several.
+/// One step that an entry makes a machine take. An entry may contain several.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Input<'a> {
     /// The cluster begins at this version.
@@ -26,6 +27,7 @@ pub enum Input<'a> {
     Time(u64),
     /// A command, with its place in the entry.
     Command(usize, &'a [u8]),
+    /// The version in force rises to this one.
     Raise(u32),
 }
 
@@ -58,14 +60,17 @@ pub fn inputs<'a>(log: impl Iterator<Item = (Index, &'a [u8])>) -> Vec<(Index, I
     inputs
 }
 
+/// Encodes a value as servers do.
 pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, String> {
     value::encode(value)
 }
 
+/// Decodes a value, which must take all of the bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     value::decode(bytes)
 }
 
+/// Shows an encoded value as JSON, or by its size if it has no such form.
 pub fn to_json<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> String {
     value::to_json::<T>(bytes)
 }
@@ -131,15 +136,18 @@ pub struct Specimen<M: AnyMachine> {
 }
 
 impl<M: AnyMachine> Specimen<M> {
+    /// Creates an empty machine. One on disk gets a temporary directory.
     pub fn new() -> DiskResult<Self> {
         let context = Context::of(Setting::default());
         Ok(Self { housed: (M::handling().open)()?, context, calls: 0 })
     }
 
+    /// Returns the state after the inputs so far.
     pub fn state(&self) -> &M::State {
         &self.housed.0
     }
 
+    /// Returns the context, which has the version in force and the alarm.
     pub fn context(&self) -> &Context<M> {
         &self.context
     }

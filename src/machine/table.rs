@@ -1,4 +1,5 @@
-//! Sessions, which apply each request once (Raft thesis, section 6.3).
+//! The session table makes sure that each request is applied once, however often a client retries
+//! it (Raft thesis, section 6.3).
 //!
 //! The table is that of the file store. A session has one request at a time, which acknowledges all
 //! before it, and may carry many commands. So a session keeps one outcome.
@@ -11,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::Outcome;
 
-/// The most sessions; one more expires the least recently used. Like the next, this determines
-/// what entries do, and is therefore part of the format.
+/// The most sessions; one more expires the least recently used. Like `MAX_KEPT_BYTES`, this
+/// determines what entries do, and is therefore part of the format.
 const MAX_SESSIONS: usize = 4096;
 /// The most bytes of all kept outcomes; beyond it, the sessions with the largest expire.
 const MAX_KEPT_BYTES: u64 = 64 << 20;
@@ -29,7 +30,7 @@ pub(crate) struct SavedSession {
     id: u64,
     last_used: u64,
     acknowledged: u64,
-    /// By serial number.
+    /// The outcomes that the session keeps, each with the serial number of its request.
     outcomes: Vec<(u64, Bytes)>,
 }
 
@@ -70,7 +71,8 @@ impl SessionTable {
         self.sessions.open(index.0, &self.limits);
     }
 
-    /// Returns whether a request is new, and begins its outcome. For any other, that is complete.
+    /// Returns whether a request is new. If so, this writes the head of its outcome, and otherwise
+    /// the whole outcome.
     pub(crate) fn admit(
         &mut self,
         index: Index,
@@ -86,7 +88,7 @@ impl SessionTable {
             }
             Ok(Some(known)) => outcome.extend_from_slice(&known),
             Err(Refusal::SessionExpired { .. }) => Outcome::Expired.put(outcome),
-            // Its client has given up on it, and sent the next one.
+            // The client has given up on this request, and has already sent the next one.
             Err(_) => Outcome::NotUnderstood.put(outcome),
         }
         false

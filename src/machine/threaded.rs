@@ -1,5 +1,6 @@
-//! A [`Machine`] on a thread of its own, so that its server sends heartbeats while the state is
-//! encoded, decoded or hashed. To the server, it is a machine on disk that begins empty at each start.
+//! In a node, a [`Machine`] runs on a thread of its own, so that its server goes on sending
+//! heartbeats while the state is encoded, decoded or hashed. To the server, it is a machine on disk
+//! that begins empty at each start.
 
 use std::path::Path;
 use std::thread;
@@ -53,7 +54,7 @@ impl<M: Machine> Replaceable for Open<M> {
         Self::open(Path::new(""), Uuid::nil(), recipe)
     }
 
-    /// The hashes go with the state.
+    /// Takes the other machine's state together with its hashes.
     fn with_state_of(self, mut other: Self) -> Result<Self, String> {
         let mut instance = self.machine.instance;
         instance.state = other.machine.instance.state;
@@ -108,7 +109,8 @@ impl<M: Machine> OpenMachine for Open<M> {
         }
         let checking = thread::Builder::new().name("jangada-check".to_owned()).spawn(check);
         let checking = checking.map_err(|error| format!("it cannot have a thread: {error}"))?;
-        // The snapshot ends with the verdict, so the log is kept until then.
+        // The result of the check is the last item of the snapshot, so the log is kept until the
+        // check has passed.
         let verdict = std::iter::once_with(move || {
             let checked = controls.pause_for(|| checking.join());
             checked.unwrap_or_else(|panic| Err(panic_text(&*panic))).err().map(Err)

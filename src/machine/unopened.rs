@@ -1,4 +1,5 @@
-//! A machine that has a thread of its own, as a [`StateMachine`], which cannot fail and has no directory.
+//! A server is configured with a [`StateMachine`], which has no directory and cannot fail to be
+//! built. [`Unopened`] takes that place for a machine that must be opened later, on its own thread.
 
 use std::cell::OnceCell;
 use std::marker::PhantomData;
@@ -36,7 +37,8 @@ impl<M: AnyMachine> Unopened<M> {
         Self::with(recipe.controls.clone(), M::opener(recipe))
     }
 
-    /// Returns one that has another opener, which wraps that of a recipe with these controls.
+    /// Returns a machine with a custom opener, which must wrap the opener of a recipe with these
+    /// controls.
     pub fn with(controls: Arc<Controls>, opener: Arc<dyn MachineOpener>) -> Self {
         Self { opener, controls, copy: OnceCell::new(), machine: PhantomData }
     }

@@ -1,4 +1,5 @@
-//! A program's values as bytes, and as JSON for people.
+//! This module encodes a program's commands, replies, queries and answers with postcard, limits
+//! their size, and converts them from and to JSON for people.
 
 use bytes::Bytes;
 use serde::Serialize;

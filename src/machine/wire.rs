@@ -1,14 +1,16 @@
-//! What clients send and servers answer. Entries are kept in logs, and outcomes in snapshots.
+//! This module defines the bytes that the clients of a machine send, and that its servers answer.
+//! Entries are kept in logs, and outcomes in snapshots.
 //!
-//! Format 2 adds entries for times and versions, and all else keeps format 1. So programs of release
-//! 0.1.0 understand a machine that uses neither, and stop at the first entry of one that does.
+//! Format 2 adds entries for times and versions, and all else keeps format 1. So programs of
+//! release cfe76432 understand a machine that uses neither, and stop at the first entry of one that
+//! does.
 //!
 //! ```text
 //! message = 0x7f, 1,      ( 0, name                     an entry that opens a session
 //!                         | 1, session, serial, item*   an entry with commands
 //!                         | 2, name, item?              a query
 //!                         | 3, ...                      a question to a node, not to its machine
-//!                         | 4, ...                      a long poll, which the server answers itself
+//!                         | 4, ...                      a long poll, answered by the server
 //!                         | 5, ...                      a query for a page of the history )
 //!         | 0x7f, 2,      ( 0, milliseconds, message    an entry with the time of its leader
 //!                         | 1, 0                        an entry for the sake of that time
@@ -50,32 +52,64 @@ pub(crate) const MAX_ITEM_HEAD_BYTES: usize = 4;
 /// An entry or a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Message<'a> {
-    Open { machine: &'a [u8], founds_at: Option<u32> },
-    Request { session: u64, serial: u64, commands: Items<'a> },
-    Query { machine: &'a [u8], query: Items<'a> },
+    /// An entry that opens a session.
+    Open {
+        /// The name of the client's machine.
+        machine: &'a [u8],
+        /// The version at which the cluster begins, if this is its first session.
+        founds_at: Option<u32>,
+    },
+    /// An entry with commands.
+    Request {
+        /// The id of the client's session.
+        session: u64,
+        /// The number of the request in its session. A retry has the same.
+        serial: u64,
+        /// The commands, in the order in which they are applied.
+        commands: Items<'a>,
+    },
+    /// A read, which is not logged.
+    Query {
+        /// The name of the client's machine.
+        machine: &'a [u8],
+        /// The query, or no item if the client only checks that it can read.
+        query: Items<'a>,
+    },
+    /// An entry that only carries the leader's time, so that a due alarm wakes the machine.
     Tick,
+    /// An entry that raises the version in force to this one.
     Raise(u32),
 }
 
 /// What a server answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome<'a> {
-    /// The index is where it was applied first. There is a reply for each command that was applied;
-    /// the others, at the end, were not.
+    /// The request was carried out. There is a reply for each command that was applied; any further
+    /// commands were not.
     Done {
+        /// The entry at which the request was first applied; 0 for a query.
         index: Index,
+        /// The replies, or the answer to a query.
         results: Items<'a>,
     },
+    /// The session of the request no longer exists.
     Expired,
+    /// The message names another machine than the server's.
     WrongMachine,
+    /// The server cannot parse the message, or the session has gone on to a later request.
     NotUnderstood,
 }
 
+/// One command, reply, query or answer in a message, or the reason why it is missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item<'a> {
+    /// The command or query could not be decoded, or was struck out or skipped.
     Unreadable,
+    /// The result exceeds the size limit.
     TooLarge,
+    /// The result could not be encoded.
     Unwritable,
+    /// The encoded value.
     Value(&'a [u8]),
 }
 
@@ -148,7 +182,7 @@ pub(crate) fn found(machine: &[u8], version: u32) -> Bytes {
 }
 
 fn second(kind: u8, number: u64, rest: &[u8]) -> Bytes {
-    // Of the exact size, which `Bytes` takes over without another allocation.
+    // Allocate the exact size, so that `Bytes` can take the vector over without allocating again.
     let digits = (u64::BITS - (number | 1).leading_zeros()).div_ceil(7) as usize;
     let mut bytes = Vec::with_capacity(3 + digits + rest.len());
     bytes.extend([MAGIC, SECOND_FORMAT, kind]);
@@ -201,6 +235,7 @@ fn named(kind: u8, machine: &str) -> Vec<u8> {
 }
 
 impl<'a> Outcome<'a> {
+    /// Returns the outcome that these bytes encode, if they are one.
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let [MAGIC, FORMAT, kind, rest @ ..] = bytes else { return None };
         match kind {

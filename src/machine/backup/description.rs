@@ -1,4 +1,6 @@
-//! What a backup says of itself.
+//! A backup begins with a description of the machine that it was taken from: its name, its version
+//! and the shapes of its types. Before an import, each server uses the description to check that
+//! its program can read the backup.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,10 +8,10 @@ use crate::context::Setting;
 use crate::machine::AnyMachine;
 use crate::shape::{Examples, Shapes};
 
-/// The most bytes of its JSON. With that, it fits into one chunk of a snapshot.
+/// The maximum size of a description as JSON, chosen so that it fits into one chunk of a snapshot.
 const MAX_BYTES: usize = 1000 << 10;
 
-/// It is stored as JSON, to which later releases may add fields.
+/// The metadata of a backup. It is stored as JSON, to which later releases may add fields.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Description {
     machine: String,
@@ -43,8 +45,8 @@ impl Description {
         serde_json::to_vec(self).expect("invariant: no map has keys that are not text")
     }
 
-    /// Checks that this program reads the state as it was meant. The types of commands and queries do
-    /// not matter, because a backup has none.
+    /// Checks that this program reads the state as it was meant. The types of commands and queries
+    /// do not matter, because a backup has none.
     pub(super) fn check<M: AnyMachine>(&self, on_disk: bool) -> Result<(), String> {
         let (name, own, version) = (M::NAME, M::VERSION, self.setting.version);
         let kind = |on_disk| if on_disk { "a `DiskMachine`" } else { "a `Machine`" };

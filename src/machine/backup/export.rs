@@ -1,4 +1,5 @@
-//! Reads an export from the machine of one server.
+//! A backup is taken by exporting the state of one server's machine. This module is the reading
+//! side: it asks the machine to begin an export, and fetches the state chunk by chunk.
 
 use bytes::Bytes;
 use jangada_actors::{Consistency, Proposer};
@@ -8,7 +9,8 @@ use serde::de::DeserializeOwned;
 use super::description::Description;
 use super::messages::{Question, parse_answer};
 
-/// An export that has begun. A machine has one at a time, and keeps it until it is [ended](Self::end).
+/// An export that has begun. A machine has one at a time, and keeps it until it is
+/// [ended](Self::end).
 #[doc(hidden)]
 pub struct Export(Proposer);
 
@@ -20,8 +22,8 @@ impl Export {
         Self(server)
     }
 
-    /// Begins with the state that the server has now, which must include the entry `at_least`. Returns
-    /// the description, as JSON.
+    /// Begins an export of the server's current state, which must include the entry `at_least`.
+    /// Returns the description, as JSON.
     pub async fn begin(&self, at_least: Index) -> Result<Bytes, String> {
         let (index, json): (_, Bytes) = self.ask(Question::BeginExport).await?;
         if index < at_least {
@@ -37,7 +39,7 @@ impl Export {
         Ok(self.ask(Question::NextChunk).await?.1)
     }
 
-    /// Lets the machine drop what it has kept.
+    /// Ends the export, so that the machine can release the state that it has kept for it.
     pub async fn end(&self) {
         // If this fails, the next export drops it.
         let _ = self.ask::<()>(Question::EndExport).await;

@@ -1,4 +1,6 @@
-//! Sends an import through the log, from any server.
+//! Any server can import a backup into its cluster. This module is the sending side: it has every
+//! member examine the backup, proposes the state in parts, and proposes the final entry once all
+//! members are ready. It also lets a leader abandon an import whose sender has gone.
 
 use std::time::Duration;
 
@@ -13,8 +15,8 @@ use tokio::time::{Instant, sleep};
 use super::messages::{Question, Step, parse_answer};
 use crate::wire::{self, Outcome};
 
-/// How long an entry may take, and how long a member may be down. Whatever waits for work on the whole
-/// state has one more second for each MiB.
+/// How long an entry may take, and how long a member may be down. Whatever waits for work on the
+/// whole state has one more second for each MiB.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a member may take to examine a description.
 const EXAMINE_WITHIN: Duration = Duration::from_secs(10);
@@ -29,18 +31,19 @@ const STALLED_LOOKS: u32 = 6;
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Imported {
-    /// The entry at which it has.
+    /// The index of the entry at which the import took effect.
     pub index: u64,
     /// The version that is in force.
     pub version: u32,
 }
 
+/// Why an import has failed.
 #[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ImportError {
-    /// It has not taken effect, and never will.
+    /// The import has not taken effect, and never will.
     Refused(String),
-    /// It may have taken effect, or may still.
+    /// The import may have taken effect, or may still.
     Unknown(String),
 }
 
@@ -117,8 +120,8 @@ async fn ask<T: DeserializeOwned>(
     }
 }
 
-/// Logs an entry, and also waits for a majority that is known to be down. Returns too whether an attempt
-/// without an answer may have been applied.
+/// Proposes an entry, and retries until the timeout even while a majority is known to be down. The
+/// flag in the result says whether an unanswered attempt may have been applied.
 async fn write(
     servers: &StateMachineClient,
     entry: Bytes,
@@ -194,7 +197,7 @@ impl Sender<'_> {
             let asked = Instant::now();
             match ask(self.servers, member, &Question::IsReady(self.id)).await? {
                 Some(true) => return Ok(()),
-                // One that is down fails at once, and one that is busy takes its time.
+                // A member that is down fails at once, whereas a busy one takes its time.
                 None if asked.elapsed() < Duration::from_secs(1) => {}
                 _ => seen = Instant::now(),
             }
@@ -221,8 +224,8 @@ impl Sender<'_> {
     }
 }
 
-/// While the server `own` leads, abandons each import whose sender has gone, which would stay in all
-/// snapshots. It never returns.
+/// While the server `own` leads, abandons each import whose sender has gone, which would stay in
+/// all snapshots. It never returns.
 #[doc(hidden)]
 pub async fn abandon_stalled_imports(
     servers: StateMachineClient,

@@ -1,4 +1,5 @@
-//! The entries of an import, and the queries of imports and exports.
+//! An import is a series of log entries, and both imports and exports also send queries to single
+//! servers. This module defines those messages and their encoding:
 //!
 //! ```text
 //! entry  = 0x7f, 2, 8, id, step
@@ -6,8 +7,8 @@
 //! answer = an outcome that is done, with one item: a result, whose error is a reason
 //! ```
 //!
-//! All after the first three bytes is encoded by postcard. The id of an import is a session that was
-//! opened for it. A program of release 0.1.0 answers the queries with "not understood".
+//! All after the first three bytes is encoded by postcard. The id of an import is a session that
+//! was opened for it. A program of release cfe76432 answers the queries with "not understood".
 
 use bytes::Bytes;
 use jangada_raft::Index;
@@ -23,7 +24,7 @@ const QUERY: [u8; 3] = [0x7f, 1, 8];
 /// An entry of an import. Each can be repeated.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Step {
-    /// Begins it, in place of any earlier one.
+    /// Begins the import, and abandons any earlier one.
     Begin {
         description: Bytes,
         replace: bool,
@@ -43,18 +44,19 @@ pub(super) enum Step {
 /// A query for one server.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Question {
-    /// Whether it would take a backup with this description.
+    /// Asks whether the server would accept a backup with this description.
     Examine {
         description: Bytes,
         replace: bool,
     },
-    /// Whether the candidate of this import is ready; an error if it never will be.
+    /// Asks whether the server has built the state of this import. The answer is an error if it
+    /// never will.
     IsReady(u64),
-    /// The import that is under way, if any: its id and its latest entry.
+    /// Asks for the id and the latest entry of the import that is under way, if there is one.
     Progress,
     /// Begins an export in place of any other. Its result is a description.
     BeginExport,
-    /// The next chunk of that export; none after the last.
+    /// Asks for the next chunk of the export. After the last chunk, the answer is `None`.
     NextChunk,
     EndExport,
 }

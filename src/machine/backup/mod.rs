@@ -1,18 +1,20 @@
-//! Exports the state of a machine, and imports one into a running cluster.
+//! Backups of a program's own machine are made by exporting its state, and restored by importing
+//! that state into a running cluster.
 //!
 //! An export is a [description](description::Description), and a snapshot without sessions.
 //!
 //! An import passes through the log, and changes nothing before its last entry:
 //!
 //! 1. Every member examines the description, and may refuse it.
-//! 2. The snapshot is logged in parts. Each server keeps them in a temporary file, and builds a second
-//!    machine of them, the candidate. If the backup is of an earlier version, that is migrated.
-//! 3. Every member is asked whether its candidate is sound. Only this answer depends on what a server
-//!    can decode; no outcome of an entry does.
+//! 2. The snapshot is logged in parts. Each server keeps them in a temporary file, and builds a
+//!    second machine of them, the candidate. If the backup is of an earlier version, that is
+//!    migrated.
+//! 3. Every member is asked whether its candidate is sound. Only this answer depends on what a
+//!    server can decode; no outcome of an entry does.
 //! 4. One entry gives the candidate's state to the machine, which keeps its sessions.
 //!
-//! The parts are in every snapshot that is taken meanwhile, so a server that restarts or falls behind
-//! builds its candidate again.
+//! The parts are in every snapshot that is taken meanwhile, so a server that restarts or falls
+//! behind builds its candidate again.
 //!
 //! | file | contents |
 //! |---|---|

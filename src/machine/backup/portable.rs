@@ -1,4 +1,6 @@
-//! Wraps a machine on its thread, and takes the entries and queries of imports and exports.
+//! [`Portable`] adds exports and imports to a machine, whether that is in memory or on disk. It
+//! wraps the machine on its thread, handles the entries and queries about backups itself, and
+//! passes all others on.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::iter;
@@ -34,10 +36,10 @@ pub(crate) trait Replaceable: OpenMachine + Sized + 'static {
 
     fn instance(&mut self) -> &mut Instance<Self::Machine>;
 
-    /// As [`OpenMachine::clear`].
+    /// Returns the machine with an empty state, as [`OpenMachine::clear`] does.
     fn emptied(self) -> Result<Self, String>;
 
-    /// Says whether what it commits from now on is to be discarded when it is opened again.
+    /// Sets whether the machine's further commits are discarded when it is opened again.
     fn set_provisional(&mut self, _is_provisional: bool) -> Result<(), String> {
         Ok(())
     }
@@ -58,16 +60,17 @@ impl Home {
     }
 }
 
-/// A machine that can export and import. The fields that use the machine or its directory are declared
-/// before it, so that they are dropped first.
+/// A machine that can export and import. The fields that use the machine or its directory are
+/// declared before it, so that they are dropped first.
 pub(crate) struct Portable<R> {
     /// The export that is being read.
     backup: RefCell<Option<ExportedChunks>>,
     staging: Option<Staging<R>>,
-    /// An export commits it, although it is a query. It is absent only while its state is exchanged.
+    /// The wrapped machine. It is in a cell because an export, which is a query, must commit it. It
+    /// is absent only while its state is exchanged.
     machine: RefCell<Option<R>>,
     home: Home,
-    /// The last command, unless it is committed.
+    /// The index of the last applied entry, unless the machine has committed it.
     uncommitted: Cell<Option<Index>>,
     /// The snapshots of a machine on disk that are being read.
     snapshots: RefCell<Vec<Weak<RefCell<ExportedChunks>>>>,
@@ -110,13 +113,14 @@ impl<R: Replaceable> Portable<R> {
     }
 
     /// Does work on a whole state, during which the machine does not count as stalled.
-    fn pausing<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+    fn without_stall_check<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let controls = self.machine_mut().instance().recipe.controls.clone();
         controls.pause_for(|| work(self))
     }
 
-    /// A staging is not durable. So a machine on disk that restarts before its end is built again from
-    /// the snapshot and the log, which have the staging.
+    /// Commits the machine, but only provisionally during an import. A staged import is not
+    /// durable, so a machine on disk that restarts meanwhile must be built again from the snapshot
+    /// and the log, which contain the import.
     fn save(&self, checkpoint: Checkpoint) -> Result<(), String> {
         self.uncommitted.set(None);
         self.with_machine(|machine| {
@@ -173,10 +177,10 @@ impl<R: Replaceable> Portable<R> {
                 staging.feed(&bytes);
             }
             Step::Seal if !progress.is_sealed => {
-                self.pausing(|this| this.staging.iter_mut().for_each(Staging::seal));
+                self.without_stall_check(|this| this.staging.iter_mut().for_each(Staging::seal));
             }
             Step::Abandon => self.staging = None,
-            // It has come before.
+            // The step is a repetition of an earlier one.
             Step::Begin { .. } | Step::Part { .. } | Step::Seal | Step::Finish => {}
         }
         Ok(())
@@ -200,7 +204,7 @@ impl<R: Replaceable> Portable<R> {
         let (length, is_sealed, last_entry) = (0, false, index.0);
         let progress =
             Progress { id, description, replace, version, time, length, is_sealed, last_entry };
-        // The candidates of both would have the same directory.
+        // Drop the earlier import first, because both candidates would use the same directory.
         self.staging = None;
         self.staging = Some(Staging::new(progress, &self.home, &recipe));
         Ok(())
@@ -221,7 +225,7 @@ impl<R: Replaceable> Portable<R> {
         };
         let is_replaced = matches!(verdict, Ok(Some(_)));
         match verdict {
-            Ok(Some(staging)) => self.pausing(|this| this.replace(index, staging))?,
+            Ok(Some(staging)) => self.without_stall_check(|this| this.replace(index, staging))?,
             Ok(None) => {}
             Err(refusal) => return self.pass(index).map(|()| answer::<()>(&Err(refusal))),
         }
@@ -231,7 +235,7 @@ impl<R: Replaceable> Portable<R> {
         Ok(match Outcome::parse(&outcome) {
             Some(Outcome::Done { index, .. }) => answer(&Ok(Imported { index: index.0, version })),
             _ if is_replaced => answer(&Ok(Imported { index: index.0, version })),
-            // The session has expired, so nobody knows.
+            // The session has expired, so it is unknown whether the import has taken effect.
             _ => outcome,
         })
     }
@@ -244,7 +248,7 @@ impl<R: Replaceable> Portable<R> {
             )
         })?;
         if R::IS_ON_DISK {
-            // These read from files that are about to be removed.
+            // Open exports and snapshots read from files that are about to be removed.
             self.backup.take();
             for snapshot in self.snapshots.take().iter().filter_map(Weak::upgrade) {
                 let rest = Spool::buffer(&self.home.directory, &mut snapshot.borrow_mut())?;
@@ -295,7 +299,7 @@ impl<R: Replaceable> Portable<R> {
         })
     }
 
-    /// Returns the description.
+    /// Begins an export of the state without its sessions, and returns the description.
     fn begin_export(&self, machine: &mut R) -> Result<Bytes, String> {
         let sessions = std::mem::take(&mut machine.instance().sessions);
         let chunks = machine.export();

@@ -1,4 +1,5 @@
-//! A temporary file without a name, which only grows.
+//! A spool is an unnamed, append-only temporary file. It holds the parts of an import, or the
+//! unread chunks of a snapshot, either of which may be too large for memory.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -10,7 +11,8 @@ use bytes::Bytes;
 use jangada_actors::ExportedChunks;
 use jangada_storage::MAX_CHUNK_BYTES;
 
-/// A clone keeps the length that the file had, and can be read while the file grows.
+/// An append-only temporary file. A clone keeps the length that the file had, and can be read while
+/// the file grows.
 #[derive(Clone)]
 pub(super) struct Spool {
     file: Rc<File>,
@@ -18,7 +20,7 @@ pub(super) struct Spool {
 }
 
 impl Spool {
-    /// Creates one on the disk of a machine's directory, which need not exist.
+    /// Creates a spool on the same disk as a machine's directory, which need not exist.
     pub(super) fn beside(directory: &Path) -> Result<Self, String> {
         let file = match directory.ancestors().find(|it| it.is_dir()) {
             Some(folder) => tempfile::tempfile_in(folder),
@@ -40,7 +42,7 @@ impl Spool {
         read.map(|()| bytes.into()).map_err(failed)
     }
 
-    /// Returns its bytes as chunks of the largest size.
+    /// Returns the contents in chunks of the maximum size.
     pub(super) fn into_chunks(self) -> impl Iterator<Item = Result<Bytes, String>> {
         let offsets = (0..self.length).step_by(MAX_CHUNK_BYTES);
         offsets

@@ -1,4 +1,6 @@
-//! An import that is under way. A snapshot that is taken meanwhile begins with it:
+//! While an import is under way, each server stages it: it keeps the parts in a temporary file, and
+//! builds a second machine from them, the candidate. A snapshot that is taken meanwhile begins with
+//! the staged import:
 //!
 //! ```text
 //! snapshot = "jangada import\n", 1, progress, has_bytes     one chunk, by postcard
@@ -25,13 +27,14 @@ use crate::{value, wire};
 const MAGIC: &[u8] = b"jangada import\n";
 const FORMAT: u8 = 1;
 
-/// What all servers agree on.
+/// The replicated part of an import's state, which is the same on all servers.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Progress {
     pub(super) id: u64,
     pub(super) description: Bytes,
     pub(super) replace: bool,
-    /// The version in force and the time when it began. An earlier backup is migrated to these.
+    /// The version in force and the time when the import began. An earlier backup is migrated to
+    /// these.
     pub(super) version: u32,
     pub(super) time: u64,
     /// The bytes of the snapshot so far, and whether those are all.
@@ -69,15 +72,15 @@ pub(super) fn clean_up<R: Replaceable>(home: &Home) {
     drop(Folder(R::IS_ON_DISK.then(|| home.of_candidate())));
 }
 
-/// Calls the program, whose panic counts as an error.
-fn contained<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+/// Runs code of the user's machine, and turns a panic into an error.
+fn catching_panics<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     let done = catch_unwind(AssertUnwindSafe(work));
     done.unwrap_or_else(|panic| Err(format!("the machine has panicked: {}", panic_text(&*panic))))
 }
 
 impl<R: Replaceable> Staging<R> {
     pub(super) fn new(progress: Progress, home: &Home, recipe: &Recipe<R::Machine>) -> Self {
-        let work = contained(|| {
+        let work = catching_panics(|| {
             Description::parse(&progress.description)?.check::<R::Machine>(R::IS_ON_DISK)?;
             clean_up::<R>(home);
             let folder = Folder(R::IS_ON_DISK.then(|| home.of_candidate()));
@@ -91,7 +94,7 @@ impl<R: Replaceable> Staging<R> {
 
     fn attempt(&mut self, step: impl FnOnce(&mut Work<R>) -> Result<(), String>) {
         if let Ok(work) = &mut self.work
-            && let Err(reason) = contained(|| step(work))
+            && let Err(reason) = catching_panics(|| step(work))
         {
             self.work = Err(reason);
         }
@@ -144,7 +147,7 @@ impl<R: Replaceable> Staging<R> {
         machine.with_state_of(candidate)
     }
 
-    /// Returns its part of a snapshot.
+    /// Returns the chunks that represent this import at the beginning of a snapshot.
     pub(super) fn chunks(&self) -> ExportedChunks {
         let spool = self.work.as_ref().ok().map(|work| work.spool.clone());
         let mut head = [MAGIC, &[FORMAT]].concat();
@@ -153,8 +156,8 @@ impl<R: Replaceable> Staging<R> {
         Box::new(head.chain(spool.into_iter().flat_map(Spool::into_chunks)))
     }
 
-    /// Reads the first chunk of a snapshot. If that has an import, returns it, and the number of its
-    /// bytes that follow.
+    /// Reads the first chunk of a snapshot. If that has an import, returns it, and the number of
+    /// its bytes that follow.
     pub(super) fn resume(
         chunk: &[u8],
         home: &Home,

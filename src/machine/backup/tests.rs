@@ -1,4 +1,4 @@
-//! Exports and imports in sandboxes, for both kinds of machine.
+//! These tests export and import backups in sandboxes, with machines in memory and on disk.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -431,7 +431,7 @@ fn another_kind_of_machine_and_a_program_that_cannot_import_are_refused() {
     with_cluster::<InMemory<1>, _>(1, async |cluster| {
         assert_has(&cluster.refusal(&backup, true).await, "a backup of a `DiskMachine`");
     });
-    // Without its wrapper, a machine answers as one of release 0.1.0 does.
+    // Without its wrapper, a machine answers as one of release cfe76432 does.
     let main = async {
         let options =
             SandboxOptions::default().with_state_machine(crate::state_machine::<InMemory<1>>);

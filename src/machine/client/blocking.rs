@@ -1,4 +1,5 @@
-//! The client for threads without an executor.
+//! [`BlockingClient`] and [`BlockingWatch`] are for threads without an async executor. Each of
+//! their methods runs its async counterpart, and blocks until that is done.
 
 use std::fmt;
 use std::time::Duration;
@@ -23,7 +24,7 @@ pub struct BlockingClient<M: AnyMachine>(pub(super) Client<M>);
 pub struct BlockingWatch<M: AnyMachine>(Watch<M>);
 
 impl<M: AnyMachine> BlockingClient<M> {
-    /// As [`Client::propose`].
+    /// Proposes a command, and blocks until its reply arrives. See [`Client::propose`].
     ///
     /// # Errors
     /// As [`Error`] says.
@@ -31,7 +32,7 @@ impl<M: AnyMachine> BlockingClient<M> {
         self.wait(self.0.propose(command))
     }
 
-    /// As [`Client::query`].
+    /// Returns the answer to a linearizable query. See [`Client::query`].
     ///
     /// # Errors
     /// As [`Error`] says.
@@ -39,7 +40,7 @@ impl<M: AnyMachine> BlockingClient<M> {
         self.wait(self.0.query(query))
     }
 
-    /// As [`Client::query_with`].
+    /// Returns the answer to a query with the given consistency. See [`Client::query_with`].
     ///
     /// # Errors
     /// As [`Error`] says.
@@ -51,7 +52,8 @@ impl<M: AnyMachine> BlockingClient<M> {
         self.wait(self.0.query_with(query, consistency))
     }
 
-    /// As [`Client::query_with_index`].
+    /// Returns the answer to a query, and the index of the state that gave it. See
+    /// [`Client::query_with_index`].
     ///
     /// # Errors
     /// As [`Error`] says.
@@ -63,7 +65,7 @@ impl<M: AnyMachine> BlockingClient<M> {
         self.wait(self.0.query_with_index(query, consistency))
     }
 
-    /// As [`Client::wait_for`].
+    /// Blocks until a query has an answer that `is_wanted`. See [`Client::wait_for`].
     ///
     /// # Errors
     /// As for [`Client::wait_for`].
@@ -88,12 +90,12 @@ impl<M: AnyMachine> BlockingClient<M> {
         self.wait_at_most(timeout, self.0.wait_for(query, is_wanted))
     }
 
-    /// As [`Client::watch`].
+    /// Follows the changes of the machine from this index on. See [`Client::watch`].
     pub fn watch(&self, from: u64) -> BlockingWatch<M> {
         BlockingWatch(self.0.watch(from))
     }
 
-    /// As [`Client::watch_from_now`].
+    /// Follows the changes of the machine from now on. See [`Client::watch_from_now`].
     ///
     /// # Errors
     /// As [`Error`] says.
@@ -101,13 +103,13 @@ impl<M: AnyMachine> BlockingClient<M> {
         self.wait(self.0.watch_from_now()).map(BlockingWatch)
     }
 
-    /// As [`Client::with_reads_at`].
+    /// Returns a clone whose queries this node answers. See [`Client::with_reads_at`].
     #[must_use]
     pub fn with_reads_at(&self, node: impl Into<ServerId>) -> Self {
         Self(self.0.with_reads_at(node))
     }
 
-    /// As [`Client::with_timeout`].
+    /// Returns a clone whose calls keep trying for this long.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self(self.0.with_timeout(timeout))
@@ -137,7 +139,7 @@ impl<M: AnyMachine> BlockingClient<M> {
 }
 
 impl<M: AnyMachine> BlockingWatch<M> {
-    /// As [`Watch::recv`].
+    /// Blocks until the next change, and returns it. See [`Watch::recv`].
     ///
     /// # Errors
     /// As for [`Watch::recv`].
@@ -145,7 +147,8 @@ impl<M: AnyMachine> BlockingWatch<M> {
         self.0.client.blocking().wait(self.0.recv())
     }
 
-    /// Like [`recv`](Self::recv), but returns `None` when the timeout is over. No change is lost then.
+    /// Like [`recv`](Self::recv), but returns `None` when the timeout is over. No change is lost
+    /// then.
     ///
     /// # Errors
     /// As for [`Watch::recv`].

@@ -1,5 +1,5 @@
-//! The task that does the work of a client and its clones, on the thread of their server or their
-//! connections.
+//! The driver is the task that does the work of a client and its clones. It runs on the thread of
+//! their server or their connections, and receives their calls through a channel.
 //!
 //! Commands that wait together become one entry. So the more callers there are, the less each of
 //! them costs in the log, on the network and in the session table.
@@ -26,7 +26,7 @@ use crate::error::Error;
 const MAX_QUEUED: usize = 1024;
 /// The driver takes no calls while it holds this many bytes of queries and of unsent commands.
 const MAX_HELD_BYTES: usize = 64 << 20;
-/// What a call counts beside its own bytes.
+/// The overhead that is counted for each call, in addition to the bytes of its value.
 const CALL_BYTES: usize = 2048;
 /// The most entries under way, and therefore sessions.
 const MAX_ENTRIES: usize = 16;
@@ -38,7 +38,7 @@ const MAX_BATCH_BYTES: usize = 64 << 10;
 /// How much too late a call may be given up: unsent commands are looked at this often, and those of
 /// an entry share the last of their deadlines.
 const PRECISION: Duration = Duration::from_millis(25);
-/// An instant cannot be arbitrarily far away.
+/// Timeouts are capped at this, so that computing a deadline cannot overflow.
 const MAX_TIMEOUT: Duration = Duration::from_secs(1 << 30);
 
 /// What a call asks for. A read may name the server that is to answer.
@@ -57,7 +57,8 @@ pub(super) enum Kind {
 /// What a caller hands to the driver.
 pub(super) struct Call {
     pub(super) value: Vec<u8>,
-    /// Tells whether it is the fault of its type if the server cannot read the value.
+    /// Decodes the value locally. If the server cannot read the value, this tells whether its type
+    /// is to blame.
     pub(super) check: fn(&[u8]) -> Result<(), Error>,
     pub(super) kind: Kind,
     pub(super) timeout: Duration,
@@ -72,7 +73,7 @@ pub(super) struct Handle {
     machine_thread: Arc<OnceLock<ThreadId>>,
 }
 
-/// The driver's end.
+/// The receiving end of the channel from the callers to the driver.
 pub(super) struct Inbox {
     calls: mpsc::Receiver<Call>,
     thread: Arc<OnceLock<ThreadId>>,
@@ -220,7 +221,8 @@ impl Driver {
                 Ok(done) => done.results().zip(&mut waiting).for_each(|(it, call)| call.finish(it)),
                 Err(error) => waiting.by_ref().for_each(|call| call.finish(Err(error.clone()))),
             }
-            // Those for whose replies the outcome had no space.
+            // The outcome had no space for the replies of the remaining commands, which were
+            // therefore not applied and are proposed again.
             calls = waiting.collect();
             next = if calls.is_empty() { self.next_batch() } else { Some((deadline, calls)) };
         }

@@ -1,4 +1,6 @@
-//! The typed client: a handle to a [`driver`], which sends through a [`SessionClient`].
+//! [`Client`] is how a program proposes commands to its machine and queries it. It only encodes
+//! values and passes them through a channel, which is why it is `Send`. At the other end, a
+//! [`driver`] task batches the calls and sends them through a [`SessionClient`].
 
 mod blocking;
 mod driver;
@@ -125,7 +127,8 @@ impl<M: AnyMachine> Client<M> {
         drop(command);
         let (result, received) = oneshot::channel();
         let (check, timeout) = (check_readable::<M::Command>, self.timeout);
-        // Not by `send`: each future that is nested in this one costs a write some 2 %.
+        // This repeats `send` instead of calling it, because each future that is nested in this one
+        // makes a write about 2 % more expensive.
         let call = Call { value, check, kind: Kind::Write, timeout, result };
         if let Err(refused) = self.driver.calls.try_send(call) {
             self.wait_for_space(refused).await?;
@@ -171,12 +174,12 @@ impl<M: AnyMachine> Client<M> {
     }
 
     /// Returns the first answer to a query that `is_wanted`. It asks at once, and again whenever an
-    /// entry has been applied since the last answer; each time as [`query`](Self::query) does. So it
-    /// misses no state that lasts, but may miss one that the next entry has already undone.
+    /// entry has been applied since the last answer; each time as [`query`](Self::query) does. So
+    /// it misses no state that lasts, but may miss one that the next entry has already undone.
     ///
-    /// It waits without a time limit, also while the cluster has no leader: wrap it in a timeout, or
-    /// drop it. All waiters of a client and its clones share one long poll, and those with equal queries
-    /// share their reads.
+    /// It waits without a time limit, also while the cluster has no leader: wrap it in a timeout,
+    /// or drop it. All waiters of a client and its clones share one long poll, and those with equal
+    /// queries share their reads.
     ///
     /// ```
     /// # use jangada_machine::{Client, Error, Machine};
@@ -213,13 +216,13 @@ impl<M: AnyMachine> Client<M> {
     }
 
     /// Follows the changes of the machine, from the entry with this index on: each command that was
-    /// applied, with its reply, each call of `wake`, and each raise of the version. A command that was
-    /// retried appears once, and one that never reached the machine does not appear.
+    /// applied, with its reply, each call of `wake`, and each raise of the version. A command that
+    /// was retried appears once, and one that never reached the machine does not appear.
     ///
-    /// The watch goes on after a change of leader, and at another server if one is lost. Each server
-    /// keeps at least its last 8 MiB of commands and replies, but none from before the state that it has
-    /// started with, restored from a snapshot, or imported. If no server has the next change, the watch
-    /// fails with [`Error::Behind`].
+    /// The watch goes on after a change of leader, and at another server if one is lost. Each
+    /// server keeps at least its last 8 MiB of commands and replies, but none from before the state
+    /// that it has started with, restored from a snapshot, or imported. If no server has the next
+    /// change, the watch fails with [`Error::Behind`].
     ///
     /// ```
     /// # use jangada_machine::{ChangeKind, Client, Consistency, Error, Machine};
@@ -238,8 +241,8 @@ impl<M: AnyMachine> Client<M> {
         Watch::new(self.clone(), from)
     }
 
-    /// Like [`watch`](Self::watch), from the present on: it has no command whose reply arrived before
-    /// this was called, and every one that is proposed after this has returned.
+    /// Like [`watch`](Self::watch), from the present on: it has no command whose reply arrived
+    /// before this was called, and every one that is proposed after this has returned.
     ///
     /// # Errors
     /// As [`Error`] says, but never [`Error::Unknown`].
@@ -248,14 +251,14 @@ impl<M: AnyMachine> Client<M> {
         Ok(self.watch(now.index.0 + 1))
     }
 
-    /// Returns a clone whose queries are answered by this node. The client of a node begins with that
-    /// node, and any other client with whichever server it has reached last.
+    /// Returns a clone whose queries are answered by this node. The client of a node begins with
+    /// that node, and any other client with whichever server it has reached last.
     ///
     /// A [stale](Consistency::Stale) query goes to no other node, and is retried there until its
-    /// timeout. For any other query, the node learns from the leader which entry it must have applied.
-    /// If it refuses, is down, or has not answered within 1 s, the leader or another node answers.
-    /// A [lease](Consistency::Lease) saves time only if the client knows that node to lead, as that of
-    /// a node does; otherwise the read is linearizable.
+    /// timeout. For any other query, the node learns from the leader which entry it must have
+    /// applied. If it refuses, is down, or has not answered within 1 s, the leader or another node
+    /// answers. A [lease](Consistency::Lease) saves time only if the client knows that node to
+    /// lead, as that of a node does; otherwise the read is linearizable.
     #[must_use]
     pub fn with_reads_at(&self, node: impl Into<ServerId>) -> Self {
         Self { reads_at: Some(node.into()), ..self.clone() }
@@ -287,8 +290,8 @@ impl<M: AnyMachine> Client<M> {
         received.await.map_err(|_| Error::Stopped)?
     }
 
-    /// Queues a call that the driver could not take at once. The future is boxed, because it is rare,
-    /// and would be most of the size of its caller's.
+    /// Queues a call that the driver could not take at once. The future is boxed, because it is
+    /// rare, and would be most of the size of its caller's.
     #[cold]
     fn wait_for_space(
         &self,

@@ -1,4 +1,6 @@
-//! Chooses the server that answers a read.
+//! This module chooses the server that answers a client's read. It prefers the server that the
+//! client has named, and falls back on the others if that one is slow or down, unless the read is
+//! stale.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,7 +14,8 @@ use tokio::time::{Instant, sleep};
 
 /// How long a read that another server could answer waits for the chosen one.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// When a server has let a read wait that long, only one read in this time tries it, until it answers.
+/// When a server has let a read wait that long, only one read in this time tries it, until it
+/// answers.
 const AVOID_FOR: Duration = Duration::from_secs(2);
 /// The pause before a server is asked again.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(25);
@@ -38,7 +41,8 @@ impl Reader {
         Self { servers, slow: RefCell::default() }
     }
 
-    /// Has a read answered by the `chosen` server. Unless it is stale, any other may stand in.
+    /// Sends a read to the `chosen` server. Unless the read is stale, another server may answer
+    /// instead.
     pub(super) async fn read(
         &self,
         query: Bytes,
@@ -48,12 +52,13 @@ impl Reader {
     ) -> Result<Response, NotDone> {
         match chosen {
             Some(server) if consistency == Consistency::Stale => {
-                return self.insist(server, &Request::Read(query, consistency), timeout).await;
+                return self.retry_at(server, &Request::Read(query, consistency), timeout).await;
             }
             // The leader is asked first anyway, and waited for as long as it leads.
             Some(server) if self.servers.leader() != Some(server) && self.may_try(server) => {
-                // Not by lease: a follower would wait for the next heartbeat to learn that the last
-                // entry is committed. For a linearizable read, the leader sends one at once.
+                // The read is made linearizable, because with a lease a follower would wait for the
+                // next heartbeat to learn that the last entry is committed. For a linearizable
+                // read, the leader sends one at once.
                 let request = Request::Read(query.clone(), Consistency::Linearizable);
                 let began = Instant::now();
                 match self.try_once(server, &request, PATIENCE.min(timeout / 2)).await {
@@ -68,7 +73,7 @@ impl Reader {
 
     /// Asks every server for a linearizable read, until one gives an answer that `is_wanted`. Those
     /// that do not answer are asked again until the timeout. Returns all answers, in their order.
-    pub(super) async fn canvass(
+    pub(super) async fn ask_all(
         &self,
         query: Bytes,
         timeout: Duration,
@@ -94,7 +99,7 @@ impl Reader {
     }
 
     /// Asks one server until it answers, or the time is over.
-    async fn insist(
+    async fn retry_at(
         &self,
         server: ServerId,
         request: &Request,

@@ -1,4 +1,6 @@
-//! The client's side of sessions, on one thread and without types.
+//! [`SessionClient`] is the client's half of exactly-once commands (Raft thesis, section 6.3). It
+//! opens sessions, numbers their requests, and retries under the same number. It stays on one
+//! thread, and handles values only as bytes.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -41,7 +43,7 @@ struct Session {
     serial: u64,
 }
 
-/// What a request has done.
+/// The outcome of a request that a server has carried out.
 pub(super) struct Done {
     pub(super) index: Index,
     outcome: Bytes,
@@ -62,6 +64,7 @@ impl SessionClient {
         Self { pinned: Some(server), ..self.clone() }
     }
 
+    /// Sets how long the calls of this client and its clones keep trying.
     pub fn set_timeout(&self, timeout: Duration) {
         self.shared.timeout.set(timeout);
     }
@@ -122,7 +125,8 @@ impl SessionClient {
                 self.shared.servers.repeat(Request::Write(entry), self.pinned, left).await;
             let outcome = answered.as_ref().map(|response| Outcome::parse(&response.answer));
             if outcome != Ok(Some(Outcome::Expired)) {
-                // If the request is still on its way, the next one shuts it out.
+                // The session can be used again: if this request is still on its way, the servers
+                // reject it once they have seen the next serial number.
                 self.shared.idle.borrow_mut().push(session);
             }
             return match outcome {
@@ -170,7 +174,7 @@ impl SessionClient {
         Ok(Session { id: opened.await?.index.0, serial: 0 })
     }
 
-    /// Sends what changes nothing of the machine.
+    /// Sends a request that does not change the machine's state, and so needs no session.
     async fn call(&self, request: Request, timeout: Duration) -> Result<Done, Error> {
         let (answered, _) = self.shared.servers.repeat(request, self.pinned, timeout).await;
         self.done(answered.map_err(Error::NotDone)?)

@@ -1,8 +1,8 @@
-//! The calls that want an answer from a later state than they have seen: those of `wait_for` and of
-//! watches. They have no time limit.
+//! Waiters are the calls of `wait_for` and of watches, which want an answer from a later state than
+//! they have seen. They have no time limit.
 //!
-//! All of them share one long poll, which returns when an entry has been applied. Those that then have
-//! the same question share one read.
+//! All of them share one long poll, which returns when an entry has been applied. Those that then
+//! have the same question share one read.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ use crate::value::decode;
 
 /// After this time without an answer, a poll begins anew, unless its callers are gone.
 const POLL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Servers of release 0.1.0 hold no poll, and are asked this often instead.
+/// Servers of release cfe76432 hold no poll, and are asked this often instead.
 const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a watch looks for a server that has the changes which the first one lacks.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -69,7 +69,8 @@ impl Waiters {
         (self.has_ended)()
     }
 
-    /// Answers a call by a linearizable read, as soon as there is an entry after the one it has `seen`.
+    /// Answers a call by a linearizable read, as soon as there is an entry after the one it has
+    /// `seen`.
     pub(super) fn add(
         self: &Rc<Self>,
         call: Call,
@@ -110,8 +111,8 @@ impl Waiters {
         }
     }
 
-    /// Polls for as long as a call is parked. The poll is linearizable, so that a server which is cut
-    /// off refuses it. It goes to the leader if that is known, which learns of an entry first.
+    /// Polls for as long as a call is parked. The poll is linearizable, so that a server which is
+    /// cut off refuses it. It goes to the leader if that is known, which learns of an entry first.
     async fn poll(self: Rc<Self>) {
         loop {
             self.parked.borrow_mut().retain(|(_, call)| !call.result.is_closed());
@@ -120,7 +121,7 @@ impl Waiters {
             }
             let poll = StateMachineActor::poll_after(self.known.get());
             match self.client.reader().read(poll, Linearizable, None, POLL_TIMEOUT).await {
-                // The reads of the calls tell them why.
+                // Release the calls, so that their own reads report the error to them.
                 _ if self.has_ended() => self.release(),
                 Err(reason) if is_final(reason) => self.release(),
                 Err(_) => sleep(RETRY_DELAY).await,
@@ -134,8 +135,8 @@ impl Waiters {
         }
     }
 
-    /// Reads for as long as calls have this question. A call takes only the answer to a read that has
-    /// begun after it came.
+    /// Reads for as long as calls have this question. A call takes only the answer to a read that
+    /// has begun after it came.
     async fn read(self: Rc<Self>, question: Question) {
         let mut calls = Vec::new();
         loop {
@@ -169,7 +170,7 @@ impl Waiters {
         }
         // Each server has its own history, and one that has restarted has little.
         let is_wanted = |it: &Response| lack(&page(it.clone())) == Lack::Nothing;
-        let others = reader.canvass(value.clone(), SEARCH_TIMEOUT, is_wanted).await;
+        let others = reader.ask_all(value.clone(), SEARCH_TIMEOUT, is_wanted).await;
         others.into_iter().map(page).fold(first, |best, it| std::cmp::min_by_key(best, it, lack))
     }
 }

@@ -1,4 +1,5 @@
-//! Follows the changes of a machine, a page of the history at a time.
+//! A [`Watch`] delivers the changes of a machine in the order of the log. It fetches them a page at
+//! a time from the history that each server keeps, and decodes them into [`Change`]s.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -31,7 +32,7 @@ pub struct Change<C, R> {
     pub is_last_of_entry: bool,
     /// The [time](crate::Context::time) at which it was applied, if the machine uses time.
     pub time: Option<Duration>,
-    /// What it is.
+    /// What was applied.
     pub kind: ChangeKind<C, R>,
 }
 
@@ -86,15 +87,15 @@ impl<M: AnyMachine> Watch<M> {
         Self { client, next, seen, fetch, pieces, command, has_ended }
     }
 
-    /// Returns the next change. It waits without a time limit, also while the cluster has no leader.
-    /// If the future is dropped, no change is lost.
+    /// Returns the next change. It waits without a time limit, also while the cluster has no
+    /// leader. If the future is dropped, no change is lost.
     ///
     /// # Errors
     /// - [`Error::Behind`] if no server that answers has the next change any more.
-    /// - [`Error::NotUnderstood`] if all servers that answer are of release 0.1.0.
+    /// - [`Error::NotUnderstood`] if all servers that answer are of release cfe76432.
     /// - [`Error::Stopped`] if the node of the client has stopped.
-    /// - [`Error::ResultLost`] in place of a command that this program cannot read, or whose reply is
-    ///   lost. Only after this error does the next call go on to the change that follows.
+    /// - [`Error::ResultLost`] in place of a command that this program cannot read, or whose reply
+    ///   is lost. Only after this error does the next call go on to the change that follows.
     pub async fn recv(&mut self) -> Result<ChangeOf<M>, Error> {
         poll_fn(|context| self.poll_recv(context)).await
     }

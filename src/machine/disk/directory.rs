@@ -1,13 +1,14 @@
-//! The directory of a machine on disk.
+//! Each machine on disk has a directory. Beside the machine's own files, it holds markers that tell
+//! after a crash whether those files are a complete state.
 //!
 //! | in it | what |
 //! |---|---|
 //! | `lock` | locked while the machine is open |
 //! | `state/` | the machine's own files |
 //! | `complete` | an empty file; without it, `state/` is being created, imported or removed |
-//! | `import/` | the same for the state of a backup, while that is imported |
-//! | `previous/` | the machine's own files, while a new program builds `state/` again from the log |
-//! | `obsolete/` | the same, while they are removed |
+//! | `import/` | a directory like this one, for a backup that is being imported |
+//! | `previous/` | the old state, while a new program builds `state/` again from the log |
+//! | `obsolete/` | the old state, while it is removed |
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -22,11 +23,11 @@ const OBSOLETE: &str = "obsolete";
 /// A larger state is not built again for a new program, because each upgrade would take too long.
 const MAX_REBUILT_BYTES: u64 = 256 << 20;
 
-/// A directory that nobody else uses.
+/// The directory of a machine, locked against other users.
 pub(super) struct Directory {
     path: PathBuf,
     is_complete: bool,
-    /// Whether no commit makes it complete.
+    /// Whether commits leave the state marked as incomplete, so that the next start discards it.
     is_provisional: bool,
     has_previous: bool,
     _lock: File,
@@ -94,7 +95,8 @@ impl Directory {
         self.is_complete
     }
 
-    /// Records that it has. If a crash undoes this, the state is only built again.
+    /// Records that the machine has committed a whole state. If a crash undoes this, the state is
+    /// only built again.
     pub(super) fn mark_complete(&mut self) -> io::Result<()> {
         if !self.is_provisional && !std::mem::replace(&mut self.is_complete, true) {
             File::create(self.path.join(COMPLETE))?;
@@ -139,7 +141,8 @@ fn bytes_in(path: &Path) -> io::Result<u64> {
     }
 }
 
-/// Returns whether there was something to remove.
+/// Treats the removal of a missing file as a success. Returns whether there was something to
+/// remove.
 fn removed(outcome: io::Result<()>) -> io::Result<bool> {
     match outcome {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),

@@ -1,4 +1,5 @@
-//! What is stored for a machine on disk beside its own data.
+//! Beside a disk machine's own data, jangada stores its sessions and its position in the log. This
+//! module encodes them for checkpoints and snapshots:
 //!
 //! ```text
 //! checkpoint = magic, format, head, cluster, index, fingerprint, setting?

@@ -1,4 +1,6 @@
-//! Machines that keep their state on disk.
+//! A program whose state is in a database of its own implements [`DiskMachine`]. Such a machine
+//! runs on its own thread, and commits the last applied index and the clients' sessions together
+//! with its data, so that each command takes effect once even across a crash.
 
 mod directory;
 mod format;
@@ -43,8 +45,9 @@ pub type DiskResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 ///
 /// **Its directory can always be built again** from the node's log and snapshot, which has a copy
 /// of the state. That happens if it is lost, behind the snapshot, or left from an unfinished
-/// import. One of another cluster or another log is refused. A node that starts with a new executable
-/// also builds a directory of up to 256 MiB again, to prove that its rules give the same replies.
+/// import. One of another cluster or another log is refused. A node that starts with a new
+/// executable also builds a directory of up to 256 MiB again, to prove that its rules give the same
+/// replies.
 ///
 /// **It must be deterministic**, as any machine, and its values are encoded in the same way. What
 /// the machine refuses is a reply; an `Err` is a failure of this node alone. A node whose replies
@@ -54,12 +57,15 @@ pub type DiskResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 /// survives a crash of its server and is lost with its disk. There, exports are compared, too:
 /// between servers, and before and after each restart and import.
 pub trait DiskMachine: Sized + 'static {
-    /// As [`Machine::NAME`](crate::Machine::NAME).
+    /// The name that tells this machine from others. See [`Machine::NAME`](crate::Machine::NAME).
     const NAME: &'static str;
-    /// As [`Machine::VERSION`](crate::Machine::VERSION). Until the raise, the earlier program must be
-    /// able to open the directory, or else that is to be removed before one goes back.
+    /// The newest version that this program knows; see
+    /// [`Machine::VERSION`](crate::Machine::VERSION). Until the version is raised, the earlier
+    /// program must be able to open the directory. If it cannot, remove the directory before going
+    /// back to that program.
     const VERSION: u32 = 1;
-    /// As [`Machine::USES_TIME`](crate::Machine::USES_TIME).
+    /// Whether entries carry the leader's time. See
+    /// [`Machine::USES_TIME`](crate::Machine::USES_TIME).
     const USES_TIME: bool = false;
 
     /// What changes the state.
@@ -91,14 +97,14 @@ pub trait DiskMachine: Sized + 'static {
         self.apply(command)
     }
 
-    /// As [`Machine::wake`](crate::Machine::wake).
+    /// Is called when the machine's alarm is due. See [`Machine::wake`](crate::Machine::wake).
     fn wake(&mut self, _context: &mut Context<OnDisk<Self>>) -> DiskResult {
         Ok(())
     }
 
-    /// Is called when the version in force rises, once for each new [version](Context::version), at the
-    /// same place in the log on all servers. It writes to the open transaction. A field of the records
-    /// that is [`Since`](crate::Since) that version must get its value here.
+    /// Is called when the version in force rises, once for each new [version](Context::version), at
+    /// the same place in the log on all servers. It writes to the open transaction. A field of the
+    /// records that is [`Since`](crate::Since) that version must get its value here.
     fn migrate(&mut self, _context: &mut Context<OnDisk<Self>>) -> DiskResult {
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! A [`DiskMachine`] with its sessions and its directory.
+//! This module opens a [`DiskMachine`] in its directory and drives it for a server. It applies
+//! entries, commits checkpoints, and converts between the machine's records and snapshots.
 
 use std::error::Error;
 use std::path::Path;
@@ -110,7 +111,8 @@ impl<D: DiskMachine> Open<D> {
             let saved = open.instance.state.checkpoint();
             match saved.map_err(failed::<D, _>("read its checkpoint", path)).map_err(advised)? {
                 Some(saved) => open.resume(&saved).map_err(advised)?,
-                // Its files were lost, or some of them.
+                // A complete state has a checkpoint, so the machine has lost some or all of its
+                // files.
                 None => return open.emptied(),
             }
         }
@@ -188,7 +190,7 @@ impl<D: DiskMachine> Replaceable for Open<D> {
         marked.map_err(failed::<D, _>("commit", self.directory.path()))
     }
 
-    /// Both are closed while the files move.
+    /// Closes both machines, moves the other's files into this one's directory, and opens them.
     fn with_state_of(mut self, other: Self) -> Result<Self, String> {
         let (theirs, own) = (other.directory.state(), self.directory.state());
         drop((other, self.instance.state));
@@ -258,7 +260,8 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         let mut collector = examples.in_states::<OnDisk<D>>(setting.version);
         let frames = records.map(move |record| {
             let record = record.map_err(failed::<D, _>("export a record", &path))?;
-            // The log is dropped for it. If it could not be read, that would show too late.
+            // Check now that the record can be read back, because the log is dropped once the
+            // snapshot is stored.
             let readable = as_of(setting.version, || {
                 value::encode(&record)
                     .and_then(|bytes| value::decode::<D::Record>(&bytes).map(|_| bytes))
@@ -276,7 +279,8 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
     fn import(&mut self, chunk: &Bytes) -> Result<(), String> {
         let what = "the snapshot";
         if self.import.is_none() {
-            // That of another machine would be taken for the beginning of a huge frame.
+            // Check the magic first: another machine's snapshot would look like the beginning of a
+            // huge frame.
             format::check_beginning(what, chunk.get(LENGTH_BYTES..).unwrap_or_default())?;
         }
         let mut import = self.import.take().unwrap_or_default();

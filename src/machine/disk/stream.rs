@@ -1,5 +1,6 @@
-//! A snapshot as a stream of frames, cut into chunks. A frame is its length, in four bytes with the
-//! lowest first, and that many bytes. Neither end holds more than a chunk and a frame.
+//! The snapshot of a machine on disk is a stream of frames, which this module cuts into chunks and
+//! joins again. A frame is its length, in four bytes with the lowest first, and that many bytes.
+//! Neither end holds more than a chunk and a frame.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use jangada_files::checksum;
@@ -19,7 +20,8 @@ pub(super) struct Chunks<F> {
 }
 
 impl<F: Iterator<Item = Result<Vec<u8>, String>>> Chunks<F> {
-    /// The `header` changes all the time, and shares its chunk with no other frame.
+    /// Begins a stream with `header`, which gets its own chunk because it differs in every
+    /// snapshot.
     pub(super) fn new(header: &[u8], frames: F) -> Result<Self, String> {
         let mut chunks = Self { frames, pending: BytesMut::new(), is_cut: true };
         chunks.add(header)?;

@@ -1,8 +1,10 @@
-//! The latest changes that one server has applied, for clients that follow them. The history is no
-//! part of the replicated state, and begins anew when the state is restored.
+//! Each server keeps a history of the latest changes that it has applied, from which it answers
+//! watches. The history is no part of the replicated state, and begins anew when the state is
+//! restored.
 //!
-//! Applying an entry only copies its bytes and its outcome. They are taken apart when a client asks.
-//! Its query has a [`Request`] after its head, and the outcome has a [`Page`] as its only item.
+//! Applying an entry only copies its bytes and its outcome. They are taken apart when a client
+//! asks. Its query has a [`Request`] after its head, and the outcome has a [`Page`] as its only
+//! item.
 
 use bytes::Bytes;
 use jangada_raft::Index;
@@ -17,7 +19,7 @@ const PAGE: [u8; 3] = [0x7f, 1, 5];
 const HALF_BYTES: usize = 8 << 20;
 /// A page ends when it has this many bytes. With the largest value on top, it fits into a message.
 const FULL_PAGE_BYTES: usize = 1 << 20;
-/// What a piece counts beside its value.
+/// The overhead that is counted for each piece, in addition to the bytes of its value.
 const PIECE_BYTES: usize = 40;
 
 /// A place in the history, which is the same on all servers: an entry, and one of its pieces.
@@ -44,7 +46,7 @@ pub(crate) enum Page {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Piece {
     pub(crate) at: Cursor,
-    /// In milliseconds since the Unix epoch; 0 if the log has no times.
+    /// The time of the entry in milliseconds since the Unix epoch, or 0 if the log has no times.
     pub(crate) time: u64,
     pub(crate) is_last_of_entry: bool,
     pub(crate) content: Content,
@@ -86,7 +88,8 @@ struct Record {
 enum Event {
     Wake,
     Raise(u32),
-    /// Where the entry begins in the bytes of its half, where its outcome begins, and where that ends.
+    /// Where the entry begins in the bytes of its half, where its outcome begins, and where that
+    /// ends.
     Request([u32; 3]),
 }
 
@@ -104,7 +107,7 @@ impl Default for History {
 }
 
 impl History {
-    /// Says that the state was restored as of this entry.
+    /// Empties the history, because the state was restored as of this entry.
     pub(crate) fn begin_after(&mut self, index: Index) {
         *self = Self { oldest: index.0 + 1, ..Self::default() };
     }
@@ -132,14 +135,14 @@ impl History {
     #[inline]
     fn half_for(&mut self, index: Index) -> &mut Half {
         if self.newer.bytes.len() + size_of_val(&self.newer.records[..]) >= HALF_BYTES {
-            self.turn_over(index);
+            self.forget_older_half(index);
         }
         &mut self.newer
     }
 
     /// Forgets the older half, unless this entry has begun in the newer.
     #[cold]
-    fn turn_over(&mut self, index: Index) {
+    fn forget_older_half(&mut self, index: Index) {
         if self.newer.records.last().is_some_and(|last| last.index == index.0) {
             return;
         }
@@ -213,8 +216,8 @@ impl Half {
     }
 }
 
-/// Returns the commands that have reached the machine, each followed by its reply. One that was struck
-/// or skipped counts as unreadable, and one that was left for the next entry has no result.
+/// Returns the commands that have reached the machine, each followed by its reply. One that was
+/// struck or skipped counts as unreadable, and one that was left for the next entry has no result.
 fn executed<'a>(commands: Items<'a>, results: Items<'a>) -> impl Iterator<Item = Content> {
     let value = |item| match item {
         Item::Value(value) => Some(Bytes::copy_from_slice(value)),

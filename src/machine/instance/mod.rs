@@ -1,4 +1,8 @@
-//! One copy of a machine of any kind. It takes entries and queries as bytes, and calls the program.
+//! An [`Instance`] is one server's copy of a machine, in memory or on disk. It decodes entries and
+//! queries, filters out repeated requests, calls the program's code, and encodes the results.
+//!
+//! A leader strikes out the commands that it cannot read before it logs them. A server that cannot
+//! read a committed command stops, because refusing it would make its state diverge.
 
 pub(crate) mod history;
 
@@ -36,7 +40,8 @@ pub(crate) struct Instance<M: AnyMachine> {
     /// The outcome of the last entry.
     outcome: Vec<u8>,
     last_executed: Option<(u64, u64)>,
-    /// How often the last entry has called the program, and the place of the last call, as in a `Skip`.
+    /// How often the last entry has called the program, and the place of the last call, as in a
+    /// `Skip`.
     calls: u64,
     place: usize,
 }
@@ -185,8 +190,8 @@ impl<M: AnyMachine> Instance<M> {
                 Item::Unreadable.put(&mut self.outcome);
                 continue;
             };
-            // A leader has read it, and so do all servers of that version: refusing it would be
-            // the beginning of another history.
+            // A leader could read this command, so the other servers apply it. Refusing it here
+            // would make the states diverge.
             let command =
                 decode(command).map_err(|why| unreadable::<M>(self.context.index, &why))?;
             let reply = M::call_apply(&mut self.state, command, &mut self.context);
@@ -221,7 +226,8 @@ impl<M: AnyMachine> Instance<M> {
         panic!("{message}; `{name}` was applying entry {index}, {call}{advice}")
     }
 
-    /// Returns the outcome of a query. If the program panics, the outcome says so.
+    /// Returns the outcome of a query. If the program panics, the outcome says so. Only a machine
+    /// on disk can return an error.
     ///
     /// # Errors
     /// That of a machine on disk.

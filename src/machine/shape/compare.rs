@@ -1,7 +1,8 @@
-//! Says why a program would misread what another one has written.
+//! This module compares the shapes of two programs' types, and explains where the new program would
+//! misread what the old one has written.
 //!
-//! Two shapes fit if they differ only in the names of types, in aliases, and in variants at the end of
-//! an enum. A value with a variant that its reader lacks is not misread: it cannot be decoded.
+//! Two shapes fit if they differ only in the names of types, in aliases, and in variants at the end
+//! of an enum. A value with a variant that its reader lacks is not misread: it cannot be decoded.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,8 @@ enum Kind {
 }
 
 impl Difference {
-    /// `next` is the version after the one in force.
+    /// Says how to make this change to the state safely. `next` is the version after the one in
+    /// force.
     pub(super) fn advice_for_state(&self, next: u32) -> String {
         let change = match self.kind {
             Kind::Added => format!("give the field the type `Since<{next}, _>`"),
@@ -66,7 +68,7 @@ struct Comparison<'a> {
 }
 
 impl Shape {
-    /// `what` names the value in an error.
+    /// Checks that this shape reads what `old` has written. `what` names the value in an error.
     pub(super) fn check_reads(&self, old: &Self, what: &str) -> Result<(), Difference> {
         let mut comparison = Comparison { new: self, old, seen: BTreeSet::new() };
         let compared = comparison.parts(&self.root, &old.root, "its type");
@@ -88,7 +90,7 @@ impl Shape {
 }
 
 impl Comparison<'_> {
-    /// `place` says where the parts are, as in "the field `id` of `Job`".
+    /// Compares two parts. `place` locates them for an error, as in "the field `id` of `Job`".
     fn parts(&mut self, new: &Part, old: &Part, place: &str) -> Result<(), Difference> {
         if let (Part::Type(new), Part::Type(old)) = (new, old)
             && !self.seen.insert((*new, *old))
@@ -150,7 +152,8 @@ impl Comparison<'_> {
     }
 }
 
-/// The elements of a tuple with their numbers, without `Since` and `Before` in versions that lack them.
+/// The elements of a tuple with their numbers, without `Since` and `Before` in versions that lack
+/// them.
 fn stored(parts: &[Part]) -> impl Iterator<Item = (usize, &Part)> {
     parts.iter().enumerate().filter(|(_, part)| !matches!(part, Part::Tuple(it) if it.is_empty()))
 }

@@ -1,7 +1,9 @@
-//! Collects real values for types that refuse every sample.
+//! Tracing a shape needs a valid value of some types, and a type may refuse every made-up sample.
+//! This module collects real values for those types.
 //!
-//! In `Set(AccountId, Role)`, tracing reaches `Role` only with a valid id. So the first id that a command
-//! or a snapshot has in that place is kept beside the shapes, and the next program is traced with it.
+//! In `Set(AccountId, Role)`, tracing reaches `Role` only with a valid id. So the first id that a
+//! command or a snapshot has in that place is kept beside the shapes, and the next program is
+//! traced with it.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -34,15 +36,17 @@ pub struct Collector {
 }
 
 impl Examples {
+    /// Returns the encoded examples, in the order in which they were added.
     pub fn all(&self) -> Vec<Vec<u8>> {
         lock(&self.0.0).clone()
     }
 
+    /// Returns the number of examples, without taking the lock.
     pub fn count(&self) -> usize {
         self.0.1.load(Relaxed)
     }
 
-    /// Returns whether the example is among them now.
+    /// Adds an example unless a limit forbids it. Returns whether it is in the collection now.
     pub fn add(&self, example: &[u8]) -> bool {
         let all = &mut *lock(&self.0.0);
         let is_known = all.iter().any(|it| it == example);
@@ -54,6 +58,7 @@ impl Examples {
         is_known || is_added
     }
 
+    /// Returns a collector for the commands of `M`.
     pub fn in_commands<M: AnyMachine>(&self) -> Collector {
         self.collector(Shape::of::<M::Command>, M::VERSION)
     }

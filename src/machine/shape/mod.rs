@@ -1,8 +1,9 @@
-//! The shapes of a machine's types: their fields and variants, by name and in order.
+//! The shape of a type is its fields and variants, by name and in order. It is traced from the
+//! type's `Deserialize`, so a program declares nothing.
 //!
-//! postcard stores neither names nor types, so a program would read two fields that have changed places
-//! without complaint. Nodes therefore keep the shapes that wrote their data, and compare them with
-//! those of each new program.
+//! postcard stores neither names nor types, so a program would read two fields that have changed
+//! places without complaint. Nodes therefore keep the shapes that wrote their data, and compare
+//! them with those of each new program.
 //!
 //! | file | contents |
 //! |---|---|
@@ -11,6 +12,12 @@
 //! | `examples.rs` | collects real values, where those are refused |
 //! | `compare.rs` | says why one shape cannot read what another wrote |
 //! | `variants/` | finds the variants in an encoded value |
+//!
+//! The comparison has limits. Two elements of a tuple that have the same type have no names to tell
+//! them apart. With `panic = "abort"`, only derived and standard types are given values, so a type
+//! behind any other in a tuple is not compared, and a `Deserialize` that unwraps the errors of its
+//! deserializer aborts the program at its start. The backup of a `DiskMachine` has only the real
+//! values that were known when the backup began; a snapshot before the first backup collects them.
 
 mod compare;
 mod examples;
@@ -31,7 +38,8 @@ pub use examples::{Collector, Examples};
 #[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Shapes {
-    /// Of the state or of a record; unknown if the machine encodes its snapshots itself.
+    /// The shape of the state or of a record. It is unknown if the machine encodes its snapshots
+    /// itself.
     pub(crate) state: Shape,
     pub(crate) command: Shape,
     reply: Shape,
@@ -54,7 +62,7 @@ pub struct Shape {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Part {
-    /// Tracing could not get there. It is taken to fit any other.
+    /// A part that tracing could not reach. It is assumed to fit any other.
     #[default]
     Unknown,
     /// A number, `bool`, `char`, `string`, `bytes` or `()`.
@@ -90,7 +98,8 @@ impl Shapes {
         Self::traced_with::<M>(version, Vec::new())
     }
 
-    /// Does the same with the help of [`Examples`].
+    /// Returns the shapes of `M` in this version, using these [`Examples`] for the types that
+    /// refuse made-up values.
     pub fn traced_with<M: AnyMachine>(version: u32, examples: Vec<Vec<u8>>) -> Self {
         Self {
             state: as_of(version, || M::stored_shape(&examples)),
@@ -102,7 +111,8 @@ impl Shapes {
         }
     }
 
-    /// Checks that `M` reads what a program with these shapes has written while this version was in force.
+    /// Checks that `M` reads what a program with these shapes has written while this version was in
+    /// force.
     ///
     /// # Errors
     /// The first difference, and what to do about it.
@@ -118,7 +128,7 @@ impl Shapes {
         checked.map_err(|it| format!("{}; {}", it.text, it.advice_for_message()))
     }
 
-    /// Does the same for the state alone.
+    /// Checks that `M` reads the state that a program with these shapes has stored in this version.
     pub(crate) fn check_state_read_by<M: AnyMachine>(&self, version: u32) -> Result<(), String> {
         let own = as_of(version, || M::stored_shape(&self.examples));
         let (checked, next) =

@@ -1,8 +1,9 @@
-//! Makes up values. To see an element of a tuple, a probe has to supply the elements before it.
-//! Types may validate those, so there are several samples to try.
+//! This module makes up values for tracing the shape of a type. To see an element of a tuple, a
+//! probe has to supply the elements before it. Types may validate those, so there are several
+//! samples to try.
 //!
-//! A type may also panic at a sample. Where that would abort the process, a cautious sample is used: it
-//! gives values only to serde's own and to derived code, which return errors.
+//! A type may also panic at a sample. Where that would abort the process, a cautious sample is
+//! used: it gives values only to serde's own and to derived code, which return errors.
 
 use std::any::type_name;
 
@@ -24,7 +25,8 @@ const TEXTS: [&str; 9] = [
 const BYTES: [usize; 4] = [16, 32, 20, 12];
 /// How many samples there are.
 pub(super) const SAMPLES: usize = TEXTS.len();
-/// An enum whose chosen variant contains the enum again would never end.
+/// The deepest nesting of a sample. Without a limit, the sample of a recursive enum might never
+/// end.
 const MAX_DEPTH: usize = 16;
 
 /// A deserializer that has a small value of any type.
@@ -46,8 +48,8 @@ impl Sample {
         seed.deserialize(Self { receiver: type_name::<T::Value>(), ..self })
     }
 
-    /// Returns the visitor, unless the sample is cautious and hand-written code would see its value. Such
-    /// code is the visitor itself, or converts the visitor's value to another type.
+    /// Returns the visitor, unless the sample is cautious and hand-written code would see its
+    /// value. Such code is the visitor itself, or converts the visitor's value to another type.
     fn admit<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V, Error> {
         let name = type_name::<V>();
         let is_serdes = name.trim_start_matches('<').starts_with("serde_core::de::impls::");

@@ -1,3 +1,6 @@
+//! These tests change types in the ways that programs do, and check which changes the comparison of
+//! shapes accepts and how it names the others.
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::num::NonZeroU32;

@@ -1,8 +1,9 @@
-//! Finds the shape of a type by watching what its `Deserialize` asks for.
+//! The tracer finds the shape of a type by watching what its `Deserialize` asks for.
 //!
-//! Each probe follows one path into the type, notes what is asked for at its end, and gives up with an
-//! error. So no value has to be completed, and a field that validates its input, such as a date, hides
-//! nothing behind it. Only in a tuple must a probe supply the elements before the one that it is after.
+//! Each probe follows one path into the type, notes what is asked for at its end, and gives up with
+//! an error. So no value has to be completed, and a field that validates its input, such as a date,
+//! hides nothing behind it. Only in a tuple must a probe supply the elements before the one that it
+//! is after.
 
 use std::any::type_name;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -38,8 +39,8 @@ enum Found {
 #[derive(Default)]
 struct Notes {
     found: Option<Found>,
-    /// The name of the struct or enum that was found, and the name of its visitor, which tells it from
-    /// all others.
+    /// The name of the struct or enum that was found, and the name of its visitor, which tells it
+    /// from all others.
     named: Option<(&'static str, &'static str)>,
     /// Tells the last field or variant on the path from its siblings, but not from its aliases.
     member: Option<u64>,
@@ -62,8 +63,8 @@ impl Shape {
         Self::traced::<T>(examples, cfg!(panic = "abort"))
     }
 
-    /// Traces a type. If that `is_cautious`, no hand-written code gets a value that it may panic at. Nor
-    /// does it get an example, which may be of another type.
+    /// Traces a type. If that `is_cautious`, no hand-written code gets a value that it may panic
+    /// at. Nor does it get an example, which may be of another type.
     pub(super) fn traced<T: DeserializeOwned>(examples: &[Vec<u8>], is_cautious: bool) -> Self {
         let examples = if is_cautious { &[] } else { examples };
         let deserialize = |probe: Probe<'_>| drop(T::deserialize(probe));
@@ -120,14 +121,15 @@ impl Tracer<'_> {
             Found::Variants(names) => Part::Variants(self.members(names, path)),
             Found::Fields(names) => {
                 let mut fields = self.members(names, path);
-                // `Since` and `Before`, in the versions that lack them.
+                // Drop the `Since` and `Before` fields that this version lacks.
                 fields.retain(|field| field.part != Part::Tuple(Vec::new()));
                 Part::Fields(fields)
             }
         }
     }
 
-    /// serde lists the aliases of a member beside its name.
+    /// Traces the fields or variants with these names. serde lists the aliases of a member beside
+    /// its name, so neighbours that lead to the same member are merged.
     fn members(&mut self, names: Names, path: &[usize]) -> Vec<Member> {
         let (mut members, mut previous) = (Vec::<Member>::new(), None);
         for (step, name) in names.iter().enumerate() {
@@ -163,8 +165,8 @@ fn give_up<T>() -> Result<T, Error> {
 }
 
 impl<'de> Probe<'de> {
-    /// Notes what was found if the path ends here. Otherwise returns the next step, and the probe for
-    /// the rest.
+    /// Notes what was found if the path ends here. Otherwise returns the next step, and the probe
+    /// for the rest.
     fn step(self, found: Found) -> Result<(usize, Self), Error> {
         let Some((step, path)) = self.path.split_first() else {
             self.notes.found = Some(found);

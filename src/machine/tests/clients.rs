@@ -1,4 +1,5 @@
-//! The client against a sandbox, in virtual time.
+//! These tests check the batching, retries and sessions of a client against a sandbox, in virtual
+//! time.
 
 use std::cell::Cell;
 use std::rc::Rc;

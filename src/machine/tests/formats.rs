@@ -1,4 +1,5 @@
-//! Logs and snapshots outlive the program, and servers of two releases compare their hashes.
+//! These tests pin the stored formats with golden files, because logs and snapshots outlive the
+//! program, and servers of two releases compare their hashes.
 
 use std::fmt::Write;
 use std::{env, fs};

@@ -1,4 +1,5 @@
-//! The hash of a state.
+//! These tests check that state hashes tell different states apart, and ignore the order of hash
+//! maps.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,5 @@
-//! A machine for the tests, and a way to apply entries to it by hand.
+//! The tests in this folder share a small machine, and helpers that apply entries to it without a
+//! server.
 
 #![expect(clippy::disallowed_types, reason = "programs keep hash maps in their states")]
 

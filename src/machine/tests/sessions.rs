@@ -1,4 +1,4 @@
-//! What entries do.
+//! These tests apply entries to a machine directly, and check its sessions and outcomes.
 
 use jangada_actors::StateMachine;
 use proptest::prelude::{any, proptest};

@@ -1,4 +1,4 @@
-//! The clients on other threads and runtimes than their server's, in real time.
+//! These tests use clients from other threads and runtimes than their server's, in real time.
 
 use std::sync::{Arc, mpsc};
 use std::thread;

@@ -1,4 +1,5 @@
-//! The time of the leader, and alarms.
+//! These tests check that a machine gets its time from the leader, and is woken when its alarm is
+//! due.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Two versions of a machine that apply one log.
+//! These tests give one log to two versions of a machine, before and after the version is raised.
 
 use super::*;
 use crate::{Before, Context, Since};

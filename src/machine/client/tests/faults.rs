@@ -1,4 +1,4 @@
-//! Watchers and waiters amid the faults that a seed draws.
+//! This test checks that watches miss no change and that waiters wake, under random faults.
 
 use std::cell::RefCell;
 

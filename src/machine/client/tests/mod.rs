@@ -1,4 +1,5 @@
-//! Reads, waiters and watches against a sandbox, in virtual time.
+//! The tests in this folder run a client's reads, waiters and watches against a sandbox in virtual
+//! time. This file has the machine and the setup that they share.
 
 mod faults;
 mod reads;
@@ -167,7 +168,7 @@ impl DiskMachine for Filed {
     }
 }
 
-/// Answers as a server of release 0.1.0 does, which knows neither polls nor pages.
+/// Answers as a server of release cfe76432 does, which knows neither polls nor pages.
 struct Released(Box<dyn StateMachine>);
 
 impl StateMachine for Released {

@@ -1,4 +1,4 @@
-//! Which server answers.
+//! These tests check which server answers a query, also when the chosen one lags or is down.
 
 use super::*;
 

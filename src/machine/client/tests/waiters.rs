@@ -1,4 +1,4 @@
-//! Waiting for an answer.
+//! These tests check when `Client::wait_for` wakes, and how many reads its callers cause.
 
 use super::*;
 

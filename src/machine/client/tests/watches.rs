@@ -1,4 +1,4 @@
-//! Following the changes.
+//! These tests check which changes a watch delivers, and which errors it reports.
 
 use std::future::poll_fn;
 use std::pin::Pin;

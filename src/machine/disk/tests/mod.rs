@@ -1,4 +1,5 @@
-//! A machine on disk that shows what is done to it, and the tests that need no server.
+//! This file has a disk machine that records what is done to it, and the tests of opening and
+//! importing that need no server.
 
 #[cfg(feature = "tcp")]
 mod replicas;

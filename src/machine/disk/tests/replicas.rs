@@ -1,4 +1,5 @@
-//! Machines on their own threads.
+//! These tests run disk machines on their own threads in replicas, where they block, fail and
+//! exchange snapshots.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -153,7 +154,8 @@ fn blocked_machines_delay_no_heartbeat_and_no_stop() {
             _ = cluster.propose(append(session, 1, "block")) => panic!("it has passed the gate"),
             () = until(async || (GATE.0.lock().unwrap().0 == 3).then_some(())) => {}
         }
-        // No thread but this one runs now, so time can be virtual, and the computer's load irrelevant.
+        // No thread but this one runs now, so time can be virtual, and the computer's load
+        // irrelevant.
         time::pause();
         sleep(Duration::from_secs(2)).await;
         let term = async || servers[0].handle().observe().await.unwrap().raft.term;

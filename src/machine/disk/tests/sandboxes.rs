@@ -1,4 +1,5 @@
-//! Restarts and snapshots, in virtual time and under the eyes of the monitor.
+//! These tests restart disk machines and send them snapshots in a sandbox, in virtual time and with
+//! the invariants checked.
 
 use jangada_actors::{ClockKind, Order, Sandbox, SandboxOptions, Servers, run};
 use jangada_raft::ServerId;

@@ -1,8 +1,9 @@
-//! Names values by their variants, as `Ack` or `Err(Expired)`, for the reports of a simulation.
+//! The report of a simulation groups commands and replies by kind, such as `Ack` or `Err(Expired)`.
+//! This module finds the kind of an encoded value, and lists all kinds of a type.
 //!
 //! The kind of a value is its variant, followed by the kind of its content if that is an enum, an
-//! option or a `bool`. A command or a reply that is a struct has the kind of its first enum. The kind of
-//! any other value is empty.
+//! option or a `bool`. A command or a reply that is a struct has the kind of its first enum. The
+//! kind of any other value is empty.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +14,17 @@ use crate::shape::{Member, Part, Shape, Shapes};
 const MAX_DEPTH: usize = 4;
 
 impl Shapes {
+    /// Returns the shape of the machine's commands.
     pub fn command(&self) -> &Shape {
         &self.command
     }
 
+    /// Returns the shape of the machine's replies.
     pub fn reply(&self) -> &Shape {
         &self.reply
     }
 
+    /// Returns the shape of the state, or of a record if the machine is on disk.
     pub fn state(&self) -> &Shape {
         &self.state
     }
@@ -29,12 +33,12 @@ impl Shapes {
 impl Shape {
     /// Returns all kinds that a value can have.
     pub fn kinds(&self) -> Vec<String> {
-        self.kinds_of(self.telling_part().1, 0)
+        self.kinds_of(self.part_with_kind().1, 0)
     }
 
     /// Returns the kind of an encoded value.
     pub fn kind_of(&self, mut value: &[u8]) -> String {
-        let (before, part) = self.telling_part();
+        let (before, part) = self.part_with_kind();
         match before.iter().try_for_each(|part| self.walk(part, &mut value, 0)) {
             Ok(()) => self.kind_in(part, value, 0),
             Err(_) => String::new(),
@@ -58,7 +62,7 @@ impl Shape {
     }
 
     /// Returns the part that decides the kind, after those that are encoded before it.
-    fn telling_part(&self) -> (Vec<&Part>, &Part) {
+    fn part_with_kind(&self) -> (Vec<&Part>, &Part) {
         let mut parts: Vec<_> = match self.resolve(&self.root).0 {
             Part::Fields(fields) => fields.iter().map(|field| &field.part).collect(),
             Part::Tuple(parts) => parts.iter().collect(),

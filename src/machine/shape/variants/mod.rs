@@ -1,5 +1,5 @@
-//! Walks through a value in postcard's encoding, to see whether an older program could read it, or
-//! whether it leads to a part that tracing has not reached.
+//! This module walks through a postcard-encoded value, guided by a shape. That shows whether an
+//! older program could read the value, and whether it contains a part that tracing has not reached.
 
 mod kinds;
 
@@ -13,7 +13,7 @@ enum End {
     UnknownVariant,
     /// The shape does not say how long the next part is.
     Lost,
-    /// The same, and the part follows an element with this encoding.
+    /// The length of the next part is unknown, and that part follows an element with this encoding.
     LostBehind(Vec<u8>),
 }
 
@@ -83,7 +83,8 @@ fn number(bytes: &mut &[u8]) -> Result<usize, End> {
     Ok(number)
 }
 
-/// Elements that outnumber the bytes are empty, and have no variant.
+/// Reads the length of a collection, capped at the number of remaining bytes. If there are more
+/// elements than bytes, they are empty and contain no variant.
 fn count(bytes: &mut &[u8]) -> Result<usize, End> {
     Ok(number(bytes)?.min(bytes.len()))
 }
