@@ -1,4 +1,5 @@
-//! Completion of the word at the cursor.
+//! This module completes the word at the cursor of the prompt. It takes the candidates from the
+//! table of keywords, and from the servers, files and variables that exist.
 
 use jangada_actors::MESSAGE_KINDS;
 use jangada_invariants::Property;
@@ -14,12 +15,13 @@ use super::{Bound, glossary, why};
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
 pub struct CompletionContext {
+    /// The servers that exist.
     pub servers: Vec<ServerId>,
     /// The files' names and uuids.
     pub files: Vec<String>,
     /// The names of the clients that have asked for locks.
     pub holders: Vec<String>,
-    /// Without the `$`.
+    /// The names of the variables, without the `$`.
     pub variables: Vec<String>,
 }
 

@@ -1,4 +1,5 @@
-//! A cursor over one line, which the parser reads from left to right.
+//! The parser reads a line from left to right through a [`Cursor`], which resolves quotes, escapes
+//! and variables as it goes.
 //!
 //! There is no separate tokenizer, because the meaning of a character depends on the keyword before
 //! it: `->` connects two servers but may occur in a file's name, and the text of an `append` is
@@ -232,7 +233,7 @@ impl<'a> Cursor<'a> {
         what: &str,
         parse: impl Fn(&str) -> std::result::Result<T, String>,
     ) -> Result<(T, Token)> {
-        /// `150 ms .. 300 ms`.
+        /// The number of words in the longest value, such as `150 ms .. 300 ms`.
         const MOST_WORDS: usize = 5;
         let mut token = self.next_word(what)?;
         let mut best = (parse(&token.text), token.clone());

@@ -1,5 +1,5 @@
-//! Canonical text of statements, which parses back to the same value. That of orders is in
-//! `actors/order/text.rs`.
+//! Every statement has a canonical text, which parses back to the same value and is what saved
+//! scenarios consist of. This module writes it, except for orders, which `jangada-actors` formats.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;

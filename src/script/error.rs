@@ -1,4 +1,5 @@
-//! Parse errors, with what a person needs to correct the line.
+//! A [`ParseError`] carries what a person needs to correct a line: what is wrong, where in the
+//! line, and how the keyword is used.
 
 use std::ops::Range;
 
@@ -20,7 +21,7 @@ const QUOTED: usize = 40;
 pub struct ParseError {
     /// What is wrong.
     pub message: String,
-    /// Where, as a range of bytes in the line.
+    /// The position of the mistake, as a range of bytes in the line.
     pub span: Range<usize>,
     /// The usage of the keyword, with an example.
     pub hint: Option<String>,

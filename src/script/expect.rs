@@ -1,4 +1,5 @@
-//! The keywords that may follow `expect`, and their parsers.
+//! An `expect` statement asserts something about the cluster or about the outcome of a command.
+//! This module has the keywords that may follow `expect`, and their parsers.
 
 use jangada_actors::Servers;
 use jangada_invariants::Property;
@@ -372,7 +373,8 @@ fn violated(c: &mut Cursor<'_>) -> Result<Statement> {
     expected_state(c, ClusterState::Violated(Some(*property)))
 }
 
-/// A second `not` is refused before it is parsed, so that a line of many cannot exhaust the stack.
+/// Parses the condition after `expect not`. A second `not` is refused before it is parsed, so that
+/// a line of many cannot exhaust the stack.
 fn not(c: &mut Cursor<'_>) -> Result<Statement> {
     if let Ok(next) = c.clone().next_word("a condition")
         && next.text.eq_ignore_ascii_case("not")

@@ -1,4 +1,5 @@
-//! Parsers of the file commands.
+//! These functions parse the arguments of the file commands, such as `load`, `append` and `batch`.
+//! The table of keywords says which function follows which word.
 
 use jangada_actors::Consistency;
 use jangada_files::MAX_BATCH;
@@ -38,7 +39,7 @@ pub(super) fn load(c: &mut Cursor<'_>) -> Result<FileCommand> {
     load_arguments(c).map(FileCommand::Load)
 }
 
-/// `PATH [as NAME] [replace] [if revision NUMBER]`.
+/// Parses `PATH [as NAME] [replace] [if revision NUMBER]`.
 pub(super) fn load_arguments(c: &mut Cursor<'_>) -> Result<Load> {
     let path = path(c)?;
     let name = c.optional("as", name)?;
@@ -139,7 +140,7 @@ pub(super) fn change(c: &mut Cursor<'_>, rule: &str) -> Result<FileCommand> {
     }
 }
 
-/// `[at INDEX|bytes FROM..TO [revision NUMBER]]`.
+/// Parses `[at INDEX|bytes FROM..TO [revision NUMBER]]`.
 fn view(c: &mut Cursor<'_>) -> Result<FileView> {
     if c.eat_keyword("at") {
         return value::index(c).map(FileView::At);
@@ -164,12 +165,12 @@ fn revision(c: &mut Cursor<'_>, least: u64) -> Result<u64> {
     value::number(c, "a revision", least, u64::MAX)
 }
 
-/// `[linearizable|lease|stale]`.
+/// Parses `[linearizable|lease|stale]`.
 pub(super) fn consistency(c: &mut Cursor<'_>) -> Consistency {
     c.eat_one_of(&value::CONSISTENCIES).unwrap_or_default()
 }
 
-/// `[if revision NUMBER]`.
+/// Parses `[if revision NUMBER]`.
 fn condition(c: &mut Cursor<'_>) -> Result<Option<u64>> {
     c.optional("if", |c| {
         if c.eat_keyword("revision") {
@@ -183,8 +184,8 @@ fn condition(c: &mut Cursor<'_>) -> Result<Option<u64>> {
     })
 }
 
-/// `watch`, or `watch files [from INDEX] [for DURATION]`, where `files` is optional before `from`
-/// and `for`.
+/// Parses `watch`, or `watch files [from INDEX] [for DURATION]`, where `files` is optional before
+/// `from` and `for`.
 pub(super) fn watch(c: &mut Cursor<'_>) -> Result<Statement> {
     let files = c.eat_keyword("files");
     let from = c.optional("from", value::index)?;
@@ -195,12 +196,12 @@ pub(super) fn watch(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::WatchFiles(WatchFiles { from, time }))
 }
 
-/// `FILE TEXT` or `FILE @PATH`, which a condition may follow.
+/// Parses `FILE TEXT` or `FILE @PATH`, which a condition may follow.
 pub(super) fn file_and_content(c: &mut Cursor<'_>) -> Result<(String, Content)> {
     checked_content(c, remark::refuse_condition)
 }
 
-/// The same where no condition can follow.
+/// Parses `FILE TEXT` or `FILE @PATH` in an expectation, where no condition can follow.
 pub(super) fn file_and_expected_content(c: &mut Cursor<'_>) -> Result<(String, Content)> {
     checked_content(c, |_| Ok(()))
 }

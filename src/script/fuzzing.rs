@@ -1,4 +1,5 @@
-//! Checks what holds for every line, for `fuzz/` and for property tests.
+//! The fuzz target and the property tests of the language share this check, which must pass for any
+//! line of text.
 
 use jangada_raft::ServerId;
 use uuid::Uuid;

@@ -1,4 +1,5 @@
-//! The words that a student of Raft meets at the prompt and in the page.
+//! The glossary defines the words that a student of Raft meets. Both `help` at the prompt and the
+//! web page show its definitions.
 
 /// What a word means.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,4 +1,4 @@
-//! The help texts, generated from the tables of keywords.
+//! The texts that `help` prints are generated here, from the tables of keywords and the glossary.
 
 use jangada_museum::Bug;
 

@@ -1,4 +1,5 @@
-//! Parsers of the orders that only a sandbox can carry out.
+//! These functions parse interventions: the orders that only a sandbox can carry out, such as
+//! dropping one message, firing a timer or switching on a bug.
 
 use std::num::NonZeroU64;
 
@@ -88,12 +89,13 @@ pub(super) fn messages(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Messages(if c.at_end() { None } else { Some(message_number(c)?) }))
 }
 
-/// The trace writes a `#` before it, which here would begin a comment.
+/// Parses the number of a message. It is typed without the `#` that the trace shows, which would
+/// begin a comment.
 fn message_number(c: &mut Cursor<'_>) -> Result<u64> {
     value::number(c, "the number of a message, without #", 1, u64::MAX)
 }
 
-/// `duplicate` is for single messages, and for a probability.
+/// Parses what follows `duplicate`: either a choice of messages, or a probability for links.
 pub(super) fn duplicate(c: &mut Cursor<'_>) -> Result<Statement> {
     match ["message", "next", "every"].iter().any(|word| c.clone().eat_keyword(word)) {
         true => on_messages(c, MessageAction::Duplicate),
@@ -115,7 +117,7 @@ pub(super) fn on_messages(c: &mut Cursor<'_>, action: MessageAction) -> Result<S
     Ok(Statement::Intervene(Intervention::Messages { action, choice }))
 }
 
-/// `KIND [with INDEX] [FROM -> TO]`.
+/// Parses `KIND [with INDEX] [FROM -> TO]`.
 fn filter(c: &mut Cursor<'_>) -> Result<MessageFilter> {
     let token = c.next_word("a kind of message, such as RequestVote, or `message` for any")?;
     let kind = MESSAGE_KINDS.into_iter().find(|kind| kind.eq_ignore_ascii_case(&token.text));

@@ -1,4 +1,5 @@
-//! JSON as people type it: the commands, queries and replies of a user's own state machine.
+//! The commands, queries and replies of a user's own state machine are typed as JSON, or in a
+//! shorter form that resembles Rust. This module turns both into strict JSON.
 //!
 //! Only the shape is read here, to find where a value ends. What it means, and whether its numbers
 //! are numbers, is up to the machine.
@@ -54,6 +55,7 @@ impl Json {
         Self { text: "null".to_owned(), places: Vec::new() }
     }
 
+    /// Returns the value as compact, strict JSON.
     pub fn as_str(&self) -> &str {
         &self.text
     }

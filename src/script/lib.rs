@@ -1,8 +1,9 @@
-//! The language of the console and of the scenarios: text in, typed statements out.
+//! This crate parses the one language that jangada's prompt, scenarios and simulations share. It
+//! turns text into typed statements, and executes nothing.
 //!
-//! It is typed at the prompt, read from `*.jangada` files, and written by `save`. Each line is one
-//! statement, its words separated by blanks; keywords are accepted in any case. The table in
-//! `keywords` is the single source for parsing, help, completion and suggestions.
+//! The language is typed at the prompt, read from `*.jangada` files, and written by `save`. Each
+//! line is one statement, its words separated by blanks; keywords are accepted in any case. The
+//! table in `keywords` is the single source for parsing, help, completion and suggestions.
 //!
 //! # Words, quotes, comments
 //!
@@ -15,16 +16,16 @@
 //! - `$name` and `${name}` are replaced with the value that `let` bound; the result is never split
 //!   into words. Any other `$` is literal.
 //!
-//! The text of `append FILE TEXT`, `write NAME TEXT` and `expect content FILE TEXT` is the rest of the line after the
-//! blanks that follow FILE, byte for byte, including trailing blanks, `#` and `$`. If it starts
-//! with a double quote, it is a quoted text as above; if it starts with `@`, it is the path of a
-//! host file that holds the content. Anything after a quoted text or a path, such as `if revision
-//! 3`, is not part of it. Before a condition, and in a `batch`, whose commands are separated by
-//! `;`, a text must be quoted.
+//! The text of `append FILE TEXT`, `write NAME TEXT` and `expect content FILE TEXT` is the rest of
+//! the line after the blanks that follow FILE, byte for byte, including trailing blanks, `#` and
+//! `$`. If it starts with a double quote, it is a quoted text as above; if it starts with `@`, it
+//! is the path of a host file that holds the content. Anything after a quoted text or a path, such
+//! as `if revision 3`, is not part of it. Before a condition, and in a `batch`, whose commands are
+//! separated by `;`, a text must be quoted.
 //!
-//! `propose`, `query` and `expect reply` take JSON, in which none of this is special. A bare word is
-//! a string, or a variant if a value follows it, and parentheses are as in Rust: `Deposit(ada, 5)`
-//! is `{"Deposit":["ada",5]}`.
+//! `propose`, `query` and `expect reply` take JSON, in which none of this is special. A bare word
+//! is a string, or a variant if a value follows it, and parentheses are as in Rust:
+//! `Deposit(ada, 5)` is `{"Deposit":["ada",5]}`.
 //!
 //! # Files
 //!

@@ -1,5 +1,5 @@
-//! Statements about locks, and about the named clients that hold them: types, keywords, parsers and
-//! canonical text.
+//! The language has statements about locks, and about the named clients that hold them. This module
+//! has their types, keywords, parsers and canonical text.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -18,6 +18,7 @@ const DEFAULT_TTL: Duration = Duration::from_secs(10);
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[doc(hidden)]
 pub struct Claim {
+    /// The name of the lock, which is that of its file.
     pub lock: String,
     /// The client's name, which is the content of the lock's file.
     pub holder: String,
@@ -27,8 +28,11 @@ pub struct Claim {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct Take {
+    /// The lock, and the client that asks for it.
     pub claim: Claim,
+    /// How long the lock lasts without a renewal.
     pub ttl: Duration,
+    /// What the client does if the lock is taken.
     pub manner: Manner,
 }
 
@@ -36,11 +40,14 @@ pub struct Take {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Manner {
-    /// It waits this long, and so does its statement.
-    Lock { wait: Duration },
-    /// It waits in the background without end, and again after each loss.
+    /// The client waits for a limited time, and so does its statement.
+    Lock {
+        /// The longest time to wait.
+        wait: Duration,
+    },
+    /// The client waits in the background without a limit, and again whenever it loses the lock.
     Elect,
-    /// It takes the other's place.
+    /// The client takes the lock from its holder.
     Announce,
 }
 
@@ -134,7 +141,7 @@ pub(super) fn holder(c: &mut Cursor<'_>) -> Result<String> {
     files::not_empty(c.next_word("the name of a holder, such as ada")?, "the name of a holder")
 }
 
-/// `NAME as HOLDER`.
+/// Parses `NAME as HOLDER`.
 pub(super) fn claim(c: &mut Cursor<'_>) -> Result<Claim> {
     let lock = name(c)?;
     if !c.eat_keyword("as") {
@@ -167,7 +174,7 @@ fn take(c: &mut Cursor<'_>, manner: Manner) -> Result<FileCommand> {
     Ok(FileCommand::Take(Take { claim: claim(c)?, ttl: ttl(c)?.unwrap_or(DEFAULT_TTL), manner }))
 }
 
-/// `ttl` and `wait` may come in any order.
+/// Parses the arguments of `lock`, among which `ttl` and `wait` may come in any order.
 fn lock(c: &mut Cursor<'_>) -> Result<FileCommand> {
     let (claim, first) = (claim(c)?, ttl(c)?);
     let wait = c.optional("wait", |c| value::duration(c, Some("s")))?.unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Parsers of the orders to the supervisor.
+//! These functions parse the orders to a cluster's supervisor, such as `start`, `partition` and
+//! `members`. The table of keywords says which function follows which word.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ pub(super) fn about(c: &mut Cursor<'_>, order: fn(Servers) -> Order) -> Result<S
     value::servers(c).map(order).map(Statement::Order)
 }
 
-/// Without servers it means all of them, as in classroom projects.
+/// Parses the servers after `start`. Naming none means all, as in classroom projects.
 pub(super) fn start(c: &mut Cursor<'_>) -> Result<Statement> {
     if c.at_end() {
         Ok(Statement::Order(Order::Start(Servers::All)))
@@ -25,8 +26,8 @@ pub(super) fn start(c: &mut Cursor<'_>) -> Result<Statement> {
     }
 }
 
-/// The speed may come first, as in classroom projects. A plain number of milliseconds may not,
-/// because it would look like a server.
+/// Parses the arguments of `speed`. The speed may come before the servers, as in classroom
+/// projects. A plain number of milliseconds may not, because it would look like a server.
 pub(super) fn speed(c: &mut Cursor<'_>) -> Result<Statement> {
     let mut ahead = c.clone();
     let (servers, latency) = if let Ok(latency) = value::latency(&mut ahead, None) {
@@ -59,7 +60,7 @@ pub(super) fn apply(c: &mut Cursor<'_>) -> Result<Statement> {
     }))
 }
 
-/// `stall`, or a latency.
+/// Parses a latency, or `stall`, for which it returns `None`.
 fn stall_or_latency(c: &mut Cursor<'_>) -> Result<Option<Duration>> {
     if c.eat_keyword("stall") {
         return Ok(None);
@@ -149,8 +150,8 @@ pub(super) fn add(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Order(Order::Add { server, learner: c.eat_keyword("learner") }))
 }
 
-/// Without servers it shows the members. `list`, `set`, `add` and `remove` may come first, as on
-/// the command line.
+/// Parses the arguments of `members`, which without any shows the members. `list`, `set`, `add` and
+/// `remove` may come first, as on the command line.
 pub(super) fn members(c: &mut Cursor<'_>) -> Result<Statement> {
     if c.eat_keyword("add") {
         return add(c);
@@ -191,7 +192,7 @@ fn one_number(c: &mut Cursor<'_>) -> Result<ServerId> {
     value::server_number(c, "the number of one server")
 }
 
-/// `heal all` means all links, like `heal`.
+/// Parses the links after `heal`. Naming none, or `all`, means all links.
 pub(super) fn heal(c: &mut Cursor<'_>) -> Result<Statement> {
     let mut ahead = c.clone();
     if ahead.eat_keyword("all") && ahead.at_end() {

@@ -1,4 +1,6 @@
-//! Parses a line into a statement.
+//! Parsing a line begins here. This module reads the prefixes and the keyword, and calls the parser
+//! that the table of keywords names. It also parses the settings, and general statements such as
+//! `let`, `wait` and `try`.
 
 use std::time::Duration;
 

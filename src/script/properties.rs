@@ -1,4 +1,5 @@
-//! Properties that hold for any statement and for any text.
+//! These property tests generate random lines. Valid lines must parse, and no text may make the
+//! parser panic.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,4 +1,5 @@
-//! Says how a line was read, where its writer may have meant something else.
+//! A line can be valid and still not mean what its writer thought, as with a number without a unit
+//! or with typographic quotes. Remarks tell the writer how such a line was read.
 
 use std::time::Duration;
 
@@ -15,13 +16,14 @@ pub(crate) const TYPOGRAPHIC_QUOTES: [char; 9] = ['“', '”', '„', '‘', '�
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct Remark {
+    /// The sentence to show to the writer of the line.
     pub text: String,
     kind: Kind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
-    /// Most people mean it so.
+    /// The line was read as most people mean it.
     Usual,
     Doubtful,
     /// A time that no timer can keep.

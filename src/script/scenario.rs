@@ -1,4 +1,5 @@
-//! Scenario files: statements with their line numbers, all checked before the first one runs.
+//! A scenario is a file of settings and statements. It is checked as a whole before its first
+//! statement runs, and all mistakes are reported with their line numbers.
 
 use std::fmt::{self, Display, Formatter};
 use std::rc::Rc;
@@ -91,7 +92,8 @@ impl Scenario {
         if self.fast_failover {
             (options.announces_exits, options.raft.leases) = (true, false);
         }
-        // It cannot be a setting, because this type cannot get another field.
+        // The feature level is the first step and not a setting, because a new field in `Scenario`
+        // would break the programs that construct one.
         let mut statements = self.steps.iter().map(|step| step.statement(&Variables::new()));
         let first = statements.find(|statement| !matches!(statement, Ok(Statement::Machine(_))));
         if let Some(Ok(Statement::Level(level))) = first {
@@ -241,7 +243,8 @@ fn stand_in(variables: &mut Variables, statement: &Statement, number: usize) {
     if let Statement::Let { name, binding } = statement {
         let value = match binding {
             Binding::Load(_) => Value::File(Uuid::nil()),
-            // Different for each line, so that two variables never look like one server.
+            // The placeholder differs for each line, so that two variables never look like one
+            // server.
             Binding::Leader | Binding::Follower => {
                 Value::Server(ServerId(u64::MAX - number as u64))
             }
@@ -317,8 +320,8 @@ impl Reader {
 }
 
 impl LineError {
-    /// `FILE:LINE: message`, the line itself with carets under the mistake, and a hint. Ends with
-    /// a newline.
+    /// Formats the mistake as `FILE:LINE: message`, followed by the line with carets under the
+    /// mistake, and a hint. Ends with a newline.
     pub fn report(&self, file: &str) -> String {
         format!("{file}:{}: {}\n{}", self.number, self.error, self.error.excerpt(&self.text))
     }

@@ -1,4 +1,5 @@
-//! The types of parsed statements.
+//! A parsed line is a [`Statement`]. This module defines it and its parts, which the laboratory and
+//! the console execute.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -19,29 +20,37 @@ use super::{AnyInquiry, Claim, Json, Take};
 #[derive(Clone, PartialEq, Debug)]
 #[doc(hidden)]
 pub enum Statement {
+    /// An order to the supervisor. The statement fails if it is refused.
     Order(Order),
     /// An order about links written with `<->`, which is given once for each direction.
     BothWays {
+        /// The order for the links from left to right.
         there: Order,
+        /// The order for the links from right to left.
         back: Order,
     },
     /// An order that may be refused, in which case nothing happens.
     Try(Order),
     /// An order that only a sandbox can carry out.
     Intervene(Intervention),
-    /// The same after `try`.
+    /// An order for a sandbox that may be refused, in which case nothing happens.
     TryIntervene(Intervention),
     /// Shows the messages in flight, or the one with this number.
     Messages(Option<u64>),
     /// A line that may fail, and that is given up after this time.
     TryFor {
+        /// How long the line may take.
         time: Duration,
+        /// The statement to try.
         line: Box<Statement>,
     },
     /// From here on, lines end as at the prompt in virtual time.
     AsTyped,
+    /// Starts simulated clients in the background.
     Clients(Clients),
+    /// A call to the state machine. The statement fails unless it is carried out.
     File {
+        /// The command, and the server to ask.
         call: FileCall,
         /// `&`: the script continues while the command runs, until `wait jobs`.
         background: bool,
@@ -50,7 +59,9 @@ pub enum Statement {
     ExpectUnknownInBackground(FileCall),
     /// A `propose` or a `query` after `try`: any outcome will do.
     TryCall {
+        /// The command, and the server to ask.
         call: FileCall,
+        /// Whether the script continues while the call runs.
         background: bool,
     },
     /// Names the state machine that a scenario is for. It is its first step, and not a setting,
@@ -58,25 +69,32 @@ pub enum Statement {
     Machine(String),
     /// Gives servers one of the two programs of an upgrade.
     Install {
+        /// The program that the servers run from now on.
         program: Program,
+        /// The servers that get it.
         servers: Servers,
     },
     /// Raises the version of a user's own state machine to that of its program.
     Raise,
     /// Pauses the holder of locks that has this name.
     Stall(String),
+    /// Resumes the stalled holder that has this name.
     Wake(String),
     /// Raises the feature level. A scenario with this as its first step begins at that level.
     Level(FeatureLevel),
     /// Runs the scenario file at this path on the host.
     Submit(String),
+    /// Shows the status of every server.
     Status,
+    /// Shows the members of the cluster.
     Members,
+    /// Shows the logs of these servers.
     Log(Servers),
     /// Shows the latest events: this many, or a default number.
     Events(Option<usize>),
     /// Switches the live notices on or off.
     Watch,
+    /// Shows the changes of files as they are committed.
     WatchFiles(WatchFiles),
     /// Shows the help, for one keyword if it is given.
     Help(Option<String>),
@@ -84,17 +102,26 @@ pub enum Statement {
     Save(String),
     /// Writes the history of file commands and their answers, to this path on the host.
     History(String),
+    /// Ends the session or the scenario.
     Quit,
+    /// Asks for the cause of something.
     Why(AnyInquiry),
     /// `why` alone, which is about whatever has gone wrong.
     WhyFailed,
+    /// Moves the session in virtual time.
     TimeTravel(TimeTravel),
+    /// Waits for some time, or until something has happened.
     Wait(Wait),
+    /// Binds a variable.
     Let {
+        /// The name of the variable, without the `$`.
         name: String,
+        /// Where its value comes from.
         binding: Binding,
     },
+    /// Fails unless the expectation holds.
     Expect(Expectation),
+    /// Configures the cluster that a scenario runs on.
     Setting(Setting),
 }
 
@@ -102,7 +129,9 @@ pub enum Statement {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Program {
+    /// The program that the cluster is upgraded from.
     Old,
+    /// The program that the cluster is upgraded to.
     New,
 }
 
@@ -111,7 +140,9 @@ pub enum Program {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct Clients {
+    /// How many clients there are.
     pub count: u64,
+    /// How long they run.
     pub time: Duration,
     /// The average time that each waits before its next command.
     pub every: Duration,
@@ -122,6 +153,7 @@ pub struct Clients {
     /// return is compared with the files at the index that they report, and `expect linearizable`
     /// fails on a mismatch.
     pub reading: Consistency,
+    /// Which commands they use.
     pub workload: Workload,
 }
 
@@ -181,11 +213,13 @@ pub enum TimeTravel {
     Step(u64),
     /// Lets time pass until the next event worth a notice.
     StepEvent,
+    /// Goes back by this much time.
     Rewind(Duration),
     /// Goes to this time since the start.
     Goto(Duration),
     /// Discards what is recorded after this moment.
     Fork,
+    /// Shows the recorded steps.
     Timeline,
 }
 
@@ -193,91 +227,138 @@ pub enum TimeTravel {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct FileCall {
+    /// The only server to ask, if the line has `at`.
     pub at: Option<OneServer>,
+    /// What to ask for.
     pub command: FileCommand,
 }
 
+/// A single server, as a line names it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum OneServer {
     /// The leader at the time when the statement runs.
     Leader,
+    /// The server with this id.
     Number(ServerId),
 }
 
 /// A command on the replicated files, or on the state machine that takes their place. A `file` is a
-/// uuid, a unique prefix of one, or a name; one to rename may be a folder, and then ends with `/`. A
-/// `path` is a path on the host. With a `revision`, a change applies only if the file has this
+/// uuid, a unique prefix of one, or a name; one to rename may be a folder, and then ends with `/`.
+/// A `path` is a path on the host. With a `revision`, a change applies only if the file has this
 /// revision, or does not exist if it is 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum FileCommand {
+    /// Stores a file of the host in the cluster.
     Load(Load),
     /// Creates a file, or replaces it.
     Write {
+        /// The name of the file.
         name: String,
+        /// Its whole content.
         content: Content,
+        /// The revision that `if revision` requires.
         revision: Option<u64>,
     },
+    /// Shows all files.
     List(Consistency),
+    /// Writes the content of a file to the host.
     Get {
+        /// The file to read.
         file: String,
+        /// The path to write on the host.
         path: String,
+        /// Which version or part to read.
         view: FileView,
+        /// How recent the answer must be.
         consistency: Consistency,
     },
+    /// Shows the content of a file.
     Cat {
+        /// The file to read.
         file: String,
+        /// Which version or part to read.
         view: FileView,
+        /// How recent the answer must be.
         consistency: Consistency,
     },
+    /// Adds bytes to the end of a file.
     Append {
+        /// The file to change.
         file: String,
+        /// The bytes to add.
         content: Content,
+        /// The revision that `if revision` requires.
         revision: Option<u64>,
     },
+    /// Deletes a file.
     Delete {
+        /// The file to delete.
         file: String,
+        /// The revision that `if revision` requires.
         revision: Option<u64>,
     },
+    /// Gives a file or a folder another name.
     Rename {
+        /// The file or folder to rename.
         file: String,
+        /// Its new name.
         name: String,
         /// Whether a file that has the name is replaced; otherwise the command is refused.
         replace: bool,
+        /// The revision that `if revision` requires.
         revision: Option<u64>,
     },
     /// Creates or replaces a file, with the content and the attributes of another.
     Copy {
+        /// The source of the copy.
         file: String,
+        /// The name of the copy.
         name: String,
+        /// The revision that `if revision` requires.
         revision: Option<u64>,
     },
     /// Sets one attribute, and keeps the others. An empty value removes it.
     Attribute {
+        /// The file to change.
         file: String,
+        /// The name of the attribute.
         key: String,
+        /// Its new value.
         value: String,
     },
     /// Changes the limits of the store that are given, and shows all.
     Limits {
+        /// The maximum size of one file.
         file_bytes: Option<u64>,
+        /// The maximum size of all files together.
         store_bytes: Option<u64>,
+        /// The maximum number of files.
         files: Option<u64>,
     },
+    /// Shows the metadata of a file.
     Stat {
+        /// The file to describe.
         file: String,
+        /// The index as of which it is described; by default, the latest.
         at: Option<Index>,
+        /// How recent the answer must be.
         consistency: Consistency,
     },
+    /// Makes all of these changes, or none.
     Batch(Vec<FileCommand>),
+    /// Has a named client ask for a lock.
     Take(Take),
+    /// Has a named client release its lock, or stop waiting for it.
     Unlock(Claim),
     /// A change that is fenced with the token of this claim.
     IfLock(Claim, Box<FileCommand>),
+    /// Shows the locks, and what their holders believe.
     Locks,
     /// A command of a user's own state machine.
     Propose(Json),
+    /// A query of a user's own state machine.
     Query(Json, Consistency),
 }
 
@@ -291,7 +372,12 @@ pub enum FileView {
     /// The whole version that was current when this entry had been applied.
     At(Index),
     /// A range of bytes of a single revision, by default the current one.
-    Bytes { range: Range<u64>, revision: Option<u64> },
+    Bytes {
+        /// The offsets of the bytes.
+        range: Range<u64>,
+        /// The revision to read from.
+        revision: Option<u64>,
+    },
 }
 
 impl FileCommand {
@@ -335,11 +421,13 @@ impl FileCommand {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct Load {
+    /// The path of the file on the host.
     pub path: String,
     /// The file's name; without one, the last component of the path.
     pub name: Option<String>,
     /// Whether to replace an existing file of this name; otherwise the command is refused.
     pub replace: bool,
+    /// The revision that `if revision` requires.
     pub revision: Option<u64>,
 }
 
@@ -347,10 +435,13 @@ pub struct Load {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Content {
+    /// The bytes themselves.
     Text(Vec<u8>),
+    /// The path of a host file that has the bytes.
     Path(String),
 }
 
+/// What a `wait` statement waits for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Wait {
@@ -359,7 +450,12 @@ pub enum Wait {
     /// A leader that a majority follows, for at most this long.
     Leader(Option<Duration>),
     /// Exactly these voters, with no membership change in progress.
-    Members { voters: Vec<ServerId>, within: Option<Duration> },
+    Members {
+        /// The voters that the cluster must have.
+        voters: Vec<ServerId>,
+        /// The longest time to wait, if it is not the default.
+        within: Option<Duration>,
+    },
     /// All commands and clients in the background.
     Jobs,
 }
@@ -376,32 +472,69 @@ pub enum Binding {
     Follower,
 }
 
+/// What an `expect` statement asserts.
 #[derive(Clone, PartialEq, Debug)]
 #[doc(hidden)]
 pub enum Expectation {
     /// The cluster is in this state, or will be within some time; zero means now.
-    State { state: ClusterState, within: Duration },
+    State {
+        /// The state to reach.
+        state: ClusterState,
+        /// The longest time to wait for it.
+        within: Duration,
+    },
     /// The cluster stays in this state for `time`, from a moment `within` this long. A leader must
     /// stay the same.
-    Lasting { state: ClusterState, within: Duration, time: Duration },
+    Lasting {
+        /// The state to stay in.
+        state: ClusterState,
+        /// The longest time to wait for it to begin.
+        within: Duration,
+        /// How long it must last.
+        time: Duration,
+    },
     /// This expectation, which is not about a state, does not hold.
     Not(Box<Expectation>),
-    /// The order, a [`Statement::Order`] or the like, is refused for a reason that contains this text.
-    RefusedOrder { because: Option<String>, order: Box<Statement> },
+    /// The order, a [`Statement::Order`] or the like, is refused for a reason that contains this
+    /// text.
+    RefusedOrder {
+        /// A part of the reason. Without it, any reason will do.
+        because: Option<String>,
+        /// The order to give.
+        order: Box<Statement>,
+    },
     /// The history of the clients so far is linearizable.
     Linearizable,
     /// A new command is committed and applied, and a linearizable read is answered.
-    Progress { within: Duration },
+    Progress {
+        /// The time limit for both together.
+        within: Duration,
+    },
     /// No alarm of a user's own state machine is overdue, or none will be soon.
     Woken,
     /// The command is refused, for a reason that contains this text.
-    Refused { because: Option<String>, call: FileCall },
+    Refused {
+        /// A part of the reason. Without it, any reason will do.
+        because: Option<String>,
+        /// The call to make.
+        call: FileCall,
+    },
     /// Whether the command took effect is unknown to the client.
     Unknown(FileCall),
     /// A `propose` has this reply, or a `query` this answer.
-    Reply { reply: Json, call: FileCall },
+    Reply {
+        /// The expected reply or answer.
+        reply: Json,
+        /// The call to make.
+        call: FileCall,
+    },
     /// A linearizable read of the file returns exactly these bytes.
-    Content { file: String, content: Content },
+    Content {
+        /// The file to read.
+        file: String,
+        /// The expected bytes.
+        content: Content,
+    },
     /// There is no such file.
     NoFile(String),
 }
@@ -420,23 +553,48 @@ pub enum ClusterState {
     /// Exactly these members are learners, and the leader knows this to be committed.
     Learners(Vec<ServerId>),
     /// Each of these servers has a snapshot, or one whose last index is within this bound.
-    Snapshot { servers: Servers, index: Option<Bound> },
+    Snapshot {
+        /// The servers to check.
+        servers: Servers,
+        /// The bound on the snapshot's last index.
+        index: Option<Bound>,
+    },
     /// All servers that are up hold the same files with the same contents.
     FilesEqual,
-    /// The same, in words that fit any state machine.
+    /// All servers that are up have the same state, whichever machine they run.
     StatesEqual,
     /// All servers that are up hold the same log.
     LogsEqual,
     /// Each of these servers has this role.
-    Role { servers: Servers, role: Role },
+    Role {
+        /// The servers to check.
+        servers: Servers,
+        /// The expected role.
+        role: Role,
+    },
     /// The `commit_index` of each of these servers is within this bound.
-    Commit { servers: Servers, index: Bound },
+    Commit {
+        /// The servers to check.
+        servers: Servers,
+        /// The bound on the commit index.
+        index: Bound,
+    },
     /// The term of each of these servers is within this bound.
-    Term { servers: Servers, term: Bound },
+    Term {
+        /// The servers to check.
+        servers: Servers,
+        /// The bound on the current term.
+        term: Bound,
+    },
     /// This many servers believe that they lead.
     Leaders(Bound),
     /// Each of these servers has this entry.
-    HasEntry { servers: Servers, entry: Position },
+    HasEntry {
+        /// The servers to check.
+        servers: Servers,
+        /// The index and the term of the entry.
+        entry: Position,
+    },
     /// A server has taken this entry for committed.
     Committed(Position),
     /// A server has had this entry, and has given it up for its leader's log.
@@ -456,7 +614,12 @@ pub enum ClusterState {
     /// Each of these servers has applied all that the leader has committed.
     CaughtUp(Servers),
     /// The cluster has this holder of a lock, or none.
-    Holder { lock: String, holder: Option<String> },
+    Holder {
+        /// The name of the lock.
+        lock: String,
+        /// The name of the holder, or `None` if the lock must be free.
+        holder: Option<String>,
+    },
     /// A holder knows that it has lost a lock.
     Lost(Claim),
 }
@@ -471,13 +634,16 @@ pub struct Bound {
 }
 
 impl Bound {
-    /// Each comes before those that it begins with.
+    /// The comparison operators. Each comes before its own prefixes, so that `>=` is not read as
+    /// `>`.
     pub(crate) const SIGNS: [&str; 6] = [">=", "<=", "!=", ">", "<", "="];
 
+    /// Returns the bound `>= number`.
     pub fn at_least(number: u64) -> Self {
         Self { sign: ">=", number }
     }
 
+    /// Whether this number is within the bound.
     pub fn admits(self, number: u64) -> bool {
         match number.cmp(&self.number) {
             Ordering::Less => self.sign.starts_with(['<', '!']),
@@ -495,7 +661,8 @@ impl Statement {
         matches!(state, ClusterState::Violated(_))
     }
 
-    /// Whether a cluster of processes cannot carry it out, because only a sandbox has what it needs.
+    /// Whether a cluster of processes cannot carry it out, because only a sandbox has what it
+    /// needs.
     pub fn needs_sandbox(&self) -> bool {
         use Expectation::{Lasting, RefusedOrder, State};
         match self {
@@ -545,7 +712,9 @@ impl ClusterState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Role {
+    /// It follows a leader, or waits to hear from one.
     Follower,
+    /// It asks for pre-votes.
     PreCandidate,
     /// A pre-candidate meets an expectation of it, too.
     Candidate,
@@ -561,9 +730,13 @@ pub enum Role {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Setting {
+    /// The number of servers that found the cluster.
     Servers(u64),
+    /// The seed of all random draws.
     Seed(u64),
+    /// The kind of disks that the servers have.
     Disks(DiskKind),
+    /// When servers take snapshots on their own.
     Snapshots(Snapshots),
     /// Servers are notified when another server's process ends, and leaders have no leases.
     FastFailover,
@@ -578,10 +751,13 @@ pub struct Snapshots {
     pub keep: u64,
 }
 
+/// The value of a variable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Value {
+    /// The uuid of a file that was loaded.
     File(Uuid),
+    /// The server that led or followed when the variable was bound.
     Server(ServerId),
 }
 

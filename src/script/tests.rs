@@ -1,4 +1,5 @@
-//! Tests of the language, as a person uses it.
+//! These tests use the language as a person does: they type lines, make mistakes, and ask for help
+//! and completions.
 
 use jangada_actors::{Order, Servers};
 use jangada_raft::ServerId;

@@ -1,4 +1,5 @@
-//! Parsers of the keywords that move in virtual time.
+//! These functions parse the statements that move a session in virtual time: `play`, `pace`,
+//! `step`, `rewind` and `goto`.
 
 use super::cursor::{Cursor, Result};
 use super::error::quoted;

@@ -1,4 +1,5 @@
-//! Parsers of durations, probabilities, counts and servers. `actors/order/text.rs` formats them.
+//! These functions parse the values that many statements share: durations, probabilities, counts
+//! and servers. `jangada-actors` has the code that formats them.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -89,7 +90,7 @@ pub(crate) fn probability(c: &mut Cursor<'_>) -> Result<f64> {
     };
     let (probability, token) = c.value("a probability, such as 10%", parse)?;
     if probability > 0.0 && !token.text.ends_with('%') {
-        // It may be meant as 1%.
+        // The writer of a plain `1` may have meant 1%.
         let remark = if probability == 1.0 { Remark::doubtful } else { Remark::usual };
         c.remark(Some(remark(&token.text, Percent(probability))));
     }
@@ -107,7 +108,7 @@ fn parse_probability(text: &str) -> Option<f64> {
     (0.0..=1.0).contains(&probability).then_some(probability)
 }
 
-/// `1 server`, `2 servers`.
+/// Formats a number with its noun, as in `1 server` and `2 servers`.
 #[doc(hidden)]
 pub fn pluralize(number: usize, what: &str) -> String {
     if number == 1 { format!("1 {what}") } else { format!("{number} {what}s") }
@@ -236,6 +237,7 @@ pub(crate) const CONSISTENCIES: [(&str, Consistency); 3] = [
     ("stale", Consistency::Stale),
 ];
 
+/// The kinds of disks, each with its word in the setting `disks`.
 #[doc(hidden)]
 pub const DISK_KINDS: [(&str, DiskKind); 2] =
     [("memory", DiskKind::Memory), ("simulated", DiskKind::Simulated)];

@@ -1,4 +1,5 @@
-//! The questions of `why`, and their text.
+//! A `why` statement asks for the cause of something, as in `why no-leader at 2s`. This module
+//! parses, formats and completes the questions, which `jangada-why` answers.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -9,11 +10,14 @@ use super::cursor::{Cursor, Result};
 use super::error::quoted;
 use super::{Inquiry, ParseError, Question, Statement, Time, Variables, parse, value};
 
-/// As [`Inquiry`], with any question of the language.
+/// A question and the moment it is about. Unlike [`Inquiry`], it can hold any question of the
+/// language.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct AnyInquiry {
+    /// What to explain.
     pub question: AnyQuestion,
+    /// The time since the start; without it, now.
     pub at: Option<Duration>,
 }
 
@@ -21,9 +25,13 @@ pub struct AnyInquiry {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum AnyQuestion {
+    /// Why there is no leader that a majority follows.
     NoLeader,
+    /// Why this server last lost leadership.
     LostLeadership(ServerId),
+    /// Why the entry at this index is not committed.
     NotCommitted(Index),
+    /// Why this server last refused a candidate its vote or pre-vote.
     RefusedVote(ServerId),
     /// Why an entry at this index was overwritten: that of this term, or else the latest.
     Overwritten(Index, Option<Term>),
@@ -35,12 +43,14 @@ impl AnyQuestion {
         !matches!(self, Self::NoLeader | Self::NotCommitted(_))
     }
 
+    /// Returns the index, if the question is about an overwritten entry.
     pub fn overwritten_index(self) -> Option<Index> {
         if let Self::Overwritten(index, _) = self { Some(index) } else { None }
     }
 }
 
 impl AnyInquiry {
+    /// Parses a question, such as `why no-leader at 2s`.
     pub fn parse(question: &str) -> Result<Self> {
         match parse(question, &Variables::new())? {
             Some(Statement::Why(inquiry)) => Ok(inquiry),

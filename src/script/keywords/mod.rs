@@ -1,4 +1,5 @@
-//! The table of keywords.
+//! The table of keywords gives each word that can begin a line its parser, its help and its
+//! completions. It is the only source of all three, so they cannot disagree.
 
 mod orders;
 
@@ -13,7 +14,7 @@ pub(crate) struct Keyword {
     /// The name, and aliases, most of them from classroom projects or the command line.
     pub(crate) names: &'static [&'static str],
     pub(crate) usage: &'static str,
-    /// One line, without a full stop.
+    /// The explanation in the help: one line, without a full stop.
     pub(crate) help: &'static str,
     pub(crate) example: &'static str,
     /// What completion offers for each word after the keyword: alternatives with a `/` between

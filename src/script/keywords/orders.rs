@@ -1,4 +1,5 @@
-//! The keywords of orders.
+//! This part of the table of keywords has the orders, which act on servers, members, disks, links
+//! and single messages.
 
 use jangada_actors::{MessageAction, Order};
 use jangada_storage::DiskFault;

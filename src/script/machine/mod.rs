@@ -1,4 +1,6 @@
-//! The statements for a user's own state machine, and which statements fit which machine.
+//! A scenario may run on a user's own state machine instead of the file store. This module parses
+//! the statements for such a machine, and checks that a statement fits the machine that it is to
+//! run on.
 
 #[cfg(test)]
 mod tests;
@@ -22,6 +24,7 @@ const OWN_CONSOLE: &str =
 /// What the language needs to know of a user's own state machine.
 #[doc(hidden)]
 pub trait Schema {
+    /// Returns the name by which a scenario asks for the machine.
     fn name(&self) -> &str;
 
     /// Checks that this JSON is a value of one of its types.
@@ -35,9 +38,13 @@ pub trait Schema {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Part {
+    /// What `propose` takes.
     Command,
+    /// What `propose` returns.
     Reply,
+    /// What `query` takes.
     Query,
+    /// What `query` returns.
     Answer,
 }
 
@@ -99,7 +106,7 @@ pub(crate) const JSON_HELP: &str =
     "  JSON is as serde writes the type, or as in Rust: `Reset`, `Deposit(ada, 5)`,
   `Open { name: ada }`, `Ok(5)`. `$` is literal. After `try`, any outcome will do.\n";
 
-/// The query `()` may be left out.
+/// Parses the arguments of `query`. The query `()` may be left out.
 fn query(c: &mut Cursor<'_>) -> Result<FileCommand> {
     let mut ahead = c.clone();
     ahead.eat_one_of(&value::CONSISTENCIES);
@@ -126,7 +133,7 @@ enum Need<'a> {
     Named(&'a str),
     Files,
     OwnMachine,
-    /// That it takes this call, and may give this reply.
+    /// The machine must accept this call, and have this value among its possible replies.
     Call(&'a FileCommand, Option<&'a Json>),
 }
 

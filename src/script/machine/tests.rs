@@ -1,4 +1,5 @@
-//! The statements for a user's own state machine.
+//! These tests parse the statements for a user's own state machine, and check them against its
+//! types.
 
 use crate::tests::{canonical, completions, error, message_and_span, parsed};
 use crate::{Json, Part, Scenario, Schema, help_for};
