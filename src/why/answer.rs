@@ -1,4 +1,5 @@
-//! Answers, and how they are shown.
+//! An [`Answer`] to a `why` question states the symptom, names the orders that caused it, and lists
+//! the events in between. This module defines answers and their text.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -36,10 +37,11 @@ pub struct Answer {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[doc(hidden)]
 pub struct Examined {
-    /// How many were carried out.
+    /// How many orders were carried out.
     pub orders: usize,
-    /// How many of them were left out alone, and how many only together with others.
+    /// How many of them were left out alone.
     pub in_turn: usize,
+    /// How many of them were left out only together with others.
     pub in_groups: usize,
     /// How many others were refused. No replay has them.
     pub refused: usize,

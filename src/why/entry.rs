@@ -1,4 +1,5 @@
-//! What the servers have at one index of their logs. A trace does not say that.
+//! A trace does not say what is in the servers' logs. To explain an overwritten entry,
+//! [`EntryWatch`] follows one index in all logs, and turns each change there into an event.
 
 use std::collections::BTreeMap;
 

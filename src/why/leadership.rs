@@ -1,4 +1,5 @@
-//! Who led when, according to the events of a run.
+//! [`Leadership`] works out from the events of a run which leader a majority followed at each
+//! moment. Questions about a missing leader are answered from it.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +20,9 @@ struct Running {
 }
 
 impl Leadership {
-    /// Derives it from the log of a run with this many founders. If all events are about a single
-    /// server, its own view counts, because nobody else says whom a majority follows.
+    /// Derives the changes of leader from the log of a run with this many founders. If all events
+    /// are about a single server, its own view counts, because nobody else says whom a majority
+    /// follows.
     pub(super) fn of(run_log: &RunLog, servers: u64) -> Self {
         let sole_observer = run_log.sole_observer();
         let mut running: BTreeMap<ServerId, Running> = BTreeMap::new();

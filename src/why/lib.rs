@@ -1,8 +1,9 @@
-//! Explains a symptom from the events of a run: what is the case, and how it came about.
+//! This crate answers questions such as `why no-leader` from the recorded events of a run. It finds
+//! the symptom that a question is about, and tells how that came about.
 //!
-//! The explanation goes backwards through the recorded events, with one rule for each kind of event.
-//! That needs no replay, so a server process can do it. The search for the order that caused the
-//! symptom does, and is in `jangada-lab`.
+//! The explanation goes backwards through the recorded events, with one rule for each kind of
+//! event. That needs no replay, so a server process can do it. The search for the order that caused
+//! the symptom does, and is in `jangada-lab`.
 
 #![forbid(unsafe_code)]
 

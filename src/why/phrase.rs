@@ -1,4 +1,5 @@
-//! Orders and servers in plain words.
+//! These functions put orders and lists of servers into plain English, for the sentences of an
+//! answer.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -165,7 +166,7 @@ fn disk_fault(servers: &Servers, fault: DiskFault) -> String {
     format!("the disk of {} {what}", name(servers))
 }
 
-/// `S1 was`, `S1 and S2 were`.
+/// Formats servers with their verb, as in `S1 was` and `S1 and S2 were`.
 fn were(servers: &Servers) -> String {
     let many = match servers {
         Servers::All | Servers::Leader => false,

@@ -1,4 +1,5 @@
-//! Explains a run from what was recorded of it, without running it again.
+//! These functions answer a question from the recording of a run, without running it again. They
+//! name a cause only if the caller brings a replay that has confirmed it.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ pub fn explain_events(events: &[TraceEvent], timing: Timing, inquiry: &AnyInquir
     from_trace_alone(RunLog::of(events, until), timing, inquiry)
 }
 
-/// Answers a question from the records of a run. No cause is named: only a replay could confirm one.
+/// Answers a question from the records of a run. No cause is named: only a replay could confirm
+/// one.
 #[doc(hidden)]
 pub fn from_trace_alone(run_log: RunLog, timing: Timing, inquiry: &AnyInquiry) -> Answer {
     if let AnyQuestion::NotCommitted(_) | AnyQuestion::Overwritten(..) = inquiry.question {

@@ -1,4 +1,5 @@
-//! The events and messages of a run, from its trace.
+//! A [`RunLog`] collects the events and messages of a run from its trace, and numbers them in
+//! order. It is the record that symptoms are found in and explained from.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,6 +19,7 @@ use super::entry::EntryWatch;
 pub enum TraceItem<'a> {
     /// This step of the timeline begins.
     Step(usize),
+    /// The trace has gained this line.
     Line(&'a TraceEvent),
 }
 
@@ -48,7 +50,7 @@ pub struct RunLog {
 /// Something that happened.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Record<T> {
-    /// When, in whole microseconds.
+    /// The time of the record, in whole microseconds.
     pub(super) at: Time,
     /// Its sequence number among all events and messages.
     pub(super) seq: u64,
@@ -71,7 +73,7 @@ pub(super) enum Event {
         refused: bool,
     },
     Started(ServerId),
-    /// `how` it ended: crashed, stopped, or failed with the reason.
+    /// A server has ended. `how` says whether it crashed, stopped or failed, and why it failed.
     Ended {
         server: ServerId,
         how: String,
@@ -151,7 +153,7 @@ impl MessageEvent {
 pub(super) enum MessageStatus {
     Sent,
     Delivered,
-    /// The reason.
+    /// The message was lost, for this reason.
     Lost(String),
 }
 
@@ -170,11 +172,13 @@ impl RunLog {
         Self { watch: index.map(EntryWatch::new), ..self }
     }
 
+    /// Records what a fact from a sandbox's server says about the watched index.
     pub fn record_fact(&mut self, at: Time, fact: &Fact<'_>) {
         let events = self.watch.as_mut().map(|watch| watch.see_fact(fact));
         events.into_iter().flatten().for_each(|event| self.add_event(at, event));
     }
 
+    /// Records the commit index of a replayed core, and its entry at the watched index.
     pub fn record_core(&mut self, at: Time, node: &Node) {
         self.committed = self.committed.max(node.commit_index());
         let events = self.watch.as_mut().map(|watch| watch.see_core(node));
@@ -188,6 +192,7 @@ impl RunLog {
         run_log
     }
 
+    /// Records the beginning of a step, or a line of the trace.
     pub fn record(&mut self, item: TraceItem<'_>) {
         match item {
             TraceItem::Step(step) => {
@@ -265,6 +270,7 @@ impl RunLog {
         started.collect()
     }
 
+    /// Returns the leader of each term that has had one.
     pub fn elected(&self) -> BTreeMap<Term, ServerId> {
         let elected = self.events().filter_map(|event| match event.what {
             Event::Became { server, role: RoleKind::Leader, term, .. } => Some((term, server)),

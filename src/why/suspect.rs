@@ -1,4 +1,5 @@
-//! The steps of a run that may have caused something: those that gave orders.
+//! A suspect is a step of a run that gave orders, and so may have caused a symptom. This module
+//! finds the suspects, and tells which of them could do harm and how long each was in force.
 
 use jangada_actors::{Intervention, MessageAction, MessageChoice, Order, Servers, TimerAction};
 use jangada_raft::Time;
@@ -12,6 +13,7 @@ use super::run_log::{Event, Record, RunLog};
 pub struct Suspect {
     /// Its index in the timeline.
     pub step: usize,
+    /// When it gave its first order.
     pub at: Time,
     /// The sequence number of its first order in the run log.
     pub(super) seq: u64,
@@ -19,8 +21,8 @@ pub struct Suspect {
     pub orders: Vec<Order>,
     /// The orders that only a sandbox can carry out.
     pub(super) interventions: Vec<Intervention>,
-    /// When a later order undid each of `orders`, if one did. An order with a momentary effect counts
-    /// as undone at once.
+    /// When a later order undid each of `orders`, if one did. An order with a momentary effect
+    /// counts as undone at once.
     undone: Vec<Option<Time>>,
 }
 
@@ -92,6 +94,7 @@ impl Suspect {
         self.orders.iter().all(shifts_timing) && self.interventions.iter().all(expires)
     }
 
+    /// Whether one of its orders changes the members of the cluster.
     pub fn changes_members(&self) -> bool {
         use Order::{Add, Members, Remove, Salvage};
         let changes = |it: &Order| matches!(it, Add { .. } | Remove(_) | Members(_) | Salvage(_));

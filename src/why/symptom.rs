@@ -1,4 +1,5 @@
-//! Symptoms: whether one occurs in a run, and whether another run reproduces it.
+//! A symptom is the fact that a `why` question asks about, such as a missing leader. This module
+//! finds the symptom in a run, and decides whether another run reproduces it.
 
 use std::time::Duration;
 
@@ -18,16 +19,33 @@ use super::run_log::{Event, MessageStatus, Record, RunLog};
 pub enum Symptom {
     /// There is no leader that a majority follows.
     NoLeader {
+        /// The moment that the question is about.
         at: Time,
+        /// Since when there has been no leader.
         since: Time,
         /// The previous leader.
         last: Option<ServerId>,
     },
     /// This server was the leader of this term, and no longer is.
-    LostLeadership { server: ServerId, term: Term, since: Time, at: Time, seq: u64, how: Loss },
+    LostLeadership {
+        /// The former leader.
+        server: ServerId,
+        /// The term that it led.
+        term: Term,
+        /// When it was elected.
+        since: Time,
+        /// When it stopped leading.
+        at: Time,
+        /// The sequence number of that event in the run log.
+        seq: u64,
+        /// How it stopped leading.
+        how: Loss,
+    },
     /// This entry is in a log and is not committed.
     NotCommitted {
+        /// The index of the entry.
         index: Index,
+        /// The moment that the question is about.
         at: Time,
         /// The highest committed index.
         committed: Index,
@@ -36,16 +54,34 @@ pub enum Symptom {
     },
     /// This server refused this candidate its vote.
     RefusedVote {
+        /// The server that refused.
         voter: ServerId,
+        /// The server that asked.
         candidate: ServerId,
+        /// When the vote was refused.
         at: Time,
+        /// The sequence number of the refusal in the run log.
         seq: u64,
+        /// The term that the refusal names.
         term: Term,
+        /// Whether the candidate asked only for a pre-vote.
         pre_vote: bool,
+        /// The voter's reason.
         reason: VoteRefusal,
     },
     /// This server was the first to give up this entry, which had existed `since` then.
-    Overwritten { entry: Position, server: ServerId, since: Time, at: Time, seq: u64 },
+    Overwritten {
+        /// The index and the term of the lost entry.
+        entry: Position,
+        /// The first server to give it up.
+        server: ServerId,
+        /// When the entry was first stored.
+        since: Time,
+        /// When it was overwritten.
+        at: Time,
+        /// The sequence number of that event in the run log.
+        seq: u64,
+    },
 }
 
 /// How a leader stops leading.
@@ -72,16 +108,21 @@ impl Loss {
 /// What was observed of a run up to some moment.
 #[doc(hidden)]
 pub struct Observation {
+    /// The events and messages.
     pub run_log: RunLog,
     /// The servers at each of the [`Symptom::observation_times`].
     pub statuses: Vec<ClusterStatus>,
+    /// The number of servers that founded the cluster.
     pub servers: u64,
 }
 
+/// Whether another run has the same symptom.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Reproduced {
+    /// The symptom occurs there too.
     Yes,
+    /// The symptom does not occur there.
     No,
     /// The runs cannot be compared, because something that the symptom presupposes is missing.
     Unclear,
@@ -96,7 +137,8 @@ const AGES: [Duration; 4] = [
     Duration::ZERO,
 ];
 
-/// What restricts a statement about a run that is too long for its log.
+/// The qualification that a statement gets if the run is so long that its oldest events were
+/// dropped.
 const KEPT: &str = "in the last part of the run; the rest is too far back, ask with `at`";
 
 /// Returns when to observe the servers, to find out whether `question` has a symptom at this
@@ -269,6 +311,7 @@ impl Symptom {
         same && are_close(self.at(), other.at(), timing)
     }
 
+    /// Returns when the symptom occurred or, if it is a lasting state, when it was observed.
     pub fn at(&self) -> Time {
         match self {
             Self::NoLeader { at, .. }

@@ -1,4 +1,5 @@
-//! How servers came to stand for election, and why none of them was elected.
+//! These rules of the chain explain elections: how a server came to stand, and why no candidate has
+//! won.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +93,7 @@ impl ChainBuilder<'_> {
         let rise = last.and_then(|last| Some((last, self.last_election(last, since)?)));
         if let Some((last, rise)) = rise {
             self.explain_leader_loss(last, rise, since);
-            // It may have lost its majority by servers that are back by now.
+            // The last leader may have lost its majority through servers that are back by now.
             let then = self.run_log().events().find(|it| it.at > since).map(|it| it.seq);
             if let Some(then) = then.filter(|then| self.outage(last, *then).is_none()) {
                 self.members.voters().into_iter().for_each(|id| self.add_outage(id, then));

@@ -1,4 +1,5 @@
-//! Why an entry is not committed: who has it, and why the others do not.
+//! These rules of the chain explain why an entry is not committed: which servers have it, and what
+//! has kept it from the others.
 
 use jangada_actors::ServerStatus;
 use jangada_raft::{AppendOutcome, Index, Message, ServerId, Time};
@@ -18,7 +19,7 @@ impl ChainBuilder<'_> {
         let id = leader.id;
         let followed = status.leader().is_some();
         let bound = leader.raft.as_ref().is_some_and(|raft| raft.no_commit_before.is_some());
-        // They need not all have the same entry there.
+        // These servers have an entry at the index, but not necessarily the same one.
         let has: Vec<ServerId> = status.servers.iter().filter(holders).map(|it| it.id).collect();
         if leader.last_log.index < index {
             let text = format!(
@@ -70,7 +71,7 @@ impl ChainBuilder<'_> {
     /// leader knows.
     fn copies(&mut self, leader: ServerId, index: Index) -> Vec<ServerId> {
         let latest = self.message_before(u64::MAX, |it| it.from == leader && brings(it, index));
-        // In an earlier term it may have sent a different one.
+        // In an earlier term, the leader may have sent a different entry for this index.
         let term = latest.map(|it| it.what.message.term());
         let carries = |it: &MessageEvent| {
             it.from == leader && Some(it.message.term()) == term && brings(it, index)

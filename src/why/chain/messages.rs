@@ -1,4 +1,5 @@
-//! What happened to messages: which was heard last, and which were lost or delayed after that.
+//! These rules of the chain explain why a server heard nothing from another. They find the last
+//! message that arrived, and those that were lost or delayed after it.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,8 @@ use crate::run_log::{Event, MessageEvent, MessageStatus, Record};
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Trouble {
-    /// Why, and when that began, if it was not by chance: links may be cut, and servers go down,
-    /// one after the other.
+    /// The messages were lost for this reason, which began at this time unless it was chance. The
+    /// time separates links that were cut, or servers that went down, one after the other.
     Lost(String, Option<Time>),
     Late,
 }

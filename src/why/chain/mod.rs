@@ -1,5 +1,5 @@
-//! How a symptom came about: the recorded events that lead from its causes to it. They are found by
-//! going backwards from the symptom, with one rule for each kind of event.
+//! A chain tells how a symptom came about, by the recorded events that lead from its causes to it.
+//! They are found by going backwards from the symptom, with one rule for each kind of event.
 
 mod campaign;
 mod commit;
@@ -22,9 +22,9 @@ use super::symptom::{Loss, Observation, Symptom};
 /// Something that happened, in plain words.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChainLink {
-    /// When.
+    /// When it happened.
     pub at: Time,
-    /// What.
+    /// What happened.
     pub text: String,
 }
 
@@ -52,7 +52,8 @@ struct ChainBuilder<'a> {
     ends: Vec<Time>,
     /// The servers whose clocks the causes disturbed.
     clocks: Vec<Servers>,
-    /// By their sequence numbers in the run log, and in the order in which they were found.
+    /// The links so far, ordered by their sequence numbers in the run log, and then by when they
+    /// were found.
     links: BTreeMap<(u64, usize), (Rank, ChainLink)>,
 }
 

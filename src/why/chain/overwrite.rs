@@ -1,4 +1,5 @@
-//! Why an entry was overwritten: how far it had come, and who was elected without it.
+//! These rules of the chain explain why an entry was overwritten: how far it had been replicated,
+//! and who was elected without it.
 
 use std::collections::BTreeSet;
 
