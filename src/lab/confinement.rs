@@ -1,5 +1,6 @@
-//! Confines the runs of one thread, for scenarios that strangers send: they read a few files from
-//! memory, write none, and take a bounded time.
+//! The web page runs scenarios that may come from anybody. A [`Confinement`] makes that safe: the
+//! runs of a confined thread read only a few files from memory, write none, and take a bounded
+//! time.
 //!
 //! It holds for the thread and not for one run, so that no replay can be forgotten: a question, a
 //! query and a lesson each start sandboxes of their own.
@@ -31,8 +32,8 @@ pub struct Confinement {
     pub gives_up: Box<dyn Fn(Option<u64>) -> bool>,
 }
 
-/// What unwinds the stack of a run that is given up. There is no other way out of a moment that
-/// does not end.
+/// The panic payload that unwinds a run which is given up. There is no other way to stop a run that
+/// loops without letting virtual time pass.
 pub struct GivenUp;
 
 thread_local! {
@@ -120,9 +121,10 @@ fn gives_up(lines: Option<u64>) -> bool {
     CONFINEMENT.with_borrow(|it| it.as_ref().is_some_and(|it| (it.gives_up)(lines)))
 }
 
-/// Called with the length of a trace whenever it has grown.
+/// Checks the limits of a confined run. Call it with the length of the trace whenever that has
+/// grown.
 pub(crate) fn note_work(lines: u64) {
-    // Reading a clock takes longer than a line does.
+    // Check only now and then, because reading the clock takes longer than adding a line.
     if lines.is_multiple_of(256)
         && gives_up(Some(lines))
         && let Some(driver) = DRIVER.take()

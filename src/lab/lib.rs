@@ -1,7 +1,14 @@
-//! The laboratory: everything that runs a cluster to learn something about it.
+//! The laboratory runs clusters in order to learn something about them. It executes scenarios
+//! ([`run`]), simulates random faults ([`sim`]), tries every schedule ([`explore`]), travels in
+//! time ([`replay`]), finds causes ([`why`]) and draws diagrams ([`diagram`]).
 //!
-//! Only [`run`] works in real time, too. The rest relies on virtual time, where the same seed gives
-//! the same run.
+//! Only [`run`] works in real time, too. The rest relies on virtual time, which is tokio's paused
+//! clock: when no task can run, it jumps to the next timer.
+//!
+//! In virtual time, the same seed gives the same trace, byte for byte. That requires one thread, no
+//! wall clock, no unordered map and no unseeded random number, which `clippy.toml` enforces.
+//! Servers, clients and the network draw from separate random streams, so that one does not shift
+//! another.
 
 #![forbid(unsafe_code)]
 

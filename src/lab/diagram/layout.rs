@@ -1,4 +1,5 @@
-//! Computes the position of everything, in pixels.
+//! The layout turns a timeline into a [`Scene`], in which every lifeline, arrow and text of the
+//! sequence diagram has its position in pixels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -371,7 +372,7 @@ impl<'s> Layout<'s> {
         let ends = others.iter().map(|id| self.x(*id));
         let left = ends.clone().min().unwrap_or(x).min(x);
         let right = ends.max().unwrap_or(x).max(x);
-        // On the longer side.
+        // The label goes on the side where the arrows are longer.
         let to_right = right - x >= x - left;
         let end = if to_right { x + 14 + width(label) } else { x - 14 - width(label) };
         let columns = self.columns_between(left.min(end), right.max(end));
@@ -383,8 +384,8 @@ impl<'s> Layout<'s> {
         y
     }
 
-    /// Draws a broadcast from a hub, or the replies to it. On each side the arrows are one below the
-    /// other: in one line, they would look as if each server passed the message on to the next.
+    /// Draws a broadcast from a hub, or the replies to it. On each side the arrows are one below
+    /// the other: in one line, they would look as if each server passed the message on to the next.
     fn fan(&mut self, hub: ServerId, numbers: &[u64], other: fn(&Transmission) -> ServerId) -> i32 {
         let others: Vec<_> = self.transmissions(numbers).map(|(_, it)| other(it)).collect();
         let sides = [-1, 1].map(|side| self.at_side(numbers, self.x(hub), side, other));

@@ -1,4 +1,4 @@
-//! Sequence diagrams of a run, drawn from its trace.
+//! This module draws a sequence diagram of a run from its trace, as an SVG image.
 //!
 //! Servers are columns, and time runs downwards. Events with the same timestamp that belong
 //! together share a label: a broadcast with its receivers, the replies to it with their senders.

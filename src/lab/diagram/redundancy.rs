@@ -1,5 +1,5 @@
-//! Finds redundant events: heartbeats without new information, and pre-votes with the same outcome
-//! as the previous one.
+//! Most lines of a trace say nothing new. This module finds those that a diagram folds away:
+//! heartbeats without new information, and pre-votes with the same outcome as the previous one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Writes a scene as SVG.
+//! The last step in drawing a diagram is to write its scene as SVG. All positions are known by
+//! then; this module adds the shapes, the colours and the legend.
 
 use std::fmt::{self, Display, Formatter, Write};
 

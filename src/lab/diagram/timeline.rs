@@ -1,4 +1,5 @@
-//! The events of a trace by time, with related messages grouped.
+//! The timeline of a diagram groups the lines of a trace by their timestamps. It also joins the
+//! messages that are drawn in one row, such as a broadcast or the replies to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead};
@@ -72,7 +73,7 @@ pub(super) enum Step {
         from: ServerId,
         numbers: Vec<u64>,
     },
-    /// The arrival or loss of such a message.
+    /// The arrival or loss of a message that was in flight for some time.
     Ends {
         number: u64,
         lost: Option<String>,

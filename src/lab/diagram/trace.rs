@@ -1,4 +1,5 @@
-//! Reads a trace, and picks from its lines what a diagram shows.
+//! The first step in drawing a diagram is to read the trace. This module parses its lines, and
+//! keeps the parts of each that a diagram shows.
 
 use std::io::{self, BufRead};
 
@@ -82,7 +83,8 @@ pub(super) struct Message {
     pub(super) is_heartbeat: bool,
 }
 
-/// The longest run has a trace of some gigabytes. A line may quote one of the scenario.
+/// The size limits of a trace. The longest run writes some gigabytes, and a line may quote a whole
+/// line of the scenario.
 const LIMITS: Limits = Limits { bytes: 8 << 30, line: 128 << 10 };
 /// The most blank lines in a row.
 const MAX_BLANK_LINES: usize = 100;

@@ -1,4 +1,5 @@
-//! Sets of small integers.
+//! The explorer numbers all messages, and keeps those in a state's network as a [`BitSet`], so that
+//! it can compare networks quickly.
 
 /// A set of integers, one bit each.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]

@@ -1,4 +1,5 @@
-//! All servers, messages and monitors that were ever reached, each stored once under a number.
+//! The explorer's cache stores every server state, message and monitor that the search has reached,
+//! each once and under a number.
 //!
 //! The effect of an event on a server is computed once and then looked up, and so is its effect on
 //! a monitor. Both are computed for all permutations of the servers at the same time, so that

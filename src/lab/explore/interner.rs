@@ -1,5 +1,6 @@
-//! Numbers for values. They are given in insertion order, so that nothing depends on the order of
-//! hashes, and take four bytes, which keeps references to values small.
+//! An [`Interner`] stores each distinct value once and gives it a four-byte number, which keeps the
+//! explorer's states small. Numbers are given in insertion order, so nothing depends on the order
+//! of hashes.
 
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::ops::Index;
@@ -34,7 +35,8 @@ impl<T> Index<u32> for Interner<T> {
     }
 }
 
-/// Much faster for small values than the standard hash, which resists deliberate collisions.
+/// A hasher that is much faster for small values than the standard one, because it does not resist
+/// deliberate collisions.
 #[derive(Default)]
 struct FastHasher(u64);
 

@@ -1,6 +1,7 @@
-//! Explores every schedule of a few servers, within bounds. It does not check a model of the
-//! protocol, but the production core, [`raft::Node`](jangada_raft::Node), with the production
-//! checks, the monitor of [`invariants`](jangada_invariants).
+//! The explorer is a model checker that tries every schedule of a few servers, within bounds. It
+//! does not check a model of the protocol, but the production core,
+//! [`raft::Node`](jangada_raft::Node), with the production checks, the monitor of
+//! [`invariants`](jangada_invariants).
 //!
 //! These events may happen at any time and in any order: a timer fires, a message arrives, a client
 //! proposes a command, an operator requests a membership change, a disk completes its oldest write,

@@ -1,4 +1,5 @@
-//! A message together with the entries that an `AppendEntries` carries.
+//! Raft's messages only name ranges of the log. In the explorer's network, a [`Packet`] therefore
+//! holds a message together with the entries that it carries.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! The bounds and the results of an exploration.
+//! An exploration takes [`Bounds`], and returns a [`Report`] of what it has covered and found. This
+//! module defines both, and their text.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! The search: the order in which states are expanded, and when it ends.
+//! This is the explorer's main loop. It expands states in order of priority until none is left, a
+//! property is violated, or the limit of states is reached.
 
 use std::collections::{BTreeMap, VecDeque};
 

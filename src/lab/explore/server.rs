@@ -1,5 +1,6 @@
-//! A single server for the explorer: the production core, its log, and a disk whose writes complete
-//! later, or are lost in a crash.
+//! A server in the explorer consists of the production Raft core, its log, and a disk whose writes
+//! complete later or are lost in a crash. This module computes what one event does to such a
+//! server.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -434,8 +435,8 @@ fn constant() -> u64 {
     0
 }
 
-/// Timeouts of zero, so that any timer may fire at any time; one entry per message, so that all
-/// parts of a log are sent separately.
+/// Returns the options of the core. Timeouts are zero, so that any timer may fire at any time, and
+/// a message has one entry, so that all parts of a log are sent separately.
 fn options(pre_vote: bool) -> Options {
     let timing = Timing {
         election_timeout_min: Duration::ZERO,

@@ -1,4 +1,6 @@
-//! The states of a cluster, and the transitions between them.
+//! A state in the explorer consists of all servers, the monitor and the messages in the network.
+//! This module lists the transitions that a state allows, applies them, and brings states into a
+//! canonical form.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Symmetry reduction: states that differ only in the names of equivalent servers are the same.
+//! The explorer treats states as equal if they differ only in the names of equivalent servers. This
+//! module provides the permutations of names for that symmetry reduction.
 
 use jangada_raft::ServerId;
 

@@ -1,5 +1,5 @@
-//! Tests of the explorer: it covers the expected states, and finds faults that are injected into
-//! the core.
+//! These tests check that the explorer covers the expected states, and finds faults that are
+//! injected into the core.
 
 use jangada_invariants::Property;
 use jangada_raft::{Effect, Message, ServerId};

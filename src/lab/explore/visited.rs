@@ -1,4 +1,5 @@
-//! The states that have been reached.
+//! The explorer remembers the states that it has reached, so that it skips any state which a known
+//! one subsumes. Each state names its parent, which gives the path to a violation.
 
 use super::bit_set::BitSet;
 use super::interner::Interner;

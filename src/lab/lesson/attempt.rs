@@ -1,7 +1,8 @@
-//! A student at work on a lesson, at the prompt or on the page.
+//! An [`Attempt`] is a student's work on one lesson, at the prompt or on the page. It answers
+//! commands such as `hint` and `check`, and refuses the moves that the lesson does not allow.
 //!
-//! The first prediction, or the last run that has passed a `check`, is what the student hands in. What
-//! was tried afterwards follows it as comments, so that it opens again and changes no grade.
+//! The first prediction, or the last run that has passed a `check`, is what the student hands in.
+//! What was tried afterwards follows it as comments, so that it opens again and changes no grade.
 
 use jangada_script::{Scenario, Statement, TimeTravel};
 
@@ -27,7 +28,7 @@ pub struct Attempt {
     prediction: Option<usize>,
     /// The run that has solved the lesson.
     solution: Option<String>,
-    /// The verdict on one of these two, which nothing takes back.
+    /// The verdict on the first prediction or on the solution. Later moves do not change it.
     settled: Option<Verdict>,
     /// The result of the last `check` or `predict`.
     latest: Option<Verdict>,
@@ -225,7 +226,8 @@ impl Attempt {
     fn check(&mut self, debugger: &mut Debugger) -> Result<String, Failure> {
         let verdict = self.judge(debugger)?;
         if verdict.passed && self.lesson.kind != Kind::Predict && self.before_mending.is_none() {
-            // A goal may give the cluster time. Moves that lie ahead and were not judged are held back.
+            // A goal may give the cluster time. Moves that lie ahead and were not judged are held
+            // back.
             if debugger.has_steps() && self.solution == Some(debugger.script()?) {
                 debugger.set_horizon(verdict.at, debugger.progress().0).map_err(other)?;
             }

@@ -1,4 +1,5 @@
-//! The lessons that come with jangada.
+//! The course consists of the lessons that come with jangada. Their files are in `course/`, and are
+//! compiled into the program.
 
 use super::Lesson;
 

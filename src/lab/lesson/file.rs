@@ -1,4 +1,5 @@
-//! The file of a lesson: parts, each under a line `== NAME`. docs/teaching.md lists them.
+//! A lesson is written as a text file of parts, each under a line `== NAME`; docs/teaching.md lists
+//! them. This module parses such a file, and checks it for its author's mistakes.
 
 use std::path::Path;
 
@@ -48,8 +49,8 @@ impl Lesson {
         plain(text).lines().find(|line| !is_remark(line)).is_some_and(|line| line.starts_with("=="))
     }
 
-    /// Returns the file of a lesson without what may give its answer away: the solution, the hints, the
-    /// moral and the comments.
+    /// Returns the file of a lesson without what may give its answer away: the solution, the hints,
+    /// the moral and the comments.
     pub fn for_exam(text: &str) -> String {
         let (mut exam, mut part) = (String::new(), String::new());
         for line in plain(text).lines() {
@@ -133,7 +134,8 @@ fn plain(text: &str) -> String {
     text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n")
 }
 
-/// Cuts a command at its comment. In a text without quotes, which is the rest of its line, `#` is a letter.
+/// Cuts a command at its comment. In a text without quotes, which is the rest of its line, `#` is a
+/// letter.
 fn without_comment(line: &str) -> &str {
     let (mut is_quoted, mut is_escaped) = (false, false);
     for (place, letter) in line.char_indices() {

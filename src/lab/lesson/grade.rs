@@ -1,4 +1,5 @@
-//! Runs what a student hands in, and checks the goal.
+//! Grading runs the moves that a student hands in, and checks whether the lesson's goal holds
+//! afterwards.
 //!
 //! Settings, set-up and goal are always the lesson's own. Of the student's file only the moves
 //! count, and only if the lesson allows every one.

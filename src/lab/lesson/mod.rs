@@ -1,10 +1,11 @@
-//! Lessons: a situation, a task, and a check that the servers themselves decide.
+//! A lesson gives a student a cluster in some situation, and a task. Whether the task is solved is
+//! decided by running real servers.
 //!
 //! A [`Lesson`] is read from a text file. A student works on it in an [`Attempt`], and hands in a
 //! plain scenario, which [`Lesson::grade`] runs again. The `check` at the prompt grades that same
 //! text, so student and teacher get the same verdict.
 //!
-//! For the other crates of the workspace: hidden, and not promised to programs.
+//! This module is for the other crates of the workspace, and is not a stable interface.
 
 mod attempt;
 mod course;
@@ -45,7 +46,7 @@ pub struct Lesson {
     pub hints: Vec<String>,
     /// Lines that solve it.
     pub solution: Vec<String>,
-    /// What it shows; for after the solution.
+    /// What the lesson teaches. It is shown once the lesson is solved.
     pub moral: String,
     /// The bug of the museum that the set-up switches on.
     pub bug: Option<String>,

@@ -1,4 +1,5 @@
-//! What a line does, as far as a lesson cares.
+//! A lesson allows only some commands. This module classifies each statement as a [`Move`], and
+//! decides whether the lesson permits it.
 
 use jangada_script::{Binding, Content, Expectation, FileCall, FileCommand, Statement};
 
@@ -7,15 +8,16 @@ use super::file::scenario;
 
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Move {
-    /// It looks, or moves in time.
+    /// The line inspects the cluster, or travels in time.
     Look,
-    /// It lets time pass.
+    /// The line lets time pass.
     Wait,
-    /// It defines this variable.
+    /// The line defines this variable.
     Let(String),
-    /// It acts on the cluster, with this keyword.
+    /// The line acts on the cluster, with this keyword.
     Order(String),
-    /// It reads or writes a file of the host, which no student's line may do on a teacher's machine.
+    /// The line reads or writes a file of the host, which no student's line may do on a teacher's
+    /// machine.
     Host,
 }
 
@@ -46,7 +48,8 @@ impl Move {
             Statement::Wait(_) | Statement::AsTyped => Self::Wait,
             Statement::Try(order) => Self::keyword(order),
             Statement::TryIntervene(order) => Self::keyword(order),
-            // So whatever the language gains is refused until a lesson allows it.
+            // Any other statement counts as an order, so a new one is refused until a lesson allows
+            // it.
             other => Self::keyword(other),
         }
     }
@@ -59,7 +62,7 @@ impl Move {
             | Expectation::Unknown(call)
             | Expectation::Reply { call, .. } => Self::of_file(&call.command),
             Expectation::Content { content: Content::Path(_), .. } => Self::Host,
-            // It commits an entry of its own.
+            // This expectation commits an entry, and so acts on the cluster.
             Expectation::Progress { .. } => Self::Order("expect progress".to_owned()),
             Expectation::State { .. }
             | Expectation::Lasting { .. }
@@ -98,7 +101,7 @@ impl Lesson {
     pub(super) fn permit(&self, it: &Move) -> Result<(), String> {
         match it {
             Move::Look | Move::Wait => Ok(()),
-            // The goal may be about it.
+            // The goal may refer to a variable of the set-up, so the student must not redefine one.
             Move::Let(name) => {
                 let setup = scenario(&[&self.setup])?;
                 match setup.statements().iter().any(|(_, own)| Move::of(own) == *it) {

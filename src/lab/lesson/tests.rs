@@ -1,3 +1,6 @@
+//! These tests work through the lessons as students do. Every solution must pass, and doing nothing
+//! must fail.
+
 use std::path::Path;
 use std::rc::Rc;
 

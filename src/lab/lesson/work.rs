@@ -1,4 +1,5 @@
-//! Reads what a student hands in: a file that `save` has written, or lines as they were typed.
+//! A student may hand in a file that `save` has written, or lines copied from a terminal. This
+//! module extracts the prediction and the moves from either.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +43,7 @@ impl Lesson {
     pub fn read(&self, text: &str) -> Result<Work, String> {
         self.check_name(text)?;
         let mut work = Work::default();
-        // By their numbers: the lines that count, and the mistakes.
+        // These map line numbers to the lines that count, and to the mistakes.
         let (mut lines, mut mistakes) = (BTreeMap::new(), BTreeMap::new());
         let (mut rest, is_of_terminal) =
             (commands(text), text.lines().any(|it| after_prompt(it).is_some()));
@@ -121,8 +122,8 @@ impl Lesson {
         }
     }
 
-    /// Whether a text that was handed in is for this lesson. The title counts, too, because the file of
-    /// a lesson may get another name on its way to the student.
+    /// Whether a text that was handed in is for this lesson. The title counts, too, because the
+    /// file of a lesson may get another name on its way to the student.
     pub fn is_named_in(&self, text: &str) -> bool {
         let [_, title] = self.heading();
         Self::named_in(text).is_some_and(|name| name.eq_ignore_ascii_case(&self.name))
@@ -136,7 +137,7 @@ impl Lesson {
         })
     }
 
-    /// A heading such as `# lesson 4` names no other lesson.
+    /// Fails if the text is the work on another lesson. A heading such as `# lesson 4` names none.
     fn check_name(&self, text: &str) -> Result<(), String> {
         let was_saved = text.lines().any(|line| line.starts_with("# title: "));
         match Self::named_in(text).filter(|name| was_saved || Self::named(name).is_ok()) {

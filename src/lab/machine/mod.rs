@@ -1,5 +1,5 @@
-//! Checks that the calls to a program's own state machine are linearizable, with the machine itself
-//! as the specification.
+//! This module checks that the calls to a program's own state machine are linearizable, with the
+//! machine itself as the specification.
 //!
 //! No order has to be searched for, because the log proposes one. It is a valid order if
 //!
@@ -40,21 +40,21 @@ pub(crate) type ServerState = (ServerId, Index, [u8; 32]);
 
 /// The committed log of a sandbox from its first entry on, although the servers compact theirs.
 #[derive(Default)]
-pub(crate) struct Witness {
+pub(crate) struct CommittedLog {
     /// `None` for an entry that is not for the state machine.
     entries: Vec<Option<Bytes>>,
     bytes: usize,
     /// The time of the machine after each entry, in milliseconds.
     times: Vec<u64>,
-    /// Why these are not all the entries.
+    /// The reason why entries are missing, if some are.
     flaw: Option<String>,
 }
 
-impl Witness {
-    /// Returns a witness of a sandbox that has not committed anything yet.
+impl CommittedLog {
+    /// Begins to record the log of a sandbox that has not committed anything yet.
     pub(crate) fn of(recorder: &Recorder) -> Rc<RefCell<Self>> {
-        let witness = Rc::<RefCell<Self>>::default();
-        let watching = witness.clone();
+        let committed_log = Rc::<RefCell<Self>>::default();
+        let watching = committed_log.clone();
         recorder.watch_committed(move |first, entries| {
             for (index, entry) in (first.0..).map(Index).zip(entries.iter()) {
                 let command = match &entry.payload {
@@ -64,7 +64,7 @@ impl Witness {
                 watching.borrow_mut().see(index, command);
             }
         });
-        witness
+        committed_log
     }
 
     fn see(&mut self, index: Index, command: Option<&Bytes>) {

@@ -1,5 +1,5 @@
-//! Checks that the commands which the log executes are those of the clients, in an order that
-//! agrees with when they called.
+//! This half of the linearizability check compares the log with the clients' calls. Each executed
+//! command must belong to a call, in an order that agrees with when the calls began and ended.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,8 +20,8 @@ struct Sighting<'a> {
 /// A call, and the one that had seen most of those that ended before it began.
 type Timed<'a> = (&'a MachineCall, Option<Sighting<'a>>);
 
-/// The calls are in the order in which they began. Each answered command is known to be executed at
-/// the index of its answer.
+/// Checks the order of `calls`, which must be sorted by when they began. The replay has already
+/// shown that each answered command was executed at the index of its answer.
 pub(super) fn check(
     machine: &Blueprint,
     calls: &[MachineCall],
@@ -51,7 +51,8 @@ fn with_predecessors<'a>(calls: &'a [MachineCall], executions: &[Execution<'_>])
     timed.collect()
 }
 
-/// No query that promises it may miss a command that another call had seen before it began.
+/// Checks that no query, unless it is stale, misses a command that another call had seen before the
+/// query began.
 fn check_queries(
     machine: &Blueprint,
     calls: &[Timed<'_>],
@@ -73,7 +74,8 @@ fn check_queries(
     Ok(())
 }
 
-/// Each execution needs a call of its own, which did not begin after another one had seen it.
+/// Checks that each execution has a call of its own, and that nobody saw the execution before that
+/// call began.
 fn check_commands(
     machine: &Blueprint,
     calls: &[Timed<'_>],
@@ -107,7 +109,13 @@ fn check_commands(
                 ));
             }
             Some(_) => {}
-            None => return Err(format!("{} is applied, {}", described(), unasked(calls, command))),
+            None => {
+                return Err(format!(
+                    "{} is applied, {}",
+                    described(),
+                    why_no_call_matches(calls, command)
+                ));
+            }
         }
     }
     let twin = unused.iter().find_map(|((_, index), calls)| index.zip(calls.front()));
@@ -117,7 +125,7 @@ fn check_commands(
 }
 
 /// Says why no call is left for an execution of this command.
-fn unasked(calls: &[Timed<'_>], command: &[u8]) -> String {
+fn why_no_call_matches(calls: &[Timed<'_>], command: &[u8]) -> String {
     let is_refused = |call: &&MachineCall| {
         let is_equal = call.read.is_none() && call.request == command;
         is_equal && matches!(call.outcome, MachineOutcome::NotApplied)

@@ -1,5 +1,6 @@
-//! Applies the log to a new copy of the machine, and compares that with what was seen of the
-//! cluster.
+//! This half of the linearizability check applies the committed log to a new copy of the machine.
+//! The copy must give the replies and answers that the clients got, and reach the states of the
+//! servers.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,7 +12,7 @@ use jangada_machine::Blueprint;
 use jangada_machine::wire::{self, Items, Message, Outcome};
 use jangada_raft::{Index, ServerId};
 
-use super::{ServerState, Witness, values};
+use super::{CommittedLog, ServerState, values};
 use crate::run::{MachineCall, MachineOutcome};
 
 /// A command that reached the machine.
@@ -42,7 +43,7 @@ struct Reference<'a> {
 
 /// Returns the commands that the log executes, or else the first difference.
 pub(super) fn replay<'a>(
-    witness: &'a Witness,
+    committed_log: &'a CommittedLog,
     blueprint: &'a Blueprint,
     calls: &[MachineCall],
     states: &[ServerState],
@@ -56,7 +57,7 @@ pub(super) fn replay<'a>(
     };
     let replayed = catch_unwind(AssertUnwindSafe(|| {
         compare(&reference)?;
-        witness.entries().try_for_each(|(index, entry)| {
+        committed_log.entries().try_for_each(|(index, entry)| {
             reference.apply(index, entry);
             compare(&reference)
         })
@@ -121,9 +122,9 @@ impl<'a> Reference<'a> {
         }
     }
 
-    /// Whether an answer is right because an upgrade is under way: the old program gives it, or does
-    /// not know the query, which may then read what is not stored yet.
-    fn excuses(&self, query: &Bytes, got: &[u8]) -> bool {
+    /// Whether an answer is right because an upgrade is under way: the old program gives it, or
+    /// does not know the query, which may then read what is not stored yet.
+    fn is_allowed_by_upgrade(&self, query: &Bytes, got: &[u8]) -> bool {
         self.earlier.as_ref().is_some_and(|earlier| {
             let outcome = earlier.query(query);
             results(&outcome).next().flatten().is_none_or(|it| self.blueprint.same_answer(it, got))
@@ -158,7 +159,7 @@ impl<'a> Reference<'a> {
                 let outcome = self.machine.query(&query);
                 match results(&outcome).next().flatten() {
                     Some(own) if blueprint.same_answer(own, got) => Ok(()),
-                    _ if self.excuses(&query, got) => Ok(()),
+                    _ if self.is_allowed_by_upgrade(&query, got) => Ok(()),
                     own => differs(call, got, own, Blueprint::answer_to_json),
                 }
             }

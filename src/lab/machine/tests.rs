@@ -1,4 +1,5 @@
-//! Histories that a correct cluster cannot produce, and their closest neighbours that it can.
+//! These tests give the checker histories that no correct cluster can produce, and similar ones
+//! that it must accept.
 
 use jangada_actors::Consistency;
 use jangada_machine::specimen::{self, Input};
@@ -30,14 +31,14 @@ impl Machine for Sum {
 }
 
 /// Entry 1 opens a session, and the others are its requests: serial numbers and amounts.
-fn log(requests: &[(u64, u8)]) -> Witness {
-    let mut witness = Witness::default();
-    witness.see(Index(1), Some(&wire::open("sum")));
+fn log(requests: &[(u64, u8)]) -> CommittedLog {
+    let mut committed_log = CommittedLog::default();
+    committed_log.see(Index(1), Some(&wire::open("sum")));
     for (serial, amount) in requests {
         let entry = wire::request(1, *serial, [Item::Value(&[*amount])].into_iter());
-        witness.see(witness.last().next(), Some(&entry));
+        committed_log.see(committed_log.last().next(), Some(&entry));
     }
-    witness
+    committed_log
 }
 
 fn answered(index: u64, reply: u8) -> MachineOutcome {
@@ -84,10 +85,10 @@ fn replies_and_answers_are_those_of_the_machine() {
 #[test]
 fn servers_have_the_state_of_the_machine() {
     let blueprint = Blueprint::of::<Sum>();
-    let (witness, calls) = (log(&[(1, 5)]), [propose(5, [0, 1], answered(2, 5))]);
+    let (committed_log, calls) = (log(&[(1, 5)]), [propose(5, [0, 1], answered(2, 5))]);
     let empty_at = |index| [(ServerId(3), Index(index), blueprint.fresh().digest())];
-    witness.check(&blueprint, &calls, &empty_at(0)).unwrap();
-    assert_wrong(witness.check(&blueprint, &calls, &empty_at(2)), "S3 has another state");
+    committed_log.check(&blueprint, &calls, &empty_at(0)).unwrap();
+    assert_wrong(committed_log.check(&blueprint, &calls, &empty_at(2)), "S3 has another state");
 }
 
 #[test]
@@ -151,15 +152,15 @@ fn panic_of_the_machine_is_reported() {
 
 #[test]
 fn log_that_is_split_or_has_a_gap_is_no_witness() {
-    let mut witness = log(&[(1, 5), (1, 5), (2, 6)]);
-    let entries = witness.log_after(Index(0));
+    let mut committed_log = log(&[(1, 5), (1, 5), (2, 6)]);
+    let entries = committed_log.log_after(Index(0));
     let inputs = specimen::inputs(entries.iter().map(|(index, entry)| (*index, &entry[..])));
     assert_eq!(inputs, [(Index(2), Input::Command(0, &[5])), (Index(4), Input::Command(0, &[6]))]);
-    witness.see(Index(1), Some(&wire::open("sum")));
-    assert_eq!(witness.flaw(), None);
-    witness.see(Index(2), None);
-    assert!(witness.flaw().unwrap().starts_with("two different entries 2"));
-    let mut witness = log(&[]);
-    witness.see(Index(3), None);
-    assert!(witness.flaw().unwrap().contains("not those before it"));
+    committed_log.see(Index(1), Some(&wire::open("sum")));
+    assert_eq!(committed_log.flaw(), None);
+    committed_log.see(Index(2), None);
+    assert!(committed_log.flaw().unwrap().starts_with("two different entries 2"));
+    let mut committed_log = log(&[]);
+    committed_log.see(Index(3), None);
+    assert!(committed_log.flaw().unwrap().contains("not those before it"));
 }

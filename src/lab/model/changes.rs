@@ -1,4 +1,5 @@
-//! What each command does. One that is refused may leave the state half changed: it is a copy.
+//! This part of the model predicts what each command does to the files. It works on a copy of the
+//! state, so a command that is refused may leave that half changed.
 
 use std::rc::Rc;
 
@@ -39,7 +40,8 @@ impl State {
                 self.execute(entry, command)
             }
             Command::When { conditions, command } => {
-                // Otherwise a repeated completion would fail for its own success.
+                // A repeated completion skips its conditions on the file, which its own first
+                // success would make false.
                 let repeated = self.completed(command).is_some();
                 for condition in conditions {
                     if !(repeated && matches!(condition, Condition::File { .. })) {
@@ -66,16 +68,17 @@ impl State {
                 Ok(Seen::Plain(Answer::Discarded { upload: *upload, bytes: content.len() as u64 }))
             }
             Command::Create { uuid, name, size, upload, replace } => {
-                let freed = self.check_new(entry, strict(name)?, *size, *replace)?;
+                let freed =
+                    self.check_new(entry, check_no_trailing_slash(name)?, *size, *replace)?;
                 let content = self.content(entry, *upload, *size, freed)?;
-                let attributes = stamped(&Attributes::default(), entry);
+                let attributes = with_entry_time(&Attributes::default(), entry);
                 let replaced = self.add(*uuid, name, content, attributes, Vec::new());
                 Ok(Seen::Plain(Answer::Created { file: self.file(name)?.info(), replaced }))
             }
             Command::Put { uuid, name, size, upload, replace, attributes } => {
                 let freed = self.check_new(entry, name, *size, *replace)?;
                 let content = self.content(entry, *upload, *size, freed)?;
-                let attributes = stamped(attributes, entry);
+                let attributes = with_entry_time(attributes, entry);
                 let replaced = self.add(*uuid, name, content, attributes, Vec::new());
                 Ok(written(self.file(name)?, replaced))
             }
@@ -114,7 +117,7 @@ impl State {
             }
             Command::Rename { file, name } => {
                 self.file(file)?;
-                self.rename(file, strict(name)?, false)
+                self.rename(file, check_no_trailing_slash(name)?, false)
             }
             Command::Move { file, name, replace } => self.rename(file, name, *replace),
             Command::RenameFolder { folder, name } => self.rename_folder(folder, name),
@@ -143,7 +146,8 @@ impl State {
         }
     }
 
-    /// The clients send a chunk only when the one before has arrived.
+    /// Adds a chunk to a staged content. Chunks arrive in order, because the clients send each only
+    /// after the one before has arrived.
     fn stage(&mut self, entry: Entry<'_>, upload: Uuid, offset: u64) -> Verdict {
         let received = offset + entry.data.len() as u64;
         self.check_size(received)?;
@@ -331,7 +335,7 @@ pub(super) fn written(file: &File, replaced: Option<Uuid>) -> Seen {
 }
 
 /// Returns the attributes with the time of the entry, unless they have one.
-pub(super) fn stamped(attributes: &Attributes, entry: Entry<'_>) -> Attributes {
+pub(super) fn with_entry_time(attributes: &Attributes, entry: Entry<'_>) -> Attributes {
     let mut attributes = attributes.clone();
     attributes.modified = attributes.modified.or(entry.time);
     attributes
@@ -339,13 +343,13 @@ pub(super) fn stamped(attributes: &Attributes, entry: Entry<'_>) -> Attributes {
 
 /// Replaces the attributes of a file, but keeps what describes its content.
 fn relabel(file: &mut File, attributes: &Attributes, entry: Entry<'_>) {
-    let old = std::mem::replace(&mut file.attributes, stamped(attributes, entry));
+    let old = std::mem::replace(&mut file.attributes, with_entry_time(attributes, entry));
     file.attributes.etag = attributes.etag.clone().or(old.etag);
     file.attributes.checksum = attributes.checksum.clone().or(old.checksum);
 }
 
-/// The commands of the first level take no name that ends with `/`.
-fn strict(name: &str) -> Result<&str, String> {
+/// Refuses a name that ends with `/`, as the commands of the first feature level do.
+fn check_no_trailing_slash(name: &str) -> Result<&str, String> {
     require(!name.ends_with('/'), "BadName").map(|()| name)
 }
 

@@ -1,4 +1,5 @@
-//! A model of the file store, which predicts every answer to the clients that use all commands.
+//! This module is a model of the file store. In simulations, it predicts every answer to the
+//! clients that use all commands.
 //!
 //! Their history needs no search for an order: the log proposes one. The model executes their
 //! requests as they are first applied, on plain maps and bytes, and shares no logic with the store.
@@ -7,6 +8,10 @@
 //!
 //! The files of these clients begin with [`PREFIX`]. Of all others, the model only knows how much
 //! room they take.
+//!
+//! A refusal that the model does not predict is a violation, and a page of a watch must have
+//! exactly the model's changes between its two indexes. Only the refusal of a query about the past
+//! is not predicted, because each server forgets its history in its own time.
 
 mod changes;
 mod multiparts;
@@ -48,7 +53,7 @@ pub(crate) struct Model {
     /// The number of other files, and their bytes.
     others: (u64, u64),
     sessions: BTreeMap<u64, Session>,
-    /// By the client that an idempotency key names.
+    /// The answers to idempotency keys, by the client that each key names.
     keys: BTreeMap<u64, Keys>,
     /// The first difference from the store. From then on, nothing is checked.
     violation: Option<String>,
@@ -79,8 +84,8 @@ struct Session {
 #[derive(Default)]
 struct Keys {
     highest: u64,
-    /// With their fingerprints, by serial number. Those that the store has forgotten are kept: a
-    /// client may have recalled one just before.
+    /// The answers and the fingerprints of their requests, by serial number. Those that the store
+    /// has forgotten are kept: a client may have recalled one just before.
     answers: BTreeMap<u64, (u64, Verdict)>,
 }
 
@@ -93,7 +98,7 @@ impl Keys {
         self.kept(key)
     }
 
-    /// The same, before the answer was forgotten.
+    /// Returns what a request with this key got while the store still remembered its answer.
     fn kept(&self, key: IdempotencyKey) -> Option<Verdict> {
         let (fingerprint, answer) = self.answers.get(&key.serial)?;
         Some(require(*fingerprint == key.fingerprint, "KeyReused").and(answer.clone()))
@@ -162,7 +167,7 @@ impl Model {
         };
         if session.applied.iter().any(|(applied, answer)| applied == call && *answer == told) {
             match told == Err(NEEDS_LEVEL.to_owned()) {
-                // It must not be applied once the level is raised.
+                // The refused call must not be applied once the level is raised.
                 true => drop(session.open.pop_if(|open| open == call)),
                 // This request has acknowledged those that were given up.
                 false => session.open.clear(),
@@ -321,7 +326,7 @@ impl Model {
     }
 
     fn fail(&mut self, mut text: String) {
-        /// Contents can be long.
+        /// The most bytes of a violation's text, which may quote long contents.
         const SHOWN: usize = 4000;
         text.truncate(text.floor_char_boundary(SHOWN));
         self.violation.get_or_insert(text);

@@ -1,4 +1,5 @@
-//! What the commands on uploads in parts do.
+//! This part of the model predicts what the commands on multipart uploads do, and when an abandoned
+//! upload expires.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -9,7 +10,7 @@ use jangada_files::{
 };
 use uuid::Uuid;
 
-use super::changes::{Entry, stamped, written};
+use super::changes::{Entry, with_entry_time, written};
 use super::seen::{PartSeen, Seen, UploadSeen, Verdict, require};
 use super::state::{File, Part, State, Upload};
 
@@ -113,7 +114,7 @@ impl State {
         let mut but_last = layout.iter().rev().skip(1);
         require(but_last.all(|(size, _)| *size >= wanted.min_part_bytes), "PartTooSmall")?;
         self.check_new(entry, &upload.name, content.len() as u64, wanted.replace)?;
-        let mut attributes = stamped(&open.attributes, entry);
+        let mut attributes = with_entry_time(&open.attributes, entry);
         attributes.etag = wanted.etag.clone().or(attributes.etag);
         attributes.checksum = wanted.checksum.clone().or(attributes.checksum);
         self.uploads.remove(&upload.id);

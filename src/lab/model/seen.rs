@@ -1,4 +1,5 @@
-//! Answers in a form that the model can build, too: the store's newer types are not exhaustive.
+//! The model cannot construct the store's newer answer types, because they are not exhaustive. So
+//! it converts the store's answers into the types of this module, and compares those.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! What the model knows after an entry, and the conditions on it.
+//! The state of the model consists of plain maps of files, uploads and access keys. This module
+//! defines it, and evaluates the conditions of commands against it.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! The model beside a store, with clients and stores that lie to it.
+//! These tests run the model beside a real store, and check that it notices when the store or a
+//! client deviates.
 
 use jangada_actors::NotDone;
 use jangada_files::{Query, Refusal, open_session};

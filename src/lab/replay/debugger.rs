@@ -1,4 +1,5 @@
-//! Moves backwards and forwards in a run, and forks off from what is recorded.
+//! The [`Debugger`] lets the prompt and the page move backwards and forwards in a run. It goes back
+//! by replaying from the start, and a new order in the past discards the recorded future.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -35,13 +36,17 @@ pub struct Debugger {
     horizon: Option<(Time, usize)>,
 }
 
+/// What a debugger has done with a typed statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Submitted {
     /// The statement was read-only, and is done.
     Inspected,
     /// It is now the last step of the timeline. The steps that lay ahead are discarded.
-    Scheduled { forgotten: usize },
+    Scheduled {
+        /// How many steps were discarded.
+        forgotten: usize,
+    },
 }
 
 impl Debugger {
@@ -74,7 +79,7 @@ impl Debugger {
 
     /// Goes back to before the beginning.
     fn begin_anew(&mut self) -> io::Result<()> {
-        // The end of the old servers is no news.
+        // Hide the events with which the old servers end.
         self.replayer.show(false);
         // At a horizon, the trace is not that of the whole run.
         let checkpoints = self.horizon.is_none().then(|| self.timeline.checkpoints.clone());
@@ -131,7 +136,7 @@ impl Debugger {
         let now = self.now();
         self.observer = Some(Box::new(observer));
         self.begin_anew()?;
-        // Its failures were reported when they happened.
+        // Failures of the replayed steps were reported when they first happened.
         self.goto(now).map(drop)
     }
 
@@ -140,10 +145,12 @@ impl Debugger {
         &self.replayer
     }
 
+    /// Returns the virtual time at which the run stands.
     pub fn now(&self) -> Time {
         self.replayer.now()
     }
 
+    /// Returns the whole timeline, including the steps that lie ahead.
     pub fn timeline(&self) -> &Timeline {
         &self.timeline
     }
@@ -155,10 +162,12 @@ impl Debugger {
         shown
     }
 
+    /// Whether a [horizon](Self::set_horizon) holds later steps back.
     pub fn has_horizon(&self) -> bool {
         self.horizon.is_some()
     }
 
+    /// Returns the variables that are bound at this moment.
     pub fn variables(&self) -> &Variables {
         self.replayer.observer.variables()
     }
@@ -245,8 +254,8 @@ impl Debugger {
         Ok(failed)
     }
 
-    /// Goes back to the beginning, and holds back all but the first `steps` until the run passes `time`.
-    /// That shows a place between two steps of one moment.
+    /// Goes back to the beginning, and holds back all but the first `steps` until the run passes
+    /// `time`. That shows a place between two steps of one moment.
     ///
     /// # Errors
     /// If a runtime cannot be created.
@@ -292,10 +301,12 @@ impl Debugger {
         self.replayer.trace_sink.keep_lines();
     }
 
+    /// Takes the oldest item of the queued output.
     pub fn next_output(&self) -> Option<ReplayOutput> {
         self.replayer.trace_sink.take()
     }
 
+    /// Counts the queued items of this kind.
     pub fn count_output(&self, kind: fn(&ReplayOutput) -> bool) -> usize {
         self.replayer.trace_sink.waiting(kind)
     }
@@ -426,7 +437,7 @@ impl Debugger {
         self.scenario(None)
     }
 
-    /// As [`script`](Self::script), with what is recorded after this moment.
+    /// Returns a scenario of the whole run, including what is recorded after this moment.
     pub(crate) fn whole_script(&self) -> Result<String, Failure> {
         let Timeline { steps, end, .. } = &self.timeline;
         if self.now() >= *end && self.horizon.is_none() {
@@ -437,7 +448,7 @@ impl Debugger {
         script::write(&self.timeline, copy.played(), *end, None)
     }
 
-    /// As [`script`](Self::script), for a file in this folder.
+    /// Returns a scenario of the run up to this moment, whose paths are relative to `folder`.
     fn scenario(&self, folder: Option<&Path>) -> Result<String, Failure> {
         script::write(&self.timeline, self.replayer.played(), self.now(), folder)
     }

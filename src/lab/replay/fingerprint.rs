@@ -1,4 +1,5 @@
-//! Compares the traces of runs, without keeping them.
+//! Every replay must have the same trace as the original run. This module checks that with running
+//! hashes, so that no trace has to be kept.
 
 use std::collections::BTreeMap;
 

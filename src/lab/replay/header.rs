@@ -1,4 +1,5 @@
-//! The header of a trace, from which its run can be replayed.
+//! A trace begins with a header that quotes its scenario, so that the run can be replayed from the
+//! trace alone. This module writes and reads the header.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! Time travel: a run is determined by what was ordered and when, so going back means replaying it.
+//! This module implements time travel. A run is determined by what was ordered and when, so going
+//! back means replaying it.
 //!
 //! A [`Timeline`] has the settings of a sandbox and the lines that were executed on it, each with
 //! its virtual time. A [`Replayer`] is a live sandbox that follows a timeline up to a given point,

@@ -1,4 +1,5 @@
-//! What became of the steps of a timeline.
+//! A replayer notes when each step of its timeline began, and when and how it ended. Saving a
+//! session and answering `why` both rely on these notes.
 
 use jangada_raft::Time;
 use jangada_script::Statement;

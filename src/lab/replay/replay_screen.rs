@@ -1,4 +1,5 @@
-//! Hides the output of a replay from those who have seen it already.
+//! Going back in time repeats steps whose output the user has already seen. [`ReplayScreen`] stands
+//! in front of the real screen, and hides that output.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -70,7 +71,7 @@ impl Screen for ReplayScreen {
         self.show(move |screen| screen.content(&bytes));
     }
 
-    /// Not queued, because a transfer would be over before it is shown.
+    /// Shows progress at once. If it were queued, the transfer would be over before it is shown.
     fn progress(&self, progress: Option<&Progress>) {
         if self.visible.get() {
             self.screen.progress(progress);

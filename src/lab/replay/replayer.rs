@@ -1,4 +1,5 @@
-//! A live sandbox that follows a timeline.
+//! A [`Replayer`] executes the steps of a timeline on a sandbox in virtual time. It can stop at any
+//! moment and be inspected there, without changing the rest of the run.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -25,7 +26,7 @@ use crate::run::{Failure, Flow, Runner, Screen, ShownCall, Standing};
 
 /// A sandbox in virtual time, and how far it has followed its timeline.
 pub struct Replayer {
-    /// Executes the steps; the one under way has it.
+    /// The runner that executes the steps. It is `None` while a running step owns it.
     runner: Option<Runner>,
     under_way: Option<UnderWay>,
     /// Runs queries, also during a step.
@@ -41,7 +42,7 @@ pub struct Replayer {
     overruns: u8,
     /// Whether nothing has happened yet, not even the start of the servers.
     fresh: bool,
-    /// The last field, because everything that runs in it must be dropped first.
+    /// The runtime. It is the last field, because everything that runs in it must be dropped first.
     time: Rc<VirtualTime>,
 }
 
@@ -59,11 +60,11 @@ type Done = (Runner, Result<Flow, Failure>);
 /// How far a replayer is to go.
 #[derive(Clone, Copy)]
 pub struct Until<'a> {
-    /// Not beyond this moment.
+    /// The replayer stops at this moment at the latest.
     pub time: Time,
-    /// Not beyond the end of the last step.
+    /// Whether it stops when the last step has ended.
     pub finished: bool,
-    /// Not beyond the moment at which this is true.
+    /// It stops as soon as this function returns `true`.
     pub seen: Option<&'a dyn Fn() -> bool>,
 }
 
@@ -119,8 +120,8 @@ impl Replayer {
     ) -> io::Result<Self> {
         let time = VirtualTime::start()?;
         let mut options = timeline.options();
-        // Runs with a listener are only compared with each other, and need no monitor, unless a line
-        // may wait for what it sees. A needless one changes nothing.
+        // Runs with a listener are only compared with each other, and need no monitor, unless a
+        // line may wait for what it sees. A needless one changes nothing.
         let asks_monitor = |step: &Step| {
             let text = step.text.to_ascii_lowercase();
             ["entry", "split", "tied", "repeated", "violated", "submit"]
@@ -162,7 +163,8 @@ impl Replayer {
         })
     }
 
-    /// Has orders go to those of their servers that can carry them out. Call it before the first step.
+    /// Has orders go to those of their servers that can carry them out. Call it before the first
+    /// step.
     pub(crate) fn narrow_orders(&mut self) {
         self.runner.iter_mut().for_each(|runner| runner.narrows_orders = true);
     }
@@ -278,7 +280,7 @@ impl Replayer {
         }))
     }
 
-    /// As [`follow`](Self::follow), but does not stop at a step that fails.
+    /// Executes the steps as [`follow`](Self::follow) does, but goes on after a step that fails.
     pub(crate) fn follow_past_failures(
         &mut self,
         steps: &[Step],

@@ -1,7 +1,8 @@
-//! Writes a run as a scenario that has the same trace.
+//! In virtual time, `save` writes the run so far as a scenario that has the same trace.
 //!
-//! A typed line begins when nothing is left to do at its moment, and a line of a scenario as soon as
-//! the one before it has ended. So the typed lines follow `as-typed`, with the time between them.
+//! A typed line begins when nothing is left to do at its moment, and a line of a scenario as soon
+//! as the one before it has ended. So the typed lines follow `as-typed`, with the time between
+//! them.
 
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
@@ -17,8 +18,8 @@ use super::replayer::Until;
 use super::timeline::{Step, Timeline};
 use crate::run::{Failure, readable, relocate, waits};
 
-/// Returns the scenario of a timeline that was `played` until `now`. If it is for a file in `folder`,
-/// its paths start there.
+/// Returns the scenario of a timeline that was `played` until `now`. If it is for a file in
+/// `folder`, its paths start there.
 pub(super) fn write(
     timeline: &Timeline,
     played: &[Played],
@@ -59,7 +60,7 @@ pub(super) fn write(
         }
         script.reached = ended;
     }
-    // Otherwise it would last until its jobs have ended.
+    // Without `as-typed`, the scenario would last until its jobs have ended.
     if script.has_lines || now > script.reached {
         script.go_on_as_typed();
     }
@@ -67,8 +68,8 @@ pub(super) fn write(
     readable(script.text)
 }
 
-/// Runs a scenario that is to be saved as `path`. If lines of it fail, returns one with the same run
-/// that passes, and how many they are.
+/// Runs a scenario that is to be saved as `path`. If lines of it fail, returns one with the same
+/// run that passes, and how many they are.
 ///
 /// # Errors
 /// If it does not parse, or a runtime cannot be created.

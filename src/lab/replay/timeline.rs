@@ -1,4 +1,5 @@
-//! What is executed in a run, and when.
+//! A [`Timeline`] lists the settings of a sandbox and the lines that are executed on it, each with
+//! its time. It is all that is needed to repeat a run.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -37,7 +38,8 @@ pub struct Timeline {
     pub(crate) expects_violation: bool,
     /// Whether a listener needs the facts that the monitor is told.
     pub(crate) needs_facts: bool,
-    /// Whether orders go to those of their servers that can carry them out, because steps are left out.
+    /// Whether orders go to those of their servers that can carry them out, because steps are left
+    /// out.
     pub(super) narrows_orders: bool,
     bytes: usize,
 }

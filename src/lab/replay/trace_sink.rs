@@ -1,5 +1,5 @@
-//! Processes the trace of a run while it goes on: for its fingerprint, and for stepping through
-//! it message by message.
+//! A [`TraceSink`] receives the trace of a replay line by line. It computes the fingerprint, and
+//! queues the lines for a user who steps through the run message by message.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -19,7 +19,7 @@ pub(super) struct TraceSink(Rc<RefCell<SinkState>>);
 
 #[derive(Default)]
 struct SinkState {
-    /// The text of the latest line, which is kept for its memory.
+    /// The text of the latest line. The buffer is reused, to save allocations.
     line: String,
     trace: Fingerprint,
     /// The checkpoints that the trace is compared with.
@@ -44,10 +44,13 @@ pub(crate) type Show = Box<dyn FnOnce(&dyn Screen)>;
 /// step.
 #[doc(hidden)]
 pub enum ReplayOutput {
+    /// A line that says that a message has arrived.
     Delivered(String),
+    /// A line that says that a message was lost.
     Lost(String),
     /// An event that is neither about a message nor about an order.
     Event(String),
+    /// The result of a step, as a function that shows it.
     Screen(Show),
 }
 
@@ -132,7 +135,8 @@ impl TraceSink {
 impl SinkState {
     fn add(&mut self, line: &TraceEvent) {
         if let Some(listener) = &mut self.listener {
-            // Such a run is not compared, and the text of its lines would only cost time.
+            // A run with a listener is not compared with another, so formatting its lines would
+            // only cost time.
             self.trace.lines += 1;
             return listener(TraceItem::Line(line));
         }

@@ -1,4 +1,5 @@
-//! What a scenario needs to repeat a session: lines that end as at the prompt, or that may fail.
+//! Two statements let a scenario repeat an interactive session exactly. After `as-typed`, lines end
+//! as they do at the prompt, and `try for` runs a line that may fail or be given up.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The statements that show and change the attributes of files, and the limits of the store.
+//! This module executes the statements that show and change the attributes of files, and the limits
+//! of the store.
 
 use jangada_actors::{ClientError, ClientResponse, Consistency};
 use jangada_files::{
@@ -128,7 +129,7 @@ impl Caller {
                 }
                 Ok(((info, attributes), index))
             }
-            // A server of an older version.
+            // A server of an older release does not know this query.
             Err(ClientError::Refused(Refusal::Malformed { .. })) => {
                 let (info, index) = self.stat(file, how).await?;
                 Ok(((info, Attributes::default()), index))

@@ -1,4 +1,5 @@
-//! Every file command and its answer, as a history that can be checked for linearizability.
+//! The runner records every file command and its answer in a [`CallHistory`]. `expect linearizable`
+//! gives that history to the linearizability checker.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +31,7 @@ const MAX_CALLS: usize = 1_000_000;
 /// it is kept whole.
 #[derive(Default)]
 pub(super) struct CallHistory {
-    /// Each names the file as the client did.
+    /// The calls on files, each of which names its file as the client did.
     calls: Vec<Call>,
     lock_calls: Vec<LockCall>,
     /// How often clients did something with a lock that no call shows.
@@ -58,7 +59,7 @@ pub(super) struct CallHistory {
 /// A call that waits for its answer. `None` if it is not recorded.
 pub(super) struct PendingCall(Option<usize>);
 
-/// The same for a call on a lock.
+/// A call on a lock that waits for its answer. `None` if it is not recorded.
 pub(super) struct PendingLockCall(Option<usize>);
 
 impl PendingCall {
@@ -156,7 +157,7 @@ impl CallHistory {
         recorded.answer = Some(Answer { at, outcome });
     }
 
-    /// As [`begin`](Self::begin), for a call on a lock. Its contents must be short.
+    /// Records the start of a call on a lock. Any content that it writes must be short.
     pub(super) fn begin_on_lock(
         &mut self,
         client: u64,

@@ -1,4 +1,5 @@
-//! Runs file commands with a client, records them in the history, and describes their results.
+//! A [`Caller`] executes file commands for the runner. It sends each through a client, records it
+//! in the history, and describes its result.
 
 use std::cell::RefCell;
 use std::io;

@@ -1,4 +1,5 @@
-//! What a scenario needs from a cluster: the orders it gives and the questions it asks.
+//! The [`Cluster`] trait is what a scenario needs from a cluster: the orders that it gives, and the
+//! questions that it asks.
 //!
 //! A cluster is a [`Sandbox`] in virtual time, one in real time, or servers that are separate
 //! processes. The same scenario has the same verdict on each.

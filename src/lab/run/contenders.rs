@@ -1,5 +1,5 @@
-//! Clients that contend for locks, and are the worst holders that a lock can have: they stall until
-//! their time is just over or just not, go on writing when they have lost it, and die.
+//! These simulated clients contend for locks, and behave as badly as holders can. They stall until
+//! just before or after their time is over, go on writing when they have lost a lock, and die.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -116,8 +116,8 @@ impl Contender {
         dies
     }
 
-    /// The history has only what the guard has taken. Its renewals change nothing there, and its
-    /// release nothing that an expiry could not.
+    /// Takes a lock through a guard, and works under it. Only the taking is recorded in the
+    /// history: renewals change nothing there, and a release nothing that an expiry could not.
     async fn hold_with_a_guard(&mut self, lock: &'static str) {
         let caller = self.client.caller.clone();
         let (began, wait) = (self.now(), self.ttl * self.client.random_below(3) as u32);

@@ -1,4 +1,5 @@
-//! Failures of statements, whose messages say what to do next.
+//! A [`Failure`] tells why a statement or a scenario has failed. Its text is a whole report for the
+//! user, with the line and what to do next.
 
 use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
@@ -62,7 +63,7 @@ pub enum Failure {
         line: usize,
         /// The line.
         text: String,
-        /// Why.
+        /// Why the line failed.
         cause: Box<Failure>,
     },
 }

@@ -1,5 +1,6 @@
-//! The named clients that hold locks. Each claim is a task with a session of its own, which waits,
-//! renews and loses as a program with a guard does; a stalled one is not polled.
+//! Statements such as `lock NAME as HOLDER` create named clients that hold locks. Each claim is a
+//! task with its own session, which waits for the lock, renews it and loses it as a real program
+//! does. A holder is stalled by not polling its tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -23,8 +24,11 @@ const MAX_CLAIMS: usize = 256;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct Standing {
+    /// The lock and the client.
     pub claim: Claim,
+    /// The time to live that the client has asked for.
     pub ttl: Duration,
+    /// Whether the client is waiting for the lock.
     pub waits: bool,
     /// The token that it got last.
     pub token: Option<LockToken>,
@@ -32,6 +36,7 @@ pub struct Standing {
     pub expiry: Time,
     /// Why it no longer has that lock.
     pub loss: Option<Loss>,
+    /// Whether `stall` has paused the client.
     pub stalled: bool,
 }
 
@@ -51,6 +56,7 @@ struct Claimant {
 }
 
 impl Standing {
+    /// Whether the client has got the lock, and has not noticed a loss since.
     pub fn believes_it_holds(&self) -> bool {
         self.token.is_some() && self.loss.is_none()
     }
@@ -111,7 +117,8 @@ impl<C: Cluster> Runner<C> {
         Ok(())
     }
 
-    /// Ends all claims. On a cluster that others use, they need not wait for the locks to expire.
+    /// Ends all claims. On a shared cluster it also releases their locks, so that others need not
+    /// wait for them to expire.
     pub(super) async fn dismiss_holders(&self) {
         let all = self.holders.borrow().all();
         all.iter().for_each(|it| self.holders.borrow_mut().remove(&it.claim));

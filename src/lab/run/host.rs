@@ -1,4 +1,5 @@
-//! Files on the host: read in chunks, and written atomically.
+//! Statements such as `load` and `get` use files of the computer that they run on, the host. This
+//! module reads those files in chunks, and writes them atomically.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
@@ -64,7 +65,7 @@ impl Input {
             return Err(HostError::directory(path));
         }
         if !metadata.is_file() {
-            // It has no size.
+            // The size of a pipe or a device is not known in advance.
             return Err(HostError(format!(
                 "{} is not a regular file: copy its content into one first",
                 path.display()

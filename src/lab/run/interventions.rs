@@ -1,4 +1,5 @@
-//! Carries out the orders that only a sandbox can, and shows the messages in flight.
+//! This module executes interventions, which are the orders that only a sandbox can carry out. It
+//! also shows the messages in flight.
 
 use jangada_actors::{
     InFlight, Intervention, MessageAction, MessageChoice, OrderError, Sandbox, Servers,
@@ -7,7 +8,7 @@ use jangada_script::{Statement, pluralize};
 
 use super::{Cluster, Failure, Runner};
 
-/// Why a cluster of processes refuses them.
+/// The message with which a cluster of processes refuses an intervention.
 #[doc(hidden)]
 pub const ONLY_IN_A_SANDBOX: &str = "this needs all servers in one process, as `jangada` and `jangada \
                                      run` have them without `--cluster`";
@@ -19,8 +20,8 @@ impl<C: Cluster> Runner<C> {
         self.cluster.as_sandbox().ok_or_else(|| OrderError::Process(ONLY_IN_A_SANDBOX.to_owned()))
     }
 
-    /// Takes the server that has refused an order out of its `lists`, if this runner does that, and others
-    /// remain. Returns whether it has.
+    /// Takes the server that has refused an order out of its `lists`, if this runner does that, and
+    /// others remain. Returns whether it has.
     pub(super) fn narrow(&self, lists: Vec<&mut Servers>, refused: &OrderError) -> bool {
         use OrderError::{Down, MustBeDown, NoElectionTimer, Paused, Running};
         let (Down(id) | MustBeDown(id) | NoElectionTimer(id) | Paused(id) | Running(id)) = refused

@@ -1,4 +1,5 @@
-//! File commands that run in the background.
+//! Jobs are the commands and simulated clients that run in the background. This module starts and
+//! counts them, and keeps their failures until a statement waits for them.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

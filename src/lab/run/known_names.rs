@@ -1,4 +1,6 @@
-//! Which names the uuids of files were seen with. No question looks at all files.
+//! A command may name a file by its uuid, but the linearizability check knows only names.
+//! [`KnownNames`] remembers which names each uuid has had, indexed so that no look-up scans all
+//! files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +16,7 @@ pub(super) struct KnownNames {
     latest: BTreeSet<(String, Uuid)>,
     /// The renames that were asked for, by the old name and the new one: the number of the last.
     renames: BTreeMap<String, BTreeMap<String, usize>>,
-    /// How many there were.
+    /// How many renames were asked for.
     renamed: usize,
 }
 

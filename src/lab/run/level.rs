@@ -1,4 +1,5 @@
-//! The statement `level`, which takes the place of an upgrade in a sandbox.
+//! The statement `level` raises the feature level of the file store. In a sandbox, that stands for
+//! an upgrade of the servers.
 
 use jangada_actors::Consistency;
 use jangada_files::{Answer, FeatureLevel, Query};
@@ -8,7 +9,8 @@ use super::{Cluster, Failure, Runner};
 impl<C: Cluster> Runner<C> {
     pub(super) async fn set_level(&self, level: FeatureLevel) -> Result<(), Failure> {
         self.sandbox()?;
-        // Without a leader, too: this may be the first line of a scenario.
+        // The read is stale because this may be the first line of a scenario, when there is no
+        // leader yet.
         let now = match self.client.with(Consistency::Stale).query(Query::Level).await?.answer {
             Answer::Level(now) if now > level && level == FeatureLevel::FIRST => {
                 return Err(Failure::Other(format!(

@@ -1,4 +1,5 @@
-//! `propose` and `query`: calls to a user's own state machine, and their history.
+//! This module executes `propose` and `query`, which call a user's own state machine. It records
+//! the calls, so that `expect linearizable` can check them.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::path::Path;
@@ -15,7 +16,7 @@ use jangada_script::{FileCommand, Json, LineError, Part, Program, Scenario, Sche
 use super::caller::Caller;
 use super::programs::Programs;
 use super::{Failure, Runner};
-use crate::machine::Witness;
+use crate::machine::CommittedLog;
 
 /// The most bytes of calls that are kept for `expect linearizable`.
 const MAX_HISTORY_BYTES: usize = 256 << 20;
@@ -23,7 +24,7 @@ const MAX_HISTORY_BYTES: usize = 256 << 20;
 const RAISE_ATTEMPTS: usize = 3;
 /// How long `expect woken` waits.
 const WOKEN_WITHIN: Duration = Duration::from_secs(5);
-/// How often it looks, and by how much an alarm may be overdue then.
+/// How often `expect woken` checks, and by how much an alarm may be overdue then.
 const WOKEN_POLL: Duration = Duration::from_millis(100);
 
 /// A `propose` or a `query`, as its client saw it.
@@ -107,7 +108,7 @@ pub(super) trait OwnMachine {
 
     fn history(&self) -> Vec<MachineCall>;
 
-    fn witness(&self) -> &RefCell<Witness>;
+    fn committed_log(&self) -> &RefCell<CommittedLog>;
 
     fn drawer(&self) -> &OnceCell<Rc<dyn Drawer>>;
 }
@@ -116,7 +117,7 @@ pub(super) trait OwnMachine {
 struct MachineClients {
     blueprint: Blueprint,
     sandbox: Rc<Sandbox>,
-    witness: Rc<RefCell<Witness>>,
+    committed_log: Rc<RefCell<CommittedLog>>,
     programs: Programs,
     drawer: OnceCell<Rc<dyn Drawer>>,
     /// The clients that make no call now, with their numbers: those that send no request twice, and
@@ -130,14 +131,15 @@ struct MachineClients {
 }
 
 impl Runner {
-    /// Lets it call the machine of this blueprint, which its sandbox was started with.
+    /// Lets the runner call the machine of this blueprint. Its sandbox must have been started with
+    /// the same one.
     #[doc(hidden)]
     #[must_use]
     pub fn with_machine(mut self, blueprint: Blueprint) -> Self {
         self.machine = Some(Rc::new(MachineClients {
             blueprint,
             sandbox: self.cluster.clone(),
-            witness: Witness::of(self.cluster.events()),
+            committed_log: CommittedLog::of(self.cluster.events()),
             programs: Programs::default(),
             drawer: OnceCell::new(),
             idle: Default::default(),
@@ -156,7 +158,7 @@ impl Runner {
 
     /// Returns the committed entries of a user's own state machine.
     pub(crate) fn machine_log(&self) -> Vec<(Index, Bytes)> {
-        let log = self.machine.as_ref().map(|it| it.witness().borrow().log_after(Index(0)));
+        let log = self.machine.as_ref().map(|it| it.committed_log().borrow().log_after(Index(0)));
         log.unwrap_or_default()
     }
 
@@ -208,7 +210,7 @@ impl MachineClients {
         }
         let date = self.sandbox.date(self.sandbox.leader().unwrap_or(ServerId(1)));
         let date = Duration::from_millis(date.unwrap_or_default().as_millis() as u64);
-        date.max(self.witness.borrow().time_at(Index(u64::MAX)))
+        date.max(self.committed_log.borrow().time_at(Index(u64::MAX)))
     }
 
     fn tick(&self) -> u64 {
@@ -285,7 +287,8 @@ impl MachineClients {
         let done = done.map_err(Failure::Machine)?;
         if let Some(drawer) = self.drawer.get().filter(|_| command.is_write()) {
             let (reply, index) = (done.answer.clone(), done.index);
-            let logged = self.blueprint.uses_time().then(|| self.witness.borrow().time_at(index));
+            let logged =
+                self.blueprint.uses_time().then(|| self.committed_log.borrow().time_at(index));
             let time = logged.unwrap_or_else(|| self.time());
             drawer.note(line, Answered { command: request, reply, index, time });
         }
@@ -330,10 +333,10 @@ impl OwnMachine for MachineClients {
                     format!("calls of more than {limit} MiB cannot be checked; make fewer");
                 return Err(Failure::Other(message));
             }
-            let witness = self.witness.borrow();
-            match witness.flaw() {
+            let committed_log = self.committed_log.borrow();
+            match committed_log.flaw() {
                 Some(flaw) => Err(Failure::Other(format!("the calls cannot be checked: {flaw}"))),
-                None => Ok(witness.check(&self.blueprint, &self.history.borrow(), &states)),
+                None => Ok(committed_log.check(&self.blueprint, &self.history.borrow(), &states)),
             }
         })
     }
@@ -344,7 +347,7 @@ impl OwnMachine for MachineClients {
             let clock = self.sandbox.clock();
             let deadline = clock.now() + WOKEN_WITHIN;
             loop {
-                let entries = self.witness.borrow().log_after(applied);
+                let entries = self.committed_log.borrow().log_after(applied);
                 for (index, entry) in entries {
                     copy.apply_without_reply(index, &entry);
                     applied = index;
@@ -396,8 +399,8 @@ impl OwnMachine for MachineClients {
         self.history.borrow().clone()
     }
 
-    fn witness(&self) -> &RefCell<Witness> {
-        &self.witness
+    fn committed_log(&self) -> &RefCell<CommittedLog> {
+        &self.committed_log
     }
 
     fn drawer(&self) -> &OnceCell<Rc<dyn Drawer>> {

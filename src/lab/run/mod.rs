@@ -1,4 +1,5 @@
-//! Executes statements on a cluster.
+//! A [`Runner`] executes the statements of jangada's language on a cluster. The prompt, scenario
+//! files and simulations all use it.
 //!
 //! Host paths in a scenario are relative to the directory that contains it; at the prompt, to the
 //! current directory. A refused command fails its statement, unless `expect refused` asked for it.
@@ -113,8 +114,8 @@ pub struct Runner<C = Sandbox> {
     violation_reported: bool,
     /// Whether a line expects a violation, so that one fails no statement.
     pub(crate) expects_violation: bool,
-    /// Whether an order that one of several servers cannot carry out is given to the others. `why` needs
-    /// that: without `crash 5`, `recover 1,5` must still recover S1.
+    /// Whether an order that one of several servers cannot carry out is given to the others. `why`
+    /// needs that: without `crash 5`, `recover 1,5` must still recover S1.
     pub(crate) narrows_orders: bool,
     /// What remains of the last order that was narrowed.
     pub(crate) narrowed: Cell<Option<Statement>>,
@@ -122,10 +123,13 @@ pub struct Runner<C = Sandbox> {
     host_writes: Rc<Cell<bool>>,
 }
 
+/// Whether execution goes on after a statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Flow {
+    /// The next statement follows.
     Next,
+    /// The statement was `quit`.
     Quit,
 }
 

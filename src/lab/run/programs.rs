@@ -1,4 +1,6 @@
-//! `install` and `raise`: which of two programs each server of a sandbox runs.
+//! To rehearse an upgrade, each server of a sandbox runs either the old or the new program of a
+//! user's machine. This module tracks which, executes `install`, and decides whether `raise` is
+//! allowed.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

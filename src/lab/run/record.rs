@@ -1,4 +1,5 @@
-//! The statements executed so far, for `save`.
+//! The runner records the statements that it has executed, with their times and outcomes, so that
+//! `save` can write them as a scenario.
 
 use std::cell::Cell;
 use std::fmt::Write;
@@ -18,7 +19,7 @@ use super::references::relocate;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum CommandOutcome {
-    /// It has not ended.
+    /// The command has not ended.
     #[default]
     Pending,
     /// It was carried out.
@@ -144,8 +145,8 @@ impl Recording {
         (!self.is_full()).then_some(lines)
     }
 
-    /// Returns the text of a scenario in `folder` that begins with `settings` and lasts until `now`.
-    /// It does not wait for jobs that are `still_running`.
+    /// Returns the text of a scenario in `folder` that begins with `settings` and lasts until
+    /// `now`. It does not wait for jobs that are `still_running`.
     pub(super) fn scenario(
         &self,
         settings: &[Statement],

@@ -1,4 +1,5 @@
-//! The files and paths that a statement refers to.
+//! These functions find the replicated files and the host paths that a statement refers to. Saving
+//! a session rewrites them, so that the scenario works in another run and another folder.
 
 use std::path::{Component, Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! `save` and `history`: write what has happened so far to a new file on the host.
+//! The statements `save` and `history` write to a new file on the host: the first the session as a
+//! scenario, and the second the clients' calls with their answers.
 
 use std::path::{Path, PathBuf};
 

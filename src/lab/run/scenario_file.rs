@@ -1,4 +1,5 @@
-//! Reads scenarios from files and pipes.
+//! These functions read a scenario from a file, a pipe or standard input, within its size limit,
+//! and parse it.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -19,7 +20,8 @@ pub fn read_scenario(path: &Path) -> Result<Scenario, Failure> {
     read_scenario_for(path, None)
 }
 
-/// As [`read_scenario`], for a user's own state machine, if there is one.
+/// Reads a scenario as [`read_scenario`] does, and checks it against a user's own state machine if
+/// there is one.
 #[doc(hidden)]
 pub fn read_scenario_for(path: &Path, machine: Option<&Blueprint>) -> Result<Scenario, Failure> {
     let path = &jangada_text::expand_home(path);

@@ -1,4 +1,5 @@
-//! Where the results of statements are shown.
+//! The runner prints nothing itself. It hands its results to a [`Screen`], which may be a terminal,
+//! the web page or a test.
 
 use jangada_actors::{ClusterStatus, Event, LogLine, ServerStatus};
 use jangada_files::FileInfo;

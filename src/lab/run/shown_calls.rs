@@ -1,4 +1,5 @@
-//! The latest file commands and their outcomes, for a picture of the client.
+//! The runner keeps its latest file commands and their outcomes. The web page draws them at its
+//! client, and `why` finds the call that failed among them.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -19,10 +20,13 @@ const MAX_CALLS: usize = 20;
 pub struct ShownCall {
     /// Counts the calls of the run, from 1.
     pub number: u64,
+    /// What was asked for.
     pub command: FileCommand,
     /// The only server that is asked.
     pub server: Option<ServerId>,
+    /// When the call began.
     pub began: Time,
+    /// When the call ended, unless it still waits.
     pub ended: Option<Time>,
     /// Whether it was carried out, if that is known.
     pub done: Option<bool>,

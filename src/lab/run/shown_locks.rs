@@ -1,4 +1,5 @@
-//! `locks`, and the expectations about locks: what the cluster says, and what the holders believe.
+//! This module executes the statement `locks` and the expectations about locks. They distinguish
+//! who holds a lock in the cluster from what each holder believes.
 
 use jangada_actors::Holder;
 use jangada_script::{Claim, MaybeQuoted, Time, pluralize};

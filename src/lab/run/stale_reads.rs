@@ -1,4 +1,5 @@
-//! Notices a read that misses a change of its file which was committed before the read began.
+//! A scenario can expect that a stale read has happened. [`StaleReads`] detects one: a read that
+//! misses a change which was acknowledged before the read began.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! `submit`: runs a scenario on the cluster that is there, if that has the settings for it.
+//! The statement `submit` runs a scenario file on the current cluster, provided that the cluster
+//! has the settings which the scenario asks for.
 
 use std::mem::discriminant;
 

@@ -1,4 +1,5 @@
-//! `wait`: for a time, a leader, members, or the commands in the background.
+//! This module executes `wait`, which waits for some time, a leader, a set of members, or the jobs
+//! in the background.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(30);
 const JOBS_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<C: Cluster> Runner<C> {
-    /// Timers count whole milliseconds. What one wait takes too much, the next ones take less.
+    /// Lets this much time pass. Timers round up to whole milliseconds, so later waits are
+    /// shortened by what this one takes too long.
     pub(super) async fn wait_time(&mut self, time: Duration) {
         let owed = time.saturating_sub(self.overslept);
         let slept = Duration::from_millis(owed.as_nanos().div_ceil(1_000_000) as u64);

@@ -1,4 +1,5 @@
-//! Shows changes of the files, each one once and in the order of the log.
+//! The statement `watch files` polls the cluster for changes of files, and shows each once, in the
+//! order of the log.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Clients that use the files at random, for as long as a scenario says.
+//! The statement `clients` starts simulated clients, which use a few shared files at random for a
+//! given time.
 //!
 //! Their commands are drawn from the seed. Every line that they append is unique, so that a history
 //! reveals more. They retry, give up early, ask servers that do not lead, and send requests twice.
@@ -124,7 +125,8 @@ impl WorkloadClient {
         let replace = self.random_below(2) == 0;
         let other = self.random_name();
         let kind = match self.random_below(1000) {
-            // A deposed leader that does not know it accepts one write, and the client then waits.
+            // Every other pinned client only reads, because a write to a deposed leader would keep
+            // it waiting.
             _ if self.pinned && self.caller.number.is_multiple_of(2) => READS.start,
             kind => kind,
         };

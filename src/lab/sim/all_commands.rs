@@ -1,5 +1,6 @@
-//! The part of a world that is about the whole interface of the store: clients that use all its
-//! commands, the feature level that these need, and the week after which uploads expire.
+//! Some simulated worlds test the whole interface of the file store. This module adds what they
+//! need: clients that use all commands, the feature level for these, and a jump past the week after
+//! which uploads expire.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use super::Fault;
 use super::faults::{ScenarioBuilder, leases_hold};
 use super::world::{SimRng, ms};
 
-/// Every world with this remainder of its seed has them, so that the others cost no more. None of
-/// these has locks, which could not be taken while the clients have lowered the limits.
+/// Only the worlds whose seed leaves `REMAINDER` when divided by `EVERY` have these clients. None
+/// of them has locks, which could not be taken while the clients have lowered the limits.
 const EVERY: u64 = 12;
 const REMAINDER: u64 = 9;
 

@@ -1,4 +1,5 @@
-//! Runs many worlds, several at a time.
+//! A [`Batch`] runs the worlds of a range of seeds on several threads, and adds up their results in
+//! a [`Report`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// The worlds to run.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    /// Which seeds.
+    /// The seeds of the worlds.
     pub seeds: Range<u64>,
     /// The options that they share.
     pub options: WorldOptions,
@@ -126,8 +127,8 @@ impl Batch {
     /// each world.
     ///
     /// A world that loops without letting virtual time pass cannot be stopped. Once nothing else is
-    /// left to do, and it has taken hundreds of times as long as any should, it counts as a violation
-    /// of `termination`, and its thread is left behind.
+    /// left to do, and it has taken hundreds of times as long as any should, it counts as a
+    /// violation of `termination`, and its thread is left behind.
     ///
     /// # Errors
     /// If a runtime or a thread cannot be created.

@@ -1,5 +1,6 @@
-//! Faults around deposed leaders that do not know it, while clients use them and their successors;
-//! and around snapshots that are interrupted by a crash.
+//! These faults of the simulation take several coordinated orders. They depose a leader without its
+//! knowledge while clients still use it, deliver answers after a restart, and crash servers during
+//! snapshots.
 
 use std::time::Duration;
 
@@ -12,22 +13,28 @@ use super::Fault;
 use super::faults::{FaultInjector, on_disk};
 use super::world::ms;
 
-/// The most clients in crowds at a time, because the number of background jobs is limited.
-const CROWDED: u64 = 48;
+/// The most clients in bursts at a time, because the number of background jobs is limited.
+const MAX_BURST_CLIENTS: u64 = 48;
 /// How long a client that uses only one server may still wait for an answer after its time is over.
 const LINGERS: Duration = Duration::from_secs(6);
 
 impl FaultInjector<'_> {
     /// Adds many clients for a short time, because what is wrong only for a moment must be read at
     /// that moment. They use any server that answers, or only one.
-    fn crowd(&mut self, count: u64, at: Option<ServerId>, from: Duration, time: Duration) {
+    fn add_client_burst(
+        &mut self,
+        count: u64,
+        at: Option<ServerId>,
+        from: Duration,
+        time: Duration,
+    ) {
         // Clients that try one server after the other may do so until the end.
         let gone = at.map_or(Duration::MAX, |_| from + time + LINGERS);
-        let there = self.crowds.iter().filter(|(came, left, _)| *came < gone && from < *left);
-        if there.map(|(_, _, count)| count).sum::<u64>() + count > CROWDED {
+        let there = self.bursts.iter().filter(|(came, left, _)| *came < gone && from < *left);
+        if there.map(|(_, _, count)| count).sum::<u64>() + count > MAX_BURST_CLIENTS {
             return;
         }
-        self.crowds.push((from, gone, count));
+        self.bursts.push((from, gone, count));
         let every = self.rng.millis(4, 16);
         let reading = match self.leases && self.rng.below(4) > 0 {
             true => Consistency::Lease,
@@ -59,7 +66,8 @@ impl FaultInjector<'_> {
         let mut lost = leads + self.rng.millis(20, 150);
         let (mut deaf, mut mute) = (true, self.rng.below(2) == 0);
         if fault == Fault::LateAnswers {
-            // In the same term, or re-elected by those who answer in time.
+            // The late answers reach it in the same term, or after the servers that answer in time
+            // have elected it again.
             deaf = others.len() > 1 && self.rng.below(2) == 0;
             mute |= deaf;
             let (from, latency) = match deaf {
@@ -87,13 +95,13 @@ impl FaultInjector<'_> {
         }
         let time = self.rng.millis(200, 700);
         let back = lost + time;
-        self.crowd(4, Some(old), leads, back - leads);
+        self.add_client_burst(4, Some(old), leads, back - leads);
         match self.rng.below(3) {
             // The entries that it accepts and cannot commit make its log the longest.
-            0 => self.crowd(12, Some(old), lost, ms(200)),
-            _ => self.crowd(4, Some(heir), lost, time),
+            0 => self.add_client_burst(12, Some(old), lost, ms(200)),
+            _ => self.add_client_burst(4, Some(heir), lost, time),
         }
-        // While a round of heartbeats is in progress, or just over.
+        // The successor stands while a round of heartbeats is in progress, or just after it.
         let soon = lost + self.rng.millis(0, 60);
         match self.rng.below(5) {
             0 if !mute => self.script.order(soon, Order::Transfer(Some(heir))),
@@ -140,7 +148,7 @@ impl FaultInjector<'_> {
     /// Restarts a server, so that answers of the leader to its earlier requests arrive after the
     /// restart (TRAPS 23). It had just been restarted before that, so that it has sent about as
     /// many requests both times.
-    pub(super) fn outlive(&mut self, at: Duration, until: Duration) {
+    pub(super) fn restart_before_answers(&mut self, at: Duration, until: Duration) {
         let asks = self.server();
         let (latency, jitter) = (self.rng.millis(120, 250), Duration::ZERO);
         for (from, to) in [(asks.into(), Servers::Leader), (Servers::Leader, asks.into())] {
@@ -149,7 +157,7 @@ impl FaultInjector<'_> {
         self.script.order(at, Order::Crash(asks.into()));
         let first = at + self.rng.millis(0, 10);
         self.script.order(first, Order::Recover(asks.into()));
-        self.crowd(28, None, first, 3 * latency);
+        self.add_client_burst(28, None, first, 3 * latency);
         // By then it has heard from the leader again.
         let second = first + latency + self.rng.millis(10, 100);
         self.script.add_fault(second, Fault::Outlived, Order::Crash(asks.into()));
@@ -178,7 +186,7 @@ impl FaultInjector<'_> {
             return;
         }
         // The old leader's log keeps growing, while that of the new one is compacted.
-        self.crowd(12, None, at, ms(500));
+        self.add_client_burst(12, None, at, ms(500));
         self.script.order(at, Order::Cut { from: all(), to: Servers::Leader });
         self.script.order(at, Order::Cut { from: Servers::Leader, to: all() });
         let elected = at + self.rng.millis(200, 500);

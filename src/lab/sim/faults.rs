@@ -1,4 +1,5 @@
-//! The orders of each kind of fault, and how it ends.
+//! The [`FaultInjector`] turns each kind of fault into the timed orders that begin and end it. The
+//! [`ScenarioBuilder`] collects these orders, and sorts them into the scenario of a world.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use super::world::SimRng;
 /// Builds a scenario from statements and their times.
 #[derive(Default)]
 pub(super) struct ScenarioBuilder {
-    /// By time, and in the order in which they were added.
+    /// The statements, ordered by their times and then by when they were added.
     timed: BTreeMap<(Duration, usize), (Statement, Option<Fault>)>,
     added: usize,
 }
@@ -35,8 +36,8 @@ pub(super) struct FaultInjector<'a> {
     pub(super) changes: bool,
     /// Whether clients may read by leases.
     pub(super) leases: bool,
-    /// The start, the end and the size of each crowd of clients.
-    pub(super) crowds: Vec<(Duration, Duration, u64)>,
+    /// The start, the end and the size of each burst of clients.
+    pub(super) bursts: Vec<(Duration, Duration, u64)>,
     pub(super) rng: &'a mut SimRng,
     pub(super) script: ScenarioBuilder,
 }
@@ -117,7 +118,8 @@ impl ScenarioBuilder {
     }
 }
 
-/// Leases hold only while clocks run at the same rate and all servers have the same timing.
+/// Whether leases are safe under these faults. They are only while clocks run at the same rate and
+/// all servers have the same timing.
 pub(super) fn leases_hold(kinds: &[Fault]) -> bool {
     let wrong = [Fault::ClockRate, Fault::ClockJump, Fault::Retime];
     !kinds.iter().any(|fault| wrong.contains(fault))
@@ -137,8 +139,8 @@ impl<'a> FaultInjector<'a> {
         let losses = founders > 2 && kinds.iter().any(|fault| fault.loses_data());
         let changes = kinds.iter().any(|fault| fault.changes_members());
         let leases = leases_hold(kinds);
-        let (servers, crowds) = (founders, Vec::new());
-        Self { founders, servers, losses, changes, leases, crowds, rng, script }
+        let (servers, bursts) = (founders, Vec::new());
+        Self { founders, servers, losses, changes, leases, bursts, rng, script }
     }
 
     /// Adds a fault, and usually its end.
@@ -186,12 +188,12 @@ impl<'a> FaultInjector<'a> {
             }
             Fault::TornWrite => self.tear(at, until),
             Fault::BitFlip | Fault::LostWrite | Fault::MisdirectedWrite | Fault::LostDisk => {
-                self.harm(fault, at, until);
+                self.damage_disk(fault, at, until);
             }
             Fault::Rejoin => self.rejoin(at, until),
             Fault::ClockRate | Fault::ClockJump => self.disturb_clock(fault, at, until),
             Fault::OldLeader | Fault::LateAnswers => self.depose(fault, at),
-            Fault::Outlived => self.outlive(at, until),
+            Fault::Outlived => self.restart_before_answers(at, until),
             Fault::BrokenSnapshot => self.break_snapshot(at, until),
             Fault::Snapshot
             | Fault::Add
@@ -388,7 +390,7 @@ impl<'a> FaultInjector<'a> {
 
     /// Damages the disk of a server that the cluster can permanently do without, and restarts the
     /// server, so that it detects the damage.
-    fn harm(&mut self, fault: Fault, at: Duration, until: Duration) {
+    fn damage_disk(&mut self, fault: Fault, at: Duration, until: Duration) {
         let Some(server) = self.expendable().map(Servers::from) else { return };
         let (down, harm) = match fault {
             Fault::BitFlip => (self.rng.below(2) == 0, DiskFault::Flip),

@@ -1,7 +1,17 @@
-//! What a cluster must be able to do again once everything is repaired.
+//! Every simulated world ends by repairing all faults and checking that the cluster works again.
+//! This module generates those last statements.
 //!
 //! First comes what every cluster must do: elect a leader, write, agree. Then follows one random
 //! trial for each world. It has tight time limits, because some bugs only cost time.
+//!
+//! In its trial, a cluster must do one of these things:
+//!
+//! - make progress while its leader can only send or only receive, while the leader's disk or state
+//!   machine is stalled, or while a new server cannot write;
+//! - transfer the leadership and take it back under load;
+//! - keep its leader while its own writes fill narrow links;
+//! - replace a removed leader without waiting for a timeout;
+//! - refuse a change of members that would leave too few running servers.
 
 use std::time::Duration;
 
@@ -24,7 +34,7 @@ pub(super) struct LivenessCheck<'a> {
     /// The voters that the cluster is to have.
     pub(super) voters: Vec<ServerId>,
     /// A server that does not exist yet.
-    pub(super) stranger: ServerId,
+    pub(super) new_server: ServerId,
     pub(super) faults: &'a [Fault],
     /// Whether the servers run Raft as in the paper, which passes fewer of the trials.
     pub(super) paper: bool,
@@ -76,8 +86,8 @@ impl LivenessCheck<'_> {
         self.order(Order::Resume(all()));
         self.order(Order::Recover(all()));
         self.replace_the_damaged();
-        // Only then, because new timings start every election timer, even one that a bug has left
-        // stopped.
+        // Reset the timings only if a fault has changed them. New timings start every election
+        // timer, and would hide a bug that has left one stopped.
         if self.faults.contains(&Fault::Retime) {
             self.order(Order::ElectionTimeout { min: ms(150), max: ms(350) });
             self.order(Order::Heartbeat(ms(50)));
@@ -129,8 +139,8 @@ impl LivenessCheck<'_> {
             4 if voters > 1 && stays => self.hand_over(),
             5 if voters > 2 && stays => self.hand_over_in_vain(),
             6 if voters > 2 => self.remove_leader(),
-            7 => self.add_a_stranger(),
-            8 if voters > 2 => self.ask_for_the_impossible(),
+            7 => self.add_stalled_server(),
+            8 if voters > 2 => self.order_voters_that_are_down(),
             9 if stays => self.fill_the_links(),
             _ => {}
         }
@@ -223,8 +233,8 @@ impl LivenessCheck<'_> {
     }
 
     /// The cluster must not wait for a new server that has not caught up.
-    fn add_a_stranger(&mut self) {
-        let server = self.stranger;
+    fn add_stalled_server(&mut self) {
+        let server = self.new_server;
         self.attempt(Order::Add { server, learner: true });
         self.wait(ms(200));
         self.attempt(Order::DiskStall(server.into()));
@@ -236,7 +246,7 @@ impl LivenessCheck<'_> {
     }
 
     /// The cluster must not depend on new voters of which most are down.
-    fn ask_for_the_impossible(&mut self) {
+    fn order_voters_that_are_down(&mut self) {
         let down = self.voters[..(self.voters.len() - 1) / 2].to_vec();
         let mut wanted = down.clone();
         wanted.push(self.voters[down.len()]);

@@ -1,5 +1,5 @@
-//! The part of a world that is about locks: clients that contend for them during the faults, and
-//! what must have expired afterwards.
+//! Some simulated worlds test locks. This module adds clients that contend for locks during the
+//! faults, and checks afterwards that abandoned locks expire.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use super::faults::ScenarioBuilder;
 use super::world::{SimRng, ms};
 use crate::run::LOCKS;
 
-/// Every world with this remainder of its seed has locks, so that the others cost no more.
+/// Only the worlds whose seed leaves `REMAINDER` when divided by `EVERY` have locks, so that the
+/// others stay cheap.
 const EVERY: u64 = 4;
 const REMAINDER: u64 = 3;
 /// The time to live in the trial, and how much later than that its lock may expire.

@@ -1,4 +1,5 @@
-//! Deterministic simulation: worlds of overlapping faults, run in virtual time and checked.
+//! The deterministic simulation runs clusters in virtual time amid random, overlapping faults, and
+//! checks their safety and liveness.
 //!
 //! A seed expands to a [`World`], which is a scenario in the language of the console: the number of
 //! servers, the timing, clients that use the files at random, faults at certain times, and an end

@@ -1,4 +1,5 @@
-//! The orders of operators: snapshots, other members, other leaders. Many of them are refused.
+//! These faults of the simulation are what an operator might order: snapshots, changes of members,
+//! and transfers of leadership. They come at random, so the cluster refuses many of them.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use super::Fault;
 use super::faults::FaultInjector;
 
 /// The most servers that a world has in addition to the founders.
-const GUESTS: u64 = 3;
+const MAX_ADDED_SERVERS: u64 = 3;
 /// The most voters that are ordered.
 const VOTERS: u64 = 5;
 
@@ -76,7 +77,7 @@ impl FaultInjector<'_> {
 
     /// Returns a new server, or an existing one that may be a member or not.
     fn newcomer(&mut self) -> ServerId {
-        if self.servers < self.founders + GUESTS && self.rng.below(2) == 0 {
+        if self.servers < self.founders + MAX_ADDED_SERVERS && self.rng.below(2) == 0 {
             self.servers += 1;
             return ServerId(self.servers);
         }
@@ -99,8 +100,8 @@ impl FaultInjector<'_> {
                 _ => self.server().into(),
             };
         }
-        let (minority, guests) = (self.minority(), self.servers - self.founders);
-        let nth = self.rng.within(1, (minority + guests).max(1));
+        let (minority, added) = (self.minority(), self.servers - self.founders);
+        let nth = self.rng.within(1, (minority + added).max(1));
         let id = if nth <= minority { nth } else { self.founders + nth - minority };
         ServerId(id).into()
     }
@@ -108,7 +109,7 @@ impl FaultInjector<'_> {
     /// Returns the voters to order. If data may be lost, those that keep theirs are among them.
     pub(super) fn voters(&mut self) -> Vec<ServerId> {
         if self.rng.below(2) == 0 {
-            self.servers = (self.servers + 1).min(self.founders + GUESTS);
+            self.servers = (self.servers + 1).min(self.founders + MAX_ADDED_SERVERS);
         }
         let kept = self.minority() + 1..=self.founders;
         let (one, most) = (self.server().0, self.rng.within(1, VOTERS));

@@ -1,4 +1,5 @@
-//! The kinds of faults, and the profiles that choose among them.
+//! [`Fault`] lists everything that can go wrong in a simulated world, and a [`Profile`] selects the
+//! faults that a simulation draws from.
 
 use std::fmt;
 
@@ -132,7 +133,7 @@ faults! {
 /// A choice of faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Profile {
-    /// None.
+    /// No faults.
     Calm,
     /// Faults of the network.
     Network,
@@ -144,7 +145,7 @@ pub enum Profile {
     Clock,
     /// Orders of operators: snapshots, other members, other leaders.
     Operator,
-    /// All of them.
+    /// All faults.
     #[default]
     Everything,
 }

@@ -1,4 +1,5 @@
-//! Runs a single world.
+//! This module runs the scenario of one simulated world in virtual time. It counts what happens,
+//! and turns a failure into a [`Violation`] of a named property.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -34,7 +35,7 @@ pub struct Violation {
     pub property: String,
     /// What was detected.
     pub text: String,
-    /// When, in virtual time.
+    /// When it was detected, in virtual time.
     pub at: Duration,
 }
 
@@ -46,12 +47,12 @@ pub fn run(world: &World) -> io::Result<Outcome> {
     run_counting_calls(world).map(|(outcome, _)| outcome)
 }
 
-/// As [`run`], and counts what the clients do.
+/// Runs a world, and also counts what its clients do.
 pub(super) fn run_counting_calls(world: &World) -> io::Result<(Outcome, CallCounts)> {
     run_counting(&world.scenario, world.faults_by_step.clone())
 }
 
-/// Runs a scenario in the same way, but does not count faults.
+/// Runs a scenario in virtual time, until its end or the first violation. Faults are not counted.
 ///
 /// # Errors
 /// If a runtime or the sandbox cannot be created.
@@ -179,7 +180,7 @@ impl Screen for RunObserver {
         }
         let fault = self.faults_by_step.get(&step.number).copied();
         match fault {
-            // These are interventions, which are no events.
+            // These faults are interventions, which cause no event, so they are counted here.
             Some(fault @ (Fault::NarrowLink | Fault::SingleMessage)) => {
                 self.fault.set(None);
                 *self.tally.borrow_mut().faults.entry(fault.name()).or_default() += 1;

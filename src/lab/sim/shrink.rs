@@ -1,4 +1,4 @@
-//! Reduces a failed world to a short scenario that still fails.
+//! Shrinking reduces a failed world to a short scenario that still fails.
 //!
 //! Leaving out a line changes every random draw after it, so a shorter scenario may fail only with
 //! another seed. Therefore each candidate is tried with a few seeds. It counts only if it violates
@@ -93,7 +93,8 @@ pub fn shrink(
 }
 
 impl Candidate {
-    /// A world's scenario has no variables, and every line of it parses.
+    /// Takes a world's scenario apart. Such a scenario has no variables, and every line of it
+    /// parses.
     fn of(scenario: &Scenario, fixed: usize) -> Self {
         let variables = Variables::new();
         let statements = scenario.steps.iter().filter_map(|step| step.statement(&variables).ok());

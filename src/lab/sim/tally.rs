@@ -1,4 +1,5 @@
-//! Counts of what happened in worlds.
+//! A [`Tally`] counts the faults, elections, calls and messages of simulated worlds. It shows what
+//! a simulation has exercised, and its digest tells whether two simulations ran alike.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

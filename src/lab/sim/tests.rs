@@ -1,4 +1,5 @@
-//! Tests of expanding, running and shrinking worlds.
+//! These tests check that seeds expand to valid worlds, that every fault occurs, and that failed
+//! worlds are shrunk.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,11 @@
-//! Expands seeds to worlds.
+//! A [`World`] is the scenario that a seed stands for. This module draws its servers, clients and
+//! faults.
+//!
+//! In half of the worlds, many kinds of faults overlap. The other half have one to three kinds, one
+//! after the other, because a bug that takes several steps seldom shows amid many other faults.
+//! Messages and syncs take a few milliseconds in half of the worlds, so that crashes interrupt
+//! something. Some worlds run `raft paper`; their members never change. No world uses `salvage`,
+//! which would split one history in two.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -125,11 +132,11 @@ impl World {
         }
         let founders = || (1..=servers).map(ServerId).collect();
         let voters = if injector.changes { injector.voters() } else { founders() };
-        let stranger = ServerId(injector.servers + 1);
+        let new_server = ServerId(injector.servers + 1);
         let FaultInjector { rng, mut script, .. } = injector;
         let check = LivenessCheck {
             voters,
-            stranger,
+            new_server,
             faults: &faults,
             paper,
             has_locks,
@@ -150,8 +157,8 @@ impl World {
         }
         let closing = checks.len();
         if rng.below(2) == 0 {
-            // Otherwise everything would end in the moment in which it begins, and no crash would
-            // interrupt it.
+            // Without latency, all work would end in the moment in which it begins, and no crash
+            // could interrupt it.
             let (servers, latency) = (Servers::All, rng.millis(1, 5));
             script.order(Duration::ZERO, Order::Speed { servers, latency });
             let (servers, latency) = (Servers::All, rng.millis(1, 10));
@@ -258,7 +265,8 @@ impl SimRng {
         Self::of_stream(seed, u64::MAX - 2).0
     }
 
-    /// The sandbox uses the lower streams.
+    /// Returns one stream of a seed's random numbers. Use the highest streams, because the sandbox
+    /// uses the lower ones.
     fn of_stream(seed: u64, stream: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(stream);

@@ -1,4 +1,5 @@
-//! Which orders caused a symptom: those without which it does not occur, all else being equal.
+//! This module searches for the orders that caused a symptom: those without which it does not
+//! occur, all else being equal.
 //!
 //! Whatever a verdict says was seen in a replay. Many orders are left out by halves, so that the
 //! number of replays grows with the logarithm of their number. That may miss a cause, and never
@@ -19,7 +20,7 @@ const FEW: usize = 16;
 /// The most replays for one answer.
 const MAX_TRIALS: usize = 256;
 /// After this many replays, no more necessary orders are searched for.
-const MAX_SIFTING: usize = 160;
+const MAX_SEARCH_TRIALS: usize = 160;
 /// If an order was undone this long before the symptom, it is not named along with those that were
 /// not.
 const REACH: Duration = Duration::from_secs(1);
@@ -57,7 +58,7 @@ struct Search<'a, 'b> {
 
 /// The orders that make a difference if they alone are left out.
 #[derive(Default)]
-struct Sifted {
+struct Relevant {
     /// Without one of these, the symptom does not occur.
     needed: Vec<usize>,
     /// Without one of these, the question does not make sense.
@@ -66,7 +67,7 @@ struct Sifted {
 
 impl Search<'_, '_> {
     fn among(&mut self, among: &[usize]) -> io::Result<Verdict> {
-        let Sifted { needed, presupposed } = self.sift(among)?;
+        let Relevant { needed, presupposed } = self.find_relevant(among)?;
         if !needed.is_empty() {
             return self.necessary(&needed);
         }
@@ -94,27 +95,27 @@ impl Search<'_, '_> {
 
     /// Finds the orders that make a difference, the latest first. A group without which the symptom
     /// occurs is not looked into.
-    fn sift(&mut self, among: &[usize]) -> io::Result<Sifted> {
-        let mut sifted = Sifted::default();
+    fn find_relevant(&mut self, among: &[usize]) -> io::Result<Relevant> {
+        let mut relevant = Relevant::default();
         let mut groups = match among.len() {
             0..=FEW => among.chunks(1).collect(),
             _ => vec![among],
         };
         while let Some(group) = groups.pop()
-            && self.trials.count() < MAX_SIFTING
+            && self.trials.count() < MAX_SEARCH_TRIALS
         {
             let any_near = |orders: &[usize]| orders.iter().any(|one| self.is_near(*one));
-            if group.len() > 1 && any_near(&sifted.needed) && !any_near(group) {
+            if group.len() > 1 && any_near(&relevant.needed) && !any_near(group) {
                 continue;
             }
             match (self.without(group)?, group) {
                 (Reproduced::Yes, _) => {}
-                (Reproduced::No, [one]) => sifted.needed.insert(0, *one),
-                (Reproduced::Unclear, [one]) => sifted.presupposed.insert(0, *one),
+                (Reproduced::No, [one]) => relevant.needed.insert(0, *one),
+                (Reproduced::Unclear, [one]) => relevant.presupposed.insert(0, *one),
                 _ => groups.extend(group.chunks(group.len().div_ceil(2))),
             }
         }
-        Ok(sifted)
+        Ok(relevant)
     }
 
     /// Returns the verdict on orders that are each necessary.

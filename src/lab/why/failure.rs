@@ -1,4 +1,5 @@
-//! `why` alone: finds what has gone wrong in a run, and explains that.
+//! A `why` without a question is about whatever has gone wrong. This module finds the violation,
+//! the failed check or the failed call in a run, and explains it.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,4 +1,5 @@
-//! Explains runs in real time, which no replay reproduces exactly.
+//! No replay reproduces a run in real time exactly. To answer `why` about one, this module replays
+//! its orders in virtual time, and names a cause only if the symptom occurs there too.
 
 use std::io;
 use std::mem::discriminant;
@@ -27,11 +28,13 @@ pub struct LiveRun {
     pub events: Vec<TraceEvent>,
     /// The latest votes and refusals. Other messages are not recorded.
     pub votes: Vec<TraceEvent>,
+    /// The status of the cluster when the question is asked.
     pub status: ClusterStatus,
 }
 
-/// Answers a question about such a run. Its orders are replayed in virtual time. If the replay does
-/// not reproduce the symptom, the answer is based on the recorded events alone, and names no cause.
+/// Answers a question about a run in real time. Its orders are replayed in virtual time. If the
+/// replay does not reproduce the symptom, the answer is based on the recorded events alone, and
+/// names no cause.
 ///
 /// # Errors
 /// If a runtime cannot be created, or nobody waits for the answer any more.
@@ -285,8 +288,8 @@ mod tests {
         assert!(text.contains("S3 gave S1 its vote in term 2"), "{text}");
     }
 
-    /// S1 is elected once more when S2 is paused, but with the seed of the replay that is S3: there,
-    /// S1 only loses its leadership by the transfer.
+    /// S1 is elected once more when S2 is paused, but with the seed of the replay that is S3:
+    /// there, S1 only loses its leadership by the transfer.
     #[test]
     fn an_earlier_loss_in_the_replay_is_another_one() {
         let lines = [

@@ -1,4 +1,5 @@
-//! Explains a symptom: which orders caused it, and how it came about.
+//! This module answers `why` questions: it finds the orders that caused a symptom, and tells how
+//! the symptom came about.
 //!
 //! A cause is an order without which the run would have gone differently. To test an order, the run
 //! is replayed without it, and the two runs are compared. All other lines stay as they were typed,
@@ -48,9 +49,10 @@ pub fn explain(timeline: &Timeline, inquiry: &Inquiry, now: Time) -> io::Result<
     explain_unless(&|| false, timeline, &[], &inquiry.into(), now)
 }
 
-/// As [`explain`], but fails with [`Interrupted`](io::ErrorKind::Interrupted) as soon as `given_up`
-/// says that nobody waits for the answer any more, because it may take many replays. The steps
-/// `added` were not part of the original run: they are never left out, and no causes.
+/// Answers a question as [`explain`] does, but fails with
+/// [`Interrupted`](io::ErrorKind::Interrupted) as soon as `given_up` says that nobody waits for the
+/// answer any more, because it may take many replays. The steps `added` were not part of the
+/// original run: they are never left out, and no causes.
 #[doc(hidden)]
 pub fn explain_unless(
     given_up: &dyn Fn() -> bool,
@@ -97,7 +99,7 @@ pub fn explain_unless(
     };
     let run_log = &observation.run_log;
     if !run_log.has_all_events() {
-        // Orders may be among those that are missing.
+        // The log has dropped events, which may include orders, so no cause can be confirmed.
         return Ok(jangada_why::compose_answer(symptom, None, &observation, timing));
     }
     let (mut suspects, refused) = jangada_why::suspects(run_log, symptom.seq());

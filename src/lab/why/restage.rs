@@ -1,4 +1,6 @@
-//! Stages a run in real time again in virtual time, so that the same leaders are elected.
+//! A run in real time does not record the past of its logs. To answer questions about that, this
+//! module repeats the run in virtual time, and fires the election timers so that the same leaders
+//! are elected.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -36,7 +38,8 @@ pub(super) fn explain(
     Ok(Answer::not_true(instead.to_owned()))
 }
 
-/// Returns the run with election timers that end only when they did, and the steps that see to that.
+/// Returns the run with election timers that end only when they did, and the steps that see to
+/// that.
 fn timeline(live: &LiveRun) -> Option<(Timeline, Vec<usize>)> {
     // Every line has its time, and none may hold up a timeout by waiting.
     let typed = live.lines.as_ref()?.iter().filter_map(|(at, line)| {

@@ -1,4 +1,5 @@
-//! Explains runs of which only the trace is left.
+//! This module answers `why` from a trace file. If the scenario in its header reproduces the trace,
+//! the run is replayed to find the cause; otherwise only the recorded events are used.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead};
@@ -23,7 +24,7 @@ pub fn explain_trace(trace: impl BufRead, inquiry: &Inquiry) -> io::Result<Answe
     explain_any_trace(trace, &inquiry.into())
 }
 
-/// As [`explain_trace`], for any question of the language.
+/// Answers any question of the language from a trace, as [`explain_trace`] does.
 #[doc(hidden)]
 pub fn explain_any_trace(trace: impl BufRead, inquiry: &AnyInquiry) -> io::Result<Answer> {
     let ParsedTrace { header, run_log, latest, settled } = ParsedTrace::read(trace, inquiry)?;

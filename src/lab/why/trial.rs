@@ -1,4 +1,5 @@
-//! Replays of a timeline, complete or without some of its steps.
+//! A trial replays a timeline without some of its steps, to see whether a symptom still occurs.
+//! This module runs the trials of a search for causes, and remembers their results.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! Tests of what time travel must not change, and what it must.
+//! These tests check that stopping, inspecting and rewinding leave a run as it was, and that a fork
+//! changes it.
 
 mod script;
 

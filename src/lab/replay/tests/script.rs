@@ -1,4 +1,5 @@
-//! Generated sessions, saved and run again.
+//! These tests generate sessions, save them, and check that the saved scenarios pass with the same
+//! trace.
 
 use std::cell::RefCell;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Draws commands, with their contents, conditions and keys.
+//! The clients that use all commands draw their changes here, each with a random content,
+//! conditions and idempotency key.
 
 use std::rc::Rc;
 
@@ -204,7 +205,7 @@ impl AllCommands {
     ) -> (u64, Option<Uuid>, Bytes) {
         let line = self.text() + "\n";
         let size = match self.below(48) {
-            // More than the store keeps in the tail of a file.
+            // This is more than the store keeps in the tail of a file.
             0 => (64 << 10) + self.below(8 << 10) as usize,
             // The hashes of parts are joined at multiples of this.
             1..12 => 1024 * (1 + self.below(2) as usize),

@@ -1,5 +1,5 @@
-//! Clients that use every command and query of the store, on files whose [model](crate::model)
-//! predicts each answer.
+//! These simulated clients use every command and query of the file store, on files for which a
+//! [model](crate::model) predicts each answer.
 //!
 //! They look at the model to choose names, revisions and ETags that are right when they ask, and
 //! are often wrong by the time that the command is applied.
@@ -19,7 +19,7 @@ use super::{Cluster, Failure, Runner};
 use crate::model::{Call, Counts, File, Model, State};
 
 const BUCKETS: [&str; 2] = ["model-a", "model-b"];
-/// The second bucket has few, so that it is sometimes empty.
+/// The names of the files. The second bucket has few, so that it is sometimes empty.
 const NAMES: [&str; 9] = [
     "model-a/",
     "model-a/d",
@@ -142,7 +142,8 @@ impl AllCommands {
         call
     }
 
-    /// The defaults of every feature level are far above these.
+    /// Whether a client has lowered the store's limits. The defaults of every feature level are far
+    /// above the numbers here.
     fn has_lowered_limits(&self) -> bool {
         let Capacity { file_bytes, store_bytes, files, .. } = self.state.capacity;
         file_bytes.min(store_bytes) < 1 << 24 || files < 1000

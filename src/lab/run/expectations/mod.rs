@@ -1,4 +1,5 @@
-//! Checks expectations, and says what was found instead.
+//! This module executes `expect` statements. It checks each against the cluster, repeatedly if the
+//! statement allows some time, and says what was found instead if the check fails.
 
 mod past;
 
@@ -31,7 +32,7 @@ const SHARED: &str = "This console knows only its own calls: a file that existed
 /// Expectations need reads that miss nothing.
 const LINEARIZABLE: Consistency = Consistency::Linearizable;
 
-/// The inner error says what was found instead of what was expected.
+/// The result of a check. The inner error says what was found instead of what was expected.
 type CheckResult = Result<Result<(), String>, Failure>;
 
 impl<C: Cluster> Runner<C> {
@@ -202,10 +203,10 @@ impl<C: Cluster> Runner<C> {
             meant.retain(|id| status.membership(*id) != Membership::NonMember);
         }
         // Followers never catch up with a machine that keeps waking.
-        let witness = self.machine.as_ref().map(|machine| machine.witness().borrow());
+        let committed_log = self.machine.as_ref().map(|machine| machine.committed_log().borrow());
         let committed = leader.commit_index;
         let committed =
-            Bound::at_least(witness.map_or(committed, |it| it.before_alarms(committed)).0);
+            Bound::at_least(committed_log.map_or(committed, |it| it.before_alarms(committed)).0);
         check_indexes(status, &meant, |it| it.applied_index, committed, "has applied")
     }
 

@@ -1,4 +1,5 @@
-//! Checks expectations about entries, and about what has happened in the run.
+//! Some expectations are about single log entries, or about what has happened earlier in the run.
+//! This module checks them against the logs and the monitor's records.
 
 use jangada_actors::{Chronicle, ClusterStatus};
 use jangada_invariants::Property;

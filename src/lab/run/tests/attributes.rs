@@ -1,4 +1,4 @@
-//! Attributes, copies and limits at the prompt.
+//! These tests execute the statements about attributes, copies and the limits of the store.
 
 use jangada_files::FeatureLevel;
 

@@ -1,4 +1,5 @@
-//! The expectations that lessons have as goals. Each is seen to hold, and not to hold.
+//! These tests cover the expectations that lessons use as goals. Each is seen both to hold and to
+//! fail.
 
 use super::interventions::{STAGE, attempt, played, refusal, staged};
 use super::*;
@@ -167,7 +168,8 @@ fn orders_are_expected_to_be_refused() {
     assert_contains(&refusal("expect refused because paused recover 1"), "already running");
 }
 
-/// The bugs of the museum are not in every build, so the monitor is told of a loss that had no cause.
+/// The bugs of the museum are not in every build, so the monitor is told of a loss that had no
+/// cause.
 #[test]
 fn expected_violation_is_no_failure() {
     let ends = |last: &str| {

@@ -1,4 +1,5 @@
-//! Orders that only a sandbox carries out.
+//! These tests execute the orders that only a sandbox can carry out, such as holding timers and
+//! messages.
 
 use std::collections::BTreeSet;
 

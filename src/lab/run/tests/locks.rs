@@ -1,4 +1,4 @@
-//! Locks and their holders.
+//! These tests execute the statements about locks, with holders that wait, stall and withdraw.
 
 use super::save::saved;
 use super::*;

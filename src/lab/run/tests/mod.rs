@@ -1,4 +1,5 @@
-//! Statements, carried out in virtual time.
+//! These tests execute statements on a sandbox in virtual time, and check what they show and how
+//! they fail.
 
 mod attributes;
 mod goals;

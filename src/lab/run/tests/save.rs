@@ -1,4 +1,4 @@
-//! Saved sessions, run as scenarios.
+//! These tests save sessions, and check that the saved scenarios pass.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! The report of a simulation that has failed.
+//! When the simulation of a user's machine fails, it reports a [`Counterexample`]: the shrunk
+//! scenario, the likely cause, and the command that runs it again.
 
 use std::env;
 use std::fmt::{self, Formatter};

@@ -1,4 +1,5 @@
-//! Counts the kinds of commands and replies, and finds what a generator has failed to reach.
+//! A simulation that passes proves little if its generator never reaches the interesting cases.
+//! [`Coverage`] counts the kinds of commands and replies, and warns of those that never came.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,10 +16,10 @@ const MAX_NAMED: usize = 12;
 
 /// What the worlds of a [`Simulation`](super::Simulation) have done, and what they have not.
 ///
-/// The kind of a command or a reply is the name of its variant. If that contains an enum, a `Result`,
-/// an `Option` or a `bool`, the kind of that follows: `Ack`, `Ok(None)`, `Err(Expired)`, `Done(true)`.
-/// A struct has the kind of its first enum, and any other type has one kind, `""`. `Display` writes
-/// the counts, without the warnings.
+/// The kind of a command or a reply is the name of its variant. If that contains an enum, a
+/// `Result`, an `Option` or a `bool`, the kind of that follows: `Ack`, `Ok(None)`, `Err(Expired)`,
+/// `Done(true)`. A struct has the kind of its first enum, and any other type has one kind, `""`.
+/// `Display` writes the counts, without the warnings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Coverage {
     machine: &'static str,
@@ -29,7 +30,7 @@ pub struct Coverage {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Counts {
-    /// By the kinds of the command and of the reply.
+    /// The number of calls, by the kinds of the command and of the reply.
     calls: BTreeMap<(String, String), u64>,
     /// The kinds of commands that have changed the state.
     effective: BTreeSet<String>,
@@ -74,7 +75,8 @@ impl Counts {
         self.wakes += other.wakes;
     }
 
-    /// Keeps the two least, so that the order of the worlds does not matter.
+    /// Keeps the two smallest replies to a kind of command, so that the order of the worlds does
+    /// not matter.
     fn keep_replies(&mut self, kind: String, replies: impl IntoIterator<Item = Vec<u8>>) {
         let kept = self.replies.entry(kind).or_default();
         kept.extend(replies);
@@ -134,7 +136,8 @@ fn listed(kinds: &[String]) -> Option<String> {
 }
 
 impl Coverage {
-    /// Without `shapes` there are no warnings: a single scenario is not meant to reach everything.
+    /// Creates the coverage of some runs. Without `shapes` it has no warnings, because a single
+    /// scenario is not meant to reach everything.
     pub(super) fn new(
         machine: &'static str,
         tally: Tally,
@@ -165,9 +168,9 @@ impl Coverage {
         self.counts.wakes
     }
 
-    /// Returns sentences that name the kinds of commands and replies that never came, and the commands
-    /// that never changed the state although they were always refused or always had the same
-    /// reply. A test may require that there are none.
+    /// Returns sentences that name the kinds of commands and replies that never came, and the
+    /// commands that never changed the state although they were always refused or always had the
+    /// same reply. A test may require that there are none.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }

@@ -1,4 +1,5 @@
-//! The simulation of a program's own state machine.
+//! A [`Simulation`] tests a program's own state machine in the same worlds of faults as the file
+//! store. The program supplies generators of commands, and what must hold.
 //!
 //! | file | contents |
 //! |---|---|
@@ -108,25 +109,30 @@ type Verdict = Result<Coverage, Counterexample>;
 /// while links, processes, disks and clocks fail, members change, and servers restart from
 /// snapshots. A world fails if
 ///
-/// - the machine panics, breaks an [invariant](Self::invariant) or a [property](Self::property), or,
-///   if it is on disk, returns an error;
+/// - the machine panics, breaks an [invariant](Self::invariant) or a [property](Self::property),
+///   or, if it is on disk, returns an error;
 /// - two servers differ in a reply or in their states;
-/// - the calls are not linearizable: a new copy of the machine, which applies the log and never sees
-///   a snapshot, must give every reply and answer that a client got;
+/// - the calls are not linearizable: a new copy of the machine, which applies the log and never
+///   sees a snapshot, must give every reply and answer that a client got;
 /// - it differs from the program that it is an [upgrade](Self::upgrade_from) of;
 /// - the cluster makes no progress once the faults are over, leaves an alarm overdue, or violates a
 ///   property of Raft.
 ///
-/// If the machine [uses time](jangada_machine::Machine::USES_TIME), all clocks are set forward about
-/// once a second, by a second up to a day, so that its timeouts expire.
+/// If the machine [uses time](jangada_machine::Machine::USES_TIME), all clocks are set forward
+/// about once a second, by a second up to a day, so that its timeouts expire.
 ///
-/// The failure is shrunk to a few lines, which are saved under `target/jangada/`. Its report has the
+/// The seed governs neither a `HashMap` nor the system's clock. To catch a machine that depends on
+/// one, a short log is applied to up to 32 copies after some real time has passed. A machine that
+/// reads only the minute or the date is not caught. A state or an answer may contain a `HashMap` or
+/// a `HashSet`, but a reply must not, because replies are compared by their bytes.
+///
+/// A failure is shrunk to a few lines, which are saved under `target/jangada/`. Its report has the
 /// likely cause, and the command that replays it.
 ///
 /// | Environment variable | Effect |
 /// |---|---|
-/// | `JANGADA_SEEDS=1000`, or `=1000..2000` | these [seeds](Self::seeds), in place of the test's own |
-/// | `JANGADA_SCENARIO=FILE` | only this scenario, with panics and their backtraces printed |
+/// | `JANGADA_SEEDS=1000`, or `=1000..2000` | these [seeds](Self::seeds), not the test's own |
+/// | `JANGADA_SCENARIO=FILE` | only this scenario, with panics and backtraces printed |
 #[must_use = "a simulation does nothing until it is `run`"]
 pub struct Simulation<M: AnyMachine> {
     commands: Draw<M>,
@@ -150,7 +156,8 @@ impl<M: AnyMachine> Simulation<M> {
         Self { looks_back: false, ..Self::with_past(move |rng, _| commands(rng)) }
     }
 
-    /// As [`new`](Self::new), for commands that need the time or a value from an earlier reply.
+    /// Returns a simulation whose generator also sees the time and the earlier replies, for
+    /// commands that need a value from them.
     ///
     /// ```
     /// use std::collections::BTreeSet;
@@ -201,8 +208,8 @@ impl<M: AnyMachine> Simulation<M> {
     /// # Ok::<(), jangada_lab::sim::Counterexample>(())
     /// ```
     ///
-    /// The function must depend on its arguments alone. While a failure is shrunk, it draws each call
-    /// again, and so follows a reply that changes because an earlier line is left out.
+    /// The function must depend on its arguments alone. While a failure is shrunk, it draws each
+    /// call again, and so follows a reply that changes because an earlier line is left out.
     pub fn with_past(
         commands: impl Fn(&mut Random, &Past<'_, M>) -> M::Command + Send + Sync + 'static,
     ) -> Self {
@@ -228,7 +235,7 @@ impl<M: AnyMachine> Simulation<M> {
         Self { looks_back: self.looks_back, ..self.queries_with_past(move |rng, _| queries(rng)) }
     }
 
-    /// As [`queries`](Self::queries), for queries that need the time or a value from an earlier reply.
+    /// Adds [`queries`](Self::queries) whose generator also sees the time and the earlier replies.
     pub fn queries_with_past(
         self,
         queries: impl Fn(&mut Random, &Past<'_, M>) -> M::Query + Send + Sync + 'static,
@@ -237,8 +244,8 @@ impl<M: AnyMachine> Simulation<M> {
         Self { queries, looks_back: true, ..self }
     }
 
-    /// Adds something that must be true of the state: on every server, after every command, and after
-    /// every restore from a snapshot. `holds` may also `assert!`, to say more.
+    /// Adds something that must be true of the state: on every server, after every command, and
+    /// after every restore from a snapshot. `holds` may also `assert!`, to say more.
     pub fn invariant(
         mut self,
         name: impl Into<String>,
@@ -248,8 +255,9 @@ impl<M: AnyMachine> Simulation<M> {
         self
     }
 
-    /// Adds something that must be true of every command, its reply, and the states before and after
-    /// it. `holds` may also `assert!`, to say more. [`with_past`](Self::with_past) has an example.
+    /// Adds something that must be true of every command, its reply, and the states before and
+    /// after it. `holds` may also `assert!`, to say more. [`with_past`](Self::with_past) has an
+    /// example.
     pub fn property(
         mut self,
         name: impl Into<String>,
@@ -288,20 +296,22 @@ impl<M: AnyMachine> Simulation<M> {
     ///     fn query(&self, (): ()) {}
     /// }
     ///
-    /// Simulation::<Sum<2>>::new(|rng| rng.range(0..10)).upgrade_from::<Sum<1>>().seeds(0..2).run();
+    /// let simulation = Simulation::<Sum<2>>::new(|rng| rng.range(0..10));
+    /// simulation.upgrade_from::<Sum<1>>().seeds(0..2).run();
     /// ```
     ///
     /// The simulation fails, and says what to do, if
     ///
-    /// - the new types would misread what the old ones have written, which is checked before any world;
-    /// - before the raise, the programs differ in a reply, in the state or in the alarm: by a changed
-    ///   rule, a `Since` field that a rule reads, or a new variant;
+    /// - the new types would misread what the old ones have written, which is checked before any
+    ///   world;
+    /// - before the raise, the programs differ in a reply, in the state or in the alarm: by a
+    ///   changed rule, a `Since` field that a rule reads, or a new variant;
     /// - something is new, and `VERSION` is not raised;
     /// - `migrate` panics, is not deterministic, or breaks an invariant.
     ///
     /// Generators draw the commands of the new program throughout; until the raise, leaders refuse
-    /// those that the old one does not know. Invariants are checked from the raise on, because they may
-    /// speak of what `migrate` adds. Properties are checked throughout, and see the
+    /// those that the old one does not know. Invariants are checked from the raise on, because they
+    /// may speak of what `migrate` adds. Properties are checked throughout, and see the
     /// [version](Step::version).
     pub fn upgrade_from<Old: AnyMachine>(mut self) -> Self {
         self.upgrade = Some(Upgrade::new::<Old, M>());
@@ -364,8 +374,8 @@ impl<M: AnyMachine> Simulation<M> {
         self
     }
 
-    /// Runs the worlds on all processors, and prints their [`Coverage`]. Its warnings go to the standard
-    /// error, where they are seen although the test passes.
+    /// Runs the worlds on all processors, and prints their [`Coverage`]. Its warnings go to the
+    /// standard error, where they are seen although the test passes.
     ///
     /// # Panics
     /// With the report, if one fails; and as [`check`](Self::check).
@@ -382,8 +392,8 @@ impl<M: AnyMachine> Simulation<M> {
         }
     }
 
-    /// Runs the worlds on all processors, and returns what has happened in them. It may be called in
-    /// an async test, too.
+    /// Runs the worlds on all processors, and returns what has happened in them. It may be called
+    /// in an async test, too.
     ///
     /// # Errors
     /// The failure of the lowest seed, shrunk.
@@ -396,7 +406,8 @@ impl<M: AnyMachine> Simulation<M> {
         self.coverage().map(|coverage| coverage.tally().clone())
     }
 
-    /// As [`check`](Self::check), and also returns how often each kind of command and reply came.
+    /// Runs the worlds as [`check`](Self::check) does, and also returns how often each kind of
+    /// command and reply came.
     ///
     /// # Errors
     /// As `check`.

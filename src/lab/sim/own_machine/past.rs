@@ -1,13 +1,14 @@
-//! Generators that look at the time and at earlier replies.
+//! Some generators of commands look at the time and at earlier replies, which they get as a
+//! [`Past`].
 //!
-//! Their calls cannot be drawn before a world runs. So each line of such a world has a number in place
-//! of its JSON, and is drawn when it is reached, from random numbers of its own. A counterexample has
-//! the JSON filled in.
+//! Their calls cannot be drawn before a world runs. So each line of such a world has a number in
+//! place of its JSON, and is drawn when it is reached, from random numbers of its own. A
+//! counterexample has the JSON filled in.
 //!
-//! A reply may depend on all that came before it, as a receipt does that has the index in it. So while a
-//! scenario is shrunk, its lines are drawn again: from the same random numbers, and from the same past,
-//! in which the lines that remain have their new replies. A command that had the receipt of one line
-//! then has the new receipt of that line, however the generator has derived it.
+//! A reply may depend on all that came before it, as a receipt does that has the index in it. So
+//! while a scenario is shrunk, its lines are drawn again: from the same random numbers, and from
+//! the same past, in which the lines that remain have their new replies. A command that had the
+//! receipt of one line then has the new receipt of that line, however the generator has derived it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -52,8 +53,8 @@ pub struct Exchange<M: AnyMachine> {
 impl<'a, M: AnyMachine> Past<'a, M> {
     pub(super) const NONE: Self = Self { time: Duration::ZERO, calls: &[] };
 
-    /// Returns what [`Context::time`](jangada_machine::Context::time) would be for a command that was
-    /// logged now. For a machine that does not use that, it is the time since the world began.
+    /// Returns what [`Context::time`](jangada_machine::Context::time) would be for a command that
+    /// was logged now. For a machine that does not use that, it is the time since the world began.
     pub fn time(&self) -> Duration {
         self.time
     }
@@ -63,8 +64,8 @@ impl<'a, M: AnyMachine> Past<'a, M> {
         self.calls
     }
 
-    /// Returns a value that `find` takes from an earlier command and its reply, such as a receipt: half
-    /// of the time a recent one, and otherwise one of any age. It looks at up to 10,000 calls.
+    /// Returns a value that `find` takes from an earlier command and its reply, such as a receipt:
+    /// half of the time a recent one, and otherwise one of any age. It looks at up to 10,000 calls.
     pub fn pick<T>(
         &self,
         rng: &mut Random,
@@ -168,7 +169,8 @@ fn with_json(call: &FileCommand, json: Json) -> FileCommand {
 }
 
 impl Record {
-    /// Replaces the numbers in a scenario by what was drawn. Lines that were never drawn are left out.
+    /// Replaces the numbers in a scenario by what was drawn. Lines that were never drawn are left
+    /// out.
     pub(super) fn fill_in(&self, scenario: &Scenario) -> Scenario {
         let statements = scenario.statements().into_iter().filter_map(|(_, mut statement)| {
             if let Statement::File { call, .. } | Statement::TryCall { call, .. } = &mut statement {

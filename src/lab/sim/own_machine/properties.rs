@@ -1,5 +1,6 @@
-//! Properties of single commands. They are checked on two copies of the machine that apply the log of a
-//! run, one of them a command behind the other.
+//! A user can state properties that every command must have, in terms of the states before and
+//! after it. They are checked on two copies of the machine that apply the log of a run, one of them
+//! a command behind the other.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,11 +20,12 @@ pub struct Step<'a, M: AnyMachine> {
     pub command: &'a M::Command,
     /// Its reply.
     pub reply: &'a M::Reply,
-    /// The state that it has met. If an alarm was due, the machine has been woken already.
+    /// The state before the command. If an alarm was due, the machine has been woken already.
     pub before: &'a M::State,
-    /// The state that it has left.
+    /// The state after the command.
     pub after: &'a M::State,
-    /// As [`Context::time`](jangada_machine::Context::time); zero if the machine does not use that.
+    /// The [time](jangada_machine::Context::time) of the command, or zero if the machine does not
+    /// use time.
     pub time: Duration,
     /// The index of its entry.
     pub index: u64,

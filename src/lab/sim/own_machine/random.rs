@@ -1,4 +1,5 @@
-//! The random numbers from which a program draws its commands.
+//! A program's generators draw their commands from [`Random`], which depends only on the seed of
+//! the world, so that every failure can be repeated.
 
 use std::convert::Infallible;
 

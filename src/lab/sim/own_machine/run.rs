@@ -1,4 +1,5 @@
-//! Runs a scenario on a program's own machine, and says in its terms what went wrong.
+//! This module runs one scenario on a program's own machine. It reports a failure in the program's
+//! terms, as a panic, a broken invariant or property, or a mistake in an upgrade.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -35,13 +36,13 @@ pub(super) const ERROR: &str = "machine_error";
 /// the clock must find another time there than the servers did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Pause {
-    /// For clocks in milliseconds, or finer.
+    /// A pause that a clock in milliseconds, or a finer one, notices.
     Short,
-    /// For clocks in seconds.
+    /// A pause that a clock in seconds notices.
     UntilNextSecond,
 }
 
-/// What a log means for a machine.
+/// The commands, times and raises that a log gives a machine, each with its index.
 pub(super) type Inputs<'a> = [(Index, Input<'a>)];
 
 /// What is wrong with what a machine does with a log.
@@ -59,7 +60,7 @@ pub(super) struct Subject {
     pub(super) blueprint: Blueprint,
     /// Whether panics are not printed.
     pub(super) is_quiet: bool,
-    /// What follows each run without a violation.
+    /// The further checks of each run that has had no violation.
     pub(super) reviews: Vec<Review>,
     pub(super) upgrade: Option<Upgrade>,
     /// Draws numbered lines, if there is a record to keep them in.
@@ -87,7 +88,7 @@ impl Pause {
 }
 
 impl Subject {
-    /// Returns the same for scenarios with numbered lines.
+    /// Returns a copy that draws the calls of numbered lines, and keeps them in this record.
     pub(super) fn drawing(&self, record: &SharedRecord) -> Self {
         Self { record: Some(record.clone()), ..self.clone() }
     }
@@ -102,7 +103,7 @@ impl Subject {
         self.run_and_inspect(scenario, faults_by_step, pause, |_| {})
     }
 
-    /// As [`run`](Self::run), and shows the runner to `inspect` at the end.
+    /// Runs a scenario, and passes the runner to `inspect` at the end.
     pub(super) fn run_and_inspect(
         &self,
         scenario: &Scenario,

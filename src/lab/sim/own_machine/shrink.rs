@@ -1,9 +1,9 @@
-//! Shrinks a failure of a program's own machine.
+//! This module shrinks a failure of a program's own machine to the few calls that cause it.
 //!
-//! A machine sees nothing of a cluster but commands, queries, times, a raise and snapshots. So its bugs
-//! show on a server that is given the same calls one after the other, at worst with a restore after each
-//! command. Such a sequence runs fast, and leaving out one line does not disturb the others. Only a
-//! failure that no sequence shows is shrunk as a world.
+//! A machine sees nothing of a cluster but commands, queries, times, a raise and snapshots. So its
+//! bugs show on a server that is given the same calls one after the other, at worst with a restore
+//! after each command. Such a sequence runs fast, and leaving out one line does not disturb the
+//! others. Only a failure that no sequence shows is shrunk as a world.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,7 +30,8 @@ use crate::sim::{FailedWorld, Shrunk, Violation, World};
 const SEQUENCE_RUNS: u64 = 2000;
 const SLOW_RUNS: u64 = 60;
 const WORLD_RUNS: u64 = 400;
-/// So few that making them fewer is not worth a second for each run.
+/// A scenario with at most this many orders is not worth shrinking further at a second for each
+/// run.
 const FEW_ORDERS: usize = 10;
 /// From this time between two calls on, a sequence sets the clock forward, and does not wait.
 const LONG: Duration = Duration::from_secs(2);
@@ -62,7 +63,8 @@ struct Trials<'a> {
     record: Option<Record>,
 }
 
-/// `record` has the calls of the world, if its lines have numbers. Those of the result have none.
+/// Shrinks a failed world. If its lines have numbers in place of calls, `record` has the calls; in
+/// the result they are filled in.
 pub(super) fn shrink(
     subject: &Subject,
     generators: &Generators,
@@ -136,8 +138,8 @@ fn shrink_as_sequence(
 }
 
 impl Trials<'_> {
-    /// As [`reproduce`]. Numbered lines are drawn again; if that does not show the violation, they stand
-    /// for the same calls as before.
+    /// Returns the violation of a candidate, if it is `wanted`. Numbered lines are drawn again; if
+    /// that does not show the violation, they stand for the same calls as before.
     fn reproduce(
         &mut self,
         scenario: &Scenario,
@@ -185,8 +187,8 @@ fn reproduce(
     }
 }
 
-/// Returns what the log has, with each query after the last entry that it has seen. Queries without an
-/// answer come last: one of them may have ended the run with a panic.
+/// Returns what the log has, with each query after the last entry that it has seen. Queries without
+/// an answer come last: one of them may have ended the run with a panic.
 fn happenings(runner: &Runner, machine: &Blueprint) -> Vec<(Index, Happening)> {
     let (log, mut calls) = (runner.machine_log(), Vec::new());
     for (index, input) in specimen::inputs(log.iter().map(|(index, entry)| (*index, &entry[..]))) {

@@ -1,4 +1,5 @@
-//! Compares two programs of one machine: their types, and what they do with the same log.
+//! To check an upgrade, the simulation compares the old and the new program of a machine: their
+//! types, and what they do with the same log.
 //!
 //! Servers of both would notice a difference, too, but only by a hash, and only if both run at that
 //! moment. Here it shows at the first command that has one, and its cause can be told.
@@ -147,7 +148,7 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
     let inputs = &inputs[..found.inputs];
     let is_unknown = matches!(found.what, What::Command);
     if !(is_unknown || is_deterministic::<Old>(inputs)? && is_deterministic::<New>(inputs)?) {
-        // The checks of any simulation find that, and know more about it.
+        // The machine is not deterministic, which the ordinary checks find and explain better.
         return Ok(None);
     }
     let (call, mut mistake) = (&found.call, CHANGED_RULE);
@@ -213,7 +214,8 @@ fn unreachable_rule<Old: AnyMachine, M: AnyMachine>(
     Ok(is_deterministic::<M>(inputs)?.then(|| LOW_VERSION.with(&evidence)))
 }
 
-/// Few items of a `HashMap` often come in the same order by chance, so this takes several trials.
+/// Whether copies of the machine agree on these inputs. It takes several trials, because the few
+/// items of a `HashMap` often come in the same order by chance.
 fn is_deterministic<M: AnyMachine>(inputs: &Inputs<'_>) -> DiskResult<bool> {
     for _ in 0..(256 / inputs.len().max(1)).clamp(2, 16) {
         if first_difference::<M, M>(inputs, Treatment::Nothing)?.is_some() {

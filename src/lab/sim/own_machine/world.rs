@@ -1,6 +1,6 @@
-//! What is different in the worlds of a program's own machine: each call is a line, so that the
-//! scenario runs without the generators, and servers often start from snapshots. Clocks are set forward
-//! if the machine has time, and programs are replaced if it is upgraded.
+//! This module adapts a simulated world to a program's own machine. Each call becomes a line, so
+//! that the scenario runs without the generators, and servers often start from snapshots. Clocks
+//! are set forward if the machine has time, and programs are replaced if it is upgraded.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -137,8 +137,8 @@ impl Adapter<'_> {
         }
     }
 
-    /// Replaces the old program in the middle of a world. In half of them, some or all servers go back
-    /// to it once. The version is raised afterwards.
+    /// Replaces the old program in the middle of a world. In half of them, some or all servers go
+    /// back to it once. The version is raised afterwards.
     pub(in crate::sim) fn add_upgrade(&mut self, script: &mut ScenarioBuilder, time: Duration) {
         if !self.generators.is_upgrade() {
             return;

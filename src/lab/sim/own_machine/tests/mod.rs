@@ -1,4 +1,5 @@
-//! A bank with the bugs that users write, each of which takes a few commands in order.
+//! These tests simulate a bank with the bugs that users write. Each bug takes a few commands in
+//! order, and the simulation must find it.
 
 #![expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "these are the bugs")]
 

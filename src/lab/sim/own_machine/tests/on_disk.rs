@@ -1,4 +1,5 @@
-//! The same bank in a file, with the bugs that only such a machine can have.
+//! These tests simulate a bank that keeps its state in a file, with the bugs that only a machine on
+//! disk can have.
 
 use jangada_machine::{DiskMachine, DiskResult, OnDisk};
 

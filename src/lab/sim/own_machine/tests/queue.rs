@@ -1,5 +1,5 @@
-//! A job queue with visibility timeouts, whose receipts cannot be guessed and depend on the index, the
-//! time and a counter.
+//! These tests simulate a job queue with visibility timeouts. Its receipts cannot be guessed, so
+//! the generators must take them from earlier replies.
 
 use jangada_files::checksum::mix;
 use jangada_machine::Context;

@@ -1,4 +1,5 @@
-//! Two versions of a shop, and the careless ways to get from one to the other.
+//! These tests simulate upgrades between two versions of a shop. The correct upgrade must pass, and
+//! each careless one must be found.
 
 use jangada_machine::{Context, DiskMachine, DiskResult, OnDisk, Since};
 use serde::de::DeserializeOwned;
@@ -168,7 +169,8 @@ fn upgrade<const BUG: u8>() -> Simulation<Shop<BUG>> {
     shop().upgrade_from::<old::Shop>()
 }
 
-/// Requires that a mistake is found, and shrunk to a short file that fails alike. Returns the report.
+/// Requires that a mistake is found, and shrunk to a short file that fails alike. Returns the
+/// report.
 fn find_mistake(faulty: &Simulation<impl AnyMachine>) -> String {
     let found = faulty.check().unwrap_err();
     println!("{found}");
