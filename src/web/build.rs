@@ -1,4 +1,5 @@
-//! Lists the files of the page and the examples, which are embedded as they are.
+//! This build script lists the files of the page and the example scenarios, so that the crate can
+//! embed them unchanged.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
@@ -6,7 +7,8 @@ use std::{env, fs, io};
 fn main() -> io::Result<()> {
     let out = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default());
     fs::write(out.join("page.rs"), table("page", &["html", "css", "js", "svg"])?)?;
-    // A link to the examples of the project, so that a package of this crate has them, too.
+    // `scenarios` is a link to the project's examples, so that a package of this crate has them
+    // too.
     fs::write(out.join("examples.rs"), table("scenarios", &["jangada", "txt"])?)
 }
 

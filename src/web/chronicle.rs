@@ -1,5 +1,6 @@
-//! What the page shows of the past of a run, which no status has: gathered from its trace, and
-//! from the facts that the monitor is told.
+//! The status of a cluster says nothing about its past. A [`Chronicle`] gathers what the page shows
+//! of that, such as recent messages, votes and overwritten entries, from the trace and from the
+//! facts that servers report to the monitor.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
@@ -142,7 +143,7 @@ impl Chronicle {
             }
             _ => None,
         };
-        // It is told with what was known before it.
+        // Narrate the line first, because its sentence depends on the state before it.
         if let Some(happening) = narration::of_line(line, about.as_ref(), &self.servers) {
             if let TraceKind::Applied { command, .. } = &line.kind
                 && narration::is_expiry(command)

@@ -1,4 +1,5 @@
-//! The engine over a cluster of processes. It only looks, and only by HTTP.
+//! This engine shows a real cluster on the page. It polls the servers by HTTP, and never changes
+//! anything.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +34,7 @@ pub(crate) struct ClusterEngine {
     clock: Clock,
     /// Where servers may be: what was given, and what the members have reported since.
     endpoints: Vec<Endpoint>,
-    /// Kept with its connections until there are other endpoints.
+    /// The HTTP client, which is kept with its connections until the endpoints change.
     client: Option<Client>,
     /// Every member, where it has answered last, and what.
     servers: BTreeMap<ServerId, Option<(Endpoint, Status)>>,

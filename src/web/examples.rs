@@ -1,4 +1,5 @@
-//! The scenarios of `examples/`, and the files that they load.
+//! The scenarios and talks of `examples/` are embedded in the program, with the files that they
+//! load. This module lists them for the page, and finds them by name.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

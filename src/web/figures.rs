@@ -1,4 +1,5 @@
-//! Figures 2 and 3 of the paper, in short.
+//! The page shows Raft's rules (figure 2 of the paper), and a lamp for each of its safety
+//! properties (figure 3). This module has their short texts.
 
 use serde::Serialize;
 

@@ -1,4 +1,5 @@
-//! The part of a frame that all engines make alike: from the status of a cluster, and its past.
+//! A frame is all that the page draws for one moment. This module builds the part that all engines
+//! share, from the status of a cluster and its chronicle.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

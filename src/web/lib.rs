@@ -1,9 +1,16 @@
-//! The laboratory in a browser.
+//! This crate shows Raft clusters in a web browser, where they can be watched, disturbed and
+//! rewound.
 //!
-//! The page (`page/`) has no Raft of its own. It sends requests to an engine and draws the answers;
-//! `page/protocol.d.ts` describes both. There are three engines: a sandbox in virtual time, a
-//! cluster of processes, and the recordings of one. `jangada web` serves the page and any of them.
-//! The sandbox is also built as WebAssembly, for a page that needs no server.
+//! The page (`page/`) has no Raft of its own. It sends an engine one JSON request at a time, and
+//! draws the answer; `page/protocol.d.ts` describes both. There are three engines: a sandbox in
+//! virtual time behind the console's session, a cluster of processes, and the black boxes of one.
+//! The page never changes a real cluster.
+//!
+//! `jangada web` serves the page on loopback, and gives each tab an engine on its own thread. The
+//! page's files are embedded as they are, but a debug build serves those of the folder
+//! `JANGADA_PAGE` if that is set. For a page that needs no server, `scripts/page` builds the
+//! sandbox for `wasm32-wasip1`, where every example has the same trace, and puts it into one file
+//! with the page.
 
 #![cfg_attr(unix, forbid(unsafe_code))]
 #![cfg_attr(not(unix), allow(dead_code, reason = "the single file has only the sandbox"))]

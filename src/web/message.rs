@@ -1,4 +1,5 @@
-//! A message between servers, as the page shows it.
+//! This module describes a message between servers for the page, with the names that the Raft paper
+//! gives its fields.
 
 use jangada_raft::{AppendOutcome, Message, Position, ServerId, Time};
 

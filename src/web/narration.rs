@@ -1,4 +1,5 @@
-//! Tells each step of a server in a sentence, with the rule that it follows.
+//! The page narrates a run as it plays. This module turns each step of a server into a sentence,
+//! and names the rule of the paper that the server follows.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -109,7 +110,7 @@ pub(crate) fn of_line(
             notable(server, None, plain())
         }
         TraceKind::Scenario { .. } => return None,
-        // The orders of the first moment are the setting.
+        // The orders at time zero only set the scene.
         TraceKind::OrderIssued { .. } if line.at == Time::default() => return None,
         _ => {
             let mut text = plain();

@@ -1,4 +1,5 @@
-//! Requests and answers. `page/protocol.d.ts` says what each field means.
+//! The page talks to an [`Engine`] in JSON. This module defines the requests and the answers, and
+//! `page/protocol.d.ts` says what each field means.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The entry of the engine in WebAssembly. `page/engines/wasm.js` is its host.
+//! This is the entry point of the sandbox engine in WebAssembly, which `page/engines/wasm.js`
+//! calls.
 //!
 //! A request comes on standard input and its answer goes to standard output, so that neither side
 //! touches the memory of the other.

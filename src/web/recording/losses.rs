@@ -1,4 +1,5 @@
-//! The entries that recorded servers have given up. No line of a trace tells of that.
+//! No line of a trace says that a server has overwritten an entry. When black boxes are replayed,
+//! this module finds such entries by comparing each server's log with what it was a step before.
 
 use std::collections::{BTreeMap, VecDeque};
 

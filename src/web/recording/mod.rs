@@ -1,4 +1,4 @@
-//! The engine over the black boxes of a cluster's servers.
+//! This engine shows what the black boxes of a cluster's servers have recorded.
 //!
 //! A recording can be far larger than memory, and its cores only run forwards. So one replay makes
 //! the tape, and a window of steps around the present moment is kept, which another replay moves.
@@ -193,7 +193,7 @@ fn replay(
     };
     let report = replay_watched(&recordings, Some(&mut trace), &mut |at, node, local| {
         lines(&mut next);
-        // As exact as the lines are, which keeps the items in order.
+        // Round to microseconds, as the lines are, so that the items stay in order.
         next(Time::from_nanos(at.as_nanos() / 1000 * 1000), Item::Core(node, local));
     });
     lines(&mut next);
@@ -404,7 +404,7 @@ impl Engine for RecordingEngine {
             Request::Open(open) => {
                 let transcript = Transcript::new(|| false);
                 transcript.add(LineKind::Result, &self.incident.report);
-                // Any earlier, some servers would be missing.
+                // By default, begin where all recordings have begun, so that no server is missing.
                 let whole = self.incident.begun.values().copied().max().unwrap_or_default();
                 let answer = self.jump(open.at.map_or(whole, |at| at.0))?;
                 Ok(Answer { output: Output::take(&transcript), ..self.with_tape(answer) })

@@ -1,4 +1,5 @@
-//! Answers `why` from black boxes. They have no orders, so an answer has events and no cause.
+//! This module answers `why` questions from black boxes. These record no orders, so an answer lists
+//! events but names no cause.
 
 use std::collections::BTreeSet;
 
@@ -80,7 +81,8 @@ impl Incident {
     }
 }
 
-/// Keeps track of the servers that are `down`. No black box records what was sent to one of those.
+/// Keeps track of the servers that are `down`, and returns a line for the loss of a message to one
+/// of them, which no black box records.
 fn loss_after(line: &TraceEvent, down: &mut BTreeSet<ServerId>) -> Option<TraceEvent> {
     match line.kind {
         TraceKind::Crashed { server, .. }

@@ -1,4 +1,5 @@
-//! Looks at a run, without changing it.
+//! These methods answer the page's requests that only look at a sandbox: for its frame, its files,
+//! completions and `why`. None of them changes the run.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -43,7 +44,7 @@ impl Run {
         let frame = frame::frame(&status, chronicle, |_| logs.next().unwrap_or_default());
         let flying = present.sandbox().messages().into_iter().take(MAX_MESSAGES).map(message);
         let messages = flying.chain(frame.messages).take(MAX_MESSAGES).collect();
-        // The trace has only the first.
+        // Ask the monitor for the violations, because the trace has only the first.
         let violations = present.sandbox().events().timed_violations().into_iter();
         let mut violations: Vec<_> = violations.map(violated).collect();
         violations.extend(self.wall.clone().filter(|wall| status.at >= tick_before(wall.at)));

@@ -1,4 +1,5 @@
-//! The lessons of an engine: the course, and those of a teacher.
+//! The sandbox engine offers the lessons of the built-in course, and those that a teacher adds.
+//! This module keeps the added ones, and finds a lesson by its name or from a student's work.
 
 use jangada_lab::lesson::Lesson;
 

@@ -1,4 +1,5 @@
-//! The locks of a frame: who holds them as the servers have it, and what their clients believe.
+//! This module lists the locks for a frame of the page: who holds each according to the servers,
+//! and what its clients believe.
 
 use jangada_actors::{ClusterStatus, Condition};
 use jangada_files::{Answer, LockToken, Query};

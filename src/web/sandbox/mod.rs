@@ -1,7 +1,9 @@
-//! The engine over a sandbox in virtual time, with time travel.
+//! This engine runs a sandbox in virtual time, in which the page can give orders and travel in
+//! time.
 //!
-//! What it runs comes from strangers. So its thread is confined, a run has [`Limits`], and a request
-//! that breaks the engine leaves the run as it was before (`rescue`).
+//! A scenario may come from anybody, so the engine's thread is confined. It reads no files but the
+//! examples and those that the scenario of the command line names, and writes none. A run has
+//! [`Limits`], and a request that breaks the engine leaves the run as it was before (`rescue`).
 
 mod inspect;
 pub(crate) mod lessons;
@@ -161,7 +163,7 @@ impl SandboxEngine {
                 if let Some(line) = line {
                     run.carry_out(&line, false)?;
                 }
-                run.meet(wall)?;
+                run.stop_before_panic(wall)?;
             }
             run.show_all()
         };

@@ -1,8 +1,10 @@
-//! Gives up a request that takes too long, and keeps what it takes to open the run again.
+//! A request may take too long, or make a server panic. This module gives such a request up, and
+//! keeps what is needed to open the run again.
 //!
 //! In a process, giving up unwinds the stack, and the panic of a server is only a violation.
-//! WebAssembly cannot unwind, so either ends the engine there. Its last words are a [`Rescue`], which
-//! the page hands to a new one.
+//! WebAssembly cannot unwind, so either ends the engine there. Its last output is a [`Rescue`],
+//! which the page hands to a new engine. After a server's panic, that one opens the run a
+//! millisecond before it.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};

@@ -1,4 +1,5 @@
-//! One run, and how the page moves in it.
+//! A [`Run`] is the scenario or lesson that is open on the page. It plays, steps and jumps through
+//! the run with a debugger, and executes typed lines, all within the page's limits.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -26,7 +27,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Run {
     pub(super) session: Session,
     pub(super) transcript: Rc<Transcript>,
-    /// Of the present replay.
+    /// The chronicle of the current replay.
     pub(super) chronicle: Rc<RefCell<Chronicle>>,
     /// The track of an earlier replay, which has come further.
     pub(super) ahead: Rc<RefCell<Track>>,
@@ -34,9 +35,9 @@ pub(super) struct Run {
     pub(super) title: Option<String>,
     /// The scenario that was opened.
     pub(super) talk: Talk,
-    /// The ending of it that the timeline has.
+    /// The scenario of the talk's ending that the timeline was made from.
     ending: String,
-    /// Whether the timeline is no longer that.
+    /// Whether the timeline has been changed since it was made from `ending`.
     pub(super) changed: bool,
     /// The whole timeline as a scenario, as of the last time that nothing lay ahead.
     text: String,
@@ -62,7 +63,7 @@ impl Run {
         let text = script.text.clone();
         let Some(lesson) = lessons::worked_on_in(&text) else {
             let run = Self::at_ending(title, Talk::parse(&text), 0, budget)?;
-            let run = Self { wall, text, ..run }.survey(0, script.at.0)?;
+            let run = Self { wall, text, ..run }.play_through(0, script.at.0)?;
             run.talk.doubts().for_each(|doubt| run.transcript.add(LineKind::Error, doubt));
             return Ok(run);
         };
@@ -70,7 +71,7 @@ impl Run {
         let mut run = Self { wall, text, ..Self::empty(&lesson, budget)? };
         let attempt = Attempt::resume(lesson, &run.text, &mut run.session.debugger);
         run.session.attempt = Some(attempt.map_err(self::text)?);
-        run.survey(0, script.at.0)
+        run.play_through(0, script.at.0)
     }
 
     /// Creates the run that has this stop of a talk.
@@ -94,7 +95,7 @@ impl Run {
     }
 
     /// Plays all steps, which are those of the ending with this stop, and then goes to a moment.
-    fn survey(mut self, stop: usize, at: Time) -> Result<Self, String> {
+    fn play_through(mut self, stop: usize, at: Time) -> Result<Self, String> {
         rescue::note(|it| it.moves = true);
         let (last, mut failed) = (self.last_moment(), None);
         while self.debugger().has_steps() && self.now() < last {
@@ -242,14 +243,14 @@ impl Run {
         self.show(if self.now() < tick(time) { self.check_room() } else { Ok(()) })
     }
 
-    /// Goes to the beginning or the `end` of a stop, and holds back the lines of later ones. Orders that
-    /// were given meanwhile are dropped.
+    /// Goes to the beginning or the `end` of a stop, and holds back the lines of later ones. Orders
+    /// that were given meanwhile are dropped.
     pub(super) fn go_to_stop(&mut self, stop: usize, end: bool) -> Result<Answer, String> {
         self.talk.place(stop, &[])?;
         if self.changed || self.ending != self.talk.scenario_with(stop) {
             let (title, talk) = (self.title.clone(), self.talk.clone());
             let run = Self::at_ending(title, talk, stop, self.budget.clone())?;
-            *self = run.survey(stop, Time::default())?;
+            *self = run.play_through(stop, Time::default())?;
             // A link to a moment must open this ending.
             if self.ending != self.talk.scenario_with(0) {
                 self.text.clone_from(&self.ending);
@@ -269,8 +270,8 @@ impl Run {
         self.show(Ok(()))
     }
 
-    /// Goes to the last moment before a wall.
-    pub(super) fn meet(&mut self, wall: Violated) -> Result<(), String> {
+    /// Notes a violation at which a server panics, and goes to the last moment before it.
+    pub(super) fn stop_before_panic(&mut self, wall: Violated) -> Result<(), String> {
         self.wall = Some(wall);
         self.jump(self.last_moment())
     }

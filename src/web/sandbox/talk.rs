@@ -1,7 +1,12 @@
-//! A scenario as a talk: each comment is the caption of a stop, which has the lines below it.
+//! The page can present a scenario as a talk. Each comment is then the caption of a stop, which
+//! consists of the lines below it.
 //!
-//! Three lines of a comment are not part of its caption: `title: TEXT`, `show: PANEL`, and `after: N`,
-//! by which a stop goes on from stop N, and so begins another ending.
+//! Three lines of a comment are not part of its caption: `title: TEXT`, `show: PANEL`, and
+//! `after: N`, by which a stop goes on from stop N, and so begins another ending.
+//!
+//! A stop is a number of lines and a moment. The debugger holds later lines back until time passes
+//! beyond that moment. It then replays the run, because those lines would have begun before the
+//! rest of the moment.
 
 use std::ops::Range;
 
@@ -13,6 +18,7 @@ use crate::protocol::{Caption, Moment};
 const PANELS: [&str; 10] =
     ["logs", "ring", "roles", "terms", "rules", "network", "files", "locks", "events", "lamps"];
 
+/// A scenario that is divided into stops by its comments.
 #[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct Talk {
@@ -34,6 +40,7 @@ struct Stop {
 }
 
 impl Talk {
+    /// Divides the text of a scenario into stops. Its statements are not checked.
     pub fn parse(source: &str) -> Self {
         let source =
             source.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
@@ -61,7 +68,8 @@ impl Talk {
         &self.source
     }
 
-    /// Returns a scenario for each ending that a run does not reach, because it stands behind `quit`.
+    /// Returns a scenario for each ending that a run does not reach, because it stands behind
+    /// `quit`.
     pub fn other_endings(&self) -> impl Iterator<Item = String> {
         let quit = self.source.lines().position(|line| line.trim().eq_ignore_ascii_case("quit"));
         let is_other = move |stop: &Stop| {
@@ -71,6 +79,7 @@ impl Talk {
         places.map(|place| self.scenario_with(place))
     }
 
+    /// Returns warnings about comment lines that look like mistyped directives.
     pub fn doubts(&self) -> impl Iterator<Item = &String> {
         self.stops.iter().filter_map(|stop| stop.doubt.as_ref())
     }
@@ -79,7 +88,8 @@ impl Talk {
         self.stops.iter().map(|stop| stop.caption.clone()).collect()
     }
 
-    /// Returns the stops that lead to this one, itself, and those that follow up to the next ending.
+    /// Returns the stops that lead to this one, itself, and those that follow up to the next
+    /// ending.
     fn path_through(&self, stop: usize) -> Vec<usize> {
         let rest = self.stops.iter().skip(stop + 1).take_while(|it| it.after.is_none());
         let last = Some(stop + rest.count()).filter(|last| *last < self.stops.len());

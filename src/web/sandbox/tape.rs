@@ -1,4 +1,5 @@
-//! The tape of a run: its terms, its lines, and the comments of its scenario.
+//! The tape is the time axis on the page. This module builds it for a sandbox, from the terms of
+//! the run, its lines, and the comments of its scenario.
 
 use jangada_lab::replay::Step;
 

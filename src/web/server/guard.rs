@@ -1,4 +1,6 @@
-//! Keeps other sites in the browser, and other users of the machine, away from the engine.
+//! This check keeps other web sites, and other users of the machine, away from the engine. A
+//! request is answered only if its `Host` is this machine, any `Origin` is the page, and its path
+//! begins with the secret that `jangada web` has printed.
 
 use actix_web::HttpRequest;
 use actix_web::http::header::{HOST, ORIGIN};

@@ -1,4 +1,5 @@
-//! `jangada web`: serves the page and an engine to a browser on this machine.
+//! This is the HTTP server of `jangada web`. It serves the page's files to a browser on this
+//! machine, and passes the page's requests to an engine.
 
 mod guard;
 mod subject;
@@ -74,7 +75,7 @@ impl Server {
             let headers = DefaultHeaders::new()
                 .add((header::CONTENT_SECURITY_POLICY, POLICY))
                 .add((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
-                // The address has the secret.
+                // The address contains the secret, and so must not be sent to other sites.
                 .add((header::REFERRER_POLICY, "same-origin"))
                 .add((header::CACHE_CONTROL, "no-store"))
                 .add(("cross-origin-resource-policy", "same-origin"));

@@ -1,4 +1,5 @@
-//! What the page shows, and the engine for it.
+//! A [`Subject`] is what `jangada web` was asked to show: a scenario, lessons, a cluster or
+//! recordings. It is checked once at the start, and creates the engine of each tab.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -43,8 +44,8 @@ impl Subject {
         Ok(Self(Some(Kind::Scenario(Given { name, text, files, lessons: Vec::new() }))))
     }
 
-    /// A sandbox that has these lessons besides the course, and begins with the first. For an `exam`, the
-    /// page gets neither their solutions nor their hints, morals and comments.
+    /// A sandbox that has these lessons besides the course, and begins with the first. For an
+    /// `exam`, the page gets neither their solutions nor their hints, morals and comments.
     ///
     /// # Errors
     /// What is wrong with a lesson.

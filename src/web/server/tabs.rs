@@ -1,4 +1,5 @@
-//! An engine for each tab of the browser, on a thread of its own.
+//! Each tab of the browser gets its own engine, on its own thread. This module starts the engines,
+//! routes requests to them, and limits their number.
 
 use std::io;
 use std::sync::Mutex;
@@ -14,14 +15,14 @@ const MAX_TABS: usize = 8;
 /// The most requests that wait for an engine. The page sends one at a time.
 const MAX_WAITING: usize = 4;
 const MAX_NAME: usize = 64;
-/// As the main thread has: scenarios nest their futures deeply.
+/// An engine's stack is as large as the main thread's, because scenarios nest their futures deeply.
 const STACK_BYTES: usize = 8 << 20;
 
 type Requests = SyncSender<(Bytes, oneshot::Sender<String>)>;
 
 pub(super) struct Tabs {
     subject: Subject,
-    /// By the names that the tabs have chosen, the latest last.
+    /// The engines by the names that their tabs have chosen, the most recently used last.
     engines: Mutex<Vec<(String, Requests)>>,
 }
 

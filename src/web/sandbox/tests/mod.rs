@@ -1,4 +1,4 @@
-//! The sandbox engine, as the page talks to it.
+//! These tests send the sandbox engine the requests that the page sends, and check its answers.
 
 mod talks;
 

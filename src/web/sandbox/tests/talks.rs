@@ -1,4 +1,5 @@
-//! Stops as places in a run. tests/page/talks.js checks every stop of the talks in a browser.
+//! These tests check that each stop of a talk leads to the right place in its run.
+//! tests/page/talks.js checks every stop of the talks in a browser.
 
 use super::*;
 
