@@ -1,4 +1,5 @@
-//! The methods of a node for snapshots, exports and imports.
+//! These methods of a [`Node`] take a snapshot, export the machine's state to a backup file, and
+//! import such a file into the cluster.
 
 use std::path::{Path, PathBuf};
 use std::{iter, thread};
@@ -15,7 +16,8 @@ impl<M: AnyMachine> Node<M> {
     /// Takes a snapshot that covers all that this node has applied, so that its log can be dropped.
     /// Returns the index of its last entry when it is durable.
     ///
-    /// Nodes take snapshots by themselves. This is for a moment of your choice, as before a restart.
+    /// Nodes take snapshots by themselves. This is for a moment of your choice, as before a
+    /// restart.
     ///
     /// # Errors
     /// If the node does not serve, or its disk is full, for 10 s.
@@ -23,12 +25,13 @@ impl<M: AnyMachine> Node<M> {
         Ok(self.unless_ended(self.operator.snapshot(self.server()).await.ok()).await??)
     }
 
-    /// Writes a backup to a file, which replaces any other at this path when it is complete and durable.
+    /// Writes a backup to a file, which replaces any other at this path when it is complete and
+    /// durable.
     ///
-    /// The backup has the state as of one log index, with every command that was acknowledged before
-    /// this call. It also has the version in force, the time and the alarm, but no sessions. Any node can
-    /// do this, while the cluster is in use, and needs no more memory for it than for a snapshot.
-    /// `jangada backup` writes the same from outside.
+    /// The backup has the state as of one log index, with every command that was acknowledged
+    /// before this call. It also has the version in force, the time and the alarm, but no sessions.
+    /// Any node can do this, while the cluster is in use, and needs no more memory for it than for
+    /// a snapshot. `jangada backup` writes the same from outside.
     ///
     /// ```no_run
     /// # use jangada_node::{Machine, Node, NodeError};
@@ -56,26 +59,26 @@ impl<M: AnyMachine> Node<M> {
     /// Makes a backup the state of the cluster, if its machine has never been given a command or a
     /// backup. The path is a file of [`export`](Self::export), or a folder of `jangada backup`.
     ///
-    /// Any node can do this. The backup passes through the log, and every member builds the state beside
-    /// the one that it has; a [`DiskMachine`](crate::DiskMachine) is opened a second time for that, in
-    /// another directory. When all have succeeded, one entry puts the new state in force. So every member
-    /// must run, though any may restart meanwhile.
+    /// Any node can do this. The backup passes through the log, and every member builds the state
+    /// beside the one that it has; a [`DiskMachine`](crate::DiskMachine) is opened a second time
+    /// for that, in another directory. When all have succeeded, one entry puts the new state in
+    /// force. So every member must run, though any may restart meanwhile.
     ///
-    /// A backup of an earlier version than the one in force is [migrated](crate::Machine::migrate) to
-    /// that; a new cluster is at the version of its program. A backup of a later version raises the
-    /// cluster to it. Neither the version nor the time ever goes back.
+    /// A backup of an earlier version than the one in force is [migrated](crate::Machine::migrate)
+    /// to that; a new cluster is at the version of its program. A backup of a later version raises
+    /// the cluster to it. Neither the version nor the time ever goes back.
     ///
     /// # Errors
-    /// [`Refused`](NodeError::Refused), with the state as it was, if the file is damaged, is of another
-    /// machine, or has a version or types that a member cannot read, and if the import is interrupted.
-    /// [`Unfinished`](NodeError::Unfinished) if the answer to the last entry is lost. If the future is
-    /// dropped, the import may go on.
+    /// [`Refused`](NodeError::Refused), with the state as it was, if the file is damaged, is of
+    /// another machine, or has a version or types that a member cannot read, and if the import is
+    /// interrupted. [`Unfinished`](NodeError::Unfinished) if the answer to the last entry is lost.
+    /// If the future is dropped, the import may go on.
     pub async fn import(&self, backup: impl AsRef<Path>) -> Result<Restored, NodeError> {
         self.restore(backup.as_ref().to_owned(), false).await
     }
 
-    /// Does what [`import`](Self::import) does, whatever state the cluster has. That state is lost, with
-    /// every command before the entry at which the backup takes effect.
+    /// Imports a backup as [`import`](Self::import) does, even if the cluster already has a state.
+    /// That state is lost, with every command before the entry at which the backup takes effect.
     ///
     /// # Errors
     /// As for [`import`](Self::import).

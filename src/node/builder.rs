@@ -1,4 +1,5 @@
-//! The builder of a node.
+//! A [`Builder`] collects the settings of a node, and starts it. Most of its methods are typed
+//! forms of the settings of `jangada serve`.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use jangada_machine::{AnyMachine, Arguments, DiskMachine, DiskResult, Machine, OnDisk, block_on};
 use jangada_raft::ServerId;
 
-use crate::settings::{Wishes, collect};
+use crate::settings::{GivenSettings, collect};
 use crate::{Node, NodeError};
 
 /// The settings of a [`Node`] that is to be started.
@@ -26,7 +27,7 @@ use crate::{Node, NodeError};
 /// Addresses are `host:port`. Nothing is checked before [`start`](Self::start).
 #[must_use = "nothing happens before `start`"]
 pub struct Builder<M> {
-    pub(crate) wishes: Wishes,
+    pub(crate) given: GivenSettings,
     /// The `Arguments` for the state of `M`, which cannot be named without a bound on this type.
     arguments: AssertUnwindSafe<Arc<dyn Any + Send + Sync>>,
     machine: PhantomData<fn() -> M>,
@@ -35,9 +36,10 @@ pub struct Builder<M> {
 impl<M: AnyMachine> Builder<M> {
     pub(crate) fn new(id: ServerId, data: PathBuf) -> Self {
         let (cluster, members, join, file) = (None, None, None, None);
-        let wishes = Wishes { id, data, cluster, members, join, settings: BTreeMap::new(), file };
+        let given =
+            GivenSettings { id, data, cluster, members, join, settings: BTreeMap::new(), file };
         Self {
-            wishes,
+            given,
             arguments: AssertUnwindSafe(Arc::new(Arguments::<M::State>::default())),
             machine: PhantomData,
         }
@@ -47,10 +49,11 @@ impl<M: AnyMachine> Builder<M> {
         self.arguments.downcast_ref().cloned().expect("invariant: they are those of this machine")
     }
 
-    /// Calls a function with the state whenever that has been made or restored, before any command or
-    /// query. This is how a machine gets what is not replicated, in fields with `#[serde(skip)]`: its
-    /// configuration, a channel, metrics. Whatever influences `apply` must be the same on all nodes and
-    /// in every run; a node that replays its log with other results stops.
+    /// Calls a function with the state whenever that has been made or restored, before any command
+    /// or query. This is how a machine gets what is not replicated, in fields with
+    /// `#[serde(skip)]`: its configuration, a channel, metrics. Whatever influences `apply` must be
+    /// the same on all nodes and in every run; a node that replays its log with other results
+    /// stops.
     pub fn setup(self, setup: impl Fn(&mut M::State) + Send + Sync + 'static) -> Self {
         let arguments = Arguments { setup: Some(Arc::new(setup)), ..self.arguments() };
         Self { arguments: AssertUnwindSafe(Arc::new(arguments)), ..self }
@@ -60,7 +63,7 @@ impl<M: AnyMachine> Builder<M> {
     /// different clusters refuse each other. Certificates have it, so [`tls`](Self::tls) makes this
     /// optional.
     pub fn cluster(mut self, name: impl Display) -> Self {
-        self.wishes.cluster = Some(name.to_string());
+        self.given.cluster = Some(name.to_string());
         self
     }
 
@@ -77,7 +80,7 @@ impl<M: AnyMachine> Builder<M> {
         mut self,
         founders: impl IntoIterator<Item = (impl Into<ServerId>, impl Display)>,
     ) -> Self {
-        self.wishes.members = Some(collect(founders));
+        self.given.members = Some(collect(founders));
         self
     }
 
@@ -88,7 +91,7 @@ impl<M: AnyMachine> Builder<M> {
         mut self,
         nodes: impl IntoIterator<Item = (impl Into<ServerId>, impl Display)>,
     ) -> Self {
-        self.wishes.join = Some(collect(nodes));
+        self.given.join = Some(collect(nodes));
         self
     }
 
@@ -136,8 +139,9 @@ impl<M: AnyMachine> Builder<M> {
         self.setting("advertise", address)
     }
 
-    /// Sets how long it waits for a leader before it starts an election. Each wait is drawn from this
-    /// range; by default from 300 to 600 ms. Make it ten round trips between the nodes, or more.
+    /// Sets how long it waits for a leader before it starts an election. Each wait is drawn from
+    /// this range; by default from 300 to 600 ms. Make it ten round trips between the nodes, or
+    /// more.
     pub fn election_timeout(self, range: Range<Duration>) -> Self {
         self.setting("election-timeout", format!("{}..{}", time(range.start), time(range.end)))
     }
@@ -147,22 +151,22 @@ impl<M: AnyMachine> Builder<M> {
         self.setting("heartbeat", time(interval))
     }
 
-    /// Lets it answer queries [by lease](crate::Consistency::Lease) without asking a majority, which
-    /// delays elections. All nodes need the same.
+    /// Lets it answer queries [by lease](crate::Consistency::Lease) without asking a majority,
+    /// which delays elections. All nodes need the same.
     pub fn leases(self, are_on: bool) -> Self {
         self.setting("leases", are_on)
     }
 
-    /// Makes it take a snapshot when its log has grown by this many entries, or by this many bytes; by
-    /// default 131,072 or 24 MiB. Each node does so a little sooner, by its id, so that no two stand
-    /// still at once. With the default, a node whose state has more than 24 MiB waits in proportion
-    /// longer, up to 32 times.
+    /// Makes it take a snapshot when its log has grown by this many entries, or by this many bytes;
+    /// by default 131,072 or 24 MiB. Each node does so a little sooner, by its id, so that no two
+    /// stand still at once. With the default, a node whose state has more than 24 MiB waits in
+    /// proportion longer, up to 32 times.
     pub fn snapshot_after(self, entries: u64, bytes: u64) -> Self {
         self.setting("snapshot-entries", entries).setting("snapshot-bytes", bytes)
     }
 
-    /// Sets the size in bytes of the recording from which `jangada replay` and `why` explain what the
-    /// protocol did; by default 64 MiB. `None` records nothing.
+    /// Sets the size in bytes of the recording from which `jangada replay` and `why` explain what
+    /// the protocol did; by default 64 MiB. `None` records nothing.
     pub fn black_box(self, bytes: Option<u64>) -> Self {
         self.setting("blackbox", bytes.map_or("off".to_owned(), |bytes| bytes.to_string()))
     }
@@ -176,14 +180,14 @@ impl<M: AnyMachine> Builder<M> {
     /// `jangada serve --help` lists them. Those of the log have no effect: the logger is the
     /// program's.
     pub fn setting(mut self, name: &str, value: impl Display) -> Self {
-        self.wishes.settings.insert(name.to_owned(), value.to_string());
+        self.given.settings.insert(name.to_owned(), value.to_string());
         self
     }
 
     /// Reads the settings that this builder does not have from a file of `jangada serve`. Variables
     /// of the environment are never read.
     pub fn settings_file(mut self, file: impl Into<PathBuf>) -> Self {
-        self.wishes.file = Some(file.into());
+        self.given.file = Some(file.into());
         self
     }
 
@@ -191,18 +195,19 @@ impl<M: AnyMachine> Builder<M> {
     /// directory if there is none. Returns when it has read its log, and listens. It may not know
     /// a leader yet; its client waits for one.
     ///
-    /// A program whose types would misread the directory is refused here. One that replays the log with
-    /// other results than were acknowledged [fails](Node::failed) a moment later, before it is ready or
-    /// has answered anything.
+    /// A program whose types would misread the directory is refused here. One that replays the log
+    /// with other results than were acknowledged [fails](Node::failed) a moment later, before it is
+    /// ready or has answered anything.
     ///
     /// # Errors
     /// Why it cannot start, and what to do. Its addresses and its directory are free again then.
     pub async fn start(self) -> Result<Node<M>, NodeError> {
         let arguments = self.arguments();
-        Node::start(self.wishes, arguments).await
+        Node::start(self.given, arguments).await
     }
 
-    /// Does the same for a program without an executor.
+    /// Starts the node as [`start`](Self::start) does, but blocks, for a program without an
+    /// executor.
     ///
     /// # Errors
     /// As for [`start`](Self::start).
@@ -212,9 +217,9 @@ impl<M: AnyMachine> Builder<M> {
 }
 
 impl<M: Machine> Builder<M> {
-    /// Makes the state that the log is applied to, in place of `Default`. It must be the same on all
-    /// nodes and in every run. A state that is restored from a snapshot is not made by this, and lacks
-    /// its fields with `#[serde(skip)]`: fill those in [`setup`](Self::setup).
+    /// Makes the state that the log is applied to, in place of `Default`. It must be the same on
+    /// all nodes and in every run. A state that is restored from a snapshot is not made by this,
+    /// and lacks its fields with `#[serde(skip)]`: fill those in [`setup`](Self::setup).
     pub fn initial_state(self, make: impl Fn() -> M + Send + Sync + 'static) -> Self {
         let arguments = Arguments { make: Some(Arc::new(move |_| Ok(make()))), ..self.arguments() };
         Self { arguments: AssertUnwindSafe(Arc::new(arguments)), ..self }
@@ -222,8 +227,8 @@ impl<M: Machine> Builder<M> {
 }
 
 impl<D: DiskMachine> Builder<OnDisk<D>> {
-    /// Opens the machine by this function, in place of [`DiskMachine::open`], as with options for its
-    /// database.
+    /// Opens the machine by this function, in place of [`DiskMachine::open`], as with options for
+    /// its database.
     pub fn open_with(self, open: impl Fn(&Path) -> DiskResult<D> + Send + Sync + 'static) -> Self {
         let arguments = Arguments { make: Some(Arc::new(open)), ..self.arguments() };
         Self { arguments: AssertUnwindSafe(Arc::new(arguments)), ..self }
@@ -238,7 +243,7 @@ fn time(duration: Duration) -> String {
 impl<M> Clone for Builder<M> {
     fn clone(&self) -> Self {
         Self {
-            wishes: self.wishes.clone(),
+            given: self.given.clone(),
             arguments: AssertUnwindSafe(self.arguments.0.clone()),
             machine: PhantomData,
         }
@@ -247,6 +252,6 @@ impl<M> Clone for Builder<M> {
 
 impl<M> fmt::Debug for Builder<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Builder").field(&self.wishes).finish()
+        f.debug_tuple("Builder").field(&self.given).finish()
     }
 }

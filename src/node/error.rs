@@ -1,4 +1,5 @@
-//! The errors of a node.
+//! [`NodeError`] tells why a node has not started, has ended, or has not done what an operator
+//! asked. This module also rewords the errors of the underlying server for the author of a machine.
 
 use jangada_host::internal::{ConfigError, Missed, ServerError};
 use jangada_storage::StorageError;
@@ -26,7 +27,8 @@ pub enum NodeError {
     /// The node was stopped. A change that it had asked for may still be made.
     #[error("the node was stopped")]
     Stopped,
-    /// The members, the leader, the version or the state were not changed, or no backup was written.
+    /// The members, the leader, the version or the state were not changed, or no backup was
+    /// written.
     #[error("not done: {0}")]
     Refused(String),
     /// The change has begun, or may have, and may still be completed. It is safe to ask again.
@@ -51,7 +53,7 @@ impl NodeError {
     }
 }
 
-/// Without the words about a server that ends.
+/// Returns the cause of a server's failure, without the words that say that the server ends.
 fn reason(error: ServerError) -> String {
     match error {
         ServerError::Assertion(why) => why,

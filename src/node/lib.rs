@@ -1,4 +1,5 @@
-//! A durable node of jangada for a state machine of your own.
+//! This crate runs a state machine of your own as a durable node of a Raft cluster, inside your
+//! program.
 //!
 //! Write a [`Machine`], start a [`Node`] for it in each process, and use the [`Client`] of any
 //! node:
@@ -47,8 +48,12 @@
 //! A process without a node gets the same client from [`connect`]. `examples/bank.rs` has three
 //! nodes, and a simulation of its machine.
 //!
-//! A node is the server of `jangada serve` with another machine. It logs through the crate `log`,
-//! handles no signals, and never exits the process.
+//! A node is built on `jangada-host`, as `jangada serve` is, but has your machine in place of the
+//! file store. It logs through the crate `log`, handles no signals, and never exits the process.
+//!
+//! Its HTTP port is for operators only. After each start, a node serves only once it has proven
+//! that replaying its log gives the results that were acknowledged. Until then it holds back calls
+//! and snapshots, but it votes and replicates.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! A node that has been started.
+//! A [`Node`] is a program's handle to its running server. Through it, the program gets a client,
+//! follows the leader, changes the members, and stops the server.
 
 use std::fmt::{self, Display};
 use std::path::PathBuf;
@@ -15,8 +16,10 @@ use jangada_storage::StorageError;
 use tokio::sync::{oneshot, watch};
 
 use crate::operator::{Operator, beside};
-use crate::proof::{Proof, attend};
-use crate::settings::{Wishes, check_address, check_id, check_loopback, check_name, is_any_port};
+use crate::proof::{Proof, start_proof_tasks};
+use crate::settings::{
+    GivenSettings, check_address, check_id, check_loopback, check_name, is_any_port,
+};
 use crate::versions::until_serving;
 use crate::{Builder, NodeError, Versions};
 
@@ -30,7 +33,7 @@ pub struct Node<M: AnyMachine> {
     control: Control,
     client: Client<M>,
     pub(crate) operator: Arc<Operator>,
-    /// Closed when the node has ended.
+    /// The leader that the node knows. The channel is closed when the node has ended.
     leader: watch::Receiver<Option<ServerId>>,
     end: End,
     stop: Mutex<Option<oneshot::Sender<()>>>,
@@ -63,11 +66,11 @@ impl<M: AnyMachine> Node<M> {
     }
 
     pub(crate) async fn start(
-        wishes: Wishes,
+        given: GivenSettings,
         arguments: Arguments<M::State>,
     ) -> Result<Self, NodeError> {
-        let (id, name) = (wishes.id, check_name(M::NAME)?);
-        let (config, only_loopback) = wishes.into_config()?;
+        let (id, name) = (given.id, check_name(M::NAME)?);
+        let (config, only_loopback) = given.into_config()?;
         let founds_alone =
             config.founders == [id] && config.settings.peers.0.keys().all(|peer| *peer == id);
         let (proof, make) = Proof::new::<M>(&config.settings.data, arguments);
@@ -106,8 +109,8 @@ impl<M: AnyMachine> Node<M> {
             let error = end.error().await;
             return Err(loaded.err().map_or(error, NodeError::Start));
         };
-        attend(proof, control.handle());
-        operator.attend(control.handle());
+        start_proof_tasks(proof, control.handle());
+        operator.start_import_cleanup(control.handle());
 
         let (client, stop) = (Client::of_replica(control.handle()), Mutex::new(Some(stop)));
         let node =
@@ -116,7 +119,7 @@ impl<M: AnyMachine> Node<M> {
         Ok(node)
     }
 
-    /// Its id.
+    /// The id of this node in its cluster.
     pub fn id(&self) -> ServerId {
         self.control.handle().id()
     }
@@ -131,8 +134,9 @@ impl<M: AnyMachine> Node<M> {
         self.control.http_address()
     }
 
-    /// A client that goes through this node. Its commands go to the leader, and each is applied once,
-    /// also if the leader changes. Its queries are answered [by this node](Client::with_reads_at).
+    /// A client that goes through this node. Its commands go to the leader, and each is applied
+    /// once, also if the leader changes. Its queries are answered [by this
+    /// node](Client::with_reads_at).
     ///
     /// It shares the fate of this node, and its [`Error`](crate::Error) says whether a command may
     /// have been applied:
@@ -267,9 +271,9 @@ impl<M: AnyMachine> Node<M> {
         self.unless_ended(versions.await.ok()).await
     }
 
-    /// Puts the [`VERSION`](crate::Machine::VERSION) of this node's program in force, at one place in
-    /// the log, where every node [migrates](crate::Machine::migrate) its state. Returns when the leader
-    /// has; at once if that version is in force already. Any node can do this.
+    /// Puts the [`VERSION`](crate::Machine::VERSION) of this node's program in force, at one place
+    /// in the log, where every node [migrates](crate::Machine::migrate) its state. Returns when the
+    /// leader has; at once if that version is in force already. Any node can do this.
     ///
     /// From then on, no node can go back to an earlier program.
     ///
@@ -298,7 +302,7 @@ impl<M: AnyMachine> Node<M> {
         self.end.wait().await
     }
 
-    /// Does the same for a program without an executor.
+    /// Stops the node as [`stop`](Self::stop) does, but blocks, for a program without an executor.
     ///
     /// # Errors
     /// As for [`stop`](Self::stop).

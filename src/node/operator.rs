@@ -1,5 +1,6 @@
-//! Does what operators ask of a node's machine, through its admin port or the methods of its `Node`. The
-//! work is done on the server's thread.
+//! Operators ask a node for snapshots, backups and a raise of the version, through its admin port
+//! or the methods of its `Node`. Both ways lead to [`Operator`], which does the work on the
+//! server's thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{Versions, versions};
 
-/// How long it waits for a node that does not serve, has no leader, or has a full disk.
+/// How long an operation waits for a node that does not serve, has no leader, or has a full disk.
 const PATIENCE: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long a snapshot waits for the entries that only other nodes have applied.
@@ -50,7 +51,7 @@ impl Operator {
     }
 
     /// Starts the task that clears up after imports whose sender has gone.
-    pub(crate) fn attend(&self, server: &ReplicaHandle) {
+    pub(crate) fn start_import_cleanup(&self, server: &ReplicaHandle) {
         let (machine, own) = (self.machine, server.clone());
         server.run_beside(move || {
             let (servers, id) = (own.client_for(machine), own.id());
@@ -68,7 +69,8 @@ impl Operator {
         let machine = self.machine;
         beside(server, async move |server| {
             let deadline = Instant::now() + PATIENCE;
-            // The leader may have answered the caller's last command before this node has applied it.
+            // The leader may have answered the caller's last command before this node has applied
+            // it.
             let _ = timeout(CATCH_UP_WITHIN, catch_up(&server, machine, Consistency::Linearizable))
                 .await;
             let applied = server.observe().await?.applied;
@@ -85,7 +87,8 @@ impl Operator {
                         "there is no snapshot yet: {why}"
                     ))));
                 }
-                // It is ignored while an earlier snapshot is being taken.
+                // Ask each time, because the server ignores the request while it takes an earlier
+                // snapshot.
                 server.take_snapshot();
                 sleep(LOOK_EVERY).await;
             }
@@ -151,8 +154,8 @@ impl MachineAdmin for Operator {
     }
 }
 
-/// Waits until the server serves, and has applied what a read with this consistency sees. Returns the
-/// last of those entries.
+/// Waits until the server serves, and has applied what a read with this consistency sees. Returns
+/// the last of those entries.
 async fn catch_up(
     server: &ReplicaHandle,
     machine: &str,

@@ -1,4 +1,5 @@
-//! Clients in processes that have no node.
+//! A process that runs no node can still use a cluster: [`connect`] gives it a client that reaches
+//! the nodes over the network.
 
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
@@ -20,7 +21,7 @@ use crate::settings::{
     Nodes, check_loopback, check_name, check_nodes, cluster_of, collect, parse_cluster,
 };
 
-/// How long it waits for a node that accepts it.
+/// How long a client waits for a node to accept it.
 const PATIENCE: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -93,7 +94,8 @@ impl<M: AnyMachine> Connect<M> {
         Ok(block_on(self.into_future())?.blocking())
     }
 
-    /// Blocks. The client would only find the nodes down, so a connection of its own asks why.
+    /// Blocks until a node accepts a probing connection, and then creates the client. The probe
+    /// learns why nodes refuse, whereas the client would only find them down.
     fn open(self) -> Result<Client<M>, NodeError> {
         let (machine, config) = (check_name(M::NAME)?, self.into_config()?);
         run(ClockKind::Real, probe(machine, config.clone())).map_err(no_thread)??;
@@ -161,7 +163,7 @@ impl<M: AnyMachine> IntoFuture for Connect<M> {
     }
 }
 
-/// Without the token.
+/// Leaves out the token, which is a secret.
 impl<M> fmt::Debug for Connect<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut connect = f.debug_struct("Connect");

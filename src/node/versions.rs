@@ -1,4 +1,5 @@
-//! Asks the members which versions of the machine they know, and raises the one in force.
+//! The version of a machine may be raised only when every member's program knows it. This module
+//! asks the members for their versions, and proposes the raise.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,8 +24,8 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 pub struct Versions {
     /// The highest version that a member has seen in force.
     pub in_force: u32,
-    /// For each member, the [`VERSION`](crate::Machine::VERSION) of its program; `None` if it does not
-    /// answer, or does not serve yet.
+    /// For each member, the [`VERSION`](crate::Machine::VERSION) of its program; `None` if it does
+    /// not answer, or does not serve yet.
     pub members: BTreeMap<ServerId, Option<u32>>,
 }
 
@@ -99,8 +100,8 @@ pub(crate) async fn raise(
     })
 }
 
-/// Waits until a new member has proven its replay, for as long as it answers. Call it on the server's
-/// thread.
+/// Waits until a new member has proven its replay, for as long as it answers. Call it on the
+/// server's thread.
 pub(crate) async fn until_serving(handle: &ReplicaHandle, id: ServerId) -> Result<(), Missed> {
     let mut answered = Instant::now();
     while answered.elapsed() < PATIENCE {

@@ -1,5 +1,6 @@
-//! Wraps a node's machine on its thread: compares its hashes with the journal and with the evidence of
-//! other nodes, opens the gate, and from then on writes the journal.
+//! [`Checked`] wraps a node's machine on its thread. During the replay, it compares the machine's
+//! hashes with the journal and with the evidence of other nodes. If they agree, it opens the gate
+//! that holds back calls, and from then on writes the journal.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use jangada_net::lock;
 use jangada_raft::{Index, ServerId};
 use uuid::Uuid;
 
-use super::difference::{Difference, NEW_RULE, Witness};
+use super::difference::{Difference, HashSource, NEW_RULE};
 use super::inquiry::Evidence;
 use super::journal::{Journal, Mark};
 use super::program::{Program, Types, fingerprint};
@@ -41,16 +42,17 @@ struct Records<M> {
     controls: Arc<Controls>,
     proof: Arc<Proof>,
     journal: Option<Journal>,
-    /// What the directory says, and the types that the cluster is known to have, which may be newer.
+    /// What the directory says, and the types that the cluster is known to have, which may be
+    /// newer.
     program: Option<Program>,
     types: Option<Types>,
     /// Completes the shape of the command, if a part of it cannot be traced without a real one.
     commands: Collector,
     /// The marks that the state has not reached yet.
-    expected: BTreeMap<u64, Vec<(Mark, Witness)>>,
+    expected: BTreeMap<u64, Vec<(Mark, HashSource)>>,
     /// The last command that was applied, or the entry at which the state was opened or restored.
     at: u64,
-    /// That command, while the gate is closed.
+    /// The last entry that was applied. It is kept only while the gate is closed.
     last_entry: Option<Bytes>,
     /// The last entry after which the whole state was as expected.
     same_until: u64,
@@ -128,7 +130,7 @@ impl<M: AnyMachine> Opener<M> {
             machine: PhantomData,
         };
         let version = types.as_ref().map_or(1, |types| types.version);
-        records.expect(marks.into_values(), Witness { node: None, version, is_same_program });
+        records.expect(marks.into_values(), HashSource { node: None, version, is_same_program });
         types.into_iter().for_each(|types| records.adopt(types, is_same_program));
         Ok(records)
     }
@@ -167,7 +169,8 @@ impl<M: AnyMachine> Checked<M> {
         self.advance(index.0)
     }
 
-    /// Returns the mark of the state. It has the hash of the whole if that `is_needed`, or there is time.
+    /// Returns the mark of the state. It has the hash of the whole if that `is_needed`, or there is
+    /// time.
     fn mark(&mut self, is_needed: bool) -> Mark {
         let Records { marker, proof, at, .. } = &mut self.records;
         let mark = marker.mark(&*self.inner, *at, is_needed);
@@ -175,7 +178,8 @@ impl<M: AnyMachine> Checked<M> {
         mark
     }
 
-    /// Does what follows when the state is that after this entry.
+    /// Follows the state to this entry. If the gate is open, this records the hash. Otherwise it
+    /// compares the hash, and opens the gate once the proof is complete.
     fn advance(&mut self, applied: u64) -> Result<(), String> {
         if self.is_open() {
             self.record(false);
@@ -193,12 +197,12 @@ impl<M: AnyMachine> Checked<M> {
         Ok(())
     }
 
-    /// Compares the state with the marks that it has reached. Those before its last command were passed
-    /// by a snapshot, or have come too late.
+    /// Compares the state with the marks that it has reached. Those before its last command were
+    /// passed by a snapshot, or have come too late.
     fn compare(&mut self, applied: u64) -> Result<(), String> {
         while let Some(next) = self.records.expected.first_entry().filter(|it| *it.key() <= applied)
         {
-            for (expected, witness) in next.remove() {
+            for (expected, hash_source) in next.remove() {
                 if expected.index < self.records.at {
                     continue;
                 }
@@ -206,7 +210,7 @@ impl<M: AnyMachine> Checked<M> {
                 let is_last = expected.whole.is_some() && !later.any(|(it, _)| it.whole.is_some());
                 let own = self.mark(is_last);
                 if own.contradicts(&expected) {
-                    return Err(self.records.difference_from(witness).to_string());
+                    return Err(self.records.difference_from(hash_source).to_string());
                 }
                 if own.whole.and(expected.whole).is_some() {
                     self.records.same_until = self.records.at;
@@ -268,7 +272,7 @@ impl<M: AnyMachine> Records<M> {
     fn take_evidence(&mut self) -> Result<bool, String> {
         let (evidence, has_enough) = lock(&self.proof.inquiry).take();
         for (from, evidence) in evidence {
-            let old_release = Witness { node: Some(from), version: 1, is_same_program: false };
+            let old_release = HashSource { node: Some(from), version: 1, is_same_program: false };
             match evidence {
                 Evidence::Hash(mark) => self.expect([mark], old_release),
                 Evidence::Testimony(testimony) => self.take_testimony(from, *testimony)?,
@@ -288,13 +292,13 @@ impl<M: AnyMachine> Records<M> {
             self.adopt(types, is_same_program);
         }
         self.controls.skips.add(&testimony.skips);
-        self.expect(testimony.marks, Witness { node: Some(from), version, is_same_program });
+        self.expect(testimony.marks, HashSource { node: Some(from), version, is_same_program });
         Ok(())
     }
 
-    fn expect(&mut self, marks: impl IntoIterator<Item = Mark>, witness: Witness) {
+    fn expect(&mut self, marks: impl IntoIterator<Item = Mark>, hash_source: HashSource) {
         for mark in marks {
-            self.expected.entry(mark.index).or_default().push((mark, witness));
+            self.expected.entry(mark.index).or_default().push((mark, hash_source));
         }
     }
 
@@ -347,10 +351,10 @@ impl<M: AnyMachine> Records<M> {
         (self.program, self.types) = (Some(program), Some(types));
     }
 
-    fn difference_from(&self, witness: Witness) -> Difference {
+    fn difference_from(&self, hash_source: HashSource) -> Difference {
         Difference {
             machine: M::NAME,
-            witness,
+            hash_source,
             index: self.at,
             commands: self.last_entry.as_ref().map(|entry| describe_entry::<M>(entry)),
             first: self.same_until + 1,

@@ -1,4 +1,5 @@
-//! Says why a replay may differ from what was acknowledged, and what to do.
+//! A node stops if its replay differs from what was acknowledged. This module writes the error
+//! message, which names the likely cause and says what to do.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -11,8 +12,8 @@ pub(crate) const NEW_RULE: &str = "To change a rule, raise the machine's `VERSIO
 
 /// Where a hash comes from.
 #[derive(Clone, Copy)]
-pub(super) struct Witness {
-    /// `None` for this node.
+pub(super) struct HashSource {
+    /// The node that has computed the hash, or `None` for this one.
     pub(super) node: Option<ServerId>,
     /// The `VERSION` of the program that has computed it, and whether that is this program.
     pub(super) version: u32,
@@ -22,7 +23,7 @@ pub(super) struct Witness {
 /// A hash that the replay has not reached again.
 pub(super) struct Difference {
     pub(super) machine: &'static str,
-    pub(super) witness: Witness,
+    pub(super) hash_source: HashSource,
     /// The entry after which it shows, its commands, and the first entry that can have caused it.
     pub(super) index: u64,
     pub(super) commands: Option<String>,
@@ -35,7 +36,7 @@ pub(super) struct Difference {
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { machine, index, first, .. } = self;
-        let Witness { node, version, is_same_program } = self.witness;
+        let HashSource { node, version, is_same_program } = self.hash_source;
         let commands = self.commands.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
         let who = node.map_or("this node".to_owned(), |id| id.to_string());
         write!(

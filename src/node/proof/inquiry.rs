@@ -1,4 +1,5 @@
-//! Collects evidence, and decides when it is complete. This is a plain value, without clock or disk.
+//! An [`Inquiry`] collects what other nodes say about their states, and decides when that is enough
+//! evidence to prove this node's replay. It is a plain value, without clock or disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -26,12 +27,14 @@ pub(super) struct Inquiry {
     /// Evidence that the machine's thread has not taken yet.
     unread: Vec<(ServerId, Evidence)>,
     answered: BTreeSet<ServerId>,
-    /// The nodes of release 0.1.0, and an entry that covers all that was acknowledged before they answered.
+    /// The nodes of release cfe76432, and an entry that covers all that was acknowledged before
+    /// they answered.
     old: BTreeMap<ServerId, Index>,
     /// The voters that have not answered.
     awaited: Vec<ServerId>,
-    /// The end of the log that the program has found. It must have got there before the directory names
-    /// it: one that cannot read the snapshot or an entry would otherwise lock out the one that can.
+    /// The end of the log that the program has found. It must have got there before the directory
+    /// names it: one that cannot read the snapshot or an entry would otherwise lock out the one
+    /// that can.
     found_end: Option<Index>,
     /// The end of the log, if the node has applied all of it as the leader.
     pub(super) end_of_log: Option<Index>,
@@ -49,7 +52,7 @@ pub(super) struct View {
     pub(super) leader: Option<ServerId>,
     /// The end of its log.
     pub(super) last: Index,
-    /// The same, if it leads, and its machine has got there.
+    /// The end of its log, if it leads and its machine has applied all of it.
     pub(super) applied_all: Option<Index>,
     /// Whether the voters that run have had time to answer since it began to lead.
     pub(super) has_waited: bool,
@@ -75,8 +78,9 @@ impl Inquiry {
         if self.is_released { Index(u64::MAX) } else { self.journal_end() }
     }
 
-    /// A node that starts without a majority can replay nothing. But a state that the same program has
-    /// stored needs no proof, and is all that a stale query asks for.
+    /// Whether stale queries may be answered before the proof. A node that starts without a
+    /// majority can replay nothing. But a state that the same program has stored needs no proof,
+    /// and is all that a stale query asks for.
     pub(super) fn admits_stale_reads(&self) -> bool {
         self.is_state_as_stored && self.is_leaderless
     }
@@ -140,7 +144,7 @@ impl Inquiry {
         self.found_end.is_some_and(|end| applied >= end.0)
     }
 
-    /// Lets the machine go on, which has taken complete evidence.
+    /// Lets the machine apply commands beyond the journal, once it has taken all the evidence.
     pub(super) fn release(&mut self) {
         self.is_released = true;
     }

@@ -1,12 +1,13 @@
-//! The hashes that a node's state has had after its latest commands: `applied/hashes-1`.
+//! The journal is the file `applied/hashes-1`. It keeps the hashes that a node's state has had
+//! after its latest commands, which a replay must reach again.
 //!
-//! The file is a ring of 32,768 slots, and the entry at index `i` has slot `i % 32768`. A slot is four
-//! numbers of 64 bits, with the lowest byte first: the index, the running hash, the hash of the whole
-//! state or else 0, and a checksum of these three. So no crash can tear it in a way that goes unnoticed,
-//! and a slot that is damaged only counts as empty.
+//! The file is a ring of 32,768 slots, and the entry at index `i` has slot `i % 32768`. A slot is
+//! four numbers of 64 bits, with the lowest byte first: the index, the running hash, the hash of
+//! the whole state or else 0, and a checksum of these three. So no crash can tear it in a way that
+//! goes unnoticed, and a slot that is damaged only counts as empty.
 //!
-//! A slot is written before the command is answered, which outlasts `kill -9`. The file is synced once a
-//! second, so a power cut may leave that last second to be proven by the other nodes alone.
+//! A slot is written before the command is answered, which outlasts `kill -9`. The file is synced
+//! once a second, so a power cut may leave that last second to be proven by the other nodes alone.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,7 +18,7 @@ use std::path::Path;
 use jangada_files::checksum;
 use serde::{Deserialize, Serialize};
 
-/// The name has the number of the format.
+/// The name of the journal's file, which ends with the number of its format.
 const FILE: &str = "hashes-1";
 /// `salvage` leaves this file, with the index of the last entry that it has saved.
 const SALVAGED: &str = "salvaged";
@@ -29,7 +30,8 @@ const FILE_BYTES: usize = SLOTS as usize * SLOT_BYTES;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Mark {
     pub(super) index: u64,
-    /// The hash that servers compare. It covers the last replies, and the state as of a recent entry.
+    /// The hash that servers compare. It covers the last replies, and the state as of a recent
+    /// entry.
     pub(super) running: u64,
     /// The hash of the whole state, if there was time for it.
     pub(super) whole: Option<u64>,
@@ -45,8 +47,8 @@ impl Journal {
             options.read(true).write(true).create(true).mode(0o600).open(folder.join(FILE))?;
         let mut bytes = Vec::new();
         (&file).take(FILE_BYTES as u64).read_to_end(&mut bytes)?;
-        // All its space is taken now, so that a disk that fills up later costs no mark. On a disk that is
-        // full already, each write will say so.
+        // All its space is taken now, so that a disk that fills up later costs no mark. On a disk
+        // that is full already, each write will say so.
         let _ = file.write_all_at(&vec![0; FILE_BYTES - bytes.len()], bytes.len() as u64);
         let marks = bytes.as_chunks().0.iter().filter_map(Mark::decode);
         Ok((Self(file), marks.map(|mark| (mark.index, mark)).collect()))

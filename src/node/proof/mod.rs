@@ -1,19 +1,27 @@
-//! Proves that what a node has replayed is what was acknowledged, before it serves.
+//! A changed or nondeterministic program could replay the log to another state than its clients
+//! have seen. So before a node serves, it proves that its replay gives what was acknowledged.
 //!
-//! Before a node answers a command, it notes the hash of its state in a journal. A program that starts
-//! replays the log, and must reach those hashes again. That is enough if it is the same program.
+//! Before a node answers a command, it notes the hash of its state in a journal. A program that
+//! starts replays the log, and must reach those hashes again. That is enough if it is the same
+//! program.
 //!
-//! Another program must also prove the entries that only other nodes have applied: a leader answers a
-//! command before its followers apply it. So it applies no command beyond its journal until it has
-//! evidence, which is any of these:
+//! Another program must also prove the entries that only other nodes have applied: a leader answers
+//! a command before its followers apply it. So it applies no command beyond its journal until it
+//! has evidence, which is any of these:
 //!
 //! - the state of a proven node, as of a linearizable read;
 //! - the ends of the journals of all other voters, if none is proven. If all are empty, only the
 //!   leader goes on, because the nodes may begin from different snapshots;
 //! - that it leads, and its log has no such command.
 //!
-//! Nodes of release 0.1.0 keep no journal. A leader of that release is evidence by the hashes that it
-//! sends anyway, and a leader without a journal waits only briefly for voters that are down.
+//! Nodes of release cfe76432 keep no journal. A leader of that release is evidence by the hashes
+//! that it sends anyway, and a leader without a journal waits only briefly for voters that are
+//! down.
+//!
+//! The proof has limits. The whole state is hashed for at most a fiftieth of the time, so after
+//! `kill -9` a change that no reply shows may go unnoticed in the last commands. A `DiskMachine` is
+//! compared by its replies alone. A node without a leader can replay nothing; if its executable is
+//! the same as before, it answers stale queries from its snapshot after 2 s.
 //!
 //! | file | contents |
 //! |---|---|
@@ -25,10 +33,9 @@
 //! | `checked.rs` | compares and records hashes, on the machine's thread |
 //! | `whole_hash.rs` | rations the time for hashing the whole state |
 //! | `difference.rs` | says what to do if a hash differs |
-//! | `attend.rs` | asks the other nodes, on the server's thread |
+//! | `tasks.rs` | asks the other nodes, on the server's thread |
 //! | `rollout.rs` | confirms replies while the nodes run different programs |
 
-mod attend;
 mod checked;
 mod difference;
 mod inquiry;
@@ -36,6 +43,7 @@ mod journal;
 mod program;
 mod rollout;
 mod skip_file;
+mod tasks;
 mod testimony;
 mod whole_hash;
 
@@ -51,12 +59,12 @@ use jangada_net::lock;
 use jangada_raft::{Index, ServerId};
 use tokio::sync::watch;
 
-pub(crate) use attend::attend;
 pub(crate) use difference::NEW_RULE;
 use inquiry::Inquiry;
 use journal::Journal;
 use program::Program;
 use rollout::Rollout;
+pub(crate) use tasks::start_proof_tasks;
 pub(crate) use testimony::{Answer, Question, ask};
 
 /// The folder of the journal and of the program's description, in a data directory.
@@ -67,8 +75,8 @@ const FOLDER: &str = "applied";
 pub(crate) struct Proof {
     data: PathBuf,
     is_open: AtomicBool,
-    /// Whether the journal has changed since it was synced, and whether its last hash does not cover
-    /// the whole state.
+    /// Whether the journal has changed since it was synced, and whether its last hash does not
+    /// cover the whole state.
     is_unsynced: AtomicBool,
     is_incomplete: AtomicBool,
     inquiry: Mutex<Inquiry>,
@@ -104,8 +112,9 @@ impl Proof {
         loaded.wait_for(Option::is_some).await.ok().and_then(|it| it.clone()).unwrap_or(Ok(()))
     }
 
-    /// Drops the hashes that this program has noted, because its state differs from the others': they would
-    /// refuse the program that is right. Whichever starts next counts as new, and must ask the other nodes.
+    /// Drops the hashes that this program has noted, because its state differs from the others':
+    /// they would refuse the program that is right. Whichever starts next counts as new, and must
+    /// ask the other nodes.
     pub(crate) fn discard(&self) {
         let folder = self.folder();
         let forget = |it| Program { fingerprint: None, skips: Vec::new(), ..it };

@@ -1,4 +1,6 @@
-//! Which program has last served from a data directory: `applied/program-1.json`.
+//! The file `applied/program-1.json` describes the program that has last served from a data
+//! directory. From it, a starting program learns whether it is new there, and whether its types can
+//! read the data.
 
 use std::any::type_name;
 use std::fs::{self, File};
@@ -9,7 +11,7 @@ use std::sync::LazyLock;
 use jangada_machine::{AnyMachine, Shape, Shapes, Skip, check_version};
 use serde::{Deserialize, Serialize};
 
-/// The name has the number of the format.
+/// The name of the file, which contains the number of its format.
 const FILE: &str = "program-1.json";
 
 /// What a directory says of the program that was proven in it last.
@@ -62,9 +64,11 @@ impl Program {
         }
     }
 
-    /// Returns the predecessor of the program with this fingerprint, which starts in the directory now.
+    /// Returns the predecessor of the program with this fingerprint, which starts in the directory
+    /// now.
     pub(super) fn predecessor_of(&self, own: Option<&String>) -> Option<String> {
-        // Otherwise two nodes could each take the other's program for the previous one.
+        // A program that has come back has no predecessor. Otherwise two nodes could each take the
+        // other's program for the previous one.
         let has_come_back = self.predecessor.as_ref() == own;
         let last = self.fingerprint.as_ref().filter(|last| Some(*last) != own);
         last.or(self.predecessor.as_ref()).filter(|_| !has_come_back).cloned()
@@ -103,8 +107,8 @@ impl Types {
         Self { in_force, version, shapes, fallback }
     }
 
-    /// Returns them as the next program finds them. Theirs is the one to go back to, unless that is still
-    /// waiting for its raise.
+    /// Returns the types as the next program finds them. The program that wrote them becomes the
+    /// one to go back to, unless its version was never put in force.
     pub(super) fn for_a_successor(mut self) -> Self {
         if self.fallback.version == self.version {
             self.fallback.command = self.shapes.command().clone();

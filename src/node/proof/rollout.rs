@@ -1,13 +1,15 @@
-//! Protects what is acknowledged while the nodes of a cluster run different programs.
+//! This module protects acknowledged replies during a rolling upgrade, while the nodes of a cluster
+//! run different programs.
 //!
-//! A changed rule that no replayed command has met shows only when a new command meets it, and servers
-//! compare their states a few heartbeats after the leader has answered. So while programs differ, a
-//! leader holds each reply back until a majority of the voters has the same hash, and also an *elder*
-//! if one answers: a node with the program that the leader has replaced. That takes two more round trips,
-//! and no write to a disk.
+//! A changed rule that no replayed command has met shows only when a new command meets it, and
+//! servers compare their states a few heartbeats after the leader has answered. So while programs
+//! differ, a leader holds each reply back until a majority of the voters has the same hash, and
+//! also an *elder* if one answers: a node with the program that the leader has replaced. That takes
+//! two more round trips, and no write to a disk.
 //!
-//! If they do differ, the node that has replaced the other's program is the one that stops. But not for
-//! an elder that has been away: clients may have got the new program's replies meanwhile.
+//! If they do differ, the node that has replaced the other's program is the one that stops. It does
+//! not stop for an elder that has been away, because clients may have got the new program's replies
+//! meanwhile.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -27,8 +29,9 @@ use super::Proof;
 use super::journal::Mark;
 use super::testimony::{Answer, Question, ask};
 
-/// How often the voters are asked for their programs, and how long one may take to answer. They are asked
-/// ten times as often while one is unknown or differs, and at once when one asks for evidence.
+/// How often the voters are asked for their programs, and how long one may take to answer. They are
+/// asked ten times as often while one is unknown or differs, and at once when one asks for
+/// evidence.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a reply that a majority has confirmed waits for an elder. Later replies then do not.
@@ -47,7 +50,8 @@ pub(super) struct Rollout {
     /// Whether no voter was last seen with another program.
     is_uniform: AtomicBool,
     has_news: Notify,
-    /// The last command that was applied while they did not, and the last that a majority has confirmed.
+    /// The hashes after the last applied command. `confirmed` is the last entry that a majority has
+    /// confirmed.
     latest: Mutex<Option<Mark>>,
     has_applied: Notify,
     confirmed: AtomicU64,
@@ -60,7 +64,7 @@ enum Relation {
     Same,
     /// It runs the program that this node has replaced.
     Predecessor,
-    /// It is of release 0.1.0, and cannot confirm anything.
+    /// It is of release cfe76432, and cannot confirm anything.
     OldRelease,
     Other,
 }
@@ -167,7 +171,8 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
         }
         let (was_open, mut elders) = (proof.is_open(), Vec::new());
         while let Some(Ok((id, answer))) = asking.join_next().await {
-            // One that is down or busy may come back with what it had.
+            // A voter that does not answer keeps its last known program, with which it may come
+            // back.
             if let Ok(Some(answer)) = answer {
                 lock(&rollout.others).insert(id, rollout.relation_to(&answer));
                 elders.extend(rollout.is(id, Relation::Predecessor).then_some(id));
@@ -204,9 +209,9 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
     }
 }
 
-/// Compares the state with that of an elder. A difference counts if one of the two leads. The comparison
-/// among servers would notice one that no reply shows only many commands later, when this node may have
-/// put it into a snapshot.
+/// Compares the state with that of an elder. A difference counts if one of the two leads. The
+/// comparison among servers would notice one that no reply shows only many commands later, when
+/// this node may have put it into a snapshot.
 async fn compare_with(elder: ServerId, one_leads: bool, rollout: &Rollout, handle: &ReplicaHandle) {
     let (Some(own), elders) = (*lock(&rollout.latest), rollout.elders()) else { return };
     let answer = timeout(POLL_TIMEOUT, ask(handle, elder, Question::Hash(own.index))).await;

@@ -1,4 +1,5 @@
-//! The file `skip` of a data directory, in which an operator lists commands that make the machine panic.
+//! An operator lists the commands that make the machine panic in the file `skip` of the data
+//! directory. This module reads that file when the node starts.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! What a node tells another about its program and its state. It travels as the answer to a query, in
-//! JSON, to which later releases may add fields.
+//! A testimony is what a node tells another about its program and the hashes of its state. It
+//! travels as the answer to a query, in JSON, to which later releases may add fields.
 
 use std::time::Duration;
 
@@ -18,12 +18,12 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Question {
-    /// Answered at once.
+    /// Asks for the node's program and versions. It is answered at once.
     Version,
-    /// Answered by a proven node as a linearizable read, with the hash of its whole state. It is asked
-    /// by this node, which has another program than before.
+    /// Asks for the hash of the whole state, which a proven node gives as a linearizable read. The
+    /// id is that of the asking node, which has another program than before.
     State(ServerId),
-    /// Answered likewise, with the hash that its state has had after this entry, if it knows that.
+    /// Asks, as a linearizable read, for the hash that the state has had after this entry.
     Hash(u64),
 }
 
@@ -32,7 +32,8 @@ pub(crate) struct Testimony {
     /// The newest version that its program knows.
     pub(crate) version: u32,
     pub(crate) in_force: u32,
-    /// If not, all else is from its directory, as the last proven program has left it.
+    /// Whether the node has proven its replay. If not, the other fields are from its directory, as
+    /// the last proven program has left it.
     pub(crate) is_proven: bool,
     pub(super) fingerprint: Option<String>,
     pub(super) marks: Vec<Mark>,
@@ -42,7 +43,7 @@ pub(crate) struct Testimony {
 
 pub(crate) enum Answer {
     Testimony(Box<Testimony>),
-    /// The node is of release 0.1.0, and has applied this entry.
+    /// The node is of release cfe76432, and has applied this entry.
     Old(Index),
 }
 

@@ -1,4 +1,5 @@
-//! Rations the time for hashing a whole state, during which its machine does nothing else.
+//! A machine can do nothing else while its whole state is hashed. This module limits such hashing
+//! to a small share of the time, and otherwise makes do with the running hash.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -39,7 +40,8 @@ impl Marker {
         latest.unwrap_or_else(|| Mark { index, running: machine.state_hash(), whole: None })
     }
 
-    /// Returns that mark, with the hash of the whole state if that `is_needed`, or there is time.
+    /// Returns the mark of the state after an entry. It has the hash of the whole state if that
+    /// `is_needed`, or if there is time.
     pub(super) fn mark(&mut self, machine: &dyn OpenMachine, index: u64, is_needed: bool) -> Mark {
         let (began, (parts, period)) = (Instant::now(), JOURNAL_SHARE);
         if is_needed || began >= self.for_journal {
@@ -50,8 +52,8 @@ impl Marker {
         self.at_hand(machine, index)
     }
 
-    /// Returns marks for another node. If that has given up waiting for a slow hash and asks again, it gets
-    /// the same hash at once.
+    /// Returns marks for another node. If that has given up waiting for a slow hash and asks again,
+    /// it gets the same hash at once.
     pub(super) fn testify(&self, machine: &dyn OpenMachine, index: u64) -> Vec<Mark> {
         let began = Instant::now();
         if began >= self.for_testimony.get() {

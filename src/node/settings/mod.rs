@@ -1,4 +1,5 @@
-//! Turns what a program says into the settings of a server, and what is wrong into its words.
+//! This module checks what a program has told its builder, and turns that into the settings of a
+//! server. Its errors name the builder's methods.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -17,18 +18,18 @@ pub(crate) type Nodes = Vec<(ServerId, String)>;
 
 /// What a builder was told.
 #[derive(Clone, Debug)]
-pub(crate) struct Wishes {
+pub(crate) struct GivenSettings {
     pub(crate) id: ServerId,
     pub(crate) data: PathBuf,
     pub(crate) cluster: Option<String>,
     pub(crate) members: Option<Nodes>,
     pub(crate) join: Option<Nodes>,
-    /// By the names of `jangada serve`.
+    /// The other settings, by the names that they have in `jangada serve`.
     pub(crate) settings: BTreeMap<String, String>,
     pub(crate) file: Option<PathBuf>,
 }
 
-impl Wishes {
+impl GivenSettings {
     /// Returns the settings, and whether they hold only as long as all nodes are on loopback.
     pub(crate) fn into_config(self) -> Result<(Config, bool), NodeError> {
         let mut layers = self.layers()?;

@@ -1,4 +1,4 @@
-//! What a builder makes of its settings, and what it refuses.
+//! These tests check which settings a builder produces, and how it refuses bad ones.
 
 use std::fs;
 
@@ -21,7 +21,7 @@ fn local() -> Builder<Bank> {
 }
 
 fn config(builder: Builder<Bank>) -> Config {
-    builder.wishes.into_config().unwrap().0
+    builder.given.into_config().unwrap().0
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn the_builder_overrides_the_file_and_that_the_defaults() {
     assert_eq!((settings.cluster, &*settings.listen), (Some(Uuid::from_u128(7)), "db-1:4000"));
     assert!(settings.http_settings.secure, "tokens would cross the network in plain text");
 
-    let error = builder.cluster("my-bank").wishes.into_config().unwrap_err().to_string();
+    let error = builder.cluster("my-bank").given.into_config().unwrap_err().to_string();
     assert!(error.contains("the certificate is for cluster 00000000-"), "{error}");
 }
 
@@ -77,7 +77,7 @@ fn bad_settings_say_what_to_do() {
         (local().setting("heartbeat", "1s"), "at most half"),
         (local().settings_file("no-such-file"), "cannot read no-such-file"),
     ] {
-        let error = builder.wishes.into_config().unwrap_err().to_string();
+        let error = builder.given.into_config().unwrap_err().to_string();
         assert!(error.contains(part) && !error.contains("--"), "{part}: {error}");
     }
     for name in ["", "my bank", "files", "unnamed"] {
@@ -113,7 +113,7 @@ fn typed_methods_are_the_settings_of_those_names() {
         ("shutdown-timeout", "60s"),
     ];
     let named = named.iter().fold(builder(), |builder, (name, value)| builder.setting(name, value));
-    let settings = |builder: crate::Builder<_>| builder.wishes.into_config().unwrap().0.settings;
+    let settings = |builder: crate::Builder<_>| builder.given.into_config().unwrap().0.settings;
     assert_eq!(settings(typed), settings(named));
     assert_eq!(settings(builder().black_box(Some(9 << 20))).black_box, Some(9 << 20));
 }

@@ -1,5 +1,5 @@
-//! Snapshots, exports and imports. `jangada-machine` has the imports that meet crashes, and
-//! tests/daemon/node_backups.rs has the commands.
+//! These tests take snapshots of real nodes, and export and import their states. `jangada-machine`
+//! has the imports that meet crashes, and tests/daemon/node_backups.rs has the commands.
 
 use std::path::Path;
 

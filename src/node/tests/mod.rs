@@ -1,4 +1,5 @@
-//! Nodes on real disks and sockets, without an executor. The system chooses the ports.
+//! These tests run nodes on real disks and sockets, without an executor. The system chooses the
+//! ports.
 //!
 //! tests/daemon/nodes.rs has the commands of the admin port, and TLS.
 

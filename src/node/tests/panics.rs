@@ -1,4 +1,4 @@
-//! Machines that panic.
+//! These tests check what a node does when a query or a command makes its machine panic.
 
 use super::upgrades::{Trio, assert_has, catch_up, failure, patient};
 use super::*;

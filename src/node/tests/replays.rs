@@ -1,4 +1,5 @@
-//! Replays after restarts, salvages and joins, and machines that are not deterministic.
+//! These tests check the proof of a replay after restarts, salvages and joins, also with machines
+//! that are not deterministic.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;

@@ -1,4 +1,5 @@
-//! Changes of types that only a real value shows, or only the program before the last.
+//! These tests check that a node notices changes of types that show only in a real value, or only
+//! against the program before the last.
 
 use serde::de::DeserializeOwned;
 

@@ -1,4 +1,5 @@
-//! Nodes that get another program: carelessly, and as a new version.
+//! These tests give nodes another program. A careless change must stop them without losing data,
+//! and a proper new version must work.
 
 use std::path::PathBuf;
 
@@ -113,7 +114,8 @@ fn a_changed_rule_stops_a_sole_node_and_loses_nothing() {
     assert_eq!(patient(&site.alone::<Jobs<5>>().start_blocking().unwrap()).query(()), Ok(5));
 }
 
-/// Its replies show nothing, and its state is hashed for the other servers only every 1,250 commands.
+/// Its replies show nothing, and its state is hashed for the other servers only every 1,250
+/// commands.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Quiet<const FACTOR: u32>(Vec<u32>);
 impl<const FACTOR: u32> Machine for Quiet<FACTOR> {
@@ -349,7 +351,7 @@ fn a_program_that_cannot_read_an_old_directory_does_not_lock_out_the_one_that_ca
     assert_eq!(patient(&old).propose(9), Ok(true));
     wait(old.snapshot()).unwrap();
     old.stop_blocking().unwrap();
-    // As release 0.1.0 leaves it.
+    // As release cfe76432 leaves it.
     fs::remove_dir_all(journal(&site, 1).parent().unwrap()).unwrap();
     assert_has(
         &failure(&site.alone::<Careless<1, u8>>().start_blocking().unwrap()),
@@ -383,7 +385,8 @@ fn a_command_that_was_acknowledged_is_not_offered_for_skipping() {
     assert!(why.contains("may have acknowledged it") && !why.contains("skip"), "{why}");
 }
 
-/// Directories outlive the program, so `JANGADA_BLESS=1` creates these files, but never changes them.
+/// Directories outlive the program, so `JANGADA_BLESS=1` creates these files, but never changes
+/// them.
 #[test]
 fn format_1_of_the_folder_applied_is_as_in_its_golden_files() {
     let site = Site::new();

@@ -1,4 +1,4 @@
-//! Which node answers a query, and clients that wait and watch.
+//! These tests check which node answers a query, and how clients wait and watch on real nodes.
 
 use std::sync::Mutex;
 

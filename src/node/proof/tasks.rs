@@ -1,5 +1,5 @@
-//! The task beside a node's server that collects evidence for its proof, and then keeps its journal
-//! complete and durable.
+//! These background tasks run on the thread of a node's server. They collect the other nodes'
+//! evidence for the proof, and then keep the journal complete and durable.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,8 +22,9 @@ use super::testimony::{Answer, Question, ask};
 /// The pause between two looks at the server, and between two questions to a node.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 const ASK_EVERY: Duration = Duration::from_millis(25);
-/// An old leader sends the hash of a new entry after two heartbeats.
-const PROVOKE_EVERY: Duration = Duration::from_millis(250);
+/// The pause after proposing an empty entry to a leader of the old release, which sends the hash of
+/// a new entry after two heartbeats.
+const EMPTY_ENTRY_EVERY: Duration = Duration::from_millis(250);
 /// How long a leader without a journal waits for the other voters.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// After this time without a leader, a node no longer expects one soon.
@@ -34,8 +35,8 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 const COMPLETE_EVERY: Duration = Duration::from_millis(100);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 
-/// Starts the task, which ends with the server's thread.
-pub(crate) fn attend(proof: Arc<Proof>, handle: &ReplicaHandle) {
+/// Starts the tasks of the proof, which end with the server's thread.
+pub(crate) fn start_proof_tasks(proof: Arc<Proof>, handle: &ReplicaHandle) {
     let own = handle.clone();
     handle.run_beside(move || {
         spawn_local(keep_durable(proof.clone()));
@@ -98,9 +99,9 @@ async fn question(proof: Arc<Proof>, handle: ReplicaHandle, peer: ServerId) {
         let is_old = matches!(answer, Some(Answer::Old(_)));
         answer.into_iter().for_each(|answer| lock(&proof.inquiry).hear(peer, answer));
         if is_old && handle.cluster_view().leader == Some(peer) {
-            // An empty entry changes nothing.
+            // An empty entry makes the old leader send a hash, and changes nothing.
             let _ = timeout(PATIENCE, handle.proposer(peer).propose(Bytes::new())).await;
-            sleep(PROVOKE_EVERY).await;
+            sleep(EMPTY_ENTRY_EVERY).await;
         }
         sleep(ASK_EVERY).await;
     }
