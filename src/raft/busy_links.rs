@@ -32,7 +32,7 @@ impl Node {
     /// for a failure: a follower is receiving from its leader, or a leader still hears a quorum,
     /// however late. `is_busy` says whether data is moving from one server to another.
     #[doc(hidden)]
-    pub fn reprieve(
+    pub fn timer_restart_for_busy_link(
         &self,
         now: Time,
         is_busy: impl Fn(ServerId, ServerId) -> bool,

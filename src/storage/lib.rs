@@ -93,7 +93,7 @@ pub use snapshots::Snapshot;
 #[cfg(feature = "disk")]
 pub use directory::NEWEST_FORMAT;
 pub use label::Label;
-pub use lists::{ChunkWalk, is_list, is_named, list_id, listed};
+pub use lists::{ChunkWalk, is_list, list_id, listed, matches_id};
 pub use salvage::SalvageError;
 pub use server_disk::{ServerDisk, ServerDiskError};
 

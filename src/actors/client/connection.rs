@@ -160,7 +160,7 @@ impl ClientTransport for RemoteTransport {
     }
 
     fn mismatch(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
-        if self.peers.founding().is_stranger(server) {
+        if self.peers.founding().has_refused(server) {
             return Some(NotDone::OtherCluster { server });
         }
         let machines = self.peers.machines();

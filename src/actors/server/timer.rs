@@ -89,7 +89,9 @@ impl Server {
         if self.shared.is_timer_held() {
             self.restart_election_timer();
         }
-        if let Some(restart) = self.node.reprieve(self.local.at(now), self.busy_links()) {
+        if let Some(restart) =
+            self.node.timer_restart_for_busy_link(self.local.at(now), self.busy_links())
+        {
             self.step_once(now, restart, InputData::Nothing);
         }
         // A leader would hand over if its machine stood still while it encodes or hashes a large

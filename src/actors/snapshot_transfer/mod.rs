@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_raft::{ChunkId, Fetched, Position, SnapshotMeta, SnapshotPart, Time};
-use jangada_storage::{ChunkWrite, Snapshot, Storage, is_list, is_named};
+use jangada_storage::{ChunkWrite, Snapshot, Storage, is_list, matches_id};
 use serde::{Deserialize, Serialize};
 
 use missing::Missing;
@@ -178,7 +178,7 @@ impl SnapshotDownload {
                     self.missing.add(self.named().collect(), storage);
                 }
             }
-            SnapshotPart::Chunk(id) if is_named(&id, bytes) => {
+            SnapshotPart::Chunk(id) if matches_id(&id, bytes) => {
                 self.sent += 1;
                 self.small = if bytes.len() <= SMALL_PARTS.1 { self.small + 1 } else { 0 };
                 if !is_list(&id) {

@@ -292,7 +292,7 @@ impl Admin for AdminService {
         // Servers of another founding do not make this one unready either. But if they outnumber
         // the members, then this server has probably founded the cluster again by mistake, and
         // clients should keep away from it.
-        let refused = self.links.peers.founding().strangers();
+        let refused = self.links.peers.founding().refused_servers();
         if !reasons.is_empty() || refused.len() > members.len() {
             reasons.extend(refused.iter().map(|(id, why)| format!("{id} is refused: {why}")));
         }

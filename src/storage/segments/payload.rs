@@ -24,7 +24,7 @@ use serde::Serialize;
 
 use super::record::{HEAD, PayloadReader, Record, RecordKind, unverified_length};
 use crate::Snapshot;
-use crate::lists::{is_named, listed};
+use crate::lists::{listed, matches_id};
 
 pub(super) const VOTE_LENGTH: usize = 24;
 /// The bytes before the entries of a record: the first index, the count, and four zeros.
@@ -260,7 +260,7 @@ pub(super) fn decode_list<'a>(
         let [at, length] = [place.take()?, place.take()?].map(u32::from_le_bytes);
         Some((id, (segment, at.into(), length as usize)))
     });
-    is_named(id, list).then_some((list, places))
+    matches_id(id, list).then_some((list, places))
 }
 
 pub(super) fn decode_chunk_id(record: &Record, pack: &[u8]) -> Option<ChunkId> {

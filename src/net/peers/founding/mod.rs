@@ -178,14 +178,14 @@ impl Founding {
     }
 
     /// The servers that were refused lately for being of another founding, each with the reason.
-    pub fn strangers(&self) -> Vec<(ServerId, String)> {
+    pub fn refused_servers(&self) -> Vec<(ServerId, String)> {
         let refused = &lock(&self.state).refused;
         let recent = refused.iter().filter(|(_, (at, _))| at.elapsed() < REFUSAL_RETENTION);
         recent.map(|(id, (_, why))| (*id, why.to_string())).collect()
     }
 
     /// Whether this server was refused lately for being of another founding.
-    pub fn is_stranger(&self, id: ServerId) -> bool {
+    pub fn has_refused(&self, id: ServerId) -> bool {
         lock(&self.state).refused.get(&id).is_some_and(|(at, _)| at.elapsed() < REFUSAL_RETENTION)
     }
 

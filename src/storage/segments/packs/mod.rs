@@ -32,7 +32,7 @@ use super::payload::{CHUNK_NAME, ChunkInLog, encode_chunk, encode_list, list_len
 use super::payload_index::LogLocation;
 use super::record::{self, CrcSeed, HEAD, Record, RecordKind};
 use crate::disk::{Change, DiskError, DiskFiles};
-use crate::lists::{is_list, is_named, listed};
+use crate::lists::{is_list, listed, matches_id};
 use crate::{ChunkWrite, FileId, Snapshot, StorageError};
 
 use chunks::Chunks;
@@ -218,7 +218,7 @@ impl Packs {
         }
         let place = self.chunks.place(id)?;
         match disk.read_range(place.pack, place.at, place.length) {
-            Ok(bytes) => is_named(id, &bytes).then_some(bytes),
+            Ok(bytes) => matches_id(id, &bytes).then_some(bytes),
             Err(DiskError::Gone(_)) => None,
             Err(error) => {
                 self.refused.replace(Some((*id, error)));

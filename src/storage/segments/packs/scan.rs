@@ -20,7 +20,7 @@ use super::super::recovery::{RecoveredLog, recover};
 use super::super::{Identity, Options};
 use super::{CHUNK_HEAD, Pack, Packs, Place};
 use crate::disk::{DiskError, DiskFiles};
-use crate::lists::{is_list, is_named, listed};
+use crate::lists::{is_list, listed, matches_id};
 use crate::{FileId, Snapshot, StorageError};
 
 /// How much is read at once where the records of a pack are short.
@@ -219,7 +219,7 @@ pub(super) fn reachable(
 impl Place {
     fn has(&self, disk: &impl DiskFiles, id: &ChunkId) -> bool {
         let bytes = disk.read_range(self.pack, self.at, self.length);
-        bytes.is_ok_and(|bytes| is_named(id, &bytes))
+        bytes.is_ok_and(|bytes| matches_id(id, &bytes))
     }
 }
 

@@ -9,7 +9,7 @@ use actix::prelude::AsyncContext;
 use bytes::Bytes;
 use jangada_invariants::Fact;
 use jangada_raft::{ChunkId, Index};
-use jangada_storage::{ChunkWalk, MAX_CHUNK_BYTES, is_list, is_named};
+use jangada_storage::{ChunkWalk, MAX_CHUNK_BYTES, is_list, matches_id};
 use tokio::time::{Instant, sleep};
 
 use super::{Context, InMemory, TIME_SLICE, YIELD_DELAY};
@@ -222,7 +222,7 @@ impl InMemory {
 
 /// Whether other servers would accept this chunk, and this server could start from it.
 fn is_valid_chunk((id, bytes): &(ChunkId, Option<Bytes>)) -> bool {
-    bytes.as_ref().is_none_or(|bytes| bytes.len() <= MAX_CHUNK_BYTES && is_named(id, bytes))
+    bytes.as_ref().is_none_or(|bytes| bytes.len() <= MAX_CHUNK_BYTES && matches_id(id, bytes))
 }
 
 #[cfg(test)]
