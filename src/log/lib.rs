@@ -1,4 +1,5 @@
-//! The crate `log`, with the targets that filters name, and messages that are whole in any logger.
+//! This crate wraps the crate `log`, so that records have the targets that filters name, and their
+//! messages are whole in any logger.
 //!
 //! The target of a record is the path of its module, which begins with the name of a crate:
 //! `jangada_net::peers`. But operators and programs filter by the paths of the package `jangada`:
@@ -12,10 +13,30 @@ mod pairs;
 pub use log::*;
 pub use pairs::{PairsInText, leave_pairs_to_the_logger, pairs_as_text};
 
-/// The modules that the package `jangada` has in another place than their crate.
+/// These modules have moved since a release, and keep the targets that they had in it.
 const MOVED: &[(&str, &str)] = &[
+    ("jangada_actors::files::identity", "jangada::actors::identity"),
+    ("jangada_daemon::api::download", "jangada::http::content"),
+    ("jangada_daemon::s3::foreign_keys", "jangada::daemon::foreign_keys"),
+    ("jangada_daemon::s3::gateway", "jangada::http::s3::gateway"),
+    ("jangada_host::environment::system::network", "jangada::http::server"),
+    ("jangada_host::founding::level", "jangada::daemon::level"),
+    ("jangada_host::members::address_book", "jangada::daemon::address_book"),
+    ("jangada_host::members::replicas", "jangada::daemon::replicas"),
+    ("jangada_host::members::stale_peers", "jangada::daemon::stale_peers"),
+    ("jangada_host::monitoring::health", "jangada::daemon::health"),
+    ("jangada_host::monitoring::logging", "jangada::daemon::logging"),
+    ("jangada_host::run::foreground", "jangada::daemon::serve"),
+    ("jangada_host::run::system", "jangada::daemon::serve::system"),
+    ("jangada_host::serve", "jangada::daemon::serve::process"),
+    ("jangada_host::serve::check", "jangada::daemon::check"),
+    ("jangada_node::proof::tasks", "jangada::node::proof::attend"),
+];
+
+/// Every other module gets its target by replacing the first of these prefixes that matches.
+const PREFIXES: &[(&str, &str)] = &[
     ("jangada_console::fleet", "jangada::fleet"),
-    ("jangada_daemon::http", "jangada::http"),
+    ("jangada_daemon::api", "jangada::http"),
     ("jangada_host::http", "jangada::http"),
     ("jangada_host", "jangada::daemon"),
     ("jangada_invariants::blackbox", "jangada::blackbox"),
@@ -26,8 +47,11 @@ const MOVED: &[(&str, &str)] = &[
 
 /// Returns the target of the module with this path.
 pub fn target_of(module: &str) -> String {
-    let moved = |(from, to): &(&str, &str)| Some(format!("{to}{}", module.strip_prefix(from)?));
-    MOVED.iter().find_map(moved).unwrap_or_else(|| module.to_owned())
+    if let Some((_, target)) = MOVED.iter().find(|(moved, _)| *moved == module) {
+        return (*target).to_owned();
+    }
+    let replaced = |(from, to): &(&str, &str)| Some(format!("{to}{}", module.strip_prefix(from)?));
+    PREFIXES.iter().find_map(replaced).unwrap_or_else(|| module.to_owned())
 }
 
 /// The target of the calling module.
@@ -77,7 +101,9 @@ mod tests {
         for (module, target) in [
             ("jangada_net::peers::dial", "jangada::net::peers::dial"),
             ("jangada_daemon", "jangada::daemon"),
-            ("jangada_daemon::http::worker", "jangada::http::worker"),
+            ("jangada_host::http::worker", "jangada::http::worker"),
+            ("jangada_host::serve", "jangada::daemon::serve::process"),
+            ("jangada_host::serve::reload", "jangada::daemon::serve::reload"),
             ("jangada_invariants::blackbox::writer", "jangada::blackbox::writer"),
             ("jangada_console::fleet::local", "jangada::fleet::local"),
             ("jangada_lab::run::jobs", "jangada::script::run::jobs"),
