@@ -28,6 +28,7 @@ mod serve;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::admin::control::Control;
+    pub use crate::config::limits::Limits;
     pub use crate::config::peers::{PeerAddresses, parse_address, server_ids};
     pub use crate::config::program::cluster_uuid;
     pub use crate::config::s3::S3Settings;
@@ -48,7 +49,7 @@ pub mod internal {
     pub use crate::http::access::auth::AuthContext;
     pub use crate::http::access::tokens::{Role, Token, Tokens, hash_token};
     pub use crate::http::admin::{Admin, AdminFuture, HealthResult, Leader, MachineAdmin};
-    pub use crate::http::config::{HttpConfig, Limits};
+    pub use crate::http::config::HttpConfig;
     pub use crate::http::connection::{InFlight, RefusalFormat, RequestTracker, Waiting};
     pub use crate::http::message::body::Body;
     pub use crate::http::message::etags::{Versions, parse_version};

@@ -6,6 +6,22 @@ use super::{Source, sources};
 /// The rooms of each crate. Outside its tests, a room may use only those that come before it.
 const ROOMS: &[(&str, &[&str])] = &[
     ("files", &["protocol", "content", "tables", "store", "snapshot"]),
+    (
+        "host",
+        &[
+            "environment",
+            "config",
+            "error",
+            "members",
+            "monitoring",
+            "http",
+            "founding",
+            "admin",
+            "hosted",
+            "serve",
+            "run",
+        ],
+    ),
     ("daemon", &["config", "clients", "idle_uploads", "s3", "api", "hosting", "server", "salvage"]),
 ];
 

@@ -5,6 +5,7 @@
 //! name in capitals) and its key in the file. A value has its origin, for errors and for
 //! `jangada config show`.
 
+pub(crate) mod limits;
 pub(crate) mod peers;
 pub(crate) mod pod;
 mod portable;
@@ -24,6 +25,7 @@ use jangada_raft::{ServerId, Timing};
 use jangada_script::parse_duration;
 use jangada_storage::{DataDirError, ExpectedIdentity};
 use jangada_text::{boolean, name, plain_blanks};
+use limits::Limits;
 use peers::{PeerAddresses, parse_address, server_id, server_ids};
 use s3::S3Settings;
 use uuid::Uuid;
@@ -33,7 +35,6 @@ use values::{
 };
 
 use crate::environment::{Environment, FileSystem};
-use crate::http::config::Limits;
 
 /// One setting.
 #[derive(Clone, Copy, Debug)]

@@ -5,8 +5,8 @@
 //! checks its `access`, and calls the handler that the table in `routes` names. Handlers know
 //! nothing of Raft's internals: they use the trait in `admin`.
 //!
-//! Every error response is a `problem` with a stable code. Everything is bounded by the limits in
-//! `config`: connections, requests, memory for bodies, and the time that a slow client may take.
+//! Every error response is a `problem` with a stable code. Everything is bounded by configured
+//! limits: connections, requests, memory for bodies, and the time that a slow client may take.
 
 pub(crate) mod access;
 pub(crate) mod admin;

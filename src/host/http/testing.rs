@@ -9,9 +9,10 @@ use jangada_files::FeatureLevel;
 use jangada_raft::ServerId;
 
 use super::admin::{Admin, AdminFuture, HealthResult, Leader};
-use super::config::{HttpConfig, Limits};
+use super::config::HttpConfig;
 use super::problem::{Code, Problem};
 use super::worker::shared::Shared;
+use crate::config::limits::Limits;
 use crate::environment::Environment;
 
 /// Refuses all operations. It is ready until a test says otherwise.

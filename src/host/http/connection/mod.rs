@@ -524,7 +524,7 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
-    use crate::http::config::Limits;
+    use crate::config::limits::Limits;
     use crate::http::message::body::Body;
     use crate::http::testing;
     use jangada_actors::{ClockKind, run};

@@ -52,7 +52,7 @@ impl Drop for ConnectionPermit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::config::Limits;
+    use crate::config::limits::Limits;
     use crate::http::testing;
 
     #[test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::http::config::Limits;
+use crate::config::limits::Limits;
 
 /// What a client must read in each `silence`, on average.
 const LEAST_BYTES: f64 = 96.0 * 1024.0;

@@ -18,7 +18,7 @@ use futures_core::Stream;
 use jangada_files::CHUNK_BYTES;
 use tokio::time::{Instant, timeout};
 
-use crate::http::config::Limits;
+use crate::config::limits::Limits;
 use crate::http::connection::{MAX_HEADER_BYTES, RequestTracker};
 use crate::http::problem::{Code, Problem};
 

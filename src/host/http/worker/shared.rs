@@ -10,9 +10,10 @@ use actix_web::{HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::config::limits::Limits;
 use crate::http::access::tokens::{MAX_BODY_MEMORY, MAX_WATCHES, RateLimiter, Token};
 use crate::http::admin::Admin;
-use crate::http::config::{HttpConfig, Limits};
+use crate::http::config::HttpConfig;
 use crate::http::message::response::{BufferedBody, PAGE_BYTES};
 use crate::http::metrics::HttpMetrics;
 use crate::http::problem::{Code, Problem};
