@@ -97,8 +97,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends a request, once, and waits for the head of the response. After an error, the server may
-    /// have received the request.
+    /// Sends a request, once, and waits for the head of the response. After an error, the server
+    /// may have received the request.
     pub async fn send(
         self,
         request: Request<impl Into<RequestBody>>,

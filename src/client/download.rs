@@ -68,7 +68,8 @@ enum Proof {
     Nothing,
     /// The hash of all of it, and the hasher of what has arrived.
     Hash(String, blake3::Hasher),
-    /// A hash behind each block: what has arrived of the next block, and the hasher of those before.
+    /// A hash behind each block: what has arrived of the next block, and the hasher of those
+    /// before.
     Blocks(BytesMut, blake3::Hasher),
 }
 

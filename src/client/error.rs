@@ -182,8 +182,8 @@ impl Refusal {
 
     /// Whether the cluster itself has rejected the change. Then no earlier attempt was applied
     /// either, as its answer would have been returned instead. `store_full` is not among them,
-    /// because full disks cannot record a refusal. Nor are `too_large` and `needs_upgrade`, which an
-    /// older server says before it looks for an earlier attempt.
+    /// because full disks cannot record a refusal. Nor are `too_large` and `needs_upgrade`, which
+    /// an older server says before it looks for an earlier attempt.
     pub(super) fn is_final(&self) -> bool {
         let code = self.code.as_str();
         [

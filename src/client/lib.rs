@@ -16,9 +16,9 @@
 //!   interrupted download continues where it stopped, at another server if necessary.
 //!
 //! It works on any tokio runtime that has timers and I/O, such as that of `#[tokio::main]`, and on
-//! several of them; [`run`] makes one. A client is `Clone`, `Send` and `Sync`, and each of its futures
-//! is `Send` if the arguments are: they can go to `tokio::spawn`, and into the handlers of axum.
-//! Programs that are not async use [`blocking::Client`].
+//! several of them; [`run`] makes one. A client is `Clone`, `Send` and `Sync`, and each of its
+//! futures is `Send` if the arguments are: they can go to `tokio::spawn`, and into the handlers of
+//! axum. Programs that are not async use [`blocking::Client`].
 //!
 //! ```no_run
 //! use jangada_client::{Client, Content, Error, Options, Precondition, ReadOptions, run};
@@ -118,8 +118,8 @@ jangada_actors::impl_debug!(Client, Download<'_>, FileList<'_>, Lock, Watch<'_>)
 /// Runs a future that uses [`Client`]s to completion, on the current thread, in an actix system of
 /// its own.
 ///
-/// Within another runtime, such as that of `#[tokio::main]`, await the future instead. This function
-/// works there, but blocks that runtime's thread, and has no actix system.
+/// Within another runtime, such as that of `#[tokio::main]`, await the future instead. This
+/// function works there, but blocks that runtime's thread, and has no actix system.
 ///
 /// # Panics
 /// If the system refuses a runtime.

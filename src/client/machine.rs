@@ -10,8 +10,8 @@ impl Client {
     /// The version of the machine that is in force in a cluster of nodes, and those of its members.
     ///
     /// # Errors
-    /// See [`Error`]. Refused if the cluster is a file store, and with `needs_upgrade` if no node is new
-    /// enough to know versions.
+    /// See [`Error`]. Refused if the cluster is a file store, and with `needs_upgrade` if no node
+    /// is new enough to know versions.
     pub async fn machine_versions(&self) -> Result<MachineVersions, Error> {
         self.call_node(|| Request::get(MACHINE)).await?.json()
     }

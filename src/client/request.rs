@@ -103,7 +103,8 @@ impl Request {
         Self { wants_hash: true, ..self }
     }
 
-    /// Lets a server that answers probes take the whole timeout, and any time once it has a content.
+    /// Lets a server that answers probes take the whole timeout, and any time once it has a
+    /// content.
     pub(super) fn slow(self) -> Self {
         Self { is_slow: true, ..self }
     }

@@ -96,8 +96,8 @@ impl Client {
 }
 
 impl Watch<'_> {
-    /// Waits for the next change, as long as any server is current. If the future is dropped, as in a
-    /// `select!`, no change is lost.
+    /// Waits for the next change, as long as any server is current. If the future is dropped, as in
+    /// a `select!`, no change is lost.
     ///
     /// # Errors
     /// If no server is current within the timeout, or none has the next changes any more. If the
@@ -110,8 +110,8 @@ impl Watch<'_> {
         }
     }
 
-    /// The id of the cluster's founding, once a server has answered. A cluster that an older release
-    /// has founded has none. Save it with a log index, for [`Client::of_founding`].
+    /// The id of the cluster's founding, once a server has answered. A cluster that an older
+    /// release has founded has none. Save it with a log index, for [`Client::of_founding`].
     pub fn founding(&self) -> Option<Uuid> {
         self.client.founding()
     }

@@ -169,7 +169,7 @@ pub fn format_time(time: Timestamp) -> String {
 ///
 /// # Errors
 /// How to write it.
-pub fn parse_time(text: &str) -> Result<Timestamp, String> {
+pub(crate) fn parse_time(text: &str) -> Result<Timestamp, String> {
     let time = text.parse::<jiff::Timestamp>().ok();
     let nanos = time.and_then(|time| time.as_nanosecond().try_into().ok());
     nanos.map(Timestamp::from_nanos).ok_or_else(|| {

@@ -13,7 +13,7 @@ pub const MEDIA_TYPE: &str = "application/vnd.jangada.blocks";
 /// The size of every block but the last, which is not empty.
 pub const BLOCK_BYTES: u64 = 64 << 10;
 /// The size of the hash behind each block.
-pub const HASH_BYTES: usize = blake3::OUT_LEN;
+pub(crate) const HASH_BYTES: usize = blake3::OUT_LEN;
 
 /// Which bytes of a file a body has. It is written as its `Content-Type`.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -304,7 +304,7 @@ pub fn file_location(name: &str) -> String {
 }
 
 /// Rewrites a target for a server that does not know `verbatim`; `None` if it needs no change.
-pub fn without_verbatim(target: &str) -> Option<String> {
+pub(crate) fn without_verbatim(target: &str) -> Option<String> {
     let (path, more) = target.split_once(VERBATIM)?;
     let (front, last) = path.rsplit_once('/')?;
     Some(format!("{front}%2F{last}{}", more.replacen('&', "?", 1)))

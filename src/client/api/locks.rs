@@ -10,7 +10,7 @@ pub const LOCKS: &str = "/v1/locks/";
 /// The path that renews a lock.
 pub const RENEW: &str = "/v1/lock/renew";
 /// The path that releases a lock.
-pub const RELEASE: &str = "/v1/lock/release";
+pub(crate) const RELEASE: &str = "/v1/lock/release";
 /// The header with the token of a lock.
 pub const IF_LOCK: &str = "if-lock";
 /// The longest value of a lock, in bytes.

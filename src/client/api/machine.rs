@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 /// The path of the versions.
 pub const MACHINE: &str = "/v1/machine";
 /// The path that raises the version in force.
-pub const MACHINE_UPGRADE: &str = "/v1/machine/upgrade";
+pub(crate) const MACHINE_UPGRADE: &str = "/v1/machine/upgrade";
 /// The path of a backup.
-pub const MACHINE_BACKUP: &str = "/v1/machine/backup";
+pub(crate) const MACHINE_BACKUP: &str = "/v1/machine/backup";
 /// The path that restores a backup.
-pub const MACHINE_RESTORE: &str = "/v1/machine/restore";
+pub(crate) const MACHINE_RESTORE: &str = "/v1/machine/restore";
 
 /// The version of a state machine that is in force, and those that the members know.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -13,17 +13,17 @@ mod machine;
 mod uploads;
 
 pub use cluster::{ChangeMembers, Member, Membership, NewMember, Priority, Progress, Status};
+pub(crate) use files::without_verbatim;
 pub use files::{
     ATTRIBUTES, Appended, COPY, ChangeEvent, DELETE, Deleted, FILES, File, FilePart, Names, Page,
     Renamed, Stat, Version, encode, encode_path, etag, file_location, file_target,
-    without_verbatim,
 };
 pub use keys::{AccessKey, AccessKeys, KEYS, KeyRequest};
 pub use level::{ClusterLevel, MemberLevel, NewLevel};
 pub use limits::{LIMITS, NewLimits, StoreLimits};
-pub use locks::{Holder, IF_LOCK, LOCKS, MAX_VALUE_BYTES, RELEASE, RENEW};
-pub use machine::{
-    MACHINE, MACHINE_BACKUP, MACHINE_RESTORE, MACHINE_UPGRADE, MachineVersions, MemberVersion,
-    NewVersion, Restored,
-};
-pub use uploads::{BEGIN, Mark, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage};
+pub(crate) use locks::RELEASE;
+pub use locks::{Holder, IF_LOCK, LOCKS, MAX_VALUE_BYTES, RENEW};
+pub use machine::{MACHINE, MachineVersions, MemberVersion, NewVersion, Restored};
+pub(crate) use machine::{MACHINE_BACKUP, MACHINE_RESTORE, MACHINE_UPGRADE};
+pub(crate) use uploads::BEGIN;
+pub use uploads::{Mark, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage};

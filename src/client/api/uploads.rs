@@ -9,7 +9,7 @@ use super::attributes::{self, format_time};
 /// The path of the list of uploads.
 pub const UPLOADS: &str = "/v1/uploads";
 /// The beginning of the path that begins an upload. The name follows.
-pub const BEGIN: &str = "/v1/uploads/";
+pub(crate) const BEGIN: &str = "/v1/uploads/";
 /// The beginning of the path of an upload. Its id, a `/` and its name follow.
 pub const UPLOAD: &str = "/v1/upload/";
 

@@ -257,7 +257,8 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             Ok(())
         };
         // Large contents may keep all other workers busy for longer than the history lasts.
-        // Boxed, because all workers together would overflow the stack of a thread in a debug build.
+        // Boxed, because all workers together would overflow the stack of a thread in a debug
+        // build.
         let (all, urgent) = tokio::join!(
             for_each_index(WORKERS, |_| Box::pin(work(false))),
             for_each_index(WORKERS, |_| Box::pin(work(true)))

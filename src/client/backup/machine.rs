@@ -17,11 +17,12 @@ use crate::error::Error;
 use crate::files::{consistency_parameter, with_query};
 
 impl Client {
-    /// Saves the state of a cluster of nodes, as it was at one log index, in a folder that is new or
-    /// empty. `progress` is called with the bytes so far.
+    /// Saves the state of a cluster of nodes, as it was at one log index, in a folder that is new
+    /// or empty. `progress` is called with the bytes so far.
     ///
     /// # Errors
-    /// See [`Error`]. Refused if the cluster is a file store. An interrupted backup can be repeated.
+    /// See [`Error`]. Refused if the cluster is a file store. An interrupted backup can be
+    /// repeated.
     pub async fn backup_machine(
         &self,
         folder: &Path,
@@ -79,8 +80,8 @@ impl Client {
     }
 
     /// Makes a backup the state of a cluster of nodes, at one place in its log. Unless it is to
-    /// `replace` the state, the machine must never have been given a command. `progress` is called with
-    /// the bytes that were sent.
+    /// `replace` the state, the machine must never have been given a command. `progress` is called
+    /// with the bytes that were sent.
     ///
     /// # Errors
     /// See [`Error`]. Refused, with the reason, unless every member runs and can read the backup.

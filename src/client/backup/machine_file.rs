@@ -5,9 +5,9 @@
 //! frame  = length, bytes, check
 //! ```
 //!
-//! A length has four bytes, with the lowest first, and is 1 MiB at most. A check is the BLAKE3 hash of
-//! the whole file before it, so each frame can be trusted before the next is read. The description is
-//! JSON. Only a node understands the shapes in it, and the state.
+//! A length has four bytes, with the lowest first, and is 1 MiB at most. A check is the BLAKE3 hash
+//! of the whole file before it, so each frame can be trusted before the next is read. The
+//! description is JSON. Only a node understands the shapes in it, and the state.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -56,8 +56,8 @@ pub struct MachineSource {
 #[derive(Debug, Default)]
 pub struct FrameWriter(blake3::Hasher);
 
-/// Takes a backup in pieces of any size, and returns its frames once they are checked. An error says what
-/// is wrong with "it".
+/// Takes a backup in pieces of any size, and returns its frames once they are checked. An error
+/// says what is wrong with "it".
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct FrameReader {
@@ -90,7 +90,8 @@ impl FrameReader {
         self.unread.put_slice(piece);
     }
 
-    /// Returns the description, then the parts of the state; `None` if it needs more bytes or has ended.
+    /// Returns the description, then the parts of the state; `None` if it needs more bytes or has
+    /// ended.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, String> {
         if self.has_ended && !self.unread.is_empty() {
             return Err("it is damaged: something follows its end".to_owned());
@@ -126,7 +127,8 @@ impl FrameReader {
         if self.has_ended { self.next_frame() } else { Ok(Some(frame)) }
     }
 
-    /// Checks that the backup was complete. Call it when there are no more bytes and no more frames.
+    /// Checks that the backup was complete. Call it when there are no more bytes and no more
+    /// frames.
     pub fn finish(&self) -> Result<MachineBackup, String> {
         let bytes = self.hasher.count() + self.unread.len() as u64;
         let backup = self.backup.clone().filter(|_| self.has_ended);
@@ -155,8 +157,8 @@ impl MachineBackup {
     #[doc(hidden)]
     pub const BEGINNING: &[u8] = b"jangada-machine-backup-";
 
-    /// Reads a backup to its end and checks it, without a cluster. Blocks until that is done. `what`
-    /// names the input in errors.
+    /// Reads a backup to its end and checks it, without a cluster. Blocks until that is done.
+    /// `what` names the input in errors.
     ///
     /// # Errors
     /// If it cannot be read, is damaged, or is cut short.
@@ -219,8 +221,8 @@ impl MachineBackup {
 }
 
 impl MachineSource {
-    /// Reads and checks the backup in a file, or in a folder of `jangada backup`. Blocks until that is
-    /// done.
+    /// Reads and checks the backup in a file, or in a folder of `jangada backup`. Blocks until that
+    /// is done.
     ///
     /// # Errors
     /// As for [`MachineBackup::verify`].

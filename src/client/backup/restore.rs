@@ -253,8 +253,8 @@ impl Client {
 }
 
 impl<'a> Restoring<'a> {
-    /// Does what [`take`](Self::take) does, but sends each content only once if the cluster can copy
-    /// it. Copies then share their bytes, as they did in the saved cluster.
+    /// Does what [`take`](Self::take) does, but sends each content only once if the cluster can
+    /// copy it. Copies then share their bytes, as they did in the saved cluster.
     async fn restore_file(
         &self,
         entry: &'a BackupEntry,

@@ -78,7 +78,8 @@ impl Content {
             return Ok(self.clone());
         };
         let pinned = Some(self.hash().await?);
-        // The beginning of a longer file is the old one only if that was appended to, not rewritten.
+        // The beginning of a longer file is the old one only if that was appended to, not
+        // rewritten.
         let (size, ..) = opened.status;
         if file.metadata().is_ok_and(|now| now.len() > size)
             && !ends(file, size).is_ok_and(|now| now == opened.ends)

@@ -5,8 +5,9 @@
 //! bit that is set in the number of chunks, and the chunk that is not full. That is a few hundred
 //! bytes, whereas the crate's own hasher reserves 2 KiB for the largest possible input.
 //!
-//! A chunk's hash depends on its offset, but not on what comes before it. So the parts of a file can
-//! be hashed apart, and their hashes joined, if their offsets are known and are those of chunks.
+//! A chunk's hash depends on its offset, but not on what comes before it. So the parts of a file
+//! can be hashed apart, and their hashes joined, if their offsets are known and are those of
+//! chunks.
 
 use std::ops::RangeInclusive;
 
@@ -32,7 +33,7 @@ pub(crate) struct TreeHash {
     start: u64,
     /// The number of the chunk after them.
     chunks: u64,
-    /// What follows them: less than a chunk, or the only one.
+    /// The bytes after the complete subtrees: less than a chunk, or the only chunk.
     rest: Vec<u8>,
 }
 
@@ -119,7 +120,7 @@ impl TreeHash {
         Self::part_from_bytes(0, size, bytes)
     }
 
-    /// Does the same for a part at this offset.
+    /// Decodes the stored hash of a part that has `size` bytes and begins at this offset.
     pub(crate) fn part_from_bytes(offset: u64, size: u64, bytes: &[u8]) -> Option<Self> {
         let start = Self::at(offset).start;
         let end = size.checked_add(start * CHUNK_LEN as u64)?;
@@ -185,8 +186,8 @@ impl TreeHash {
     }
 }
 
-/// Returns the sizes of the largest subtrees of which the chunks from `start` to `end` consist. From
-/// 0 on, there is one for each bit that is set in `end`.
+/// Returns the sizes of the largest subtrees of which the chunks from `start` to `end` consist.
+/// From 0 on, there is one for each bit that is set in `end`.
 fn subtree_sizes(mut start: u64, end: u64) -> impl Iterator<Item = u64> {
     std::iter::from_fn(move || {
         let size = 1 << (end - start).checked_ilog2()?.min(start.trailing_zeros());

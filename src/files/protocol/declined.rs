@@ -3,9 +3,9 @@
 //!
 //! A server refuses a content that is too large before it is sent, and a command above the feature
 //! level is refused before its session is looked up. Such a refusal must not contradict an earlier
-//! attempt, and no later attempt may contradict it. So the client sends a *stand-in* in place of the
-//! command, with the same key or serial number. Whichever of the two is logged first decides the
-//! answer to both.
+//! attempt, and no later attempt may contradict it. So the client sends a *stand-in* in place of
+//! the command, with the same key or serial number. Whichever of the two is logged first decides
+//! the answer to both.
 //!
 //! The stand-in appends to a file that cannot exist, and the name of that file spells the refusal.
 //! Every release answers it with [`Refusal::NoSuchFile`] and remembers that, so it needs no feature
@@ -23,7 +23,8 @@ const MAX_DETAIL: usize = 400;
 
 impl Refusal {
     /// Returns a command that changes nothing, and is answered with this refusal. If the refusal is
-    /// too long to be remembered, the answer is [`Declined`](Self::Declined) with a part of its text.
+    /// too long to be remembered, the answer is [`Declined`](Self::Declined) with a part of its
+    /// text.
     #[doc(hidden)]
     pub fn stand_in(&self) -> Command {
         let mut name = self.to_name();

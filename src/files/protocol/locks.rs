@@ -84,7 +84,7 @@ impl<'de> Deserialize<'de> for LockToken {
     }
 }
 
-/// What makes a file a lock.
+/// The token and the lifetime of a lock, which is a file with a time to live.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LockInfo {

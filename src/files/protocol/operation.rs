@@ -177,7 +177,8 @@ pub fn open_session_at(level: FeatureLevel) -> Bytes {
     Operation::<()>::RaiseLevel { level, opens_session: true }.encode(&[])
 }
 
-/// Returns the level of a payload of [`raise_level`], [`open_session_at`] or [`timed`], if it is one.
+/// Returns the level of a payload of [`raise_level`], [`open_session_at`] or [`timed`], if it is
+/// one.
 #[doc(hidden)]
 pub fn raised_level(payload: &Bytes) -> Option<FeatureLevel> {
     if let (Some(_), _) = open_envelope(payload) {

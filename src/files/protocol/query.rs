@@ -21,7 +21,7 @@ use super::refusal::Refusal;
 pub enum Query {
     /// The metadata of a file; answered with `Stat`.
     Stat {
-        /// Which one.
+        /// The file: a name, a uuid, or the beginning of a uuid.
         file: String,
     },
     /// The files by name, page by page; answered with `List`.
@@ -91,7 +91,7 @@ pub enum Query {
     },
     /// The metadata of a file, and part of its content, at once; answered with `Fetched`.
     Fetch {
-        /// Which one.
+        /// The file: a name, a uuid, or the beginning of a uuid.
         file: String,
         /// The offset of the first byte.
         offset: u64,
@@ -123,7 +123,7 @@ pub enum Query {
     /// All that is known about a file, and the first bytes of a span of it; answered with
     /// `Excerpt`. `Read` returns the others.
     Get {
-        /// Which one.
+        /// The file: a name, a uuid, or the beginning of a uuid.
         file: String,
         /// Which of its bytes.
         span: Span,
@@ -149,7 +149,7 @@ pub enum Query {
     },
     /// The open uploads in parts, page by page; answered with `Multiparts`.
     Multiparts {
-        /// Which of their names.
+        /// Selects the uploads by their names.
         selection: Selection,
         /// Also those with a higher ID that have the name after which the selection begins.
         after_id: Option<Uuid>,
@@ -191,7 +191,7 @@ pub enum Query {
     /// The answer that a request with this key would get without being executed, or `Unanswered`.
     /// Unlike a retry, this needs no room in the log.
     RecallKey(IdempotencyKey),
-    /// The same for a request in a session.
+    /// The stored answer to a request in a session; answered with `Unanswered` if there is none.
     RecallSerial {
         /// The session.
         session: u64,

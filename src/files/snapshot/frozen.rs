@@ -62,9 +62,10 @@ pub struct FrozenStore {
     /// How many records of the first session, or else of the first client, were written: one for
     /// itself, then one for each of its answers.
     records_written: usize,
-    /// What the last block describes that has pieces to be handed out.
+    /// The files, uploads and parts of the last block whose pieces are yet to be handed out.
     pending: VecDeque<PieceSource>,
-    /// How many pieces of the first of them were handed out, and the run that has begun, with its end.
+    /// How many pieces of the first of them were handed out, and the run that has begun, with its
+    /// end.
     pieces_sent: usize,
     run: Option<(Rc<Run>, usize)>,
     /// The checksum of the hashes of all pieces that were handed out.
@@ -94,7 +95,7 @@ struct Lists {
     open: Option<OpenSubtree>,
     /// The blocks of parts in the previous snapshot.
     previous_parts: PartBlocks,
-    /// What this one consists of, so far.
+    /// The groups and blocks of this snapshot so far.
     contents: Contents,
     /// Where the next snapshot finds that, and how many changes this one includes.
     layout: (Layout, u64),
@@ -338,8 +339,8 @@ impl FrozenStore {
         }
     }
 
-    /// Returns the next chunk of the first content that is pending: a piece, the block that describes
-    /// a run, or the subtree of a whole run. `None` if that content has no more.
+    /// Returns the next chunk of the first content that is pending: a piece, the block that
+    /// describes a run, or the subtree of a whole run. `None` if that content has no more.
     fn next_piece(&mut self) -> Option<Chunk> {
         let source = self.pending.front()?;
         if self.run.is_none()
@@ -451,8 +452,8 @@ impl FrozenStore {
     }
 
     /// Skips the next files if they are exactly one block that the chunk store has, and returns its
-    /// ID. The larger blocks of an earlier format stay until one of their files changes: writing all
-    /// again would take as much time and space as the store has.
+    /// ID. The larger blocks of an earlier format stay until one of their files changes: writing
+    /// all again would take as much time and space as the store has.
     fn reuse_block(&mut self) -> Option<ContentHash> {
         let (_, first) = self.files.peek(0)?;
         let block = Rc::clone(first.content().block()?);
@@ -629,8 +630,8 @@ impl FrozenStore {
     }
 }
 
-/// Whether a store is so large that naming all its chunks would take much, or has been. Runs rely on
-/// their lists being in every later snapshot.
+/// Whether a store is so large that naming all its chunks would take much, or has been. Runs rely
+/// on their lists being in every later snapshot.
 fn needs_lists(store: &FileStore, format: &ListFormat) -> bool {
     let (files, bytes) = store.size();
     let is_large = files + bytes / CHUNK_BYTES as u64 >= format.length.pow(2) as u64 / 4;

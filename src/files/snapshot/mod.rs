@@ -13,8 +13,8 @@
 //! 6. blocks of locks;
 //! 7. blocks of uploads in parts and their parts, each followed by the pieces of these;
 //! 8. blocks of access keys;
-//! 9. a block with the feature level, the limits, the totals, the checksum of the state, and that of the hashes
-//!    of all pieces.
+//! 9. a block with the feature level, the limits, the totals, the checksum of the state, and
+//!    that of the hashes of all pieces.
 //!
 //! Where a block ends is decided by the uuids in it, not by counting. A file that changes therefore
 //! changes only the block that it leaves, the last one, and perhaps a piece. All other chunks are

@@ -160,8 +160,8 @@ pub(super) enum Record<'a> {
         /// How many uploads in parts, parts and access keys there are.
         counts: [u64; 3],
     },
-    /// How far the upload before it is hashed, if it has pieces. Otherwise a server that restores it
-    /// would read them all.
+    /// How far the upload before it is hashed, if it has pieces. Otherwise a server that restores
+    /// it would read them all.
     UploadHash {
         /// The hash of the content that it continues.
         after: ContentHash,

@@ -1,8 +1,8 @@
 //! Gathers the chunks of a snapshot in lists, and these in further lists.
 //!
-//! A list is a chunk that consists of the IDs of others, and stands for them. It is handed out right
-//! after the last of them. Where it ends is decided by the IDs, not by counting, so a chunk that
-//! changes alters only the few lists above it.
+//! A list is a chunk that consists of the IDs of others, and stands for them. It is handed out
+//! right after the last of them. Where it ends is decided by the IDs, not by counting, so a chunk
+//! that changes alters only the few lists above it.
 
 use std::collections::VecDeque;
 use std::mem;

@@ -95,8 +95,8 @@ impl FileStore {
     }
 
     /// Sets where content is read from once its snapshot is durable, so that it need not stay in
-    /// memory; see [`mark_durable`](crate::FrozenStore::mark_durable). Stores that this one restores use the same chunk
-    /// store.
+    /// memory; see [`mark_durable`](crate::FrozenStore::mark_durable). Stores that this one
+    /// restores use the same chunk store.
     pub fn set_chunk_store(&mut self, chunks: Box<dyn ChunkStore>) {
         self.files.cache = ChunkCache::new(chunks);
     }

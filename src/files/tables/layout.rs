@@ -78,8 +78,8 @@ impl Layout {
         self.0.borrow().is_some()
     }
 
-    /// Records that a file is about to change, appear or disappear. `index` returns that of its last
-    /// change, if it exists.
+    /// Records that a file is about to change, appear or disappear. `index` returns that of its
+    /// last change, if it exists.
     pub(crate) fn record(&self, uuid: Uuid, index: impl FnOnce() -> Option<u64>) {
         let Some(recorded) = &mut *self.0.borrow_mut() else { return };
         if recorded.changes.len() == MAX_CHANGES {

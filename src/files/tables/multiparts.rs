@@ -25,7 +25,7 @@ const MAX_EXPIRED: usize = 256;
 #[derive(Debug)]
 pub(crate) struct Part {
     pub(crate) info: PartInfo,
-    /// It has no tail, so all of it can be evicted from memory.
+    /// The content of the part. It has no tail, so all of it can be evicted from memory.
     pub(crate) content: Content,
 }
 

@@ -274,13 +274,13 @@ impl Sessions {
     }
 
     /// Returns whether the request was applied before, and would only be answered again.
-    pub fn is_duplicate(&self, request: &Request) -> bool {
+    pub(crate) fn is_duplicate(&self, request: &Request) -> bool {
         let session = self.sessions.get(&request.session);
         session.is_some_and(|session| session.known(request.serial).is_some())
     }
 
     /// Returns whether the request would be [admitted](Self::admit) as a new one.
-    pub fn is_new(&self, request: &Request, limits: &Limits) -> bool {
+    pub(crate) fn is_new(&self, request: &Request, limits: &Limits) -> bool {
         let session = self.sessions.get(&request.session);
         session.is_some_and(|session| matches!(session.look_up(request.into(), limits), Ok(None)))
     }

@@ -20,7 +20,7 @@ use crate::protocol::refusal::Refusal;
 /// earlier one may have 256 MiB, and are hashed in steps, with the chunks that come next.
 #[derive(Clone, Debug)]
 pub(crate) struct Upload {
-    /// What it follows, as of when it began.
+    /// The content that the upload is to be appended to, as it was when the upload began.
     pub(crate) base: Base,
     /// The hash of the content that its own hash continues: that of the base, unless this has
     /// changed.
@@ -34,7 +34,7 @@ pub(crate) struct Upload {
     ahead_checksum: u64,
 }
 
-/// What an upload is to follow.
+/// Identifies the content that an upload is to be appended to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Base {
     /// The file; `None` for a new one, and the nil uuid for the offset of a part.

@@ -108,8 +108,8 @@ impl Call<'_> {
         [&self.head.bucket, "/"].concat()
     }
 
-    /// Carries out a deletion of objects, and sees to it that the bucket outlasts them. A top folder
-    /// that another API has made has no record, and would end with its last file.
+    /// Carries out a deletion of objects, and sees to it that the bucket outlasts them. A top
+    /// folder that another API has made has no record, and would end with its last file.
     pub(super) async fn keeping_bucket<T>(
         &self,
         deletion: impl Future<Output = S3Result<T>>,

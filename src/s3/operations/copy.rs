@@ -169,8 +169,8 @@ impl Call<'_> {
         file_name(bucket, key.unwrap_or(&source))
     }
 
-    /// A change that also demands the bucket of the original, the right to read it, the conditions on
-    /// it, and then these conditions.
+    /// A change that also demands the bucket of the original, the right to read it, the conditions
+    /// on it, and then these conditions.
     ///
     /// If the original was `hashed`, it must still be at that revision, which counts renames, too.
     /// That refusal is no 412, so the client tries again.

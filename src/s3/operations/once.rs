@@ -83,12 +83,12 @@ impl Call<'_> {
         }
     }
 
-    /// Reads the content of a request and has it uploaded, if it passes what was `checked`. `part` is
-    /// the number of a part in text, and empty for an object.
+    /// Reads the content of a request and has it uploaded, if it passes what was `checked`. `part`
+    /// is the number of a part in text, and empty for an object.
     ///
     /// The key of a content covers its MD5, so it cannot be looked up before all is read. But a
-    /// large content is to be refused before it is sent. So the store also remembers whether the first
-    /// attempt was admitted, under a key for the head. Only then is a refused content read.
+    /// large content is to be refused before it is sent. So the store also remembers whether the
+    /// first attempt was admitted, under a key for the head. Only then is a refused content read.
     pub(super) async fn receive(
         &self,
         payload: &mut Payload,
@@ -143,8 +143,8 @@ impl Call<'_> {
         }
     }
 
-    /// Refuses a content that was not read to its end, unless an earlier attempt has another answer.
-    /// With a `head_key`, it is not known yet whether an attempt was admitted.
+    /// Refuses a content that was not read to its end, unless an earlier attempt has another
+    /// answer. With a `head_key`, it is not known yet whether an attempt was admitted.
     async fn refuse_content(
         &self,
         payload: &mut Payload,

@@ -94,8 +94,8 @@ impl Call<'_> {
         }
     }
 
-    /// Chunks carry no key, so the right to send them is checked before. A refusal from here does not
-    /// reach the retry of a request that has succeeded: see [`receive`](Self::receive).
+    /// Chunks carry no key, so the right to send them is checked before. A refusal from here does
+    /// not reach the retry of a request that has succeeded: see [`receive`](Self::receive).
     pub(super) async fn admit_upload(&self, length: u64) -> S3Result {
         let most = self.reader(Access::Write).capacity().await.or_s3()?.capacity.file_bytes;
         if length > most {

@@ -108,8 +108,8 @@ impl<'a> World<'a> {
         [reply.status.to_string(), code, etag, size, copied, time, id]
     }
 
-    /// Puts an obstacle in the way, or removes it as far as that is possible. A write may have taken
-    /// away what the obstacle is about.
+    /// Puts an obstacle in the way, or removes it as far as that is possible. A write may have
+    /// taken away what the obstacle is about.
     async fn set(&self, obstacle: &str, is_there: bool) {
         let (rig, limit) = (self.rig, Some(if is_there { 1 } else { 1 << 30 }));
         let (native, upload) = (&rig.native, &self.upload);
