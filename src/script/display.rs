@@ -12,8 +12,8 @@ use jangada_text::is_blank;
 use super::remark::TYPOGRAPHIC_QUOTES;
 use super::value::{CONSISTENCIES, DISK_KINDS, ROLES, Time};
 use super::{
-    Binding, Bound, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView,
-    Load, OneServer, Role, Setting, Snapshots, Statement, TimeTravel, Wait, WatchFiles, Workload,
+    Binding, Bound, Clients, ClusterState, Content, Expectation, FileCall, FileView, Load,
+    OneServer, Role, Setting, Snapshots, Statement, TimeTravel, Wait, WatchFiles, Workload,
 };
 
 impl Display for OneServer {
@@ -97,7 +97,7 @@ impl Display for Load {
 }
 
 /// Displays ` if revision 3`, or nothing without a condition.
-struct Condition(Option<u64>);
+pub(super) struct Condition(pub(super) Option<u64>);
 
 impl Display for Condition {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -106,7 +106,7 @@ impl Display for Condition {
 }
 
 /// Displays a consistency such as ` stale`, or nothing for the default.
-struct Reading(Consistency);
+pub(super) struct Reading(pub(super) Consistency);
 
 impl Display for Reading {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -136,70 +136,6 @@ impl Display for Content {
         match self {
             Self::Text(bytes) => Quoted(bytes).fmt(f),
             Self::Path(path) => write!(f, "@{}", MaybeQuoted(path)),
-        }
-    }
-}
-
-impl Display for FileCommand {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Load(load) => load.fmt(f),
-            Self::Write { name, content, revision } => {
-                write!(f, "write {} {content}{}", MaybeQuoted(name), Condition(*revision))
-            }
-            Self::List(consistency) => write!(f, "list{}", Reading(*consistency)),
-            Self::Get { file, path, view, consistency } => {
-                write!(
-                    f,
-                    "get {} {}{view}{}",
-                    MaybeQuoted(file),
-                    MaybeQuoted(path),
-                    Reading(*consistency)
-                )
-            }
-            Self::Cat { file, view, consistency } => {
-                write!(f, "cat {}{view}{}", MaybeQuoted(file), Reading(*consistency))
-            }
-            Self::Append { file, content, revision } => {
-                write!(f, "append {} {content}{}", MaybeQuoted(file), Condition(*revision))
-            }
-            Self::Delete { file, revision } => {
-                write!(f, "delete {}{}", MaybeQuoted(file), Condition(*revision))
-            }
-            Self::Rename { file, name, replace, revision } => {
-                let (file, name) = (MaybeQuoted(file), MaybeQuoted(name));
-                let replace = if *replace { " replace" } else { "" };
-                write!(f, "rename {file} {name}{replace}{}", Condition(*revision))
-            }
-            Self::Copy { file, name, revision } => {
-                let (file, name) = (MaybeQuoted(file), MaybeQuoted(name));
-                write!(f, "copy {file} {name}{}", Condition(*revision))
-            }
-            Self::Attribute { file, key, value } => {
-                let [file, key, value] = [file, key, value].map(|text| MaybeQuoted(text));
-                write!(f, "attribute {file} {key} {value}")
-            }
-            Self::Limits { file_bytes, store_bytes, files } => {
-                f.write_str("limits")?;
-                file_bytes.map_or(Ok(()), |bytes| write!(f, " file {bytes}B"))?;
-                store_bytes.map_or(Ok(()), |bytes| write!(f, " store {bytes}B"))?;
-                files.map_or(Ok(()), |files| write!(f, " files {files}"))
-            }
-            Self::Stat { file, at, consistency } => {
-                write!(f, "stat {}", MaybeQuoted(file))?;
-                at.map_or(Ok(()), |at| write!(f, " at {at}"))?;
-                Reading(*consistency).fmt(f)
-            }
-            Self::Batch(parts) => {
-                let parts: Vec<String> = parts.iter().map(ToString::to_string).collect();
-                write!(f, "batch {}", parts.join("; "))
-            }
-            Self::Take(take) => take.fmt(f),
-            Self::Unlock(claim) => write!(f, "unlock {claim}"),
-            Self::IfLock(claim, change) => write!(f, "if-lock {claim} {change}"),
-            Self::Locks => f.write_str("locks"),
-            Self::Propose(command) => write!(f, "propose {command}"),
-            Self::Query(query, consistency) => write!(f, "query {query}{}", Reading(*consistency)),
         }
     }
 }

@@ -79,6 +79,7 @@ pub use value::parse_duration;
 pub use complete::{Completion, CompletionContext, complete};
 pub use cursor::MAX_LINE;
 pub use display::MaybeQuoted;
+pub use files::FileCommand;
 pub use glossary::{Definition, glossary};
 pub use help::help_for;
 pub use json::Json;
@@ -88,8 +89,8 @@ pub use parse::parse;
 pub use remark::{Remark, check_guess, remarks};
 pub use scenario::MAX_BYTES;
 pub use statement::{
-    Binding, Bound, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView,
-    Load, OneServer, Program, Role, Setting, Statement, TimeTravel, Value, Variables, Wait,
+    Binding, Bound, Clients, ClusterState, Content, Expectation, FileCall, FileView, Load,
+    OneServer, Program, Reference, Role, Setting, Statement, TimeTravel, Value, Variables, Wait,
     WatchFiles, Workload,
 };
 pub use value::{DISK_KINDS, MAX_DURATION, NORMAL, Percent, SLOW, Time, pluralize};

@@ -13,7 +13,7 @@ use jangada_raft::{Index, Position, ServerId};
 use jangada_storage::DiskKind;
 use uuid::Uuid;
 
-use super::{AnyInquiry, Claim, Json, Take};
+use super::{AnyInquiry, Claim, FileCommand, Json};
 
 /// A parsed line of the language. Its `Display` is canonical text that parses back to an equal
 /// statement.
@@ -243,125 +243,6 @@ pub enum OneServer {
     Number(ServerId),
 }
 
-/// A command on the replicated files, or on the state machine that takes their place. A `file` is a
-/// uuid, a unique prefix of one, or a name; one to rename may be a folder, and then ends with `/`.
-/// A `path` is a path on the host. With a `revision`, a change applies only if the file has this
-/// revision, or does not exist if it is 0.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
-pub enum FileCommand {
-    /// Stores a file of the host in the cluster.
-    Load(Load),
-    /// Creates a file, or replaces it.
-    Write {
-        /// The name of the file.
-        name: String,
-        /// Its whole content.
-        content: Content,
-        /// The revision that `if revision` requires.
-        revision: Option<u64>,
-    },
-    /// Shows all files.
-    List(Consistency),
-    /// Writes the content of a file to the host.
-    Get {
-        /// The file to read.
-        file: String,
-        /// The path to write on the host.
-        path: String,
-        /// Which version or part to read.
-        view: FileView,
-        /// How recent the answer must be.
-        consistency: Consistency,
-    },
-    /// Shows the content of a file.
-    Cat {
-        /// The file to read.
-        file: String,
-        /// Which version or part to read.
-        view: FileView,
-        /// How recent the answer must be.
-        consistency: Consistency,
-    },
-    /// Adds bytes to the end of a file.
-    Append {
-        /// The file to change.
-        file: String,
-        /// The bytes to add.
-        content: Content,
-        /// The revision that `if revision` requires.
-        revision: Option<u64>,
-    },
-    /// Deletes a file.
-    Delete {
-        /// The file to delete.
-        file: String,
-        /// The revision that `if revision` requires.
-        revision: Option<u64>,
-    },
-    /// Gives a file or a folder another name.
-    Rename {
-        /// The file or folder to rename.
-        file: String,
-        /// Its new name.
-        name: String,
-        /// Whether a file that has the name is replaced; otherwise the command is refused.
-        replace: bool,
-        /// The revision that `if revision` requires.
-        revision: Option<u64>,
-    },
-    /// Creates or replaces a file, with the content and the attributes of another.
-    Copy {
-        /// The source of the copy.
-        file: String,
-        /// The name of the copy.
-        name: String,
-        /// The revision that `if revision` requires.
-        revision: Option<u64>,
-    },
-    /// Sets one attribute, and keeps the others. An empty value removes it.
-    Attribute {
-        /// The file to change.
-        file: String,
-        /// The name of the attribute.
-        key: String,
-        /// Its new value.
-        value: String,
-    },
-    /// Changes the limits of the store that are given, and shows all.
-    Limits {
-        /// The maximum size of one file.
-        file_bytes: Option<u64>,
-        /// The maximum size of all files together.
-        store_bytes: Option<u64>,
-        /// The maximum number of files.
-        files: Option<u64>,
-    },
-    /// Shows the metadata of a file.
-    Stat {
-        /// The file to describe.
-        file: String,
-        /// The index as of which it is described; by default, the latest.
-        at: Option<Index>,
-        /// How recent the answer must be.
-        consistency: Consistency,
-    },
-    /// Makes all of these changes, or none.
-    Batch(Vec<FileCommand>),
-    /// Has a named client ask for a lock.
-    Take(Take),
-    /// Has a named client release its lock, or stop waiting for it.
-    Unlock(Claim),
-    /// A change that is fenced with the token of this claim.
-    IfLock(Claim, Box<FileCommand>),
-    /// Shows the locks, and what their holders believe.
-    Locks,
-    /// A command of a user's own state machine.
-    Propose(Json),
-    /// A query of a user's own state machine.
-    Query(Json, Consistency),
-}
-
 /// Which version or part of a file to read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[doc(hidden)]
@@ -378,43 +259,6 @@ pub enum FileView {
         /// The revision to read from.
         revision: Option<u64>,
     },
-}
-
-impl FileCommand {
-    /// Whether it is for a user's own state machine.
-    pub fn is_for_machine(&self) -> bool {
-        matches!(self, Self::Propose(_) | Self::Query(..))
-    }
-
-    /// Whether it only reads, and prints the result.
-    pub fn prints_result(&self) -> bool {
-        matches!(
-            self,
-            Self::List(_)
-                | Self::Cat { .. }
-                | Self::Stat { .. }
-                | Self::Locks
-                | Self::Query(..)
-                | Self::Limits { file_bytes: None, store_bytes: None, files: None }
-        )
-    }
-
-    /// Whether it changes files.
-    pub fn is_write(&self) -> bool {
-        !self.prints_result() && !matches!(self, Self::Get { .. })
-    }
-
-    /// The consistency of the read, if it is one.
-    pub fn read_consistency(&self) -> Option<Consistency> {
-        match self {
-            Self::List(consistency)
-            | Self::Query(_, consistency)
-            | Self::Get { consistency, .. }
-            | Self::Cat { consistency, .. }
-            | Self::Stat { consistency, .. } => Some(*consistency),
-            _ => None,
-        }
-    }
 }
 
 /// The arguments of `load`.
@@ -439,6 +283,26 @@ pub enum Content {
     Text(Vec<u8>),
     /// The path of a host file that has the bytes.
     Path(String),
+}
+
+impl Content {
+    /// Calls `visit` for the path that the content is read from, if it has one.
+    pub fn for_each_reference(&mut self, visit: &mut dyn FnMut(Reference<'_>)) {
+        if let Self::Path(path) = self {
+            visit(Reference::Path(path));
+        }
+    }
+}
+
+/// Something that a statement refers to.
+#[doc(hidden)]
+pub enum Reference<'a> {
+    /// A replicated file: its name, its uuid or the beginning of it.
+    File(&'a mut String),
+    /// A path on the host.
+    Path(&'a mut String),
+    /// A path on the host that is written.
+    Output(&'a mut String),
 }
 
 /// What a `wait` statement waits for.

@@ -66,7 +66,7 @@ use self::holders::Holders;
 use self::jobs::Jobs;
 use self::machine::OwnMachine;
 use self::record::{CommandOutcome, Recording};
-use self::references::{Reference, for_each_reference};
+use self::references::for_each_reference;
 use self::shown_calls::ShownCalls;
 use jangada_actors::{
     Client, ClockKind, Consistency, Event, EventKind, Membership, Order, OrderError, Sandbox,
@@ -76,8 +76,8 @@ use jangada_invariants::History;
 use jangada_machine::Blueprint;
 use jangada_raft::{Index, ServerId, Time};
 use jangada_script::{
-    Binding, FileCall, FileCommand, LineError, OneServer, Scenario, Statement, Value, Variables,
-    Wait, help, help_for, parse,
+    Binding, FileCall, FileCommand, LineError, OneServer, Reference, Scenario, Statement, Value,
+    Variables, Wait, help, help_for, parse,
 };
 
 /// Executes statements on one cluster, one after the other.

@@ -3,19 +3,11 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use jangada_script::{Binding, Content, Expectation, FileCall, FileCommand, Load, Statement};
+use jangada_script::{
+    Binding, Content, Expectation, FileCall, FileCommand, Load, Reference, Statement,
+};
 
 use super::host::resolve;
-
-/// Something that a statement refers to.
-pub(super) enum Reference<'a> {
-    /// A replicated file: its name, its uuid or the beginning of it.
-    File(&'a mut String),
-    /// A path on the host.
-    Path(&'a mut String),
-    /// A path on the host that is written.
-    Output(&'a mut String),
-}
 
 /// The path at which `get` keeps nothing.
 pub(super) const NOWHERE: &str = "/dev/null";
@@ -43,7 +35,7 @@ pub(crate) fn relocate(statement: &mut Statement, from: &Path, to: &Path) {
 pub(super) fn for_each_reference(statement: &mut Statement, visit: &mut dyn FnMut(Reference<'_>)) {
     match statement {
         Statement::File { call, .. } | Statement::ExpectUnknownInBackground(call) => {
-            of_command(&mut call.command, visit);
+            call.command.for_each_reference(visit);
         }
         Statement::TryFor { line, .. } => for_each_reference(line, visit),
         Statement::Let { binding: Binding::Load(Load { path, .. }), .. }
@@ -58,11 +50,11 @@ pub(super) fn for_each_reference(statement: &mut Statement, visit: &mut dyn FnMu
 fn of_expectation(expectation: &mut Expectation, visit: &mut dyn FnMut(Reference<'_>)) {
     match expectation {
         Expectation::Refused { call, .. } | Expectation::Unknown(call) => {
-            of_command(&mut call.command, visit);
+            call.command.for_each_reference(visit);
         }
         Expectation::Content { file, content } => {
             visit(Reference::File(file));
-            of_content(content, visit);
+            content.for_each_reference(visit);
         }
         Expectation::NoFile(file) => visit(Reference::File(file)),
         Expectation::Not(expectation) => of_expectation(expectation, visit),
@@ -83,40 +75,4 @@ pub(crate) fn paths_read_by(mut statement: Statement) -> Vec<String> {
         }),
     }
     paths
-}
-
-fn of_command(command: &mut FileCommand, visit: &mut dyn FnMut(Reference<'_>)) {
-    match command {
-        FileCommand::Load(Load { path, .. }) => visit(Reference::Path(path)),
-        FileCommand::Write { content, .. } => of_content(content, visit),
-        FileCommand::List(_)
-        | FileCommand::Take(_)
-        | FileCommand::Unlock(_)
-        | FileCommand::Limits { .. }
-        | FileCommand::Locks
-        | FileCommand::Propose(_)
-        | FileCommand::Query(..) => {}
-        FileCommand::IfLock(_, change) => of_command(change, visit),
-        FileCommand::Get { file, path, .. } => {
-            visit(Reference::File(file));
-            visit(Reference::Output(path));
-        }
-        FileCommand::Append { file, content, .. } => {
-            visit(Reference::File(file));
-            of_content(content, visit);
-        }
-        FileCommand::Cat { file, .. }
-        | FileCommand::Delete { file, .. }
-        | FileCommand::Rename { file, .. }
-        | FileCommand::Copy { file, .. }
-        | FileCommand::Attribute { file, .. }
-        | FileCommand::Stat { file, .. } => visit(Reference::File(file)),
-        FileCommand::Batch(parts) => parts.iter_mut().for_each(|part| of_command(part, visit)),
-    }
-}
-
-fn of_content(content: &mut Content, visit: &mut dyn FnMut(Reference<'_>)) {
-    if let Content::Path(path) = content {
-        visit(Reference::Path(path));
-    }
 }

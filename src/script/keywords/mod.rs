@@ -6,7 +6,7 @@ mod orders;
 use orders::{BY_HAND, DISKS, LINKS, MEMBERS, SERVERS};
 
 use super::cursor::{Cursor, Result};
-use super::{FileCommand, Statement, TimeTravel, files, locks, machine, parse, time_travel, why};
+use super::{FileCommand, Statement, TimeTravel, files, parse, time_travel, why};
 
 /// A keyword of the language: how it is parsed, explained and completed.
 #[derive(Debug)]
@@ -92,167 +92,10 @@ pub(crate) const SECTIONS: &[(&str, &[Keyword])] = &[
     ("Disks; all but `disk` and `disk-mend` need `disks simulated`", DISKS),
     ("Links between servers", LINKS),
     ("Single messages, timers, variants of Raft", BY_HAND),
-    ("Files and locks, or a state machine of your own", FILES),
+    ("Files and locks, or a state machine of your own", files::KEYWORDS),
     ("Inspection", INSPECTION),
     ("Virtual time (jangada --virtual, jangada replay)", TIME),
     ("Scenarios", SCENARIOS),
-];
-
-const FILES: &[Keyword] = &[
-    Keyword {
-        names: &["load", "put"],
-        usage: "load PATH [as NAME] [replace] [if revision NUMBER]",
-        help: "Stores a local file in the cluster, and prints its uuid",
-        example: "load notes.txt as diary replace",
-        arguments: "PATH as/replace/if _ replace/if",
-        grammar: Grammar::File(files::load),
-    },
-    Keyword {
-        names: &["write"],
-        usage: "write NAME TEXT|@PATH [if revision NUMBER]",
-        help: "Creates a file with this content (TEXT as for `append`), or replaces it",
-        example: "write notes.txt \"first line\\n\"",
-        arguments: "FILE @PATH",
-        grammar: Grammar::File(files::write),
-    },
-    Keyword {
-        names: &["list", "files", "ls"],
-        usage: "list [lease|stale]",
-        help: "Lists the files: uuid, name, size, revision",
-        example: "list",
-        arguments: "lease/stale",
-        grammar: Grammar::File(files::list),
-    },
-    Keyword {
-        names: &["get"],
-        usage: "get FILE PATH [at INDEX|bytes FROM..TO [revision NUMBER]] [lease|stale]",
-        help: "Writes a file to a local path: as it is now, as it was at a log index, or a part of \
-               it",
-        example: "get notes.txt copy.txt at 17",
-        arguments: "FILE PATH at/bytes/lease/stale _ lease/stale",
-        grammar: Grammar::File(files::get),
-    },
-    Keyword {
-        names: &["cat"],
-        usage: "cat FILE [at INDEX|bytes FROM..TO [revision NUMBER]] [lease|stale]",
-        help: "Prints a file: as it is now, as it was at a log index, or a part of it",
-        example: "cat notes.txt bytes 0..100",
-        arguments: "FILE at/bytes/lease/stale _ lease/stale",
-        grammar: Grammar::File(files::cat),
-    },
-    Keyword {
-        names: &["append"],
-        usage: "append FILE TEXT|@PATH [if revision NUMBER]",
-        help: "Appends to a file: the rest of the line, a quoted text, or the local file PATH",
-        example: "append notes.txt \"one more line\\n\"",
-        arguments: "FILE @PATH",
-        grammar: Grammar::File(files::append),
-    },
-    Keyword {
-        names: &["delete", "rm"],
-        usage: "delete FILE [if revision NUMBER]",
-        help: "Deletes a file",
-        example: "delete notes.txt if revision 3",
-        arguments: "FILE if revision",
-        grammar: Grammar::File(files::delete),
-    },
-    Keyword {
-        names: &["rename", "mv"],
-        usage: "rename FILE NAME [replace] [if revision NUMBER]",
-        help: "Renames a file, or all files of a folder, as in `rename old/ new/`",
-        example: "rename notes.txt diary",
-        arguments: "FILE _ replace/if",
-        grammar: Grammar::File(files::rename),
-    },
-    Keyword {
-        names: &["copy", "cp"],
-        usage: "copy FILE NAME [if revision NUMBER]",
-        help: "Creates or replaces NAME as a copy of a file; no content travels",
-        example: "copy notes.txt backup.txt",
-        arguments: "FILE _ if revision",
-        grammar: Grammar::File(files::copy),
-    },
-    Keyword {
-        names: &["attribute"],
-        usage: "attribute FILE type|mode|KEY VALUE",
-        help: "Sets the content type of a file, its mode, or metadata of your own",
-        example: "attribute notes.txt type text/plain",
-        arguments: "FILE type/mode",
-        grammar: Grammar::File(files::attribute),
-    },
-    Keyword {
-        names: &["limits"],
-        usage: "limits [file SIZE] [store SIZE] [files NUMBER]",
-        help: "Shows or changes the limits of a file, of the store, and of the number of files",
-        example: "limits file 1MiB files 100",
-        arguments: "file/store/files _ store/files _ files",
-        grammar: Grammar::File(files::limits),
-    },
-    Keyword {
-        names: &["stat"],
-        usage: "stat FILE [at INDEX] [lease|stale]",
-        help: "Shows uuid, name, size, hash, revision and attributes of a file",
-        example: "stat notes.txt",
-        arguments: "FILE at/lease/stale lease/stale lease/stale",
-        grammar: Grammar::File(files::stat),
-    },
-    Keyword {
-        names: &["batch"],
-        usage: "batch CHANGE; CHANGE ...",
-        help: "Applies several loads, appends, copies, deletes and renames atomically: all or none",
-        example: "batch append notes.txt \"moved\\n\"; rename notes.txt diary if revision 2",
-        arguments: "",
-        grammar: Grammar::File(files::batch),
-    },
-    Keyword {
-        names: &["at"],
-        usage: "at SERVER FILE-COMMAND",
-        help: "Sends the command to this server only",
-        example: "at 3 cat notes.txt",
-        arguments: "leader/NUMBERS",
-        grammar: Grammar::Prefix,
-    },
-    Keyword {
-        names: &["&"],
-        usage: "& [expect unknown] FILE-COMMAND",
-        help: "Runs the command in the background; `wait jobs` waits for its answer",
-        example: "& append notes.txt \"x\"",
-        arguments: "",
-        grammar: Grammar::Prefix,
-    },
-    Keyword {
-        names: &["submit"],
-        usage: "submit PATH",
-        help: "Runs the lines of a scenario file",
-        example: "submit crash.jangada",
-        arguments: "PATH",
-        grammar: Grammar::Statement(|c| files::path(c).map(Statement::Submit)),
-    },
-    Keyword {
-        names: &["clients"],
-        usage: "clients NUMBER for DURATION [every TIME] [at SERVER] [reading lease|stale] \
-                [locking TTL|using all]",
-        help: "Starts clients in the background, which use files, or locks, at random",
-        example: "clients 4 for 10s",
-        arguments: "_ for _ every/at/reading/locking/using lease/stale/all \
-                    at/reading/locking/using lease/stale/all reading/locking/using lease/stale/all \
-                    locking/using all",
-        grammar: Grammar::Statement(parse::clients),
-    },
-    locks::LOCK,
-    locks::ELECT,
-    locks::ANNOUNCE,
-    locks::UNLOCK,
-    locks::IF_LOCK,
-    locks::LOCKS,
-    locks::STALL,
-    locks::WAKE,
-    locks::LEVEL,
-    machine::PROPOSE,
-    machine::QUERY,
-    machine::MACHINE,
-    machine::INSTALL,
-    machine::RAISE,
 ];
 
 const INSPECTION: &[Keyword] = &[
