@@ -3,9 +3,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use jangada_script::{
-    Binding, Content, Expectation, FileCall, FileCommand, Load, Reference, Statement,
-};
+use jangada_script::{Binding, Expectation, FileCall, FileCommand, Load, Reference, Statement};
 
 use super::host::resolve;
 
