@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use jangada::actors::{Client, ClockKind, Connection, run};
 use jangada::net::{PeersConfig, Role, Security};
 use jangada::raft::ServerId;
-use jangada_console::fleet::{ChildProcess, ReservedPort, ServerFolder, init_server};
+use jangada_console::internal::{ChildProcess, ReservedPort, ServerFolder, init_server};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 

@@ -109,12 +109,12 @@ pub mod actors {
 ///
 /// [`jangada_invariants::blackbox`] has the introduction.
 pub mod blackbox {
-    #[cfg(feature = "fuzzing")]
-    #[doc(hidden)]
-    pub use jangada_invariants::blackbox::fuzz;
     pub use jangada_invariants::blackbox::{
         BlackBox, FOLDER, MIN_BYTES, Recording, RecordingError, RecordingMetrics, Report, replay,
     };
+    #[cfg(feature = "fuzzing")]
+    #[doc(hidden)]
+    pub use jangada_invariants::internal::fuzz;
 }
 
 /// A client for programs that use a cluster over HTTP.
@@ -180,7 +180,7 @@ pub mod explore {
 pub mod files {
     #[cfg(feature = "fuzzing")]
     #[doc(hidden)]
-    pub use jangada_files::snapshot;
+    pub use jangada_files::internal::snapshot;
     pub use jangada_files::{
         Access, AccessKey, Answer, Attributes, BatchPart, ByteSize, CHUNK_BYTES, Capacity, Change,
         ChangeKind, ChunkStore, Command, Completion, Condition, ContentHash, Deletion, Excerpt,
@@ -211,14 +211,14 @@ pub mod fleet {
 /// [`jangada_daemon::http`] has the introduction.
 pub mod http {
     #[doc(inline)]
-    pub use jangada_client::api::{
+    pub use jangada_client::internal::api::{
         Appended, ChangeEvent, ChangeMembers, File, Member, Membership, NewMember, Priority,
         Progress, Renamed, Status,
     };
     pub use jangada_daemon::http::{Limits, Tokens, hash_token};
     #[cfg(feature = "fuzzing")]
     #[doc(hidden)]
-    pub use jangada_daemon::http::{http_body, http_path};
+    pub use jangada_daemon::internal::{http_body, http_path};
 }
 
 /// The properties that must always hold, one per file.
@@ -311,7 +311,7 @@ pub mod script {
     };
     #[cfg(feature = "fuzzing")]
     #[doc(hidden)]
-    pub use jangada_script::check_line;
+    pub use jangada_script::internal::check_line;
     pub use jangada_script::{
         Inquiry, LineError, ParseError, Question, Scenario, ScenarioError, Snapshots, Step,
         parse_duration,
@@ -335,7 +335,7 @@ pub mod sim {
 pub mod storage {
     #[cfg(feature = "fuzzing")]
     #[doc(hidden)]
-    pub use jangada_storage::log_recovery;
+    pub use jangada_storage::internal::log_recovery;
     pub use jangada_storage::{
         ChunkReader, ChunkWrite, DataDir, DataDirError, DiskError, DiskFault, DiskKind,
         DiskMetrics, DiskSpeed, DiskUsage, Durable, ExpectedIdentity, FileId, Identity, Inspection,

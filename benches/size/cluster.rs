@@ -10,7 +10,7 @@ use jangada::daemon::{PeerAddresses, bootstrap, join};
 use jangada::net::{PeersConfig, Role, Security};
 use jangada::raft::ServerId;
 use jangada::storage::Identity;
-use jangada_console::fleet::{ChildProcess, ReservedPort};
+use jangada_console::internal::{ChildProcess, ReservedPort};
 use tempfile::TempDir;
 use uuid::Uuid;
 

@@ -14,7 +14,7 @@ use jangada::raft::{
     ChunkId, Configuration, Index, PersistentState, Position, ServerId, SnapshotMeta, Term, Time,
 };
 use jangada::storage::{DataDir, ExpectedIdentity, Identity, Snapshot, Storage};
-use jangada_storage::{is_list, list_id, listed};
+use jangada_storage::internal::{is_list, list_id, listed};
 use uuid::Uuid;
 
 use crate::Outcome;

@@ -1,4 +1,4 @@
 //! See `src/s3/fuzzing.rs`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| jangada_s3::fuzzing::gate(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| jangada_s3::internal::fuzzing::gate(data));

@@ -11,7 +11,7 @@ use std::thread::{self, Thread};
 use std::time::Duration;
 
 use actix_rt::{Arbiter, ArbiterHandle};
-use jangada_net::lock;
+use jangada_net::internal::lock;
 use tokio::runtime::Handle;
 use tokio::task::coop::unconstrained;
 
@@ -20,7 +20,6 @@ use crate::sandbox::{ClockKind, run};
 
 /// An actor system on a thread of its own. A process has one, from when it first needs it.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Background {
     runtime: Handle,
     arbiter: ArbiterHandle,

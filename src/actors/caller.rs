@@ -21,7 +21,6 @@ pub(crate) fn has_actor_system() -> bool {
 
 /// Whether tasks that are not `Send` can be spawned here. Only an attempt tells, so ask only where
 /// the answer is expected to be yes.
-#[doc(hidden)]
 pub fn has_local_set() -> bool {
     // Even an empty task could change the order of the others, and so a trace.
     VirtualTime::is_driven() || try_quietly(|| actix_rt::spawn(async {})).is_some()
@@ -37,7 +36,6 @@ pub(crate) fn has_own_clock() -> bool {
 
 /// Whether a runtime is running the caller. Having a handle is not enough: so has a thread of
 /// `spawn_blocking`, which may start a runtime.
-#[doc(hidden)]
 pub fn is_in_runtime() -> bool {
     Handle::try_current().is_ok_and(|runtime| {
         // The attempt fails only for a task that has opted out of its budget. A guard that is
@@ -51,7 +49,6 @@ pub fn is_in_runtime() -> bool {
 ///
 /// # Errors
 /// If one is running the caller.
-#[doc(hidden)]
 pub fn check_outside_runtime() -> io::Result<()> {
     const ADVICE: &str = "this call starts a runtime, and cannot be made within another, as under \
                           `#[tokio::main]`; make it in `spawn_blocking`, or on a thread of its own";

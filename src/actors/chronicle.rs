@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
-use jangada_files::checksum;
-use jangada_invariants::Fact;
-use jangada_raft::{Index, Position, RoleKind, ServerId, Term, majority};
+use jangada_files::internal::checksum;
+use jangada_invariants::internal::Fact;
+use jangada_raft::internal::majority;
+use jangada_raft::{Index, Position, RoleKind, ServerId, Term};
 
 /// The most elections that are kept, and the most stretches of overwritten entries.
 const MAX_KEPT: usize = 4096;
@@ -17,7 +18,6 @@ const MAX_ANSWERS: usize = 64;
 
 /// The past of a cluster, from the facts that its monitor is told.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct Chronicle {
     logs: BTreeMap<ServerId, Terms>,
     /// The entry at each index that a server first took for committed.

@@ -27,6 +27,8 @@ mod client;
 mod clock;
 mod event;
 mod files;
+#[doc(hidden)]
+pub mod internal;
 mod machine;
 mod messages;
 mod metrics;
@@ -61,8 +63,6 @@ pub use machine::{StateMachine, StateMachineFactory, StateRestorer, StateSnapsho
 pub use messages::Observation;
 pub use metrics::MetricsSink;
 pub use network::InFlight;
-#[doc(hidden)]
-pub use order::text;
 pub use order::{Meant, Order, OrderError, Servers};
 pub use peer_transport::PeerTransport;
 pub use record::Recorder;
@@ -78,20 +78,7 @@ pub use traffic::Traffic;
 
 pub use jangada_net::{CallError, Consistency, Response};
 
-// For the other crates of the workspace: hidden, and not promised to programs.
-pub use background::{Background, block_on};
-pub use caller::{check_outside_runtime, has_local_set, is_in_runtime};
-pub use chronicle::Chronicle;
-pub use files::{LockRequest, Renewal, Tenure, claim_disk, find_damage, recover_files};
-pub use order::{
-    Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,
-    TimerAction,
-};
-pub use panic::{Panic, catch_panics, panic_text};
-pub use sandbox::VirtualTime;
-pub use state_machine::{
-    Checkpoint, ExportedChunks, Gate, MachineControls, MachineOpener, OpenMachine,
-};
+pub use background::block_on;
 
 /// Implements `Debug` for handles, so that programs can derive it for what holds them. The name is
 /// all that it shows.

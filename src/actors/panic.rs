@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
-use jangada_invariants::panic_message;
+use jangada_invariants::internal::panic_message;
 
 thread_local! {
     static LAST: RefCell<String> = const { RefCell::new(String::new()) };
@@ -16,7 +16,6 @@ thread_local! {
 }
 
 /// A panic, as [`catch_panics`] has seen it.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Panic {
     /// As `FILE:LINE:COLUMN`.
@@ -54,7 +53,6 @@ pub(crate) fn install_panic_hook() {
 
 /// Calls `run`. Returns its result, unless it has panicked itself, and the first panic on this
 /// thread meanwhile, whoever has caught it. If `is_quiet`, none is printed.
-#[doc(hidden)]
 pub fn catch_panics<T>(is_quiet: bool, run: impl FnOnce() -> T) -> (Option<T>, Option<Panic>) {
     install_panic_hook();
     let outer = CATCHER.replace(Some(Catcher { is_quiet, first: None }));
@@ -63,7 +61,6 @@ pub fn catch_panics<T>(is_quiet: bool, run: impl FnOnce() -> T) -> (Option<T>, O
 }
 
 /// Returns the message of a panic that was caught.
-#[doc(hidden)]
 pub fn panic_text(payload: &(dyn Any + Send)) -> String {
     panic_message(payload).unwrap_or("a panic without a message").to_owned()
 }

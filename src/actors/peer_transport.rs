@@ -3,9 +3,12 @@
 
 use std::time::Duration;
 
-use jangada_net::{Attachment, Audit, CallError, Request, Room};
 #[cfg(feature = "tcp")]
-use jangada_net::{Founding, Machines, Peers};
+use jangada_net::Peers;
+use jangada_net::internal::Room;
+#[cfg(feature = "tcp")]
+use jangada_net::internal::{Founding, Machines};
+use jangada_net::{Attachment, Audit, CallError, Request};
 use jangada_raft::{Message, ServerId};
 
 /// Sends messages and calls to the servers of other processes. No method may block.

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use jangada_net::{CallError, Response, lock};
+use jangada_net::internal::lock;
+use jangada_net::{CallError, Response};
 use jangada_raft::{Refusal, ServerId};
 
 use super::call::{Call, Reply, answer};

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_files::FileStore;
-use jangada_invariants::{Fact, LockFact, Monitor, Property, Violation};
+use jangada_invariants::internal::{Fact, LockFact, Monitor};
+use jangada_invariants::{Property, Violation};
 use jangada_raft::{Entries, Index, Message, RequestVoteReply, RoleKind, ServerId, Time};
 
 use super::chronicle::Chronicle;

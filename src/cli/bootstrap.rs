@@ -9,7 +9,9 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use jangada::daemon::{BootstrapError, bootstrap, join, rejoin, server_ids};
 use jangada::raft::{MachineName, ServerId};
 use jangada::storage::{DataDir, Identity};
-use jangada_daemon::{bootstrap_if_missing, damage_remedy, damage_report, salvage_damaged};
+use jangada_daemon::internal::{
+    bootstrap_if_missing, damage_remedy, damage_report, salvage_damaged,
+};
 use uuid::Uuid;
 
 use super::{Failure, Outcome, print};

@@ -38,7 +38,7 @@ enum CertCommand {
         #[arg(value_parser = directory())]
         dir: PathBuf,
         /// The uuid of the cluster, or the name that a program gives it [default: a new uuid]
-        #[arg(long, value_name = "UUID", value_parser = jangada::daemon::config::cluster_uuid)]
+        #[arg(long, value_name = "UUID", value_parser = jangada_daemon::internal::cluster_uuid)]
         cluster: Option<Uuid>,
     },
     /// Create the certificate of a server.

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Args;
 use jangada::console::SessionOptions;
 use jangada::files::escape_control;
-use jangada_lab::lesson::{Lesson, Verdict};
+use jangada_lab::internal::lesson::{Lesson, Verdict};
 
 use super::{Outcome, failed, invalid, invalid_file, print, print_error, print_result};
 
@@ -52,7 +52,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     }
     if !arguments.lesson.eq_ignore_ascii_case("list") {
-        return Ok(jangada_console::lesson(find(&arguments.lesson)?, arguments.session));
+        return Ok(jangada_console::internal::lesson(find(&arguments.lesson)?, arguments.session));
     }
     for Lesson { name, kind, section, title, .. } in Lesson::all() {
         print(format_args!("{name:<18} {:<15} {section:<6} {title}\n", kind.name()));
@@ -65,10 +65,10 @@ pub(crate) fn grade(arguments: &Grade) -> Outcome {
     let mut all_passed = true;
     print_row(["file", "lesson", "result", "goals_met", "goals", "orders", "reason"])?;
     for file in &arguments.files {
-        let text = jangada_text::read(file, jangada_script::MAX_BYTES as u64);
+        let text = jangada_text::read(file, jangada_script::internal::MAX_BYTES as u64);
         let graded = text
             .map_err(|error| error.to_string())
-            .and_then(|text| jangada_console::grade(&lesson, &text));
+            .and_then(|text| jangada_console::internal::grade(&lesson, &text));
         all_passed &= graded.as_ref().is_ok_and(|verdict| verdict.passed);
         let [result, met, goals, orders, reason] = match graded {
             Ok(verdict) => columns(&verdict),
@@ -92,7 +92,9 @@ pub(super) fn find(name: &str) -> Result<Lesson, super::Failure> {
     };
     lesson.try_setup().map_err(invalid)?;
     if Lesson::named(name).is_err() {
-        jangada_console::doubts_about(&lesson).iter().for_each(|doubt| print_error(doubt));
+        jangada_console::internal::doubts_about(&lesson)
+            .iter()
+            .for_each(|doubt| print_error(doubt));
     }
     Ok(lesson)
 }

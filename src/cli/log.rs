@@ -9,7 +9,7 @@ use clap::Subcommand;
 use jangada::daemon::rejoin_instructions;
 use jangada::raft::Index;
 use jangada::storage::{DataDir, Inspection, LogDumpLine, StorageError, inspect};
-use jangada_daemon::{damage_remedy, damage_report, inspect_damage};
+use jangada_daemon::internal::{damage_remedy, damage_report, inspect_damage};
 
 use super::bootstrap::directory;
 use super::{Outcome, invalid, print_error};

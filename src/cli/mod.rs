@@ -173,7 +173,7 @@ fn run(cli: Cli) -> Outcome {
     // A server that has a bug on purpose may fail an assertion, which its run reports as a violation.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        if !jangada_museum::Bug::ALL.iter().copied().any(jangada_museum::is_on)
+        if !jangada_museum::Bug::ALL.iter().copied().any(jangada_museum::internal::is_on)
             || std::env::var_os("JANGADA_BUG").is_some()
         {
             report(panic);

@@ -7,8 +7,9 @@ use std::process::ExitCode;
 
 use clap::builder::ArgAction;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-use jangada::daemon::config::{self, ConfigError, KEYS, Layers, is_stream};
+use jangada::daemon::config::{self, ConfigError, KEYS, Layers};
 use jangada::daemon::{ServerError, start_logging};
+use jangada_daemon::internal::is_stream;
 
 use super::{Failure, Outcome};
 

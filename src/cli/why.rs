@@ -10,8 +10,8 @@ use jangada::raft::Time;
 use jangada::replay::Timeline;
 use jangada::script::{Scenario, parse_duration, read_scenario};
 use jangada::why::{self, Verdict};
-use jangada_lab::why::{explain_any_trace, explain_unless};
-use jangada_script::AnyInquiry;
+use jangada_lab::internal::{explain_any_trace, explain_unless};
+use jangada_script::internal::AnyInquiry;
 
 use super::{Outcome, invalid, print};
 

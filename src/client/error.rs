@@ -87,7 +87,6 @@ pub struct Refusal {
 
 /// How an attempt failed, which decides what to do next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum FailureKind {
     /// The server cannot be reached: try another.
     Unreachable,

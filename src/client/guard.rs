@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
-use jangada_actors::{Loss, Renewal, Tenure};
+use jangada_actors::Loss;
+use jangada_actors::internal::{Renewal, Tenure};
 use jangada_files::LockToken;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;

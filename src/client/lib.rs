@@ -50,8 +50,7 @@
 #![forbid(unsafe_code)]
 
 mod answer;
-#[doc(hidden)]
-pub mod api;
+mod api;
 mod backup;
 pub mod blocking;
 mod body;
@@ -67,6 +66,8 @@ mod error;
 mod files;
 mod guard;
 mod in_memory;
+#[doc(hidden)]
+pub mod internal;
 mod keys;
 mod level;
 mod limits;
@@ -86,17 +87,13 @@ pub use backup::{
     Archive, Backup, BackupEntry, BackupSource, FailedFile, LeftOut, Loss, MachineBackup,
     MachineSource, RestoreReport, RestoreSummary, Verification,
 };
-#[doc(hidden)]
-pub use backup::{FrameReader, FrameWriter};
 pub use call::{Client, Options};
 pub use concurrent::for_each;
-#[doc(hidden)]
-pub use connection::Connection as HttpConnection;
 pub use connector::read_token;
 pub use content::Content;
 pub use download::{Download, ReadOptions};
 pub use endpoint::{DEFAULT_ENDPOINTS, Endpoint, EndpointError};
-pub use error::{Error, FailureKind, Refusal};
+pub use error::{Error, Refusal};
 pub use files::Precondition;
 pub use guard::Lock;
 pub use list::{FileList, ListPage};
@@ -111,7 +108,8 @@ pub use api::{
     Holder, MachineVersions, Member, MemberLevel, MemberVersion, Membership, NewLimits, NewMember,
     Part, Priority, Progress, Renamed, Restored, Stat as FileDetails, Status, StoreLimits, Upload,
 };
-use jangada_actors::{Background, ClockKind, is_in_runtime};
+use jangada_actors::ClockKind;
+use jangada_actors::internal::{Background, is_in_runtime};
 
 jangada_actors::impl_debug!(Client, Download<'_>, FileList<'_>, Lock, Watch<'_>);
 

@@ -5,12 +5,14 @@ use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 
-use jangada_lab::lesson::{Attempt, Lesson, Verdict, Work};
+use jangada_lab::internal::lesson::{Attempt, Lesson, Verdict, Work};
 use jangada_lab::replay::Timeline;
 use jangada_raft::Time;
-use jangada_script::{Scenario, Statement};
+use jangada_script::Scenario;
+use jangada_script::internal::Statement;
 
-use crate::{Session, Transcript};
+use crate::transcript::Transcript;
+use crate::virtual_session::Session;
 
 /// The virtual seconds that the lines of one file may take, with all that is run again for them.
 const MAX_SECONDS: u64 = 20 * 60;
@@ -19,7 +21,6 @@ const MAX_SECONDS: u64 = 20 * 60;
 ///
 /// # Errors
 /// Why the text does not count.
-#[doc(hidden)]
 pub fn grade(lesson: &Lesson, text: &str) -> Result<Verdict, String> {
     let work = lesson.read(text)?;
     if !work.needs_prompt {
@@ -33,7 +34,6 @@ pub fn grade(lesson: &Lesson, text: &str) -> Result<Verdict, String> {
 ///
 /// # Errors
 /// Why the text does not count.
-#[doc(hidden)]
 pub fn as_saved(lesson: &Lesson, text: &str) -> Result<String, String> {
     let work = lesson.read(text)?;
     match work.needs_prompt.then(|| type_in(lesson, work)).transpose()? {
@@ -45,9 +45,9 @@ pub fn as_saved(lesson: &Lesson, text: &str) -> Result<String, String> {
 }
 
 /// Returns what seems wrong with a lesson that can be set up, for its author.
-#[doc(hidden)]
 pub fn doubts_about(lesson: &Lesson) -> Vec<String> {
-    let unknown = lesson.allowed.iter().filter(|word| jangada_script::help_for(word).is_err());
+    let unknown =
+        lesson.allowed.iter().filter(|word| jangada_script::internal::help_for(word).is_err());
     let mut doubts: Vec<_> =
         unknown.map(|it| format!("it allows `{it}`, which is no command")).collect();
     if grade(lesson, "").is_ok_and(|verdict| verdict.passed) {
@@ -74,7 +74,7 @@ fn type_in(lesson: &Lesson, work: Work) -> Result<Session, String> {
     session.attempt = Some(attempt.map_err(|it| it.to_string())?);
 
     for line in &work.lines {
-        let line = match jangada_script::parse(line, session.debugger.variables()) {
+        let line = match jangada_script::internal::parse(line, session.debugger.variables()) {
             Ok(Some(Statement::Quit)) => break,
             // `save` has judged the student's run as `check` does, but must write nothing on the
             // teacher's machine.

@@ -6,8 +6,8 @@ use std::fs;
 use std::sync::{Arc, Mutex};
 
 use jangada_files::escape_control;
-use jangada_net::lock;
-use jangada_script::{Completion, CompletionContext, MaybeQuoted};
+use jangada_net::internal::lock;
+use jangada_script::internal::{Completion, CompletionContext, MaybeQuoted};
 use rustyline::completion::{Completer, Pair};
 use rustyline::highlight::{CmdKind, Highlighter};
 use rustyline::hint::{Hint, Hinter};
@@ -42,7 +42,7 @@ impl SharedContext {
     }
 
     fn complete(&self, line: &str, cursor: usize) -> Completion {
-        jangada_script::complete(line, cursor, &lock(&self.0))
+        jangada_script::internal::complete(line, cursor, &lock(&self.0))
     }
 }
 
@@ -115,12 +115,12 @@ fn usage(line: &str, candidates: &[String]) -> Option<UsageHint> {
     let typed: Vec<&str> = line.split(blank).filter(|word| !word.is_empty()).collect();
     let (first, arguments) = typed.split_first()?;
     if line.ends_with(blank) {
-        let shown = remaining_usage(jangada_script::usage(first)?, arguments.len())?;
+        let shown = remaining_usage(jangada_script::internal::usage(first)?, arguments.len())?;
         return Some(UsageHint { shown, insertable: 0 });
     }
     let ([], [only]) = (arguments, candidates) else { return None };
     let ending = only.strip_prefix(first)?;
-    let next = jangada_script::usage(only).and_then(|usage| remaining_usage(usage, 0));
+    let next = jangada_script::internal::usage(only).and_then(|usage| remaining_usage(usage, 0));
     let shown = match next {
         Some(next) => format!("{ending} {next}"),
         None => ending.to_owned(),
@@ -153,7 +153,7 @@ fn highlighted(line: &str, paint: Paint) -> String {
     if word.starts_with('#') {
         return paint.paint(Color::Grey, line);
     }
-    let word = match jangada_script::usage(word) {
+    let word = match jangada_script::internal::usage(word) {
         Some(_) => paint.paint(Color::Cyan, word),
         None if !rest.is_empty() => paint.paint(Color::Red, word),
         None => word.to_owned(),

@@ -23,6 +23,8 @@ pub mod fleet;
 mod grade;
 #[cfg(unix)]
 mod helper;
+#[doc(hidden)]
+pub mod internal;
 mod logs;
 mod members;
 mod notices;
@@ -50,7 +52,6 @@ mod virtual_session;
 #[cfg(unix)]
 mod wall_clock;
 
-pub use grade::{as_saved, doubts_about, grade};
 pub use notices::watch_notices;
 #[cfg(unix)]
 pub use options::{Options, SessionOptions};
@@ -62,9 +63,3 @@ pub use plain::PlainScreen;
 pub use session::main;
 #[cfg(unix)]
 pub use virtual_prompt::replay;
-
-// For the other crates of the workspace: hidden, and not promised to programs.
-pub use transcript::{LineKind, Transcript};
-#[cfg(unix)]
-pub use virtual_prompt::lesson;
-pub use virtual_session::Session;

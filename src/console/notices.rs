@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use jangada_actors::{Event, EventKind, Recorder};
 use jangada_raft::{RoleKind, ServerId};
-use jangada_script::pluralize;
+use jangada_script::internal::pluralize;
 
 use super::paint::Paint;
 use super::render;

@@ -6,7 +6,7 @@ use std::io;
 use std::path::PathBuf;
 
 use jangada_client::{Endpoint, read_token};
-use jangada_script::DISK_KINDS;
+use jangada_script::internal::DISK_KINDS;
 use jangada_storage::DiskKind;
 
 use super::paint::ColorChoice;

@@ -4,7 +4,8 @@
 
 use std::io;
 
-use jangada_script::{MAX_BYTES, Scenario, ScenarioError, Statement, Variables, parse};
+use jangada_script::internal::{MAX_BYTES, Statement, Variables, parse};
+use jangada_script::{Scenario, ScenarioError};
 use jangada_storage::DiskKind;
 
 use super::options::Options;

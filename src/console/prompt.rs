@@ -2,14 +2,13 @@
 //! so that the cluster keeps running meanwhile. It waits until each line has been executed.
 
 use std::collections::VecDeque;
-use std::env;
-use std::fs;
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, mpsc};
+use std::{env, fs};
 
-use jangada_net::lock;
-use jangada_script::{MAX_LINE, check_guess};
+use jangada_net::internal::lock;
+use jangada_script::internal::{MAX_LINE, check_guess};
 use jangada_text::Limits;
 use rustyline::config::{BellStyle, CompletionType};
 use rustyline::error::ReadlineError;

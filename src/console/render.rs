@@ -5,7 +5,7 @@ use jangada_actors::{Event, EventKind, LogLine, ServerStatus};
 use jangada_files::{ByteSize, FileInfo, escape_control};
 use jangada_lab::run::Table;
 use jangada_raft::{Index, RoleKind};
-use jangada_script::pluralize;
+use jangada_script::internal::pluralize;
 use jangada_storage::DiskUsage;
 
 use super::logs::{self, RowKind};

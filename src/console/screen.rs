@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use indicatif::{ProgressBar, ProgressStyle};
 use jangada_files::escape_control;
 use jangada_lab::run::{Failure, Progress, Screen, Table};
-use jangada_net::lock;
+use jangada_net::internal::lock;
 use jangada_script::Step;
 
 use super::notices::{Notice, NoticeSender};

@@ -10,22 +10,20 @@ use std::time::Duration;
 
 use jangada_actors::{Client, ClockKind, Sandbox, SandboxOptions, Servers, TraceEvent};
 use jangada_files::{Answer, Query, escape_control};
-use jangada_lab::replay::passing;
-use jangada_lab::run::{Cluster, Failure, Flow, Runner, Screen};
-use jangada_lab::why::{LiveRun, explain_live};
+use jangada_lab::internal::{Flow, LiveRun, explain_live, passing};
+use jangada_lab::run::{Cluster, Failure, Runner, Screen};
 use jangada_raft::ServerId;
-use jangada_script::{AnyInquiry, Statement, pluralize};
+use jangada_script::internal::{AnyInquiry, Statement, pluralize};
 use rustyline::ExternalPrinter;
 use tokio::sync::oneshot;
 
 use super::helper::{LineHelper, SharedContext};
 use super::notices::{NoticeFilter, NoticeSender};
 use super::paint::Color;
-use super::piped;
 use super::prompt::{self, Lines, Prompt};
 use super::screen::{NoticeSink, SharedProgressBar, Terminal};
 use super::virtual_session::{OUTCOME_UNKNOWN, may_change_files};
-use super::{Options, SessionOptions, virtual_prompt};
+use super::{Options, SessionOptions, piped, virtual_prompt};
 use crate::fleet::RemoteCluster;
 
 /// The exit status after a line that could not be carried out.
@@ -258,7 +256,7 @@ impl<C: Explain> Session<C> {
     }
 
     async fn execute_line(&mut self, text: &str) -> Result<Flow, Failure> {
-        match jangada_script::parse(text, self.runner.variables()) {
+        match jangada_script::internal::parse(text, self.runner.variables()) {
             Ok(Some(Statement::Why(inquiry))) => {
                 self.screen.print(C::explain(&self.runner, inquiry).await?.trim_end());
             }

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use jangada_actors::text::format_latency;
+use jangada_actors::internal::text::format_latency;
 use jangada_actors::{ClusterStatus, Condition, ServerStatus};
 use jangada_net::LinkRule;
 use jangada_raft::{Index, RoleKind, ServerId};
-use jangada_script::{NORMAL, Percent, SLOW, Time};
+use jangada_script::internal::{NORMAL, Percent, SLOW, Time};
 use jangada_storage::DiskSpeed;
 
 use super::members;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use jangada_files::escape_control;
 use jangada_lab::run::{Failure, Screen, Table};
-use jangada_script::{Step, pluralize};
+use jangada_script::Step;
+use jangada_script::internal::pluralize;
 
 use super::notices::Notice;
 use super::paint::Paint;
@@ -17,7 +18,6 @@ use super::virtual_session::{RealTime, SessionScreen};
 const MAX_BYTES: usize = 256 << 10;
 
 /// Collects what a terminal would show, without colours.
-#[doc(hidden)]
 pub struct Transcript {
     lines: RefCell<Vec<(LineKind, String)>>,
     bytes: Cell<usize>,
@@ -30,7 +30,6 @@ pub struct Transcript {
 
 /// What a part of the output is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum LineKind {
     /// The output of a statement.
     Result,

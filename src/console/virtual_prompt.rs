@@ -8,12 +8,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_actors::ClockKind;
-use jangada_lab::lesson::{Attempt, Lesson};
-use jangada_lab::replay::{Debugger, Timeline};
-use jangada_lab::run::{Failure, Flow, check_scenario};
-use jangada_machine::Blueprint;
+use jangada_lab::internal::lesson::{Attempt, Lesson};
+use jangada_lab::internal::{Debugger, Flow, check_scenario};
+use jangada_lab::replay::Timeline;
+use jangada_lab::run::Failure;
+use jangada_machine::internal::Blueprint;
 use jangada_raft::{ServerId, Time};
-use jangada_script::{Scenario, pluralize};
+use jangada_script::Scenario;
+use jangada_script::internal::pluralize;
 
 use super::helper::SharedContext;
 use super::notices::Notice;
@@ -116,7 +118,6 @@ pub(super) fn run_piped(
 }
 
 /// Opens the console in virtual time, on a lesson. The exit code is that of [`main`](super::main).
-#[doc(hidden)]
 pub fn lesson(lesson: Lesson, options: SessionOptions) -> ExitCode {
     let (timeline, task) =
         (Timeline::new(&Scenario::default(), Path::new("")), lesson.introduction());
@@ -147,7 +148,7 @@ fn run_with(
     set_up: impl FnOnce(&mut Session) -> io::Result<()>,
 ) -> io::Result<u8> {
     // This check must fail before the line editor takes over the terminal.
-    jangada_actors::check_outside_runtime()?;
+    jangada_actors::internal::check_outside_runtime()?;
     let (context, prompt) = (SharedContext::default(), Prompt::default());
     context.update(|context| context.servers = (1..=timeline.servers()).map(ServerId).collect());
     prompt.set(prompt_at(now));

@@ -8,15 +8,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_files::escape_control;
-use jangada_lab::lesson::Attempt;
-use jangada_lab::replay::{
-    Debugger, ReplayOutput, Step, StopReason, Submitted, Timeline, Until, Watcher,
+use jangada_lab::internal::lesson::Attempt;
+use jangada_lab::internal::{
+    Debugger, Flow, ReplayOutput, Submitted, Watcher, explain_failure, explain_unless, show_remarks,
 };
-use jangada_lab::run::{Failure, Flow, Screen, show_remarks};
-use jangada_lab::why::{explain_failure, explain_unless};
+use jangada_lab::replay::{Step, StopReason, Timeline, Until};
+use jangada_lab::run::{Failure, Screen};
 use jangada_raft::Time;
-use jangada_script::{
-    AnyInquiry, Expectation, LineError, Statement, TimeTravel, Variables, Wait, pluralize,
+use jangada_script::LineError;
+use jangada_script::internal::{
+    AnyInquiry, Expectation, Statement, TimeTravel, Variables, Wait, pluralize,
 };
 
 use super::notices::{Notice, NoticeFilter};
@@ -61,7 +62,6 @@ pub(crate) trait RealTime {
 }
 
 /// Carries out the lines that a person gives, at a terminal or on the page.
-#[doc(hidden)]
 pub struct Session {
     /// Runs the cluster, and moves it forward and back in time.
     pub debugger: Debugger,
@@ -110,7 +110,7 @@ impl Session {
         {
             return Ok(answer.map(|answer| self.screen.print(&answer)).map(|()| Flow::Next));
         }
-        let statement = match jangada_script::parse(text, self.debugger.variables()) {
+        let statement = match jangada_script::internal::parse(text, self.debugger.variables()) {
             Ok(None) => return Ok(Ok(Flow::Next)),
             Ok(Some(Statement::Quit)) => return Ok(Ok(Flow::Quit)),
             Ok(Some(statement)) => statement,
@@ -424,7 +424,7 @@ fn timeline(debugger: &Debugger, paint: Paint) -> String {
 }
 
 pub(super) fn may_change_files(text: &str, variables: &Variables) -> bool {
-    match jangada_script::parse(text, variables) {
+    match jangada_script::internal::parse(text, variables) {
         Ok(Some(
             Statement::File { call, .. }
             | Statement::TryCall { call, .. }

@@ -19,8 +19,6 @@ use jangada_raft::ServerId;
 pub use jangada_host::internal::{
     ConfigError, HttpSettings, KEYS, Key, LogFormat, S3Settings, Settings, log_filter,
 };
-#[doc(hidden)]
-pub use jangada_host::internal::{cluster_uuid, is_stream, toml_string};
 
 /// All settings of a server: [`Settings`], and those that are newer than that type.
 #[derive(Clone, PartialEq, Debug)]

@@ -9,7 +9,7 @@ use jangada_files::{FileStore, HistoryLimits};
 use jangada_host::internal::{
     Config, Environment, Hosted, LocalFuture, Port, Responder, ServerError, Services, Worker,
 };
-use jangada_net::tls::Https;
+use jangada_net::internal::Https;
 use jangada_raft::MachineName;
 use prometheus_client::registry::Registry;
 

@@ -16,6 +16,8 @@ mod clients;
 pub mod config;
 mod hosting;
 mod idle_uploads;
+#[doc(hidden)]
+pub mod internal;
 mod s3;
 mod salvage;
 mod server;
@@ -28,11 +30,6 @@ pub use jangada_host::internal::{
 pub use salvage::salvage;
 pub use server::{Server, check, serve};
 
-// The command needs these. They are not promised to programs.
-#[doc(hidden)]
-pub use jangada_host::internal::bootstrap_if_missing;
-pub use salvage::{damage_remedy, damage_report, inspect_damage, salvage_damaged};
-
 /// The limits and the tokens of the HTTP API.
 ///
 /// [`Server`] is a file server with this API, and [`client::Client`](jangada_client::Client) uses
@@ -40,10 +37,6 @@ pub use salvage::{damage_remedy, damage_report, inspect_damage, salvage_damaged}
 pub mod http {
     #[doc(inline)]
     pub use jangada_host::internal::{Limits, Tokens, hash_token};
-
-    #[cfg(any(test, feature = "fuzzing"))]
-    #[doc(hidden)]
-    pub use crate::api::fuzzing::{http_body, http_path};
 }
 
 jangada_actors::impl_debug!(Server);

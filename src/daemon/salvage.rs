@@ -3,9 +3,10 @@
 
 use std::path::Path;
 
-use jangada_actors::{find_damage, recover_files};
-use jangada_client::api::{UPLOAD, encode_path};
-use jangada_files::{Damage, FileName};
+use jangada_actors::internal::{find_damage, recover_files};
+use jangada_client::internal::api::{UPLOAD, encode_path};
+use jangada_files::FileName;
+use jangada_files::internal::Damage;
 use jangada_host::internal::BootstrapError;
 use jangada_raft::MachineName;
 use jangada_storage::{DataDir, Inspection, Salvage, Storage, StorageError};
@@ -31,7 +32,6 @@ pub fn salvage(
 ///
 /// # Errors
 /// As for [`salvage`].
-#[doc(hidden)]
 pub fn salvage_damaged(
     old: &Path,
     data: &Path,
@@ -54,7 +54,6 @@ pub fn salvage_damaged(
 ///
 /// # Errors
 /// If the disk has lost something without which it cannot be salvaged.
-#[doc(hidden)]
 pub fn inspect_damage(data: &Path, inspection: &Inspection) -> Result<Damage, StorageError> {
     let (storage, lost) = inspection.lost_chunks(data)?;
     let is_file_store = DataDir::machine_of(data).is_ok_and(|name| MachineName::FILES.admits(name));
@@ -66,7 +65,6 @@ pub fn inspect_damage(data: &Path, inspection: &Inspection) -> Result<Damage, St
 }
 
 /// Returns a line for everything that is missing or damaged, with the files last.
-#[doc(hidden)]
 pub fn damage_report(damage: &Damage) -> Vec<String> {
     let nameless = damage.missing_files.saturating_sub(damage.missing_names.len() as u64);
     let counts = [
@@ -104,7 +102,6 @@ pub fn damage_report(damage: &Damage) -> Vec<String> {
 }
 
 /// Returns what an operator must do about damaged files and uploads, if there are any.
-#[doc(hidden)]
 pub fn damage_remedy(damage: &Damage) -> Option<&'static str> {
     (!damage.files.is_empty() || !damage.uploads.is_empty()).then_some(
         "start the server, delete each damaged file with `jangada rm`, abort each damaged upload, \

@@ -58,6 +58,8 @@
 #![forbid(unsafe_code)]
 
 mod content;
+#[doc(hidden)]
+pub mod internal;
 mod protocol;
 mod snapshot;
 mod store;
@@ -96,24 +98,5 @@ pub use protocol::query::Query;
 pub use protocol::refusal::Refusal;
 pub use protocol::reply::{Answer, PendingUploads, Reply};
 pub use protocol::timestamp::Timestamp;
-#[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
-pub use snapshot::snapshot;
 pub use snapshot::{FrozenStore, Restore, RestoreError};
 pub use store::FileStore;
-
-// For the other crates of the workspace: hidden, and not promised to programs.
-pub use protocol::attributes::is_playable;
-pub use protocol::escape::is_control;
-pub use protocol::limits::{MAX_AGES, MAX_EXPIRED};
-pub use protocol::logged::{LoggedRequest, Sample, expiry_of, request_of, sample_of};
-pub use protocol::operation::{
-    command_of, expire_locks, expire_multiparts, keeps_time, open_session_at, raise_level,
-    raised_level, renews, report_ages, reports_ages, timed, with_cluster,
-};
-pub use protocol::query::awaited_turn;
-pub use protocol::reply::encode as encode_reply;
-pub use snapshot::Damage;
-pub use snapshot::begins_snapshot;
-#[doc(hidden)]
-pub use {content::checksum, tables::session};

@@ -11,7 +11,6 @@ use super::cluster::Vote;
 /// Something that a server, its disk or its state machine did. Facts must be reported in the order
 /// in which they happen, and those of a server only while it is running.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub enum Fact<'a> {
     /// A server starts from the state of its disk.
     Started {
@@ -210,7 +209,6 @@ pub enum Fact<'a> {
 
 /// The state of a server's disk when it starts.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct DiskState<'a> {
     /// The server's current term.
     pub term: Term,
@@ -230,7 +228,6 @@ pub struct DiskState<'a> {
 
 /// Identifies an entry by its term and a hash of its payload.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-#[doc(hidden)]
 pub struct EntryDigest {
     /// The term of the leader that created it.
     pub term: Term,

@@ -35,6 +35,8 @@ mod fact;
 mod fencing;
 mod fresh_reads;
 mod history;
+#[doc(hidden)]
+pub mod internal;
 mod json_lines;
 mod leader_append_only;
 mod leader_completeness;
@@ -63,9 +65,3 @@ pub use linearizable::{
 pub use violation::{Property, Violation};
 
 // The items below serve the other crates of the workspace, and are not part of the public API.
-pub use fact::{DiskState, EntryDigest, Fact};
-pub use lock_calls::{LockAnswer, LockCall, LockOperation, LockOutcome};
-pub use locks::{LockEvent, LockFact};
-pub use monitor::Monitor;
-pub use one_vote_a_term::vote_in;
-pub use violation::panic_message;

@@ -12,7 +12,6 @@ use super::history::{Answer, Call, Content, Operation, Outcome};
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
-#[doc(hidden)]
 pub enum LockOperation {
     /// Takes the lock, unless it is held.
     Take {
@@ -48,7 +47,6 @@ pub enum LockOperation {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
-#[doc(hidden)]
 pub enum LockOutcome {
     /// The lock was taken, with this token.
     Token(u64),
@@ -63,7 +61,6 @@ pub enum LockOutcome {
 /// The response to a call on a lock.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[doc(hidden)]
 pub struct LockAnswer {
     /// When the client received it, in nanoseconds since the beginning of the history.
     pub at: u64,
@@ -74,7 +71,6 @@ pub struct LockAnswer {
 /// A call on a lock. The fields are those of a [`Call`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[doc(hidden)]
 pub struct LockCall {
     /// The number of the client that made the call.
     pub client: u64,

@@ -18,7 +18,6 @@ pub(super) struct OneVoteATerm {
 
 /// The candidate for which a message shows that its sender has voted: the receiver, or the sender
 /// itself. Pre-votes are not binding.
-#[doc(hidden)]
 pub fn vote_in(message: &Message, from: ServerId, to: ServerId) -> Option<ServerId> {
     match message {
         Message::RequestVote(request) if !request.pre_vote => Some(from),

@@ -118,7 +118,6 @@ impl Property {
 }
 
 /// Returns the message of a panic, which tells how [`Property::Assertion`] is violated.
-#[doc(hidden)]
 pub fn panic_message(payload: &(dyn Any + Send)) -> Option<&str> {
     let text = payload.downcast_ref::<&str>().copied();
     text.or_else(|| payload.downcast_ref::<String>().map(String::as_str))

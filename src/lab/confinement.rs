@@ -14,7 +14,8 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use jangada_files::ByteSize;
-use jangada_script::{Scenario, Statement};
+use jangada_script::Scenario;
+use jangada_script::internal::Statement;
 
 use crate::run::paths_read_by;
 

@@ -12,12 +12,12 @@
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
-pub mod confinement;
+mod confinement;
 pub mod diagram;
 pub mod explore;
 #[doc(hidden)]
-pub mod lesson;
+pub mod internal;
+mod lesson;
 mod machine;
 mod model;
 pub mod replay;

@@ -17,7 +17,6 @@ use crate::value::{decode, from_json, to_json};
 
 /// Builds copies of one machine, and translates its values from and to JSON. Errors in JSON are
 /// those of `serde_json`, which end with the line and the column.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct Blueprint(Arc<Parts>);
 

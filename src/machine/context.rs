@@ -5,7 +5,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use jangada_files::checksum::mix;
+use jangada_files::internal::checksum::mix;
 use jangada_raft::Index;
 use serde::{Deserialize, Serialize};
 

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use jangada_actors::MachineControls;
+use jangada_actors::internal::MachineControls;
 use jangada_files::Timestamp;
-use jangada_net::lock;
+use jangada_net::internal::lock;
 
 use crate::backup;
 use crate::context::Setting;
@@ -23,7 +23,6 @@ use crate::wire::{self, Item, Message};
 const NANOS_PER_MILLISECOND: i64 = 1_000_000;
 
 /// The controls of one server's machine. They outlive each state that is restored into it.
-#[doc(hidden)]
 pub struct Controls {
     /// The newest version that the program knows.
     newest: u32,

@@ -13,7 +13,6 @@ const IN_EVENTS: usize = 100;
 const IN_ERRORS: usize = 1000;
 
 /// Describes an entry by its first command, as short JSON.
-#[doc(hidden)]
 pub fn entry<M: AnyMachine>(entry: &[u8]) -> String {
     match Message::parse(entry) {
         Some(Message::Open { .. }) => "open a session".to_owned(),

@@ -5,7 +5,7 @@
 use std::any::type_name;
 use std::fmt;
 
-use jangada_files::checksum::{self, mix};
+use jangada_files::internal::checksum::{self, mix};
 use serde::ser::{self, Serializer};
 use serde::{Deserialize, Serialize};
 

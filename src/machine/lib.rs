@@ -59,22 +59,22 @@ mod error;
 mod fields;
 mod hash;
 mod instance;
+#[doc(hidden)]
+pub mod internal;
 mod machine;
 mod recipe;
 mod replicated;
 mod shape;
 mod skips;
 mod snapshot;
-#[doc(hidden)]
-pub mod specimen;
+mod specimen;
 mod table;
 #[cfg(test)]
 mod tests;
 mod threaded;
 mod unopened;
 mod value;
-#[doc(hidden)]
-pub mod wire;
+mod wire;
 
 pub use client::{BlockingClient, BlockingWatch, Change, ChangeKind, Client, Watch};
 pub use context::Context;
@@ -87,15 +87,3 @@ pub use replicated::state_machine;
 pub use value::MAX_VALUE_BYTES;
 
 pub use jangada_actors::{Consistency, block_on};
-
-// For the other crates of the workspace: hidden, and not promised to programs.
-pub use backup::{Export, ImportError, Imported, abandon_stalled_imports, import};
-pub use blueprint::Blueprint;
-pub use client::SessionClient;
-pub use controls::Controls;
-pub use describe::entry as describe_entry;
-pub use instance::check_version;
-pub use recipe::{Arguments, Recipe};
-pub use shape::{Collector, Examples, Shape, Shapes};
-pub use skips::Skip;
-pub use unopened::Unopened;

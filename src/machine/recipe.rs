@@ -16,7 +16,6 @@ type Make<S> = Arc<dyn Fn(&Path) -> DiskResult<S> + Send + Sync>;
 type Setup<S> = Arc<dyn Fn(&mut S) + Send + Sync>;
 
 /// The functions that a program has given for making the states of its machine.
-#[doc(hidden)]
 pub struct Arguments<S> {
     /// Takes the place of `Default::default` or `DiskMachine::open`.
     pub make: Option<Make<S>>,
@@ -25,7 +24,6 @@ pub struct Arguments<S> {
 }
 
 /// All that one server needs to make its machine. Clones share the controls.
-#[doc(hidden)]
 pub struct Recipe<M: AnyMachine> {
     /// What the machine shares with the thread of its server.
     pub controls: Arc<Controls>,

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use jangada_actors::{MachineControls, StateMachine, StateRestorer, StateSnapshot};
-use jangada_files::checksum;
+use jangada_actors::internal::MachineControls;
+use jangada_actors::{StateMachine, StateRestorer, StateSnapshot};
+use jangada_files::internal::checksum;
 use jangada_raft::{ChunkId, Index};
 
 use crate::describe;

@@ -10,14 +10,13 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, OnceLock};
 
-use jangada_files::checksum;
-use jangada_net::lock;
+use jangada_files::internal::checksum;
+use jangada_net::internal::lock;
 use jangada_raft::Index;
 use serde::{Deserialize, Serialize};
 
 /// Names one call of a machine, as `ENTRY.PLACE.CHECK`. The check is a hash of the entry and of
 /// both numbers, so that a mistyped name, or one from another cluster, skips nothing.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Skip {
     index: u64,
@@ -28,7 +27,6 @@ pub struct Skip {
 }
 
 /// The skips of one server.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct Skips {
     all: Mutex<BTreeSet<Skip>>,

@@ -5,8 +5,9 @@
 //! before it, and may carry many commands. So a session keeps one outcome.
 
 use bytes::Bytes;
-use jangada_files::session::{RequestId, Session, Sessions};
-use jangada_files::{Limits, Refusal, checksum};
+use jangada_files::internal::checksum;
+use jangada_files::internal::session::{RequestId, Session, Sessions};
+use jangada_files::{Limits, Refusal};
 use jangada_raft::Index;
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,9 @@ use std::path::Path;
 use std::thread;
 
 use bytes::Bytes;
-use jangada_actors::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine, panic_text};
+use jangada_actors::internal::{
+    Checkpoint, ExportedChunks, MachineOpener, OpenMachine, panic_text,
+};
 use jangada_raft::Index;
 use uuid::Uuid;
 

@@ -7,7 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use jangada_actors::{MachineControls, MachineOpener, OpenMachine, StateMachine};
+use jangada_actors::StateMachine;
+use jangada_actors::internal::{MachineControls, MachineOpener, OpenMachine};
 use jangada_raft::Index;
 use uuid::Uuid;
 
@@ -19,7 +20,6 @@ use crate::recipe::Recipe;
 /// Tells a server how to open the machine. Whoever applies commands to this value itself, as a
 /// simulation does to check the replies, gets a copy in a temporary directory, and a panic for an
 /// error.
-#[doc(hidden)]
 pub struct Unopened<M> {
     opener: Arc<dyn MachineOpener>,
     controls: Arc<Controls>,

@@ -18,8 +18,10 @@
 #![forbid(unsafe_code)]
 
 mod catalogue;
+#[doc(hidden)]
+pub mod internal;
+mod run;
 
-use std::cell::Cell;
 use std::fmt;
 use std::str::FromStr;
 
@@ -58,33 +60,6 @@ pub fn unavailable() -> Option<&'static str> {
     )
 }
 
-/// Whether a sandbox of this build can have a bug.
-#[doc(hidden)]
-pub const fn is_available(in_virtual_time: bool) -> bool {
-    cfg!(feature = "museum") || cfg!(feature = "lessons") && in_virtual_time
-}
-
-thread_local! {
-    static OF_RUN: Cell<Option<Bug>> = const { Cell::new(None) };
-}
-
-/// Sets the bug of the run that this thread is executing, which takes the place of the thread's
-/// own. Returns the one before. Whoever switches between runs keeps it for each of them.
-#[doc(hidden)]
-pub fn replace_bug_of_run(bug: Option<Bug>) -> Option<Bug> {
-    OF_RUN.replace(bug)
-}
-
-/// Whether the code that this thread is executing has this bug.
-#[doc(hidden)]
-#[inline(always)]
-pub fn is_on(bug: Bug) -> bool {
-    match cfg!(feature = "museum") {
-        true => enabled(bug),
-        false => cfg!(feature = "lessons") && OF_RUN.get() == Some(bug),
-    }
-}
-
 /// Whether this bug is enabled outside a sandbox, which takes the feature `museum`.
 #[cfg(not(feature = "museum"))]
 #[inline(always)]
@@ -105,7 +80,7 @@ mod switch {
     /// Whether this bug is enabled.
     #[inline]
     pub fn enabled(bug: Bug) -> bool {
-        super::OF_RUN.get().or(ON.get()) == Some(bug)
+        crate::run::OF_RUN.get().or(ON.get()) == Some(bug)
     }
 
     /// Enables this bug in the current thread, and disables any other.

@@ -4,7 +4,6 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 /// Maps all addresses of a host to one: an IPv6 host usually has a whole /64.
-#[doc(hidden)]
 pub fn host_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -34,15 +34,16 @@ pub mod frame;
 pub mod handshake;
 #[cfg(feature = "tcp")]
 mod hosts;
+#[doc(hidden)]
+pub mod internal;
 mod link_rule;
+mod mutex;
 pub mod packet;
 #[cfg(feature = "tcp")]
 mod peers;
 mod room;
 #[cfg(feature = "tcp")]
 pub mod tls;
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use attachment::{Attachment, Audit};
 pub use call::{CallError, Consistency, Request, Response};
@@ -55,16 +56,3 @@ pub use peers::{
 };
 
 // The items below serve the other crates of the workspace, and are not part of the public API.
-#[cfg(feature = "tcp")]
-pub use hosts::host_of;
-pub use link_rule::LinkOutcome;
-#[cfg(feature = "tcp")]
-pub use peers::{Founding, FoundingError, Levels, LogLimiter, Machines, NEWEST_LEVEL};
-pub use room::Room;
-
-/// Locks a mutex. Its value is valid even if a holder has panicked: every change is complete before
-/// anything can panic.
-#[doc(hidden)]
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

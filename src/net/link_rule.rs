@@ -24,7 +24,6 @@ pub struct LinkRule {
 
 /// What happens to one message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum LinkOutcome {
     /// The message is lost, for this reason.
     Dropped(&'static str),

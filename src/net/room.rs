@@ -6,7 +6,6 @@
 
 /// How many bytes of large writes fit on a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct Room {
     /// The bytes that fit now.
     pub bytes: u64,

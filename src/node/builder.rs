@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_machine::{AnyMachine, Arguments, DiskMachine, DiskResult, Machine, OnDisk, block_on};
+use jangada_machine::internal::Arguments;
+use jangada_machine::{AnyMachine, DiskMachine, DiskResult, Machine, OnDisk, block_on};
 use jangada_raft::ServerId;
 
 use crate::settings::{GivenSettings, collect};

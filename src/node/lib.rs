@@ -72,7 +72,7 @@ mod versions;
 pub use builder::Builder;
 pub use error::NodeError;
 #[doc(inline)]
-pub use jangada_client::api::{Member, Membership, Status};
+pub use jangada_client::internal::api::{Member, Membership, Status};
 #[doc(inline)]
 pub use jangada_client::{MachineBackup, Restored};
 pub use jangada_machine::{

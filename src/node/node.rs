@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use jangada_actors::ReplicaHandle;
-use jangada_client::api::{Member, Status};
+use jangada_client::internal::api::{Member, Status};
 use jangada_host::internal::{Control, Goal, Hosted, MachineAdmin, ServerError};
-use jangada_machine::{AnyMachine, Arguments, Client, block_on};
-use jangada_net::lock;
+use jangada_machine::internal::Arguments;
+use jangada_machine::{AnyMachine, Client, block_on};
+use jangada_net::internal::lock;
 use jangada_raft::ServerId;
 use jangada_storage::StorageError;
 use tokio::sync::{oneshot, watch};

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_actors::{Consistency, ReplicaHandle};
-use jangada_client::api::{MachineVersions, Restored};
-use jangada_client::{FrameReader, FrameWriter};
+use jangada_client::internal::api::{MachineVersions, Restored};
+use jangada_client::internal::{FrameReader, FrameWriter};
 use jangada_host::internal::{MachineAdmin, Missed};
-use jangada_machine::{Export, ImportError, abandon_stalled_imports, wire};
+use jangada_machine::internal::{Export, ImportError, abandon_stalled_imports, wire};
 use jangada_raft::Index;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::spawn_local;
@@ -215,7 +215,12 @@ async fn import(
         server.observe().await.map(|it| it.raft.configuration.members()).unwrap_or_default()
     };
     let servers = server.client_for(machine);
-    let done =
-        jangada_machine::import((&servers, machine), members, (description, replace), next).await?;
+    let done = jangada_machine::internal::import(
+        (&servers, machine),
+        members,
+        (description, replace),
+        next,
+    )
+    .await?;
     Ok(Restored::new(done.index, done.version))
 }

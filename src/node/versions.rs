@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jangada_actors::ReplicaHandle;
 use jangada_host::internal::Missed;
-use jangada_machine::wire::{self, Outcome};
+use jangada_machine::internal::wire::{self, Outcome};
 use jangada_net::Request;
 use jangada_raft::ServerId;
 use tokio::task::spawn_local;

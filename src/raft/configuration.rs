@@ -3,7 +3,8 @@
 
 use std::fmt;
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -299,7 +300,6 @@ impl fmt::Display for Configuration {
 }
 
 /// The smallest majority of this many servers (TRAPS 10).
-#[doc(hidden)]
 pub fn majority(servers: usize) -> usize {
     if is_on(Bug::HalfIsAMajority) {
         return servers.div_ceil(2);

@@ -3,7 +3,8 @@
 //! granting them to candidates whose log is up-to-date (section 5.4.1). Pre-votes and leader
 //! stickiness keep a server that was cut off from deposing a working leader (thesis 9.6 and 4.2.3).
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 
 use super::node::{Context, Node};
 use super::role::Role;

@@ -7,7 +7,8 @@
 //! requested again, duplicates have no effect, and parts already received survive a change of
 //! leaders and a crash of either side.
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 
 use super::node::{Context, Node};
 use super::progress::ProgressState;

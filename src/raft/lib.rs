@@ -124,6 +124,8 @@ mod ids;
 mod input;
 mod inspect;
 mod install;
+#[doc(hidden)]
+pub mod internal;
 mod log;
 mod machine_name;
 mod manual_control;
@@ -166,6 +168,3 @@ pub use snapshot::{ChunkId, SnapshotMeta};
 pub use status::{PeerStatus, Status};
 
 // The items below serve the other crates of the workspace, and are not part of the public API.
-pub use configuration::majority;
-pub use membership::MAX_MEMBERS;
-pub use trace::Seconds;

@@ -9,7 +9,8 @@
 
 use std::sync::Arc;
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use serde::{Deserialize, Serialize};
 
 use super::{Configuration, EntryMeta, Index, Position, ServerId, SnapshotMeta, Term};

@@ -16,7 +16,8 @@
 
 use std::sync::Arc;
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 
 use super::configuration::majority;
 use super::node::{Context, Node};
@@ -28,7 +29,6 @@ use super::{
 };
 
 /// The maximum number of members in a configuration.
-#[doc(hidden)]
 pub const MAX_MEMBERS: usize = 64;
 
 /// How many election timeouts a removed server is sent the entry that removes it.

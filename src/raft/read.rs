@@ -6,7 +6,8 @@
 //! (TRAPS 24), provided that it still leads. A quorum's answer to a heartbeat round that began
 //! after the read proves that. One round serves all reads that arrived before it.
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 
 use super::node::{Context, Node};
 use super::role::{Follower, PendingRead, Role};

@@ -7,7 +7,8 @@
 //! follower has acknowledged it, or has answered a later heartbeat. So a follower with a full disk,
 //! which acknowledges nothing, still receives the deletions that free its space.
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 
 use super::node::{Context, Node};
 use super::progress::{InFlight, MIN_WINDOW_BYTES, Progress};

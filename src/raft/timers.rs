@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 
 use super::node::{Context, Node, RandomSource};
 use super::role::{Campaign, Follower, Leader, Role};

@@ -5,7 +5,6 @@ use std::fmt;
 use super::Time;
 
 /// A time as traces have it: in seconds with six decimals, such as `12.345678`.
-#[doc(hidden)]
 pub struct Seconds(pub Time);
 
 impl Seconds {

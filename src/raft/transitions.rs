@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 
 use super::handover::StallDetector;
 use super::node::{Context, Node};

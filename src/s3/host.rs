@@ -13,7 +13,7 @@ use jangada_actors::Client;
 use crate::refusal::Refusal;
 
 /// The most memory that one request reserves, in bytes.
-pub const MAX_RESERVATION: usize = 16 << 20;
+pub(crate) const MAX_RESERVATION: usize = 16 << 20;
 
 /// The pieces of a body. An error of the kind `TimedOut` means that the client is too slow.
 pub type RequestBody = Pin<Box<dyn Stream<Item = io::Result<Bytes>>>>;
@@ -41,7 +41,7 @@ pub trait Host {
     /// Returns a client whose session has space for a change; `None` if too many are under way.
     fn writer(&self) -> Option<Client>;
 
-    /// Waits for memory, from 1 to [`MAX_RESERVATION`] bytes; `None` if the server is overloaded.
+    /// Waits for memory, from 1 to `MAX_RESERVATION` bytes; `None` if the server is overloaded.
     /// Only requests with a valid signature ask, and before their body is read.
     fn reserve(
         &self,
@@ -67,7 +67,7 @@ pub trait Host {
 
 /// The response to a request, and what the request was.
 pub struct Answer {
-    /// One of [`OPERATIONS`](crate::OPERATIONS).
+    /// One of [`OPERATIONS`](crate::gate::OPERATIONS).
     pub operation: &'static str,
     /// The response, to which the host adds `Date` and `Content-Length`.
     pub response: http::Response<Body>,

@@ -19,10 +19,11 @@
 mod checksum;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
-pub mod fuzzing;
+mod fuzzing;
 mod gate;
 mod host;
+#[doc(hidden)]
+pub mod internal;
 mod operations;
 mod payload;
 mod refusal;
@@ -34,13 +35,3 @@ mod signature;
 mod tests;
 mod text;
 mod xml;
-
-#[doc(hidden)]
-pub use {
-    gate::OPERATIONS,
-    host::{Answer, Body, Direction, Host, MAX_RESERVATION, RequestBody, Reservation},
-    refusal::Refusal,
-    response::{REGION, slow_down},
-    secret::RootKey,
-    service::Service,
-};

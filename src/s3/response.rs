@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use http::header::{CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderName, HeaderValue, StatusCode};
-use jangada_files::is_playable;
+use jangada_files::internal::is_playable;
 use s3s::{S3Error, S3ErrorCode, s3_error};
 
 use crate::gate::Head;

@@ -1,19 +1,20 @@
 //! This module completes the word at the cursor of the prompt. It takes the candidates from the
 //! table of keywords, and from the servers, files and variables that exist.
 
-use jangada_actors::MESSAGE_KINDS;
+use jangada_actors::internal::MESSAGE_KINDS;
 use jangada_invariants::Property;
 use jangada_museum::Bug;
 use jangada_raft::ServerId;
 
 use super::display::MaybeQuoted;
 use super::expect::EXPECTATIONS;
+use super::glossary;
 use super::keywords::{self, Grammar, Keyword};
-use super::{Bound, glossary, why};
+use super::statement::Bound;
+use super::why;
 
 /// The names in the cluster that completion offers.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct CompletionContext {
     /// The servers that exist.
     pub servers: Vec<ServerId>,
@@ -27,7 +28,6 @@ pub struct CompletionContext {
 
 /// Candidates for the word at the cursor.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct Completion {
     /// Where the word to be replaced starts, as a byte offset in the line.
     pub start: usize,
@@ -38,7 +38,6 @@ pub struct Completion {
 }
 
 /// Completes the word that ends at `cursor`, a byte offset in `line`.
-#[doc(hidden)]
 pub fn complete(line: &str, cursor: usize, context: &CompletionContext) -> Completion {
     let cursor = (0..=cursor.min(line.len())).rev().find(|&at| line.is_char_boundary(at));
     let before = &line[..cursor.unwrap_or(0)];

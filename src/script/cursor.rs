@@ -10,12 +10,12 @@ use std::ops::Range;
 use jangada_text::is_blank;
 
 use super::error::{ParseError, quoted};
+use super::json::Json;
 use super::keywords;
 use super::remark::{self, Remark};
-use super::{Json, Value, Variables};
+use super::statement::{Value, Variables};
 
 /// The longest line, in bytes.
-#[doc(hidden)]
 pub const MAX_LINE: usize = 64 * 1024;
 
 pub(crate) type Result<T> = std::result::Result<T, ParseError>;

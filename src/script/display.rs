@@ -5,16 +5,17 @@ use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use jangada_actors::Consistency;
-use jangada_actors::text::{numbers, write_order};
-use jangada_files::is_control;
+use jangada_actors::internal::text::{numbers, write_order};
+use jangada_files::internal::is_control;
 use jangada_text::is_blank;
 
+use super::Snapshots;
 use super::remark::TYPOGRAPHIC_QUOTES;
-use super::value::{CONSISTENCIES, DISK_KINDS, ROLES, Time};
-use super::{
+use super::statement::{
     Binding, Bound, Clients, ClusterState, Content, Expectation, FileCall, FileView, Load,
-    OneServer, Role, Setting, Snapshots, Statement, TimeTravel, Wait, WatchFiles, Workload,
+    OneServer, Role, Setting, Statement, TimeTravel, Wait, WatchFiles, Workload,
 };
+use super::value::{CONSISTENCIES, DISK_KINDS, ROLES, Time};
 
 impl Display for OneServer {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -38,7 +39,6 @@ fn word_for<T: PartialEq>(words: &[(&'static str, T)], value: &T) -> &'static st
 }
 
 /// Displays a word bare if that is unambiguous, and in double quotes otherwise.
-#[doc(hidden)]
 pub struct MaybeQuoted<'a>(pub &'a str);
 
 impl Display for MaybeQuoted<'_> {
@@ -332,7 +332,8 @@ impl Display for Statement {
             Self::TryCall { call, background: true } => write!(f, "& try {call}"),
             Self::Machine(name) => write!(f, "machine {}", MaybeQuoted(name)),
             Self::Install { program, servers } => {
-                let program = if *program == super::Program::Old { "old" } else { "new" };
+                let program =
+                    if *program == super::statement::Program::Old { "old" } else { "new" };
                 write!(f, "install {program} {servers}")
             }
             Self::Raise => f.write_str("raise"),

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use jangada_files::is_control;
+use jangada_files::internal::is_control;
 use thiserror::Error;
 
 use super::keywords::Keyword;

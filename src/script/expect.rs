@@ -8,7 +8,9 @@ use jangada_raft::{Index, Position, Term};
 use super::cursor::{Cursor, Result};
 use super::error::quoted;
 use super::keywords::{self, Grammar, Keyword};
-use super::{Bound, ClusterState, Expectation, Statement, files, locks, machine, parse, value};
+use super::parse;
+use super::statement::{Bound, ClusterState, Expectation, Statement};
+use super::{files, locks, machine, value};
 
 pub(crate) const EXPECTATIONS: &[Keyword] = &[
     Keyword {

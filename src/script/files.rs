@@ -13,11 +13,12 @@ use jangada_raft::Index;
 use super::cursor::{Cursor, Result, Token};
 use super::display::{Condition, MaybeQuoted, Reading};
 use super::error::quoted;
+use super::json::Json;
 use super::keywords::{self, Grammar, Keyword};
-use super::{
-    Claim, Content, FileView, Json, Load, Reference, Statement, Take, WatchFiles, locks, machine,
-    parse, remark, value,
-};
+use super::locks::{Claim, Take};
+use super::parse;
+use super::statement::{Content, FileView, Load, Reference, Statement, WatchFiles};
+use super::{locks, machine, remark, value};
 
 const CHANGE: &str = "a change of a file, such as `append notes.txt \"x\"`";
 
@@ -26,7 +27,6 @@ const CHANGE: &str = "a change of a file, such as `append notes.txt \"x\"`";
 /// A `path` is a path on the host. With a `revision`, a change applies only if the file has this
 /// revision, or does not exist if it is 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum FileCommand {
     /// Stores a file of the host in the cluster.
     Load(Load),

@@ -4,7 +4,10 @@
 use jangada_raft::ServerId;
 use uuid::Uuid;
 
-use super::{CompletionContext, Value, Variables, complete, help_for, parse};
+use super::complete::{CompletionContext, complete};
+use super::help::help_for;
+use super::parse::parse;
+use super::statement::{Value, Variables};
 
 /// Checks that a line is parsed, or rejected with an error that points at the mistake; that a
 /// statement, written as a line, parses to the same one; and that completion and help work at every

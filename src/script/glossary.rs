@@ -3,19 +3,17 @@
 
 /// What a word means.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
-pub struct Definition {
+pub(crate) struct Definition {
     /// The word, and others that lead to it.
-    pub names: &'static [&'static str],
+    pub(crate) names: &'static [&'static str],
     /// A few sentences; `code` is in backticks.
-    pub text: &'static str,
+    pub(crate) text: &'static str,
     /// Where the paper or the thesis explains it; empty if the word is jangada's own.
-    pub section: &'static str,
+    pub(crate) section: &'static str,
 }
 
 /// Returns all definitions, in the order in which the paper needs them.
-#[doc(hidden)]
-pub fn glossary() -> &'static [Definition] {
+pub(crate) fn glossary() -> &'static [Definition] {
     GLOSSARY
 }
 

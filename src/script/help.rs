@@ -12,7 +12,6 @@ use super::machine::JSON_HELP;
 const COLUMN: usize = 34;
 
 /// Returns the names of all keywords by section: few enough lines for a terminal.
-#[doc(hidden)]
 pub fn help() -> String {
     let mut text = String::new();
     for (title, words) in SECTIONS {
@@ -57,7 +56,6 @@ fn help_for_all() -> String {
 /// Returns the help for the command that a topic begins with, such as `crash`, `print_log` or
 /// `log all`, for an expectation, such as `expect no leader`, or for `all` commands. The error
 /// suggests the nearest.
-#[doc(hidden)]
 pub fn help_for(topic: &str) -> Result<String, String> {
     if topic.eq_ignore_ascii_case("all") {
         return Ok(help_for_all());
@@ -122,7 +120,6 @@ fn define(Definition { names, text, section }: &Definition) -> String {
 }
 
 /// Returns the usage of a keyword or an alias; `None` if there is no such word.
-#[doc(hidden)]
 pub fn usage(word: &str) -> Option<&'static str> {
     keywords::find(keywords::all(), word).map(|word| word.usage)
 }

@@ -3,14 +3,15 @@
 
 use std::num::NonZeroU64;
 
-use jangada_actors::{
+use jangada_actors::internal::{
     Intervention, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate, TimerAction,
 };
 use jangada_museum::Bug;
 
 use super::cursor::{Cursor, Result};
 use super::error::quoted;
-use super::{Statement, keywords, orders, value};
+use super::statement::Statement;
+use super::{keywords, orders, value};
 
 pub(super) fn raft(c: &mut Cursor<'_>) -> Result<Statement> {
     c.expect_keyword("paper")?;

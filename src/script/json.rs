@@ -7,7 +7,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::ops::Range;
 
-use jangada_files::is_control;
+use jangada_files::internal::is_control;
 use jangada_text::is_blank;
 
 use super::cursor::Result;
@@ -21,7 +21,6 @@ const FOLLOWERS: [&str; 4] = ["linearizable", "lease", "stale", "to"];
 
 /// A value, which is displayed as compact JSON without control characters.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Json {
     text: String,
     /// Where each token ends in `text`, and where it was typed.

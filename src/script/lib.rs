@@ -48,6 +48,8 @@ mod files;
 mod fuzzing;
 mod glossary;
 mod help;
+#[doc(hidden)]
+pub mod internal;
 mod interventions;
 mod json;
 mod keywords;
@@ -67,31 +69,6 @@ mod value;
 mod why;
 
 pub use error::ParseError;
-#[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
-pub use fuzzing::check_line;
-pub use help::{help, usage};
 pub use scenario::{LineError, Scenario, ScenarioError, Step};
 pub use statement::{Inquiry, Question, Snapshots};
 pub use value::parse_duration;
-
-// For the other crates of the workspace: hidden, and not promised to programs.
-pub use complete::{Completion, CompletionContext, complete};
-pub use cursor::MAX_LINE;
-pub use display::MaybeQuoted;
-pub use files::FileCommand;
-pub use glossary::{Definition, glossary};
-pub use help::help_for;
-pub use json::Json;
-pub use locks::{Claim, Manner, Take};
-pub use machine::{Part, Schema};
-pub use parse::parse;
-pub use remark::{Remark, check_guess, remarks};
-pub use scenario::MAX_BYTES;
-pub use statement::{
-    Binding, Bound, Clients, ClusterState, Content, Expectation, FileCall, FileView, Load,
-    OneServer, Program, Reference, Role, Setting, Statement, TimeTravel, Value, Variables, Wait,
-    WatchFiles, Workload,
-};
-pub use value::{DISK_KINDS, MAX_DURATION, NORMAL, Percent, SLOW, Time, pluralize};
-pub use why::{AnyInquiry, AnyQuestion};

@@ -8,15 +8,17 @@ use jangada_files::{FeatureLevel, MIN_TTL};
 
 use super::cursor::{Cursor, Result};
 use super::display::MaybeQuoted;
+use super::files::FileCommand;
 use super::keywords::{Grammar, Keyword};
-use super::{FileCommand, ParseError, Statement, Time, files, value};
+use super::statement::Statement;
+use super::value::Time;
+use super::{ParseError, files, value};
 
 /// The time to live of a lock, by default.
 const DEFAULT_TTL: Duration = Duration::from_secs(10);
 
 /// A lock, and a client of the console that holds it, waits for it, or has lost it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[doc(hidden)]
 pub struct Claim {
     /// The name of the lock, which is that of its file.
     pub lock: String,
@@ -26,7 +28,6 @@ pub struct Claim {
 
 /// The arguments of `lock`, `elect` and `announce`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct Take {
     /// The lock, and the client that asks for it.
     pub claim: Claim,
@@ -38,7 +39,6 @@ pub struct Take {
 
 /// What a client does about a lock that another one holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Manner {
     /// The client waits for a limited time, and so does its statement.
     Lock {
@@ -211,7 +211,10 @@ impl Display for Take {
 
 #[cfg(test)]
 mod tests {
-    use crate::{CompletionContext, Variables, complete, parse, remarks};
+    use crate::complete::{CompletionContext, complete};
+    use crate::parse::parse;
+    use crate::remark::remarks;
+    use crate::statement::Variables;
 
     fn read(line: &str) -> String {
         match parse(line, &Variables::new()) {

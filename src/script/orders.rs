@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
-use jangada_actors::{LinkSet, Order, Servers};
+use jangada_actors::internal::LinkSet;
+use jangada_actors::{Order, Servers};
 use jangada_raft::ServerId;
 use jangada_storage::DiskFault;
 
 use super::cursor::{Cursor, Result};
 use super::error::quoted;
-use super::value;
-use super::{ParseError, Statement};
+use super::statement::Statement;
+use super::{ParseError, value};
 
 /// Parses an order that is only about servers.
 pub(super) fn about(c: &mut Cursor<'_>, order: fn(Servers) -> Order) -> Result<Statement> {

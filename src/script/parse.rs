@@ -10,13 +10,13 @@ use super::cursor::{Cursor, Result, Token};
 use super::error::quoted;
 use super::expect::EXPECTATIONS;
 use super::keywords::{self, Grammar, Keyword};
-use super::{
-    Binding, Clients, Expectation, FileCall, OneServer, ParseError, Setting, Snapshots, Statement,
-    Variables, Wait, Workload, files, value,
+use super::statement::{
+    Binding, Clients, Expectation, FileCall, OneServer, Setting, Statement, Variables, Wait,
+    Workload,
 };
+use super::{ParseError, Snapshots, files, value};
 
 /// Parses one line; `None` if it is blank or only a comment.
-#[doc(hidden)]
 pub fn parse(line: &str, variables: &Variables) -> Result<Option<Statement>> {
     Cursor::new(line, variables)?.read(self::line).map(|(statement, _)| statement)
 }

@@ -8,6 +8,7 @@ use proptest::sample::select;
 use super::tests::all_keywords;
 use super::value::{CONSISTENCIES, MAX_DURATION, ROLES};
 use super::*;
+use crate::internal::*;
 
 /// Statements in which each word in capitals stands for a random argument.
 const STATEMENTS: &[&str] = &[
@@ -156,7 +157,9 @@ fn argument(word: &str) -> BoxedStrategy<String> {
         "NUMBER_OF_BITS" => (1..=1_u64 << 39).prop_map(|bits| format!("{bits}bit")).boxed(),
         "SIGN" => select(Bound::SIGNS.to_vec()).prop_map(str::to_owned).boxed(),
         "ENTRY" => vec(argument("NUMBER"), 2).prop_map(|numbers| numbers.join("@")).boxed(),
-        "KIND" => select(jangada_actors::MESSAGE_KINDS.to_vec()).prop_map(str::to_owned).boxed(),
+        "KIND" => {
+            select(jangada_actors::internal::MESSAGE_KINDS.to_vec()).prop_map(str::to_owned).boxed()
+        }
         "CHANCE" => (0.0..=1.0_f64).prop_map(|chance| chance.to_string()).boxed(),
         "RATE" => (0.01..=100.0_f64).prop_map(|rate| rate.to_string()).boxed(),
         "NUMBERS" => vec(argument("NUMBER"), 1..5).prop_map(|list| list.join(",")).boxed(),

@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use jangada_text::{is_blank, words};
 
+use super::ParseError;
 use super::cursor::{Cursor, Result, Token, name_length};
 use super::error::quoted;
-use super::{ParseError, Statement, Time, Value, Variables, Wait, parse};
+use super::parse::{self, parse};
+use super::statement::{Statement, Value, Variables, Wait};
+use super::value::Time;
 
 /// What word processors and chat programs make of quotes.
 pub(crate) const TYPOGRAPHIC_QUOTES: [char; 9] = ['“', '”', '„', '‘', '’', '‚', '«', '»', '`'];
 
 /// How a part of a line was read.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct Remark {
     /// The sentence to show to the writer of the line.
     pub text: String,
@@ -46,7 +48,6 @@ impl Remark {
 }
 
 /// Says how a line is read, as far as that may surprise. A line that does not parse has no remarks.
-#[doc(hidden)]
 pub fn remarks(line: &str, variables: &Variables) -> Vec<Remark> {
     let read = Cursor::new(line, variables).and_then(|c| c.read(parse::line));
     let Ok((Some(statement), mut remarks)) = read else { return Vec::new() };
@@ -144,7 +145,6 @@ pub(crate) fn blame_lookalike(line: &str, mut error: ParseError) -> ParseError {
 ///
 /// # Errors
 /// If it would, as in a name or a text.
-#[doc(hidden)]
 pub fn check_guess(line: &str) -> Result<()> {
     let plain = |c: char| match c {
         _ if c.is_ascii() => c,

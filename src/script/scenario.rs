@@ -11,13 +11,14 @@ use jangada_storage::DiskKind;
 use jangada_text::{Limits, Line, Lines, trim};
 use uuid::Uuid;
 
-use super::{
-    Binding, ParseError, Schema, Setting, Snapshots, Statement, Value, Variables, check_guess,
-    parse, pluralize,
-};
+use super::machine::Schema;
+use super::parse::parse;
+use super::remark::check_guess;
+use super::statement::{Binding, Setting, Statement, Value, Variables};
+use super::value::pluralize;
+use super::{ParseError, Snapshots};
 
 /// The longest scenario, in bytes.
-#[doc(hidden)]
 pub const MAX_BYTES: usize = 4 * 1024 * 1024;
 
 /// The most mistakes that are kept; further ones are only counted.

@@ -6,19 +6,22 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use jangada_actors::{Consistency, Intervention, Order, Servers};
+use jangada_actors::internal::Intervention;
+use jangada_actors::{Consistency, Order, Servers};
 use jangada_files::FeatureLevel;
 use jangada_invariants::Property;
 use jangada_raft::{Index, Position, ServerId};
 use jangada_storage::DiskKind;
 use uuid::Uuid;
 
-use super::{AnyInquiry, Claim, FileCommand, Json};
+use super::files::FileCommand;
+use super::json::Json;
+use super::locks::Claim;
+use super::why::AnyInquiry;
 
 /// A parsed line of the language. Its `Display` is canonical text that parses back to an equal
 /// statement.
 #[derive(Clone, PartialEq, Debug)]
-#[doc(hidden)]
 pub enum Statement {
     /// An order to the supervisor. The statement fails if it is refused.
     Order(Order),
@@ -127,7 +130,6 @@ pub enum Statement {
 
 /// One of the two programs of an upgrade.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Program {
     /// The program that the cluster is upgraded from.
     Old,
@@ -138,7 +140,6 @@ pub enum Program {
 /// Clients with sessions of their own. Their commands are drawn from the seed; the answers are part
 /// of the history that `expect linearizable` checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct Clients {
     /// How many clients there are.
     pub count: u64,
@@ -159,7 +160,6 @@ pub struct Clients {
 
 /// What clients do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Workload {
     /// They write, read, rename and delete a few files.
     Files,
@@ -171,7 +171,6 @@ pub enum Workload {
 
 /// Which file changes are shown: each once, in the order of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct WatchFiles {
     /// Changes from this index on; without it, from now on.
     pub from: Option<Index>,
@@ -203,7 +202,6 @@ pub enum Question {
 
 /// How to move in virtual time, at the prompt.
 #[derive(Clone, Copy, PartialEq, Debug)]
-#[doc(hidden)]
 pub enum TimeTravel {
     /// Lets time pass: this much, or until interrupted.
     Play(Option<Duration>),
@@ -225,7 +223,6 @@ pub enum TimeTravel {
 
 /// A file command, and the server to ask: only this one, or any that answers.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct FileCall {
     /// The only server to ask, if the line has `at`.
     pub at: Option<OneServer>,
@@ -235,7 +232,6 @@ pub struct FileCall {
 
 /// A single server, as a line names it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum OneServer {
     /// The leader at the time when the statement runs.
     Leader,
@@ -245,7 +241,6 @@ pub enum OneServer {
 
 /// Which version or part of a file to read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub enum FileView {
     /// The whole current version.
     #[default]
@@ -263,7 +258,6 @@ pub enum FileView {
 
 /// The arguments of `load`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct Load {
     /// The path of the file on the host.
     pub path: String,
@@ -277,7 +271,6 @@ pub struct Load {
 
 /// Bytes, given inline or by a file on the host.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Content {
     /// The bytes themselves.
     Text(Vec<u8>),
@@ -295,7 +288,6 @@ impl Content {
 }
 
 /// Something that a statement refers to.
-#[doc(hidden)]
 pub enum Reference<'a> {
     /// A replicated file: its name, its uuid or the beginning of it.
     File(&'a mut String),
@@ -307,7 +299,6 @@ pub enum Reference<'a> {
 
 /// What a `wait` statement waits for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Wait {
     /// This much time.
     Time(Duration),
@@ -326,7 +317,6 @@ pub enum Wait {
 
 /// The value that `let` binds.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Binding {
     /// The uuid of the file that this loads.
     Load(Load),
@@ -338,7 +328,6 @@ pub enum Binding {
 
 /// What an `expect` statement asserts.
 #[derive(Clone, PartialEq, Debug)]
-#[doc(hidden)]
 pub enum Expectation {
     /// The cluster is in this state, or will be within some time; zero means now.
     State {
@@ -405,7 +394,6 @@ pub enum Expectation {
 
 /// A state of the cluster that may take time to reach.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum ClusterState {
     /// There is a leader that a majority follows: this one, if it is given.
     Leader(Option<ServerId>),
@@ -490,7 +478,6 @@ pub enum ClusterState {
 
 /// A comparison with a number, such as `<= 4`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct Bound {
     /// One of [`SIGNS`](Self::SIGNS).
     pub(crate) sign: &'static str,
@@ -574,7 +561,6 @@ impl ClusterState {
 
 /// The role or condition of a server, as expectations name it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Role {
     /// It follows a leader, or waits to hear from one.
     Follower,
@@ -592,7 +578,6 @@ pub enum Role {
 
 /// A setting of the cluster, allowed only at the top of a scenario.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Setting {
     /// The number of servers that found the cluster.
     Servers(u64),
@@ -617,7 +602,6 @@ pub struct Snapshots {
 
 /// The value of a variable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Value {
     /// The uuid of a file that was loaded.
     File(Uuid),
@@ -626,5 +610,4 @@ pub enum Value {
 }
 
 /// The variables by name. At most one per line of a scenario.
-#[doc(hidden)]
 pub type Variables = BTreeMap<String, Value>;

@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::expect::EXPECTATIONS;
 use super::keywords::{Keyword, SECTIONS, nearest};
 use super::*;
+use crate::internal::*;
 
 fn variables() -> Variables {
     let file = Value::File(Uuid::from_u128(0xf00d));

@@ -3,7 +3,8 @@
 
 use super::cursor::{Cursor, Result};
 use super::error::quoted;
-use super::{Statement, TimeTravel, value};
+use super::statement::{Statement, TimeTravel};
+use super::value;
 
 /// The most messages that one `step` delivers.
 const MAX_STEP: u64 = 100_000;

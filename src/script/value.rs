@@ -7,17 +7,17 @@ use std::time::Duration;
 use super::cursor::{Cursor, Result, Token};
 use super::error::quoted;
 use super::remark::{self, Remark};
-use super::{OneServer, Role};
+use super::statement::{OneServer, Role};
 
-pub use jangada_actors::text::{NORMAL, Percent, SLOW, Time};
+pub use jangada_actors::internal::text::{NORMAL, Percent, SLOW, Time};
 use jangada_actors::{Consistency, Servers};
-use jangada_raft::{Index, MAX_MEMBERS, ServerId};
+use jangada_raft::internal::MAX_MEMBERS;
+use jangada_raft::{Index, ServerId};
 use jangada_storage::DiskKind;
 
 /// The most clients that one statement starts.
 pub(crate) const MAX_CLIENTS: u64 = 32;
 /// The longest duration: a day. Deadlines computed from it cannot overflow.
-#[doc(hidden)]
 pub const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The most servers a scenario may ask for.
@@ -109,7 +109,6 @@ fn parse_probability(text: &str) -> Option<f64> {
 }
 
 /// Formats a number with its noun, as in `1 server` and `2 servers`.
-#[doc(hidden)]
 pub fn pluralize(number: usize, what: &str) -> String {
     if number == 1 { format!("1 {what}") } else { format!("{number} {what}s") }
 }
@@ -238,7 +237,6 @@ pub(crate) const CONSISTENCIES: [(&str, Consistency); 3] = [
 ];
 
 /// The kinds of disks, each with its word in the setting `disks`.
-#[doc(hidden)]
 pub const DISK_KINDS: [(&str, DiskKind); 2] =
     [("memory", DiskKind::Memory), ("simulated", DiskKind::Simulated)];
 

@@ -8,12 +8,14 @@ use jangada_raft::{Index, ServerId, Term};
 
 use super::cursor::{Cursor, Result};
 use super::error::quoted;
-use super::{Inquiry, ParseError, Question, Statement, Time, Variables, parse, value};
+use super::parse::parse;
+use super::statement::{Statement, Variables};
+use super::value::Time;
+use super::{Inquiry, ParseError, Question, value};
 
 /// A question and the moment it is about. Unlike [`Inquiry`], it can hold any question of the
 /// language.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct AnyInquiry {
     /// What to explain.
     pub question: AnyQuestion,
@@ -23,7 +25,6 @@ pub struct AnyInquiry {
 
 /// Any question of the language. [`Question`] is exhaustive, and cannot get another variant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum AnyQuestion {
     /// Why there is no leader that a majority follows.
     NoLeader,

@@ -64,7 +64,6 @@ pub enum MachineMismatch {
 }
 
 /// Where a disk keeps the name of its state machine.
-#[doc(hidden)]
 pub trait Label {
     /// The path of the disk, for error messages.
     fn path(&self) -> &Path;

@@ -51,6 +51,8 @@ mod directory;
 mod disk;
 mod error;
 mod fault;
+#[doc(hidden)]
+pub mod internal;
 mod label;
 mod lists;
 mod memory;
@@ -82,20 +84,12 @@ pub use fault::{DiskFault, DiskKind};
 pub use label::MachineMismatch;
 pub use memory::MemoryDisk;
 pub use salvage::Salvage;
-#[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
-pub use segments::log_recovery;
 pub use segments::{Identity, LogDumpLine, LogSummary};
 pub use server_disk::DiskUsage;
 pub use snapshots::Snapshot;
 
 // The items below serve the other crates of the workspace, and are not part of the public API.
-#[cfg(feature = "disk")]
-pub use directory::NEWEST_FORMAT;
-pub use label::Label;
-pub use lists::{ChunkWalk, is_list, list_id, listed, matches_id};
-pub use salvage::SalvageError;
-pub use server_disk::{ServerDisk, ServerDiskError};
+use label::Label;
 
 /// The maximum size of a snapshot chunk, in bytes.
 pub const MAX_CHUNK_BYTES: usize = 1 << 20;

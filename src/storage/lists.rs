@@ -18,13 +18,11 @@ use super::ChunkReader;
 const TAG: &[u8; 12] = b"jangada list";
 
 /// Returns whether this is the ID of a list.
-#[doc(hidden)]
 pub fn is_list(id: &ChunkId) -> bool {
     id.0.ends_with(TAG)
 }
 
 /// Returns the ID of the list with these bytes.
-#[doc(hidden)]
 pub fn list_id(bytes: &[u8]) -> ChunkId {
     let mut id = *blake3::hash(bytes).as_bytes();
     id[32 - TAG.len()..].copy_from_slice(TAG);
@@ -32,7 +30,6 @@ pub fn list_id(bytes: &[u8]) -> ChunkId {
 }
 
 /// Returns whether these are the bytes of the chunk or the list with this ID.
-#[doc(hidden)]
 pub fn matches_id(id: &ChunkId, bytes: &[u8]) -> bool {
     match is_list(id) {
         true => bytes.len().is_multiple_of(32) && list_id(bytes) == *id,
@@ -41,14 +38,12 @@ pub fn matches_id(id: &ChunkId, bytes: &[u8]) -> bool {
 }
 
 /// Returns the IDs in a list.
-#[doc(hidden)]
 pub fn listed(list: &[u8]) -> impl DoubleEndedIterator<Item = ChunkId> + ExactSizeIterator {
     list.as_chunks().0.iter().map(|id| ChunkId(*id))
 }
 
 /// Visits the chunks and the lists of a snapshot in order, each list before what is in it.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct ChunkWalk {
     /// The lists that were entered, each with the place of its next ID.
     path: Vec<(Arc<[ChunkId]>, usize)>,

@@ -7,7 +7,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::{Entries, Entry, Index, Payload, Position, Term};
 
 /// Payloads of at least this many bytes are not copied when runs are packed, because the content of

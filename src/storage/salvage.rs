@@ -38,7 +38,6 @@ pub struct Salvage {
 
 /// Why a disk cannot be salvaged; nothing was changed then.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum SalvageError {
     /// The server has not been stopped.
     #[error("it is running: stop it first, and every other server of its cluster")]

@@ -5,7 +5,8 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::{Entries, Index, PersistentState, Position, ServerId, Term, Time};
 use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
@@ -19,7 +20,6 @@ use super::simulated::{Faults, SimulatedDisk};
 use super::{DiskFault, DiskFiles, DiskKind, DiskSpeed, MemoryDisk, Storage, StorageError};
 
 /// The disk of one server in a sandbox, which outlives crashes of that server.
-#[doc(hidden)]
 pub enum ServerDisk {
     /// Plain memory, with the identity of its owner.
     Memory(MemoryDisk, Identity),
@@ -28,7 +28,6 @@ pub enum ServerDisk {
 }
 
 /// A simulated disk and the log on it.
-#[doc(hidden)]
 pub struct Simulated {
     pub(super) disk: SimulatedDisk,
     pub(super) identity: Identity,
@@ -42,7 +41,6 @@ type Opened = Result<Rc<RefCell<SegmentLog<SimulatedDisk>>>, StorageError>;
 
 /// Why an operation on a disk is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum ServerDiskError {
     /// The disk is plain memory.
     Memory,

@@ -5,7 +5,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::{ChunkId, Index, SnapshotMeta};
 
 use super::WriteId;

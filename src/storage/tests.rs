@@ -11,6 +11,7 @@ use super::disk::{Change, Disk, Outcome};
 use super::segments::SegmentLog;
 use super::simulated::SimulatedDisk;
 use super::*;
+use crate::internal::*;
 
 /// The state that a server would start from, its entries, and its snapshot.
 type State = (PersistentState, Entries, Option<Snapshot>);

@@ -7,7 +7,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use jangada_actors::{ClusterStatus, TraceEvent, TraceKind};
-use jangada_invariants::{EntryDigest, Fact};
+use jangada_invariants::internal::{EntryDigest, Fact};
 use jangada_raft::{Index, Message, RoleKind, ServerId, Term, Time};
 
 use crate::message::Sent;

@@ -7,11 +7,10 @@ use std::time::Duration;
 use actix_rt::{System, SystemRunner};
 use jangada_actors::{Clock, ClusterStatus, Condition, Consistency};
 use jangada_client::{Client, Endpoint, Options, ReadOptions, Status};
-use jangada_console::Transcript;
-use jangada_console::fleet::server_status;
+use jangada_console::internal::{Transcript, server_status};
 use jangada_lab::run::{Screen, Table};
 use jangada_raft::{Index, ServerId, Time};
-use jangada_script::{AnyInquiry, AnyQuestion, Statement, Variables};
+use jangada_script::internal::{AnyInquiry, AnyQuestion, Statement, Variables};
 
 use crate::chronicle::Chronicle;
 use crate::frame;
@@ -92,12 +91,12 @@ impl ClusterEngine {
             // A token is never sent in plain text to a cluster that was reached by TLS.
             let scheme = if endpoint.is_secure() { "https" } else { "http" };
             self.servers.retain(|id, _| members.iter().any(|member| member.id == id.0));
-            for member in members.iter().take(jangada_raft::MAX_MEMBERS) {
+            for member in members.iter().take(jangada_raft::internal::MAX_MEMBERS) {
                 self.servers.entry(ServerId(member.id)).or_default();
                 let address =
                     member.http.as_ref().filter(|_| !answered.contains_key(&ServerId(member.id)));
                 let endpoint = address.and_then(|http| format!("{scheme}://{http}").parse().ok());
-                let has_room = self.endpoints.len() < 4 * jangada_raft::MAX_MEMBERS;
+                let has_room = self.endpoints.len() < 4 * jangada_raft::internal::MAX_MEMBERS;
                 self.endpoints
                     .extend(endpoint.filter(|it| has_room && !self.endpoints.contains(it)));
             }
@@ -210,7 +209,9 @@ impl ClusterEngine {
     fn look(&mut self, line: &str, columns: Option<usize>) -> Result<Answer, String> {
         let (mut answer, transcript) = (self.show()?, Transcript::new(|| false));
         transcript.set_columns(columns);
-        match jangada_script::parse(line, &Variables::new()).map_err(|error| error.to_string())? {
+        match jangada_script::internal::parse(line, &Variables::new())
+            .map_err(|error| error.to_string())?
+        {
             None => {}
             Some(Statement::Status) => transcript.table(&Table::Status(self.status.clone())),
             Some(Statement::Members) => transcript.table(&Table::Members(self.status.clone())),

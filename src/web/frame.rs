@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jangada_actors::{ClusterStatus, Condition, LogLine, Membership, ServerStatus};
 use jangada_raft::{Index, PeerStatus, RoleKind, ServerId};
-use jangada_script::{AnyInquiry, AnyQuestion, NORMAL, SLOW, Time};
+use jangada_script::internal::{AnyInquiry, AnyQuestion, NORMAL, SLOW, Time};
 use jangada_storage::DiskSpeed;
 
 use crate::chronicle::{Chronicle, MAX_MESSAGES, Past, Violated};

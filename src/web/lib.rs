@@ -21,6 +21,8 @@ mod cluster;
 mod examples;
 mod figures;
 mod frame;
+#[doc(hidden)]
+pub mod internal;
 mod message;
 mod narration;
 mod protocol;
@@ -32,6 +34,5 @@ mod server;
 #[cfg(target_family = "wasm")]
 mod worker;
 
-pub use sandbox::talk::Talk;
 #[cfg(unix)]
 pub use server::{Server, Subject};

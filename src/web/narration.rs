@@ -8,7 +8,7 @@ use jangada_actors::{ServerStatus, TraceEvent, TraceKind};
 use jangada_raft::{
     AppendOutcome, Index, Message, RoleChangeReason, RoleKind, ServerId, Term, Time, VoteRefusal,
 };
-use jangada_script::pluralize;
+use jangada_script::internal::pluralize;
 
 use crate::chronicle::Past;
 use crate::figures as rule;

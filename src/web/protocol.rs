@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_console::{LineKind, Transcript};
+use jangada_console::internal::{LineKind, Transcript};
 use jangada_raft::{Index, ServerId, Term, Time};
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -109,7 +109,7 @@ pub(crate) struct LessonFile {
 #[derive(Serialize)]
 pub(crate) struct ListedLesson {
     #[serde(flatten)]
-    pub(crate) lesson: jangada_lab::lesson::Lesson,
+    pub(crate) lesson: jangada_lab::internal::lesson::Lesson,
     pub(crate) file: Option<String>,
     pub(crate) exam: Option<String>,
 }
@@ -158,7 +158,10 @@ impl Answer {
     }
 
     pub(crate) fn help_text(topic: Option<&str>) -> Result<String, String> {
-        topic.map_or_else(|| Ok(jangada_script::help()), jangada_script::help_for)
+        topic.map_or_else(
+            || Ok(jangada_script::internal::help()),
+            jangada_script::internal::help_for,
+        )
     }
 
     pub(crate) fn json(&self) -> String {

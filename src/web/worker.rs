@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
 
-use jangada_invariants::panic_message;
+use jangada_invariants::internal::panic_message;
 use serde::Deserialize;
 use serde_json::json;
 

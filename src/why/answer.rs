@@ -35,7 +35,6 @@ pub struct Answer {
 
 /// How the orders before a symptom were examined.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct Examined {
     /// How many orders were carried out.
     pub orders: usize,

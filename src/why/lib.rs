@@ -10,6 +10,8 @@
 mod answer;
 mod chain;
 mod entry;
+#[doc(hidden)]
+pub mod internal;
 mod leadership;
 mod phrase;
 mod recorded;
@@ -19,11 +21,3 @@ mod symptom;
 
 pub use answer::{Answer, Cause, Verdict};
 pub use chain::ChainLink;
-
-// For the other crates of the workspace: hidden, and not promised to programs.
-pub use answer::Examined;
-pub use chain::chain;
-pub use recorded::{compose_answer, explain_events, from_trace_alone};
-pub use run_log::{RunLog, TraceItem};
-pub use suspect::{Suspect, suspects};
-pub use symptom::{Observation, Reproduced, Symptom, observation_times};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jangada_actors::{Order, Servers};
 use jangada_raft::ServerId;
-use jangada_script::{Percent, Time, pluralize};
+use jangada_script::internal::{Percent, Time, pluralize};
 use jangada_storage::DiskFault;
 
 /// Describes what the orders of one step did, as a sentence without a full stop. `all` are the

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jangada_actors::TraceEvent;
 use jangada_raft::{Time, Timing};
-use jangada_script::{AnyInquiry, AnyQuestion};
+use jangada_script::internal::{AnyInquiry, AnyQuestion};
 
 use super::answer::{Answer, Verdict};
 use super::chain;
@@ -14,7 +14,6 @@ use super::symptom::{Observation, Symptom};
 
 /// Answers a question about the events that a single server has recorded. `timing` is the
 /// server's own.
-#[doc(hidden)]
 pub fn explain_events(events: &[TraceEvent], timing: Timing, inquiry: &AnyInquiry) -> Answer {
     let until = Time::default() + inquiry.at.unwrap_or(Duration::MAX);
     from_trace_alone(RunLog::of(events, until), timing, inquiry)
@@ -22,7 +21,6 @@ pub fn explain_events(events: &[TraceEvent], timing: Timing, inquiry: &AnyInquir
 
 /// Answers a question from the records of a run. No cause is named: only a replay could confirm
 /// one.
-#[doc(hidden)]
 pub fn from_trace_alone(run_log: RunLog, timing: Timing, inquiry: &AnyInquiry) -> Answer {
     if let AnyQuestion::NotCommitted(_) | AnyQuestion::Overwritten(..) = inquiry.question {
         return Answer::not_true(
@@ -41,7 +39,6 @@ pub fn from_trace_alone(run_log: RunLog, timing: Timing, inquiry: &AnyInquiry) -
 
 /// Returns the answer about a run of which this was observed, with the cause that a replay of the
 /// same orders has confirmed, if any.
-#[doc(hidden)]
 pub fn compose_answer(
     symptom: Symptom,
     confirmed: Option<Answer>,

@@ -3,19 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use jangada_actors::{Intervention, Order, Servers, TraceEvent, TraceKind};
-use jangada_invariants::Fact;
+use jangada_actors::internal::Intervention;
+use jangada_actors::{Order, Servers, TraceEvent, TraceKind};
+use jangada_invariants::internal::Fact;
 use jangada_raft::{
     Configuration, HandoverReason, Index, Message, Node, Position, RoleChangeReason, RoleKind,
     ServerId, Term, Time,
 };
-use jangada_script::{Statement, Variables};
+use jangada_script::internal::{Statement, Variables};
 
 use super::entry::EntryWatch;
 
 /// What a run reports while it goes on.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub enum TraceItem<'a> {
     /// This step of the timeline begins.
     Step(usize),
@@ -26,7 +26,6 @@ pub enum TraceItem<'a> {
 /// Everything that was recorded, in order. At most [`RunLog::MAX`] events and as many messages are
 /// kept; the oldest are dropped.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct RunLog {
     /// Everything but messages.
     events: VecDeque<Record<Event>>,
@@ -402,7 +401,7 @@ impl RunLog {
     }
 
     fn order(&mut self, at: Time, text: &str) {
-        let mut order = match jangada_script::parse(text, &Variables::new()) {
+        let mut order = match jangada_script::internal::parse(text, &Variables::new()) {
             Ok(Some(Statement::Order(order))) => order,
             Ok(Some(Statement::Intervene(order))) => {
                 return self.add_event(at, Event::Intervened { order, refused: false });

@@ -1,7 +1,8 @@
 //! A suspect is a step of a run that gave orders, and so may have caused a symptom. This module
 //! finds the suspects, and tells which of them could do harm and how long each was in force.
 
-use jangada_actors::{Intervention, MessageAction, MessageChoice, Order, Servers, TimerAction};
+use jangada_actors::internal::{Intervention, MessageAction, MessageChoice, TimerAction};
+use jangada_actors::{Order, Servers};
 use jangada_raft::Time;
 use jangada_storage::DiskFault;
 
@@ -9,7 +10,6 @@ use super::run_log::{Event, Record, RunLog};
 
 /// A step whose orders were carried out.
 #[derive(Clone, PartialEq, Debug)]
-#[doc(hidden)]
 pub struct Suspect {
     /// Its index in the timeline.
     pub step: usize,
@@ -28,7 +28,6 @@ pub struct Suspect {
 
 /// Returns the steps that gave orders before this sequence number, oldest first, and the steps
 /// whose orders were all refused.
-#[doc(hidden)]
 pub fn suspects(run_log: &RunLog, before: u64) -> (Vec<Suspect>, Vec<usize>) {
     let mut suspects: Vec<Suspect> = Vec::new();
     let mut refused = Vec::new();
@@ -254,7 +253,7 @@ fn covers(later: &Servers, fault: &Servers) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::TraceItem;
+    use crate::run_log::TraceItem;
 
     /// A line with `<->` gives two orders, and so does the line that undoes it.
     #[test]

@@ -7,7 +7,7 @@ use jangada_actors::{ClusterStatus, ServerStatus};
 use jangada_raft::{
     Index, Message, Position, RoleChangeReason, RoleKind, ServerId, Term, Time, Timing, VoteRefusal,
 };
-use jangada_script::AnyQuestion;
+use jangada_script::internal::AnyQuestion;
 
 use super::leadership::Leadership;
 use super::phrase::list;
@@ -15,7 +15,6 @@ use super::run_log::{Event, MessageStatus, Record, RunLog};
 
 /// A fact about a run whose cause is asked for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Symptom {
     /// There is no leader that a majority follows.
     NoLeader {
@@ -86,7 +85,6 @@ pub enum Symptom {
 
 /// How a leader stops leading.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Loss {
     /// Its process ended in this way.
     Ended(String),
@@ -106,7 +104,6 @@ impl Loss {
 }
 
 /// What was observed of a run up to some moment.
-#[doc(hidden)]
 pub struct Observation {
     /// The events and messages.
     pub run_log: RunLog,
@@ -118,7 +115,6 @@ pub struct Observation {
 
 /// Whether another run has the same symptom.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Reproduced {
     /// The symptom occurs there too.
     Yes,
@@ -143,7 +139,6 @@ const KEPT: &str = "in the last part of the run; the rest is too far back, ask w
 
 /// Returns when to observe the servers, to find out whether `question` has a symptom at this
 /// moment.
-#[doc(hidden)]
 pub fn observation_times(question: AnyQuestion, at: Time) -> Vec<Time> {
     match question {
         AnyQuestion::NotCommitted(_) => AGES.iter().map(|age| before(at, *age)).collect(),

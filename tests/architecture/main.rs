@@ -2,6 +2,7 @@
 
 mod crates;
 mod dependencies;
+mod internal;
 mod links;
 mod rooms;
 
@@ -100,8 +101,12 @@ const SIDE_EFFECTS: &[&str] = &[
 const MAX_FILE_LINES: usize = 1000;
 
 /// So no flag, setting, variable or message of a server leads to a bug of the museum.
-const MAY_SWITCH_BUGS: [&str; 3] =
-    ["museum/lib", "actors/sandbox/virtual_time", "actors/supervisor/interventions"];
+const MAY_SWITCH_BUGS: [&str; 4] = [
+    "museum/run",
+    "museum/internal",
+    "actors/sandbox/virtual_time",
+    "actors/supervisor/interventions",
+];
 
 #[test]
 fn sources_follow_the_rules() {
@@ -119,11 +124,11 @@ fn rules_detect_violations() {
     assert_eq!(faults("raft", "if is_on(Bug::A) && late {\n}"), 0);
     assert_eq!(faults("raft", "if late && !is_on(Bug::A) {\n}"), 1);
     assert_eq!(faults("raft", "let index = if is_on(Bug::A) { 0 } else { last };"), 1);
-    assert_eq!(faults("actors/server/calls", "use jangada_files::renews;"), 1);
+    assert_eq!(faults("actors/server/calls", "use jangada_files::internal::renews;"), 1);
     assert_eq!(faults("actors/supervisor/mod", "use super::files::Client;"), 1);
     assert_eq!(faults("actors/state_machine/actor/mod", "use crate::files::Client;"), 1);
     assert_eq!(faults("actors/state_machine/actor/mod", "machine.file_store();"), 1);
-    assert_eq!(faults("actors/files/upkeep", "use jangada_files::renews;"), 0);
+    assert_eq!(faults("actors/files/upkeep", "use jangada_files::internal::renews;"), 0);
     assert_eq!(faults("storage/log", "use std::fs;"), 1);
     assert_eq!(faults("storage/directory/folder", "use std::fs;"), 0);
     assert_eq!(faults("files", "#[expect(dead_code)]\nfn f() {}"), 1);

@@ -98,11 +98,11 @@ pub(crate) fn has_times(cluster: &Cluster) -> bool {
 pub(crate) fn assert_clients_cannot_raise(cluster: &Cluster) {
     let command = files::Command::Delete { file: String::new() };
     let request = files::Request { session: 0, serial: 1, acknowledged: 1, command }.encode(b"");
-    let timed = jangada_files::timed(request, files::Timestamp::from_nanos(0));
+    let timed = jangada_files::internal::timed(request, files::Timestamp::from_nanos(0));
     with_runtime(async {
         let client = connect(cluster).await.state_machine_client();
         client.set_timeout(PATIENCE);
-        for payload in [jangada_files::raise_level(FeatureLevel::NEWEST), timed] {
+        for payload in [jangada_files::internal::raise_level(FeatureLevel::NEWEST), timed] {
             let answer = loop {
                 match client.propose(payload.clone()).await {
                     Ok(response) => break Answer::decode(&response.answer),

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use jangada_script::{Variables, parse};
+use jangada_script::internal::{Variables, parse};
 
 use crate::facts::golden;
 

@@ -15,8 +15,8 @@ use jangada::replay::Timeline;
 use jangada::script::{Inquiry, Scenario};
 use jangada::sim::{World, WorldOptions};
 use jangada::why::{Answer, Verdict, explain};
-use jangada_lab::why::explain_unless;
-use jangada_script::AnyInquiry;
+use jangada_lab::internal::explain_unless;
+use jangada_script::internal::AnyInquiry;
 
 /// Returns the run of a scenario, and when it ends.
 fn run(scenario: &str) -> (Timeline, Time) {

@@ -13,9 +13,11 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_net::{CallError, Request, Response};
-use jangada_raft::{MachineName, Refusal, ServerId, majority};
+use jangada_raft::internal::majority;
+use jangada_raft::{MachineName, Refusal, ServerId};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::oneshot;

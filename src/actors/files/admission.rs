@@ -7,9 +7,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_files::{
-    FeatureLevel, Timestamp, close_session, keeps_time, open_session, renews, timed, with_cluster,
-};
+use jangada_files::internal::{keeps_time, renews, timed, with_cluster};
+use jangada_files::{FeatureLevel, Timestamp, close_session, open_session};
 use jangada_raft::{Entries, Payload, RoleKind};
 use uuid::Uuid;
 

@@ -16,9 +16,11 @@
 
 use std::collections::BTreeSet;
 
-use jangada_files::{FileStore, Sample, begins_snapshot, sample_of};
+use jangada_files::FileStore;
+use jangada_files::internal::{Sample, begins_snapshot, sample_of};
 use jangada_raft::{Entries, Index, MachineName, Payload};
-use jangada_storage::{ChunkWalk, MachineMismatch, Storage, is_list};
+use jangada_storage::internal::{ChunkWalk, is_list};
+use jangada_storage::{MachineMismatch, Storage};
 
 use crate::machine::{StateMachine, restorable_snapshot};
 use crate::sandbox::StartError;
@@ -145,7 +147,6 @@ pub(crate) fn name_of(machine: &dyn StateMachine) -> Result<Option<MachineName>,
 ///
 /// # Errors
 /// If it is another machine's, or if a named machine cannot know that it is not.
-#[doc(hidden)]
 pub fn claim_disk(storage: &dyn Storage, runs: MachineName) -> Result<(), MachineMismatch> {
     let Some(label) = storage.label() else { return Ok(()) };
     let path = label.path();

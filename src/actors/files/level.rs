@@ -8,7 +8,8 @@ use std::cell::{Cell, OnceCell};
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use jangada_files::{FeatureLevel, open_session, open_session_at, raise_level, raised_level};
+use jangada_files::internal::{open_session_at, raise_level, raised_level};
+use jangada_files::{FeatureLevel, open_session};
 
 /// What a file server knows about the feature level of its cluster.
 #[derive(Default)]

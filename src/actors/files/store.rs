@@ -7,7 +7,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use jangada_files::{Answer, ChunkStore, ContentHash, FileStore};
 use jangada_raft::{ChunkId, Index, MachineName, Time};
-use jangada_storage::{ChunkReader, list_id};
+use jangada_storage::ChunkReader;
+use jangada_storage::internal::list_id;
 
 use crate::machine::{StateMachine, StateRestorer, StateSnapshot};
 

@@ -7,12 +7,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_files::{
-    Answer, ChangeKind, Command, FileStore, LoggedRequest, awaited_turn, expire_multiparts,
-    reports_ages, request_of, timed,
+use jangada_files::internal::{
+    LoggedRequest, awaited_turn, expire_multiparts, reports_ages, request_of, timed,
 };
-use jangada_invariants::LockFact;
-use jangada_museum::{Bug, is_on};
+use jangada_files::{Answer, ChangeKind, Command, FileStore};
+use jangada_invariants::internal::LockFact;
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::{Entry, Index, Payload, RoleKind, Term, Time};
 
 use super::locks::{Countdown, Moment, Waiters, lock_events};

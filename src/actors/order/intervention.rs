@@ -15,7 +15,6 @@ use super::text::Time;
 /// An order that needs the network, the timers or the code of all servers in one process. It is a
 /// line of the trace, but no [`Event`](crate::Event).
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Intervention {
     /// Switches off what the paper does not have: pre-vote, check-quorum with its stickiness,
     /// leases and fast failover.
@@ -51,7 +50,6 @@ pub enum Intervention {
 
 /// What is done to election timers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum TimerAction {
     /// They do not run out by themselves, not even after a restart.
     Hold,
@@ -63,7 +61,6 @@ pub enum TimerAction {
 
 /// The links from one side to the other, and perhaps back.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct LinkSet {
     /// The senders.
     pub from: Servers,
@@ -75,7 +72,6 @@ pub struct LinkSet {
 
 /// What a link carries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct Rate {
     /// The bandwidth, which the link's two connections share.
     pub bits_per_second: NonZeroU64,
@@ -85,7 +81,6 @@ pub struct Rate {
 
 /// What an intervention does to a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum MessageAction {
     /// The message is lost.
     Drop,
@@ -101,7 +96,6 @@ pub enum MessageAction {
 
 /// The messages that an intervention applies to.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum MessageChoice {
     /// The message in flight with this number.
     Number(u64),
@@ -113,7 +107,6 @@ pub enum MessageChoice {
 
 /// Selects messages by their kind and their link.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct MessageFilter {
     /// One of [`MESSAGE_KINDS`].
     pub kind: &'static str,
@@ -124,7 +117,6 @@ pub struct MessageFilter {
 }
 
 /// The kinds of messages: any, those of the trace, and `AppendEntries` without and with entries.
-#[doc(hidden)]
 pub const MESSAGE_KINDS: [&str; 16] = [
     "message",
     "RequestVote",

@@ -4,7 +4,6 @@
 
 mod error;
 mod intervention;
-#[doc(hidden)]
 pub mod text;
 
 use std::time::Duration;

@@ -111,7 +111,6 @@ pub fn write_order(f: &mut Formatter<'_>, order: &Order, arrow: &str) -> fmt::Re
 }
 
 /// Formats a latency, with zero as `fast`.
-#[doc(hidden)]
 pub fn format_latency(latency: Duration) -> String {
     if latency.is_zero() { "fast".to_owned() } else { Time(latency).to_string() }
 }

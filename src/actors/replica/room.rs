@@ -2,7 +2,7 @@
 //! before it is sent. It goes by the room that each server has last reported (`server/room.rs`).
 
 use jangada_files::{ByteSize, CHUNK_BYTES};
-use jangada_net::Room;
+use jangada_net::internal::Room;
 use jangada_raft::ServerId;
 
 use super::ReplicaHandle;

@@ -12,8 +12,10 @@ use std::rc::Rc;
 
 use actix::{Actor, Addr};
 use bytes::Bytes;
-use jangada_invariants::{Monitor, Violation};
-use jangada_raft::{Index, MAX_MEMBERS, ServerId};
+use jangada_invariants::Violation;
+use jangada_invariants::internal::Monitor;
+use jangada_raft::internal::MAX_MEMBERS;
+use jangada_raft::{Index, ServerId};
 use jangada_storage::DiskKind;
 
 pub use options::{SandboxOptions, StartError};

@@ -5,7 +5,8 @@ use std::io::Write;
 use std::rc::Rc;
 
 use jangada_files::{FeatureLevel, FileStore};
-use jangada_raft::{MAX_MEMBERS, TimingError};
+use jangada_raft::TimingError;
+use jangada_raft::internal::MAX_MEMBERS;
 use jangada_storage::DiskKind;
 
 use crate::machine::{StateMachine, StateMachineFactory};

@@ -8,8 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
 use actix_rt::SystemRunner;
-use jangada_museum::{Bug, replace_bug_of_run};
-use jangada_net::lock;
+use jangada_museum::Bug;
+use jangada_museum::internal::replace_bug_of_run;
+use jangada_net::internal::lock;
 
 use crate::caller::check_outside_runtime;
 
@@ -17,7 +18,6 @@ use crate::caller::check_outside_runtime;
 /// still between two calls. Dividing a run into several calls does not change it: tokio polls the
 /// future of `block_on` before the tasks that are ready, so the tasks run in the same order whether
 /// it stops there or not.
-#[doc(hidden)]
 pub struct VirtualTime {
     system: SystemRunner,
     idle: Arc<Mutex<IdleState>>,

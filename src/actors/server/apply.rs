@@ -4,7 +4,8 @@
 //! a follower collects committed entries before it applies them, if more are on their way.
 
 use actix::prelude::{Context, Handler};
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::{Index, RoleKind};
 
 use super::Server;

@@ -17,7 +17,8 @@ use std::time::Duration;
 
 use actix::prelude::{Context, Handler};
 use jangada_net::Audit;
-use jangada_raft::{Index, RoleKind, ServerId, Time, majority};
+use jangada_raft::internal::majority;
+use jangada_raft::{Index, RoleKind, ServerId, Time};
 use jangada_storage::StorageError;
 
 use super::Server;

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use actix::Addr;
-use jangada_net::{CallError, lock};
+use jangada_net::CallError;
+use jangada_net::internal::lock;
 use jangada_raft::Refusal;
 
 use super::Server;

@@ -4,8 +4,9 @@
 
 use std::sync::Arc;
 
-use jangada_invariants::{EntryDigest, Fact};
-use jangada_museum::{Bug, is_on};
+use jangada_invariants::internal::{EntryDigest, Fact};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_net::{Attachment, CallError};
 use jangada_raft::{
     Configuration, Effect, Entries, Entry, Index, Payload, Position, Refusal, RoleKind, ServerId,

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use actix::prelude::{Actor, Addr, AsyncContext, Context};
 use jangada_invariants::blackbox::BlackBox;
-use jangada_invariants::{DiskState, EntryDigest, Fact};
-use jangada_museum::{Bug, is_on};
+use jangada_invariants::internal::{DiskState, EntryDigest, Fact};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::{Index, Node, Options, PersistentState, ServerId, Ticket};
 use jangada_storage::{Durable, Recovered, Storage};
 use rand::Rng;

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_net::{Attachment, Audit, Room};
+use jangada_net::internal::Room;
+use jangada_net::{Attachment, Audit};
 use jangada_raft::{Configuration, Index, MachineName, Message, ServerId};
 use jangada_storage::StorageError;
 use uuid::Uuid;

@@ -32,9 +32,10 @@ use std::sync::Arc;
 
 use actix::prelude::{Actor, ActorContext, Addr, Context, Handler};
 use bytes::Bytes;
-use jangada_invariants::Fact;
-use jangada_invariants::blackbox::{BlackBox, Payloads};
-use jangada_museum::{Bug, is_on};
+use jangada_invariants::blackbox::BlackBox;
+use jangada_invariants::internal::{Fact, Payloads};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_net::Attachment;
 use jangada_raft::{Effect, EntryMeta, Index, Input, Message, Node, ServerId, Ticket, Time};
 use jangada_storage::{Durable, Storage, StorageError, WriteId};
@@ -97,7 +98,7 @@ pub struct Server {
     /// Makes the decisions that depend on what a command means.
     admission: Box<dyn Admission>,
     /// What a typed machine shares with its server.
-    controls: Option<Arc<dyn crate::MachineControls>>,
+    controls: Option<Arc<dyn crate::state_machine::MachineControls>>,
     call_queue: Arc<CallQueue>,
     /// Replies to writes whose entries have not been handed to the state machine yet, by ascending
     /// index. New writes are refused when these and the unapplied ones are too many.

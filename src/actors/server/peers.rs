@@ -3,7 +3,7 @@
 //! them.
 
 use actix::prelude::{Addr, AsyncContext, Context, Handler};
-use jangada_invariants::Fact;
+use jangada_invariants::internal::Fact;
 use jangada_net::Attachment;
 use jangada_raft::{
     AppendEntries, AppendEntriesReply, Input, Message, RequestVote, RequestVoteReply, ServerId,

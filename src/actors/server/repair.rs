@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use jangada_net::Audit;
 use jangada_raft::{ChunkId, Input, RoleKind, ServerId, SnapshotPart, Time};
-use jangada_storage::{is_list, list_id};
+use jangada_storage::internal::{is_list, list_id};
 
 use super::{InputData, Server};
 use crate::event::EventKind;

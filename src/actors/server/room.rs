@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use jangada_net::Room;
+use jangada_net::internal::Room;
 use jangada_raft::{Configuration, Index, RoleKind, ServerId, Time};
 
 use super::Server;

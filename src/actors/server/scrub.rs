@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jangada_raft::{ChunkId, Time};
-use jangada_storage::{MAX_CHUNK_BYTES, Storage, is_list};
+use jangada_storage::internal::is_list;
+use jangada_storage::{MAX_CHUNK_BYTES, Storage};
 
 use super::Server;
 

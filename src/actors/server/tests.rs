@@ -14,7 +14,8 @@ use jangada_raft::{
     Options, PersistentState, Position, RequestVote, RequestVoteReply, RoleKind, Round, ServerId,
     Status, Term,
 };
-use jangada_storage::{DiskKind, Identity, ServerDisk, StorageError};
+use jangada_storage::internal::ServerDisk;
+use jangada_storage::{DiskKind, Identity, StorageError};
 use uuid::Uuid;
 
 use super::{Launch, Links, Server, SnapshotPolicy, launch};

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use jangada_raft::ChunkId;
-use jangada_storage::{ChunkWalk, ChunkWrite, Storage, is_list, listed};
+use jangada_storage::internal::{ChunkWalk, is_list, listed};
+use jangada_storage::{ChunkWrite, Storage};
 
 /// No further list is requested while this many chunks are known to be missing.
 const LOOKAHEAD: usize = 1024;

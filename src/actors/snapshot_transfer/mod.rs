@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_raft::{ChunkId, Fetched, Position, SnapshotMeta, SnapshotPart, Time};
-use jangada_storage::{ChunkWrite, Snapshot, Storage, is_list, matches_id};
+use jangada_storage::internal::{is_list, matches_id};
+use jangada_storage::{ChunkWrite, Snapshot, Storage};
 use serde::{Deserialize, Serialize};
 
 use missing::Missing;

@@ -1,7 +1,8 @@
 //! Tests of downloading a snapshot, in which the test plays the sender.
 
 use jangada_raft::{Configuration, Index, PersistentState, ServerId, Term};
-use jangada_storage::{DiskKind, Identity, ServerDisk, list_id};
+use jangada_storage::internal::{ServerDisk, list_id};
+use jangada_storage::{DiskKind, Identity};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 

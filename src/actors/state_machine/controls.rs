@@ -10,7 +10,6 @@ use jangada_raft::{Index, ServerId};
 use crate::clock::Timestamp;
 
 /// Prepares the entries of a machine, and says what it waits for. No method blocks.
-#[doc(hidden)]
 pub trait MachineControls: Send + Sync {
     /// Turns a client's command into what a leader proposes. `date` reads the leader's clock.
     fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes;
@@ -27,7 +26,6 @@ pub trait MachineControls: Send + Sync {
 ///
 /// While the gate is closed, the server votes and replicates. But it takes no command, answers no
 /// query, takes no snapshot, and has no part in the comparison of states. Once open, it stays open.
-#[doc(hidden)]
 pub trait Gate: Send + Sync {
     /// Whether the server may serve.
     fn is_open(&self) -> bool;

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use jangada_invariants::Fact;
+use jangada_invariants::internal::Fact;
 use jangada_raft::Time;
-use jangada_storage::{DiskFault, ServerDiskError};
+use jangada_storage::DiskFault;
+use jangada_storage::internal::ServerDiskError;
 
 use super::Supervisor;
 use super::hosts::Host;

@@ -4,9 +4,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_invariants::Fact;
+use jangada_invariants::internal::Fact;
 use jangada_raft::{PersistentState, ServerId};
-use jangada_storage::{Identity, SalvageError, ServerDisk, StorageError};
+use jangada_storage::internal::{SalvageError, ServerDisk};
+use jangada_storage::{Identity, StorageError};
 use uuid::Uuid;
 
 use super::Supervisor;

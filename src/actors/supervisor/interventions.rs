@@ -15,7 +15,8 @@ use crate::clock::LocalClock;
 use crate::messages::{BacksLease, ByHand};
 use crate::network::InFlight;
 use crate::order::{Intervention, Meant, OrderError, Servers, TimerAction};
-use crate::{Recorder, StateMachine, TraceKind, VirtualTime};
+use crate::sandbox::VirtualTime;
+use crate::{Recorder, StateMachine, TraceKind};
 
 /// Makes the state machine that a server starts with.
 type ChooseMachine = Rc<dyn Fn(ServerId) -> Box<dyn StateMachine>>;
@@ -115,10 +116,12 @@ impl Supervisor {
                 self.tell_all(&ByHand::SetOptions(self.options.raft.clone()));
             }
             Intervention::Bug(bug) => {
-                if bug.is_some() && !jangada_museum::is_available(VirtualTime::is_driven()) {
+                if bug.is_some()
+                    && !jangada_museum::internal::is_available(VirtualTime::is_driven())
+                {
                     return Err(OrderError::NoMuseum);
                 }
-                jangada_museum::replace_bug_of_run(bug);
+                jangada_museum::internal::replace_bug_of_run(bug);
                 self.staging.borrow_mut().bug = bug;
                 if bug == Some(Bug::TimersDrawnAlike) {
                     // The servers drew their first timeouts before any order.

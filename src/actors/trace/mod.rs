@@ -13,7 +13,8 @@ mod tests;
 use std::fmt::{self, Write};
 use std::str::FromStr;
 
-use jangada_raft::{Seconds, Time};
+use jangada_raft::Time;
+use jangada_raft::internal::Seconds;
 use serde::{Deserialize, Serialize};
 
 pub use self::kind::TraceKind;

@@ -16,10 +16,11 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 
 use clap::Args;
-use jangada::daemon::config::toml_string;
 use jangada::net::Role;
-use jangada::net::tls::{Authority, Validity, is_host};
+use jangada::net::tls::{Authority, Validity};
 use jangada::raft::ServerId;
+use jangada_daemon::internal::toml_string;
+use jangada_net::internal::is_host;
 use uuid::Uuid;
 
 use super::folder::Shape;

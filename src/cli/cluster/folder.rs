@@ -16,12 +16,13 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
-use jangada::daemon::config::{Config, Layers, Settings, toml_string};
+use jangada::daemon::config::{Config, Layers, Settings};
 use jangada::daemon::server_ids;
 use jangada::net::Role;
 use jangada::net::tls::{Authority, CertError, Validity};
 use jangada::raft::ServerId;
-use jangada_console::fleet::{ServerFolder, init_server};
+use jangada_console::internal::{ServerFolder, init_server};
+use jangada_daemon::internal::toml_string;
 use uuid::Uuid;
 
 use super::{DEFAULT_PORT, PEER_PORT_OFFSET, Result, S3_PORT_OFFSET, at, joined, s3, say};

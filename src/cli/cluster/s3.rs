@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use jangada::client::{AccessKey, Client, Error, KeyRequest, Options};
-use jangada::daemon::config::toml_string;
-use jangada_console::fleet::ServerFolder;
+use jangada_console::internal::ServerFolder;
+use jangada_daemon::internal::toml_string;
 use tempfile::NamedTempFile;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;

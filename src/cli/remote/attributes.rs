@@ -9,7 +9,7 @@ use std::path::Path;
 use clap::Args;
 use jangada::client::PutOptions;
 use jangada::files::{Attributes, Timestamp};
-use jangada_client::api::attributes::parse_type;
+use jangada_client::internal::api::attributes::parse_type;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, futimens, utimensat};
 
 use super::Failure;

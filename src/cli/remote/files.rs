@@ -12,7 +12,7 @@ use jangada::client::{
     Client, Content, Error, FileDetails, ListPage, Precondition, PutOptions, Refusal,
 };
 use jangada::files::{MAX_FOLDER, Timestamp, escape_control};
-use jangada_client::api::attributes::{format_mode, format_time};
+use jangada_client::internal::api::attributes::{format_mode, format_time};
 use serde_json::json;
 
 use super::failure::Failure;

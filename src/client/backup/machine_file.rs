@@ -52,13 +52,11 @@ pub struct MachineSource {
 }
 
 /// Makes the frames of a backup.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct FrameWriter(blake3::Hasher);
 
 /// Takes a backup in pieces of any size, and returns its frames once they are checked. An error
 /// says what is wrong with "it".
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct FrameReader {
     unread: BytesMut,

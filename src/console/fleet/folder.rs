@@ -13,11 +13,10 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use jangada_daemon::config::toml_string;
+use jangada_daemon::internal::toml_string;
 use jangada_raft::ServerId;
 
 /// The files of a server that is run by a scenario, a benchmark or `jangada cluster`.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct ServerFolder {
     id: ServerId,

@@ -19,7 +19,6 @@ use socket2::{Domain, Socket, Type};
 /// On Linux, the system assigns the port to nobody else while this value lives, so the server finds
 /// it free after a restart, too. Other systems would not let the server listen on a port that is
 /// held, so there it is only known to have been free.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct ReservedPort {
     address: SocketAddr,
@@ -44,7 +43,6 @@ impl ReservedPort {
 
 /// Creates the data directory of a founding server by running `PROGRAM init`, so that the directory
 /// has the format of the program that will serve it. `voters` is a list such as `1,2,3`.
-#[doc(hidden)]
 pub fn init_server(
     program: &Path,
     number: u64,
@@ -63,7 +61,6 @@ pub fn init_server(
 
 /// A child process. Dropping it kills the process and waits for its end, unless it is
 /// [detached](Self::detached).
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct ChildProcess {
     child: Child,

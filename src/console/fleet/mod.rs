@@ -12,21 +12,16 @@
 //! it has been paused for 2 s.
 
 mod connections;
-mod folder;
-mod launcher;
+pub(crate) mod folder;
+pub(crate) mod launcher;
 mod local;
 mod orders;
 mod process;
 mod remote;
 mod unsupported;
-mod view;
+pub(crate) mod view;
 
 pub use connections::Credentials;
 pub use local::{LocalCluster, LocalClusterOptions};
 pub use remote::{RemoteCluster, RemoteClusterOptions};
 pub use unsupported::unsupported_lines;
-
-// For the other crates of the workspace: hidden, and not promised to programs.
-pub use folder::ServerFolder;
-pub use launcher::{ChildProcess, ReservedPort, init_server};
-pub use view::server as server_status;

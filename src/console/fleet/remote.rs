@@ -12,7 +12,8 @@ use jangada_lab::run::Cluster;
 use jangada_net::tls::{Tls, TlsFiles};
 use jangada_net::{Role, Security};
 use jangada_raft::{Index, ServerId};
-use jangada_script::{AnyInquiry, AnyQuestion, Inquiry, Snapshots};
+use jangada_script::internal::{AnyInquiry, AnyQuestion};
+use jangada_script::{Inquiry, Snapshots};
 use uuid::Uuid;
 
 use super::connections::{Connections, Credentials, process_error};

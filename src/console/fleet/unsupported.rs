@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use jangada_actors::Order;
-use jangada_lab::run::{ONLY_IN_A_SANDBOX, read_scenario};
-use jangada_script::{MAX_BYTES, Scenario, Setting, Statement, Variables, parse};
+use jangada_lab::internal::ONLY_IN_A_SANDBOX;
+use jangada_lab::run::read_scenario;
+use jangada_script::Scenario;
+use jangada_script::internal::{MAX_BYTES, Setting, Statement, Variables, parse};
 use jangada_storage::DiskKind;
 
 /// The most levels of nested `submit` that are checked.

@@ -7,7 +7,6 @@ use jangada_raft::{
 };
 
 /// The status of a server, from what it last reported.
-#[doc(hidden)]
 pub fn server(id: ServerId, condition: Condition, status: Option<&Status>) -> ServerStatus {
     let mut server = ServerStatus::new(id, condition);
     let Some(status) = status else { return server };

@@ -7,7 +7,8 @@ use jangada_machine::Machine;
 use serde::{Deserialize, Serialize};
 
 use super::*;
-use crate::{LineKind, Session, Transcript};
+use crate::transcript::{LineKind, Transcript};
+use crate::virtual_session::Session;
 
 #[derive(Default, Serialize, Deserialize)]
 struct Bank {

@@ -11,7 +11,7 @@ use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, VARY};
 use actix_web::rt::task::JoinHandle;
 use bytes::Bytes;
 use jangada_actors::{Client, ClientResponse};
-use jangada_client::api::blocks::{BLOCK_BYTES, Blocks};
+use jangada_client::internal::api::blocks::{BLOCK_BYTES, Blocks};
 use jangada_files::{Answer, CHUNK_BYTES, Query};
 use jangada_host::internal::{InFlight, MemoryPermits, PAGE_BYTES};
 use uuid::Uuid;
@@ -221,7 +221,7 @@ mod tests {
 
     use crate::api::testing;
     use jangada_actors::{ClockKind, Sandbox, SandboxOptions, run};
-    use jangada_client::api::blocks::MEDIA_TYPE;
+    use jangada_client::internal::api::blocks::MEDIA_TYPE;
     use jangada_files::{FileName, FileStore, HistoryLimits};
 
     /// A busy cluster discards old versions of a file within seconds.

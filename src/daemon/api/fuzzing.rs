@@ -1,6 +1,6 @@
 //! Parses arbitrary bytes as parts of a request, for `fuzz/` and for property tests.
 
-use jangada_client::api::{ChangeMembers, Names, NewLimits, Parts, etag};
+use jangada_client::internal::api::{ChangeMembers, Names, NewLimits, Parts, etag};
 use jangada_files::FileName;
 use jangada_host::internal::{
     AdminParameters, Details, HandOver, Problem, Versions, Why, find_cluster_route, parse_json,
@@ -33,7 +33,7 @@ pub fn http_path(data: &[u8]) {
     }
     if let Ok(name) = router::decode_name(path) {
         assert_eq!(
-            router::decode_name(&jangada_client::api::encode(name.as_str())).ok(),
+            router::decode_name(&jangada_client::internal::api::encode(name.as_str())).ok(),
             Some(name)
         );
     }

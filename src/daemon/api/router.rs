@@ -4,7 +4,7 @@
 use std::sync::LazyLock;
 
 use actix_web::http::header::ALLOW;
-use jangada_client::api::{FILES, KEYS, LOCKS, UPLOAD};
+use jangada_client::internal::api::{FILES, KEYS, LOCKS, UPLOAD};
 use jangada_files::{FileName, Multipart, NameError};
 use jangada_host::internal::{Code, Problem, Route, choose_by_method, percent_decode, query};
 use serde::Deserialize;
@@ -169,7 +169,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use jangada_client::api::{file_location, file_target};
+    use jangada_client::internal::api::{file_location, file_target};
     use jangada_host::internal::file_operation;
 
     fn parse(method: &str, path: &str) -> Result<(&'static str, Subject), Code> {

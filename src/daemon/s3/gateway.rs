@@ -20,15 +20,17 @@ use jangada_host::internal::{
     Body, Code, HeadBody, InFlight, LocalFuture, Problem, RawResponse, RefusalFormat,
     RequestTracker, Responder, without_body,
 };
-use jangada_net::lock;
-use jangada_s3::{Answer, Direction, Host, Refusal, RequestBody, Reservation, Service, slow_down};
+use jangada_net::internal::lock;
+use jangada_s3::internal::{
+    Answer, Direction, Host, Refusal, RequestBody, Reservation, Service, slow_down,
+};
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
 
 use super::S3Port;
 use crate::clients::StoreClients;
 
-pub(super) use jangada_s3::RootKey;
+pub(super) use jangada_s3::internal::RootKey;
 
 const XML: &str = "application/xml";
 
@@ -161,7 +163,7 @@ impl Gateway {
     fn response(
         &self,
         request: &HttpRequest,
-        response: http::Response<jangada_s3::Body>,
+        response: http::Response<jangada_s3::internal::Body>,
     ) -> HttpResponse {
         const ALIKE: &str = "invariant: both versions of `http` take the same statuses and headers";
         let (head, body) = response.into_parts();
@@ -174,13 +176,13 @@ impl Gateway {
         }
         let sent = &self.port.metrics.sent;
         response.set_body(match body {
-            jangada_s3::Body::None => body::None::new().boxed(),
-            jangada_s3::Body::Omitted(size) => HeadBody(BodySize::Sized(size)).boxed(),
-            jangada_s3::Body::Full(bytes) => {
+            jangada_s3::internal::Body::None => body::None::new().boxed(),
+            jangada_s3::internal::Body::Omitted(size) => HeadBody(BodySize::Sized(size)).boxed(),
+            jangada_s3::internal::Body::Full(bytes) => {
                 sent.inc_by(bytes.len() as u64);
                 bytes.boxed()
             }
-            jangada_s3::Body::Stream(size, pieces) => {
+            jangada_s3::internal::Body::Stream(size, pieces) => {
                 let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
                 let _in_flight = requests.map(RequestTracker::begin);
                 Outgoing { size, pieces, sent: sent.clone(), _in_flight }.boxed()

@@ -11,8 +11,7 @@ mod secret;
 use std::sync::{Arc, Mutex};
 
 use jangada_host::internal::{FileSystem, S3Settings, ServerError};
-use jangada_net::LogLimiter;
-use jangada_net::tls::Https;
+use jangada_net::internal::{Https, LogLimiter};
 use metrics::S3Metrics;
 use secret::Secret;
 

@@ -4,7 +4,6 @@
 //! Copies and snapshots share the pieces. Once a durable snapshot has a piece, it leaves memory,
 //! and is read through the [`chunk_cache`]. Nothing here knows the names of files, or commands.
 
-#[doc(hidden)]
 pub mod checksum;
 pub(crate) mod chunk_cache;
 pub(crate) mod pieces;

@@ -99,7 +99,6 @@ impl Attributes {
 }
 
 /// Whether a browser opens a content of this type in its player, and never as a page.
-#[doc(hidden)]
 pub fn is_playable(content_type: &str) -> bool {
     let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     // Of a list of types, browsers take the last. `codecs="a, b"` is no list.

@@ -21,7 +21,6 @@ pub fn escape_control(text: &str) -> Cow<'_, str> {
 }
 
 /// Whether a terminal obeys this character instead of showing it.
-#[doc(hidden)]
 pub fn is_control(character: char) -> bool {
     // `char::is_control` does not include line separators and marks for the direction of text.
     matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') || character.is_control()

@@ -72,14 +72,15 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::Timestamp;
     use crate::protocol::operation::Operation;
+    use crate::protocol::operation::{
+        expire_locks, open_session_at, raise_level, raised_level, report_ages,
+    };
+    use crate::protocol::operation::{expire_multiparts, with_cluster};
     use crate::testing::objects::{put, typed};
     use crate::testing::{Harness, acquire, append, uuid};
-    use crate::{
-        Answer, Command, IdempotencyKey, LockToken, Query, Request, expire_locks, open_session_at,
-        raise_level, raised_level, renew, report_ages,
-    };
-    use crate::{Timestamp, expire_multiparts, with_cluster};
+    use crate::{Answer, Command, IdempotencyKey, LockToken, Query, Request, renew};
 
     const NEEDS_LOCKS: Refusal =
         Refusal::NeedsLevel { needed: FeatureLevel::LOCKS, level: FeatureLevel::FIRST };

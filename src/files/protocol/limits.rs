@@ -76,11 +76,9 @@ pub const MULTIPART_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 pub const MAX_ACCESS_KEYS: usize = 1000;
 
 /// The most locks that one entry expires: one answer holds all of these changes.
-#[doc(hidden)]
 pub const MAX_EXPIRED: usize = MAX_FOLDER;
 
 /// The most ages that one entry reports.
-#[doc(hidden)]
 pub const MAX_AGES: usize = 1024;
 
 /// The limits of the store. They must be equal on all servers, because a refusal is part of the

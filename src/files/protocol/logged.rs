@@ -9,7 +9,6 @@ use super::timestamp::Timestamp;
 
 /// A client's request, together with the other parts of its log entry.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct LoggedRequest {
     /// The command, with its session and serial number.
     pub request: Request,
@@ -22,7 +21,6 @@ pub struct LoggedRequest {
 }
 
 /// Returns the request in a payload, if it has one.
-#[doc(hidden)]
 pub fn request_of(payload: &Bytes) -> Option<LoggedRequest> {
     let (operation, data) = Operation::decode(payload).ok()?;
     let (request, key, _) = operation.into_request()?;
@@ -31,7 +29,6 @@ pub fn request_of(payload: &Bytes) -> Option<LoggedRequest> {
 
 /// What a command of unknown origin would be to the file store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Sample {
     /// The payload opens a session.
     OpensSession,
@@ -47,7 +44,6 @@ pub enum Sample {
 }
 
 /// Returns what a payload would be to the file store. Accepts any bytes.
-#[doc(hidden)]
 pub fn sample_of(payload: &Bytes) -> Sample {
     match Operation::decode(payload) {
         Ok((Operation::OpenSession | Operation::RaiseLevel { opens_session: true, .. }, _)) => {
@@ -61,7 +57,6 @@ pub fn sample_of(payload: &Bytes) -> Sample {
 }
 
 /// Returns the time in a payload that expires uploads in parts.
-#[doc(hidden)]
 pub fn expiry_of(payload: &Bytes) -> Option<Timestamp> {
     match Operation::decode(payload).ok()? {
         (Operation::ExpireMultiparts { now }, _) => Some(now),

@@ -91,14 +91,12 @@ pub fn renew(token: LockToken) -> Bytes {
 
 /// Returns the payload that deletes these locks, at most [`MAX_EXPIRED`], each given by its file
 /// and the index of its last renewal; answered with `Expired`.
-#[doc(hidden)]
 pub fn expire_locks(due: Vec<(Uuid, u64)>) -> Bytes {
     Operation::<()>::Expire(due).encode(&[])
 }
 
 /// Returns the payload that drops some of the uploads in parts that are abandoned at this time;
 /// answered with `Expired`.
-#[doc(hidden)]
 pub fn expire_multiparts(now: Timestamp) -> Bytes {
     Operation::<()>::ExpireMultiparts { now }.encode(&[])
 }
@@ -108,7 +106,6 @@ pub fn expire_multiparts(now: Timestamp) -> Bytes {
 ///
 /// The envelope [raises the level](raise_level) to the one that has times. Otherwise a leader that
 /// has not applied all entries yet could not know whether to use it.
-#[doc(hidden)]
 pub fn timed(payload: Bytes, now: Timestamp) -> Bytes {
     if !payload.first().is_some_and(|first| REQUESTS.contains(first)) || is_chunk(&payload) {
         return payload;
@@ -133,7 +130,6 @@ pub(crate) fn open_envelope(payload: &[u8]) -> (Option<Timestamp>, usize) {
 }
 
 /// Returns the command of a payload, if it is a request.
-#[doc(hidden)]
 pub fn command_of(payload: &Bytes) -> Option<Command> {
     Some(Operation::decode(payload).ok()?.0.into_request()?.0.command)
 }
@@ -141,45 +137,38 @@ pub fn command_of(payload: &Bytes) -> Option<Command> {
 /// Returns the payload with which a leader tells its successors how far it has counted: log
 /// indexes, ascending and at most [`MAX_AGES`], each with how many milliseconds ago it was applied.
 /// The store keeps the last report, and concludes nothing from it.
-#[doc(hidden)]
 pub fn report_ages(ages: Vec<(u64, u64)>) -> Bytes {
     Operation::<()>::Ages(ages).encode(&[])
 }
 
 /// Returns whether a payload is one of [`report_ages`].
-#[doc(hidden)]
 pub fn reports_ages(payload: &[u8]) -> bool {
     payload.first() == Some(&AGES)
 }
 
 /// Returns whether a payload is one of [`renew`].
-#[doc(hidden)]
 pub fn renews(payload: &[u8]) -> bool {
     payload.first() == Some(&RENEW)
 }
 
 /// Returns whether a payload only keeps the time of locks: it renews, ages or expires them.
-#[doc(hidden)]
 pub fn keeps_time(payload: &[u8]) -> bool {
     matches!(payload.first(), Some(&(RENEW | EXPIRE | AGES)))
 }
 
 /// Returns the payload that raises the feature level, if it is lower; answered with `Level`. It
 /// must not be logged before every member understands that level: the store cannot check that.
-#[doc(hidden)]
 pub fn raise_level(level: FeatureLevel) -> Bytes {
     Operation::<()>::RaiseLevel { level, opens_session: false }.encode(&[])
 }
 
 /// Returns the payload that does what [`raise_level`] and then [`open_session`] do, in one entry.
-#[doc(hidden)]
 pub fn open_session_at(level: FeatureLevel) -> Bytes {
     Operation::<()>::RaiseLevel { level, opens_session: true }.encode(&[])
 }
 
 /// Returns the level of a payload of [`raise_level`], [`open_session_at`] or [`timed`], if it is
 /// one.
-#[doc(hidden)]
 pub fn raised_level(payload: &Bytes) -> Option<FeatureLevel> {
     if let (Some(_), _) = open_envelope(payload) {
         return Some(FeatureLevel::ATTRIBUTES);
@@ -195,7 +184,6 @@ pub fn raised_level(payload: &Bytes) -> Option<FeatureLevel> {
 /// Writes the uuid of the cluster into a payload that concerns locks, before it is logged, and
 /// returns any other as it is. The store cannot be told instead: a salvaged cluster has a new uuid,
 /// and must apply the entries of the old one as that did.
-#[doc(hidden)]
 pub fn with_cluster(payload: Bytes, cluster: Uuid) -> Bytes {
     let (_, start) = open_envelope(&payload);
     if payload.len() <= start + size_of::<ClusterId>() || !WITH_CLUSTER.contains(&payload[start]) {

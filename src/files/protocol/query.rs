@@ -211,7 +211,6 @@ pub enum Query {
 const TURN: u8 = 12;
 
 /// Returns the name and the time of an encoded [`Query::Turn`]; `None` for any other bytes.
-#[doc(hidden)]
 pub fn awaited_turn(query: &[u8]) -> Option<(String, Duration)> {
     query.first().filter(|first| **first == TURN)?;
     match Query::decode(query) {

@@ -278,7 +278,6 @@ pub(crate) fn encode_inline(reply: &Reply) -> EncodedReply {
 }
 
 /// Encodes a reply, for [`Answer::decode`].
-#[doc(hidden)]
 pub fn encode(reply: &Reply) -> Bytes {
     let content = match reply {
         Ok(Answer::Content { bytes, .. } | Answer::Fetched { bytes, .. }) => bytes.len(),

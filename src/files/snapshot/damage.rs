@@ -11,7 +11,6 @@ use crate::store::FileStore;
 
 /// What is missing or damaged in a store that was restored without some chunks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 #[non_exhaustive]
 pub struct Damage {
     /// How many files are missing, because their records are lost.

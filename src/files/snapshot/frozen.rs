@@ -7,7 +7,8 @@ use std::rc::{Rc, Weak};
 use std::{iter, mem};
 
 use bytes::Bytes;
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use uuid::Uuid;
 
 use super::order::FilesInOrder;

@@ -11,10 +11,11 @@ use uuid::Uuid;
 
 use super::RestoreError;
 use super::record::{MAGIC, Record, VERSION};
+use crate::protocol::operation::{expire_locks, report_ages, timed};
 use crate::{
     AccessKey, Attributes, ChunkStore, Command, Completion, ContentHash, FeatureLevel, FileStore,
     IdempotencyKey, LockToken, Multipart, PartLabel, Query, Request, Selection, Span, Timestamp,
-    expire_locks, open_session, renew, report_ages, timed,
+    open_session, renew,
 };
 
 /// Restores a store from chunks: either valid ones with some of their bytes changed, or arbitrary

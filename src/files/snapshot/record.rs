@@ -306,7 +306,6 @@ pub(super) fn records(
 }
 
 /// Returns whether a chunk is the first of a snapshot of the file store, in whatever format.
-#[doc(hidden)]
 pub fn begins_snapshot(chunk: &[u8]) -> bool {
     matches!(records(chunk).next(), Some(Ok((Record::Header { magic: MAGIC, .. }, _))))
 }

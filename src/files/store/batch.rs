@@ -1,7 +1,8 @@
 //! Executes a batch of commands atomically, by rolling the tables back if one is refused. The
 //! checks of revisions and versions, with which a client makes a compare-and-swap, are here too.
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use uuid::Uuid;
 
 use super::execute::{Entry, Files};

@@ -5,7 +5,8 @@ use std::ops::Bound;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use uuid::Uuid;
 
 use super::multipart::joining::Joining;

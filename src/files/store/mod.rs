@@ -22,7 +22,8 @@ use std::time::Duration;
 
 use blake3::Hasher;
 use bytes::Bytes;
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use uuid::Uuid;
 
 use self::execute::{Entry, Files};
@@ -299,7 +300,7 @@ impl FileStore {
         self.files.multiparts.counts().0 > 0
     }
 
-    /// Returns whether [expiring](crate::expire_multiparts) uploads in parts would do something.
+    /// Returns whether [expiring](crate::protocol::operation::expire_multiparts) uploads in parts would do something.
     #[doc(hidden)]
     pub fn has_abandoned_multiparts(&self, now: Timestamp) -> bool {
         self.files.multiparts.has_due(now)
@@ -319,7 +320,7 @@ impl FileStore {
         locks.touched().iter().map(|&index| (index, locks.get(index).map(|lock| lock.info)))
     }
 
-    /// Returns the last [report](crate::report_ages) of a leader.
+    /// Returns the last [report](crate::protocol::operation::report_ages) of a leader.
     #[doc(hidden)]
     pub fn reported_ages(&self) -> &[(u64, u64)] {
         self.files.locks.ages()

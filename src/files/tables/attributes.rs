@@ -3,7 +3,8 @@
 
 use std::rc::Rc;
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use serde::Serialize;
 
 use crate::content::checksum;

@@ -26,7 +26,7 @@ pub(crate) struct Locks {
     files: BTreeMap<Uuid, u64>,
     /// The sum of the checksums of all locks.
     checksum: u64,
-    /// The leader's last [report](crate::report_ages), and its checksum.
+    /// The leader's last [report](crate::protocol::operation::report_ages), and its checksum.
     ages: (Vec<(u64, u64)>, u64),
     /// The indexes of the locks that the current entry has changed, or was about to.
     touched: Vec<u64>,

@@ -16,7 +16,6 @@ pub(crate) mod idempotency;
 pub(crate) mod layout;
 pub(crate) mod locks;
 pub(crate) mod multiparts;
-#[doc(hidden)]
 pub mod session;
 pub(crate) mod shards;
 pub(crate) mod undo_log;

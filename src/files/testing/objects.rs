@@ -3,9 +3,10 @@
 use bytes::Bytes;
 
 use super::{Harness, uuid};
+use crate::protocol::operation::timed;
 use crate::{
     Answer, Attributes, Command, Completion, Excerpt, FeatureLevel, FileDetails, Multipart,
-    PartLabel, Query, Refusal, Reply, Span, Timestamp, Written, timed,
+    PartLabel, Query, Refusal, Reply, Span, Timestamp, Written,
 };
 
 impl Harness {

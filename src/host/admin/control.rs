@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use jangada_actors::ReplicaHandle;
-use jangada_client::api::Status;
+use jangada_client::internal::api::Status;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 

@@ -12,12 +12,14 @@ use std::time::Duration;
 use jangada_actors::{
     ClusterView, Observation, Order, OrderError, Replica, ReplicaHandle, TraceEvent,
 };
-use jangada_client::api::{ChangeMembers, ClusterLevel, Member, Membership, Progress, Status};
+use jangada_client::internal::api::{
+    ChangeMembers, ClusterLevel, Member, Membership, Progress, Status,
+};
 use jangada_net::Peers;
 use jangada_raft::{
     Change, ChangeRefusal, ChangeRequest, HandoverRefusal, Index, MachineName, ServerId,
 };
-use jangada_script::{Statement, Variables, parse};
+use jangada_script::internal::{Statement, Variables, parse};
 use jobs::{Job, run_job};
 use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, watch};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use jangada_actors::{Event, EventKind, Replica, ReplicaHandle, TraceEvent};
 use jangada_raft::{Index, Status, Time};
-use jangada_script::{AnyInquiry, AnyQuestion};
-use jangada_why::explain_events;
+use jangada_script::internal::{AnyInquiry, AnyQuestion};
+use jangada_why::internal::explain_events;
 use tokio::sync::mpsc;
 
 use super::jobs::{Job, run_job};

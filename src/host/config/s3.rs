@@ -4,7 +4,8 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use jangada_net::tls::{IdentityFiles, is_host};
+use jangada_net::internal::is_host;
+use jangada_net::tls::IdentityFiles;
 use jangada_text::list;
 
 use super::peers::parse_address;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use actix_http::error::DispatchError;
 use actix_service::boxed::BoxServiceFactory;
-use jangada_client::HttpConnection;
+use jangada_client::internal::HttpConnection;
 use jangada_net::{BoxFuture, Transport};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::rustls::ClientConfig;

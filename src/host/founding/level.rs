@@ -10,11 +10,14 @@
 use std::sync::Arc;
 
 use jangada_actors::{EventKind, Observation, Replica, ReplicaHandle};
-use jangada_client::api::{ClusterLevel, MemberLevel};
-use jangada_files::{FeatureLevel, raise_level};
-use jangada_net::{Levels, NEWEST_LEVEL, Peers};
+use jangada_client::internal::api::{ClusterLevel, MemberLevel};
+use jangada_files::FeatureLevel;
+use jangada_files::internal::raise_level;
+use jangada_net::Peers;
+use jangada_net::internal::{Levels, NEWEST_LEVEL};
 use jangada_raft::ServerId;
-use jangada_storage::{DataDir, NEWEST_FORMAT};
+use jangada_storage::DataDir;
+use jangada_storage::internal::NEWEST_FORMAT;
 
 use crate::http::problem::{Code, Problem};
 

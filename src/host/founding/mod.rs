@@ -17,7 +17,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use jangada_actors::ReplicaHandle;
-use jangada_net::{Attachment, Delivery, Founding, FoundingError, Peers, lock};
+use jangada_net::internal::{Founding, FoundingError, lock};
+use jangada_net::{Attachment, Delivery, Peers};
 use jangada_raft::{
     Configuration, Index, Message, PersistentState, Position, RequestVote, ServerId, Timing,
     VoteRefusal,

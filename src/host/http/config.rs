@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use jangada_net::tls::Https;
+use jangada_net::internal::Https;
 use jangada_raft::{MachineName, ServerId};
 
 use super::access::tokens::Tokens;

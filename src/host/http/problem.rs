@@ -581,7 +581,8 @@ mod tests {
 
     #[test]
     fn the_client_knows_what_each_code_means() {
-        use jangada_client::{FailureKind, Refusal};
+        use jangada_client::Refusal;
+        use jangada_client::internal::FailureKind;
         for code in Code::ALL {
             let status = code.status().as_u16();
             let body = serde_json::to_vec(&Problem::new(*code, "")).unwrap();

@@ -14,7 +14,7 @@ use actix_service::{ServiceFactoryExt, apply_fn_factory, boxed, fn_service, map_
 use actix_web::dev::{AppConfig, Payload};
 use actix_web::{App, HttpRequest, HttpResponse, web};
 use jangada_net::BoxFuture;
-use jangada_net::tls::Https;
+use jangada_net::internal::Https;
 use tokio_rustls::TlsAcceptor;
 
 use super::admin::Admin;

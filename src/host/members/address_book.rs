@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use jangada_net::{Peers, lock};
+use jangada_net::Peers;
+use jangada_net::internal::lock;
 use jangada_raft::ServerId;
 
 use crate::config::peers::{parse_address, server_id};

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jangada_actors::{Observation, ReplicaHandle};
-use jangada_net::{Peers, lock};
+use jangada_net::Peers;
+use jangada_net::internal::lock;
 use jangada_raft::{Configuration, ServerId, Status};
 use jangada_storage::{DataDir, DiskUsage};
 use tokio::time::Instant;

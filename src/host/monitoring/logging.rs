@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use env_logger::Logger;
 use env_logger::fmt::Formatter;
 use jangada_actors::{Event, EventKind, Recorder};
-use jangada_net::lock;
+use jangada_net::internal::lock;
 use jangada_raft::{RoleKind, Term};
 use log::kv::{self, Key, Value, VisitSource};
 use log::{Level, LevelFilter, Log, Metadata, Record};

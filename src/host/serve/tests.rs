@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use actix_service::{Service, ServiceFactory};
 use jangada_actors::{ClockKind, run};
-use jangada_client::HttpConnection;
+use jangada_client::internal::HttpConnection;
 use jangada_files::FileStore;
 use jangada_invariants::blackbox::BlackBox;
-use jangada_net::{BoxFuture, ByteStream, Listener, Transport, lock};
+use jangada_net::internal::lock;
+use jangada_net::{BoxFuture, ByteStream, Listener, Transport};
 use jangada_raft::{MachineName, PersistentState, ServerId};
 use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};

@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::sync::Arc;
 
-use jangada_raft::{
-    AppendOutcome, Configuration, Index, Message, Node, Position, Seconds, ServerId, Time,
-};
+use jangada_raft::internal::Seconds;
+use jangada_raft::{AppendOutcome, Configuration, Index, Message, Node, Position, ServerId, Time};
 
 use super::digest::fingerprint;
 use super::replayer::NodeReplayer;
-use crate::{DiskState, EntryDigest, Fact, Monitor, Violation};
+use crate::Violation;
+use crate::fact::{DiskState, EntryDigest, Fact};
+use crate::monitor::Monitor;
 
 /// By how much clocks may differ, in nanoseconds.
 pub(super) const SKEW: u64 = 1_000_000_000;

@@ -17,7 +17,7 @@ use super::reader::{Event, Gap, Recording, RecordingError, Stream};
 use super::record::{Record, RecordedInput, StateSummary, Step};
 use super::replayer::{Divergence, NodeReplayer};
 use super::report::{Difference, Report, ServerReport};
-use crate::Fact;
+use crate::fact::Fact;
 
 /// For how long after a gap in a server's recording messages may arrive that it sent during the
 /// gap, in nanoseconds: they take up to a second, and clocks differ.
@@ -65,7 +65,6 @@ pub fn replay(
 ///
 /// # Errors
 /// If the recordings do not belong together, or cannot be read.
-#[doc(hidden)]
 pub fn replay_watched(
     recordings: &[Recording],
     trace: Option<&mut dyn Write>,

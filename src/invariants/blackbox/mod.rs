@@ -28,12 +28,12 @@ mod digest;
 mod encode;
 mod file;
 #[cfg(any(test, feature = "fuzzing"))]
-mod fuzzing;
+pub(crate) mod fuzzing;
 mod hashes;
-mod join;
+pub(crate) mod join;
 mod lookahead;
 mod reader;
-mod record;
+pub(crate) mod record;
 mod recorder;
 mod replayer;
 mod report;
@@ -46,17 +46,12 @@ use std::sync::atomic::AtomicU64;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
-#[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
-pub use fuzzing::fuzz;
 pub use join::replay;
 pub use reader::{Recording, RecordingError};
 pub use recorder::BlackBox;
 pub use report::Report;
 
 // The items below serve the other crates of the workspace, and are not part of the public API.
-pub use join::replay_watched;
-pub use record::Payloads;
 
 /// The folder of a recording in a data directory.
 pub const FOLDER: &str = "blackbox";

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::hashes::Hashes;
-use crate::EntryDigest;
+use crate::fact::EntryDigest;
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) enum Record {
@@ -113,7 +113,6 @@ pub(super) struct StateSummary {
 }
 
 /// The payloads that belong to an input.
-#[doc(hidden)]
 pub enum Payloads<'a> {
     /// The input has no payloads.
     None,

@@ -19,7 +19,8 @@ use super::record::{
     entry_digest, offset_by,
 };
 use super::recorder::follow;
-use crate::{EntryDigest, Fact, panic_message};
+use crate::fact::{EntryDigest, Fact};
+use crate::violation::panic_message;
 
 /// A server's core, and the state around it.
 pub(super) struct NodeReplayer {

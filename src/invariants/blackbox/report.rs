@@ -4,7 +4,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use jangada_raft::{Seconds, ServerId, Time};
+use jangada_raft::internal::Seconds;
+use jangada_raft::{ServerId, Time};
 
 use super::file::Header;
 use super::reader::{Gap, Recording};

@@ -11,10 +11,9 @@ use super::fencing;
 use super::never_early::{Moment, NeverEarly};
 use super::violation::Check;
 
-/// Something that bears on locks. Unlike a [`Fact`](crate::Fact), it is reported with its true
+/// Something that bears on locks. Unlike a [`Fact`](crate::fact::Fact), it is reported with its true
 /// time. A token is given as its index.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub enum LockFact<'a> {
     /// A state machine applied an entry that did this, in this order.
     Applied {
@@ -46,7 +45,6 @@ pub enum LockFact<'a> {
 
 /// What an entry did, according to its command and its answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum LockEvent {
     /// Created a file with a time to live.
     Taken {

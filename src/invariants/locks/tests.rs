@@ -3,7 +3,9 @@
 
 use super::LockEvent::{Expired, Passed, Removed, Renewed, Taken};
 use super::*;
-use crate::{Fact, Monitor, Property};
+use crate::Property;
+use crate::fact::Fact;
+use crate::monitor::Monitor;
 
 const FILE: Uuid = Uuid::from_u128(1);
 const TOKEN: u64 = 1;

@@ -13,6 +13,7 @@ use jangada_raft::{Configuration, Index, Position, RoleKind, ServerId, Term, Tim
 use super::acknowledged_is_kept::AcknowledgedIsKept;
 use super::cluster::{Cluster, Vote};
 use super::election_safety::ElectionSafety;
+use super::fact::{DiskState, EntryDigest, Fact};
 use super::fresh_reads::FreshReads;
 use super::leader_completeness::LeaderCompleteness;
 use super::locks::{LockFact, Locks};
@@ -22,8 +23,8 @@ use super::sessions_apply_once::SessionsApplyOnce;
 use super::state_hash::StateHash;
 use super::violation::{Check, Violation};
 use super::{
-    DiskState, EntryDigest, Fact, committed_is_fixed, configuration, leader_append_only,
-    log_matching, memory_bounds, monotonic, stable_storage, state_machine_safety,
+    committed_is_fixed, configuration, leader_append_only, log_matching, memory_bounds, monotonic,
+    stable_storage, state_machine_safety,
 };
 
 /// Checks a cluster from the outside: it observes every [`Fact`], and reports the first one that
@@ -33,7 +34,6 @@ use super::{
 /// server's log, and about 50 for each index. It also stores the last 1,024 digests, and 1,024
 /// requests for each of up to 1,024 sessions, and the token of every lock that has expired.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-#[doc(hidden)]
 pub struct Monitor {
     cluster: Cluster,
     election_safety: ElectionSafety,

@@ -5,7 +5,8 @@
 //! a monitor. Both are computed for all permutations of the servers at the same time, so that
 //! renaming is a lookup as well.
 
-use jangada_invariants::{Monitor, Violation};
+use jangada_invariants::Violation;
+use jangada_invariants::internal::Monitor;
 use jangada_raft::{RoleKind, ServerId, Term};
 
 use super::bit_set::BitSet;

@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_invariants::{
-    DiskState, EntryDigest, Fact, Monitor, Violation, panic_message, vote_in,
-};
+use jangada_invariants::Violation;
+use jangada_invariants::internal::{DiskState, EntryDigest, Fact, Monitor, panic_message, vote_in};
 use jangada_raft::{
     AppendOutcome, Change, ChangeRequest, Configuration, Effect, Entry, Index, Input, Limits,
     Message, Node, Options, Payload, PersistentState, Position, RoleChangeReason, RoleKind,

@@ -4,13 +4,15 @@
 //! The first prediction, or the last run that has passed a `check`, is what the student hands in.
 //! What was tried afterwards follows it as comments, so that it opens again and changes no grade.
 
-use jangada_script::{Scenario, Statement, TimeTravel};
+use jangada_script::Scenario;
+use jangada_script::internal::{Statement, TimeTravel};
 
 use super::file::{scenario, timeline};
 use super::grade::Verdict;
 use super::moves::Move;
 use super::{Kind, Lesson, letter};
-use crate::replay::{Debugger, StopReason, Until};
+use crate::replay::debugger::Debugger;
+use crate::replay::{StopReason, Until};
 use crate::run::Failure;
 
 /// The comment below a run that has passed a `check`, and how the lines of a later run begin.
@@ -159,7 +161,7 @@ impl Attempt {
             ["predict", ref choice @ ..] => self.predict(&choice.join(" "), debugger),
             ["mend"] => self.mend(debugger),
             ["again"] => self.again(debugger).map(|()| "back at the start of the lesson".into()),
-            _ => match jangada_script::parse(line, debugger.variables()).ok()?? {
+            _ => match jangada_script::internal::parse(line, debugger.variables()).ok()?? {
                 Statement::Save(path) => self.save(&path, debugger),
                 statement => Err(other(self.permit(&statement, debugger).err()?)),
             },
@@ -282,7 +284,8 @@ impl Attempt {
         self.prediction.get_or_insert(choice);
         self.settled.get_or_insert_with(|| verdict.clone());
         for line in &self.lesson.then {
-            let statement = jangada_script::parse(line, debugger.variables()).map_err(other)?;
+            let statement =
+                jangada_script::internal::parse(line, debugger.variables()).map_err(other)?;
             let Some(statement) = statement else { continue };
             debugger.submit(line, &statement).map_err(other)??;
             if let StopReason::Failed { failure, .. } = debugger.go(Until::end()) {

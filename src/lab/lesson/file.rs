@@ -3,7 +3,8 @@
 
 use std::path::Path;
 
-use jangada_script::{Scenario, Variables};
+use jangada_script::Scenario;
+use jangada_script::internal::Variables;
 
 use super::{Kind, Lesson};
 use crate::replay::Timeline;
@@ -147,7 +148,7 @@ fn without_comment(line: &str) -> &str {
                 let words = words.skip(usize::from(line.starts_with("==")));
                 let words: Vec<_> =
                     words.map(|it| if it.contains('$') { "1" } else { it }).collect();
-                jangada_script::parse(&words.join(" "), &Variables::new()).ok()?
+                jangada_script::internal::parse(&words.join(" "), &Variables::new()).ok()?
             };
             // In the label of a choice, `#2` is no comment.
             let is_comment = meaning(line).map_or_else(

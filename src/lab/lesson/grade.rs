@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jangada_raft::Time;
-use jangada_script::{Scenario, Statement};
+use jangada_script::Scenario;
+use jangada_script::internal::Statement;
 
 use super::file::{scenario, timeline};
 use super::work::Work;

@@ -7,7 +7,8 @@ use std::rc::Rc;
 use jangada_script::Scenario;
 
 use super::*;
-use crate::replay::{Debugger, Timeline, Until};
+use crate::replay::debugger::Debugger;
+use crate::replay::{Timeline, Until};
 use crate::run::{Failure, NoScreen};
 
 /// A student at the prompt.
@@ -32,7 +33,8 @@ impl Student {
         if let Some(answer) = self.attempt.take(line, &mut self.debugger) {
             return answer;
         }
-        let statement = jangada_script::parse(line, self.debugger.variables()).unwrap().unwrap();
+        let statement =
+            jangada_script::internal::parse(line, self.debugger.variables()).unwrap().unwrap();
         self.debugger.submit(line, &statement).unwrap()?;
         self.debugger.go(Until::end());
         Ok(String::new())

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use jangada_script::{Scenario, Setting, Statement, Variables};
+use jangada_script::Scenario;
+use jangada_script::internal::{Setting, Statement, Variables};
 
 use super::file::scenario;
 use super::moves::Move;
@@ -59,7 +60,7 @@ impl Lesson {
                 _ if is_comment => {}
                 ["lesson" | "hint" | "solution" | "why", ..] => {}
                 [word @ ("check" | "again" | "mend")] => _ = lines.insert(number, word.to_owned()),
-                _ => match jangada_script::parse(line, &Variables::new()) {
+                _ => match jangada_script::internal::parse(line, &Variables::new()) {
                     Ok(Some(Statement::TimeTravel(_))) => {
                         lines.insert(number, line.to_string());
                     }
@@ -182,7 +183,7 @@ fn commands(text: &str) -> Vec<&str> {
 }
 
 fn is_command(line: &str) -> bool {
-    matches!(jangada_script::parse(line, &Variables::new()), Ok(Some(_)))
+    matches!(jangada_script::internal::parse(line, &Variables::new()), Ok(Some(_)))
         || line.to_lowercase().starts_with("predict ")
 }
 

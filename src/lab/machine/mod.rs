@@ -21,10 +21,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_actors::Recorder;
-use jangada_machine::Blueprint;
-use jangada_machine::wire::{self, Item, Items, Message};
+use jangada_machine::internal::Blueprint;
+use jangada_machine::internal::wire::{self, Item, Items, Message};
 use jangada_raft::{Index, Payload, ServerId};
-use jangada_script::pluralize;
+use jangada_script::internal::pluralize;
 
 use crate::run::MachineCall;
 

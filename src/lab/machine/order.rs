@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use jangada_actors::Consistency;
-use jangada_machine::Blueprint;
+use jangada_machine::internal::Blueprint;
 use jangada_raft::Index;
 
 use super::replay::Execution;

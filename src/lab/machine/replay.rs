@@ -7,9 +7,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use jangada_actors::StateMachine;
-use jangada_invariants::panic_message;
-use jangada_machine::Blueprint;
-use jangada_machine::wire::{self, Items, Message, Outcome};
+use jangada_invariants::internal::panic_message;
+use jangada_machine::internal::Blueprint;
+use jangada_machine::internal::wire::{self, Items, Message, Outcome};
 use jangada_raft::{Index, ServerId};
 
 use super::{CommittedLog, ServerState, values};

@@ -2,8 +2,9 @@
 //! that it must accept.
 
 use jangada_actors::Consistency;
-use jangada_machine::specimen::{self, Input};
-use jangada_machine::{Machine, wire};
+use jangada_machine::Machine;
+use jangada_machine::internal::specimen::{self, Input};
+use jangada_machine::internal::wire;
 use jangada_raft::Time;
 use serde::{Deserialize, Serialize};
 

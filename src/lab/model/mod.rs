@@ -26,9 +26,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use jangada_actors::{ClientError, ClientResponse};
+use jangada_files::internal::{LoggedRequest, expiry_of, request_of};
 use jangada_files::{
-    Answer, Command, FeatureLevel, FileStore, IdempotencyKey, KEY_WINDOW, LoggedRequest, Request,
-    Timestamp, expiry_of, request_of,
+    Answer, Command, FeatureLevel, FileStore, IdempotencyKey, KEY_WINDOW, Request, Timestamp,
 };
 
 use self::changes::{Entry, level_of, uploads_of};

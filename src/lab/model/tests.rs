@@ -78,7 +78,8 @@ fn a_refusal_that_is_not_predicted_is_a_violation() {
     let mut pair = Pair::new();
     let call = pair.begin(Command::batch([(delete(), &[][..])]).0);
     let refusal = Refusal::NeedsLevel { needed: FeatureLevel::LOCKS, level: FeatureLevel::FIRST };
-    let (payload, answer) = (pair.payload(&call), jangada_files::encode_reply(&Err(refusal)));
+    let (payload, answer) =
+        (pair.payload(&call), jangada_files::internal::encode_reply(&Err(refusal)));
     pair.model.follow(3, &payload, &answer, &pair.store);
     pair.assert_violated("is answered Err(\"NeedsLevel\"); the model says Ok(Batch(");
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use jangada_actors::{Event, Sandbox};
 use jangada_raft::Time;
-use jangada_script::{Expectation, Statement, Variables};
+use jangada_script::internal::{Expectation, Statement, Variables};
 
 use super::replayer::{Replayer, StopReason, Until};
 use super::script;
@@ -18,14 +18,12 @@ use super::trace_sink::ReplayOutput;
 use crate::run::{Failure, Flow, Screen, check_line};
 
 /// Called with every event of a run, and whether it is shown or only replayed.
-#[doc(hidden)]
 pub type Watcher = Box<dyn FnMut(&Event, bool)>;
 
 /// Called with the sandbox of every replay, before anything happens in it.
 type Observer = Box<dyn Fn(&Sandbox)>;
 
 /// A replayer on its timeline, with the screen and the watcher of its output.
-#[doc(hidden)]
 pub struct Debugger {
     timeline: Timeline,
     pub(super) replayer: Replayer,
@@ -38,7 +36,6 @@ pub struct Debugger {
 
 /// What a debugger has done with a typed statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Submitted {
     /// The statement was read-only, and is done.
     Inspected,

@@ -4,7 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use jangada_actors::{TraceEvent, TraceKind};
-use jangada_script::{Scenario, Setting, Statement, Variables};
+use jangada_script::Scenario;
+use jangada_script::internal::{Setting, Statement, Variables};
 
 use super::timeline::Timeline;
 
@@ -37,7 +38,7 @@ impl Header {
     pub(crate) fn take(&mut self, line: &TraceEvent) -> bool {
         let TraceKind::Scenario { text, .. } = &line.kind else { return false };
         let Some((number, text)) = text.split_once(' ') else { return false };
-        match (number.parse(), jangada_script::parse(text, &Variables::new())) {
+        match (number.parse(), jangada_script::internal::parse(text, &Variables::new())) {
             (Ok(0_usize), Ok(Some(Statement::Setting(setting)))) => self.settings.push(setting),
             (Ok(number), _) => {
                 let (text, comment) = (text.to_owned(), String::new());

@@ -13,17 +13,17 @@
 //! Commands that look but would have side effects, such as reading a file, run on a copy that is
 //! thrown away.
 
-mod debugger;
+pub(crate) mod debugger;
 mod fingerprint;
 mod header;
 mod played;
 mod replay_screen;
 mod replayer;
-mod script;
+pub(crate) mod script;
 #[cfg(test)]
 mod tests;
 mod timeline;
-mod trace_sink;
+pub(crate) mod trace_sink;
 
 pub use fingerprint::Fingerprint;
 pub(crate) use header::Header;
@@ -31,8 +31,3 @@ pub use header::header;
 pub(crate) use played::{Ending, Played};
 pub use replayer::{Replayer, StopReason, Until};
 pub use timeline::{Step, Timeline};
-
-// For the other crates of the workspace: hidden, and not promised to programs.
-pub use debugger::{Debugger, Submitted, Watcher};
-pub use script::passing;
-pub use trace_sink::ReplayOutput;

@@ -2,7 +2,7 @@
 //! session and answering `why` both rely on these notes.
 
 use jangada_raft::Time;
-use jangada_script::Statement;
+use jangada_script::internal::Statement;
 
 use crate::run::{Failure, Flow};
 

@@ -11,9 +11,10 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use jangada_actors::{Clock, ClockKind, ClusterStatus, Event, Sandbox, VirtualTime};
+use jangada_actors::internal::VirtualTime;
+use jangada_actors::{Clock, ClockKind, ClusterStatus, Event, Sandbox};
 use jangada_raft::Time;
-use jangada_script::Statement;
+use jangada_script::internal::Statement;
 use tokio::sync::oneshot;
 
 use super::fingerprint::{Fingerprint, TraceCheckpoints};
@@ -22,7 +23,9 @@ use super::replay_screen::ReplayScreen;
 use super::timeline::{LONGEST, Step, Timeline};
 use super::trace_sink::{TraceListener, TraceSink};
 use crate::confinement;
-use crate::run::{Failure, Flow, Runner, Screen, ShownCall, Standing};
+use crate::run::holders::Standing;
+use crate::run::shown_calls::ShownCall;
+use crate::run::{Failure, Flow, Runner, Screen};
 
 /// A sandbox in virtual time, and how far it has followed its timeline.
 pub struct Replayer {
@@ -403,7 +406,8 @@ impl Replayer {
         let runner = self.runner.take();
         let mut runner = runner.expect("invariant: a step begins when the one before has ended");
         self.trace_sink.begin(self.next());
-        let statement = jangada_script::parse(&step.text, runner.variables()).ok().flatten();
+        let statement =
+            jangada_script::internal::parse(&step.text, runner.variables()).ok().flatten();
         self.played.push(Played { began: self.clock.now(), statement, end: None });
         runner.set_working_dir(step.file.parent().unwrap_or(Path::new("")));
         if let Some(number) = step.line {

@@ -10,7 +10,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use jangada_raft::Time;
-use jangada_script::{Binding, Expectation, FileCall, FileCommand, Scenario, Statement, Wait};
+use jangada_script::Scenario;
+use jangada_script::internal::{Binding, Expectation, FileCall, FileCommand, Statement, Wait};
 use jangada_storage::DiskKind;
 
 use super::played::{Ending, Played};
@@ -73,7 +74,6 @@ pub(super) fn write(
 ///
 /// # Errors
 /// If it does not parse, or a runtime cannot be created.
-#[doc(hidden)]
 pub fn passing(text: String, path: &Path) -> Result<(String, usize), Failure> {
     let scenario = Scenario::parse(text.as_bytes());
     let scenario = scenario.map_err(|error| Failure::Scenario { file: path.to_owned(), error })?;

@@ -9,9 +9,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_actors::SandboxOptions;
-use jangada_machine::Blueprint;
+use jangada_machine::internal::Blueprint;
 use jangada_raft::Time;
-use jangada_script::{Scenario, Statement};
+use jangada_script::Scenario;
+use jangada_script::internal::Statement;
 use jangada_storage::DiskKind;
 
 use super::fingerprint::TraceCheckpoints;

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use jangada_actors::{TraceEvent, TraceKind};
 use jangada_raft::Message;
-use jangada_why::TraceItem;
+use jangada_why::internal::TraceItem;
 
 use super::fingerprint::{Fingerprint, TraceCheckpoints};
 use crate::run::Screen;
@@ -42,7 +42,6 @@ pub(crate) type Show = Box<dyn FnOnce(&dyn Screen)>;
 
 /// An item for someone who steps through a run: a line of the trace for people, or the result of a
 /// step.
-#[doc(hidden)]
 pub enum ReplayOutput {
     /// A line that says that a message has arrived.
     Delivered(String),

@@ -4,8 +4,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::VirtualTime;
-use jangada_script::Statement;
+use jangada_actors::internal::VirtualTime;
+use jangada_script::internal::Statement;
 
 use super::{Cluster, Runner};
 

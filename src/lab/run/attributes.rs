@@ -7,7 +7,7 @@ use jangada_files::{
     escape_control,
 };
 use jangada_raft::Index;
-use jangada_script::pluralize;
+use jangada_script::internal::pluralize;
 
 use super::caller::{Caller, as_of, unknown_answer};
 use super::failure::Failure;

@@ -8,12 +8,13 @@ use std::rc::Rc;
 use bytes::Bytes;
 use jangada_actors::ClientError;
 use jangada_files::Refusal;
+use jangada_invariants::internal::{LockAnswer, LockCall, LockOperation, LockOutcome};
 use jangada_invariants::{
-    Answer, Call, Content, History, LinearizabilityError, LockAnswer, LockCall, LockOperation,
-    LockOutcome, Operation, Outcome, Summary, check_linearizable,
+    Answer, Call, Content, History, LinearizabilityError, Operation, Outcome, Summary,
+    check_linearizable,
 };
 use jangada_raft::Time;
-use jangada_script::pluralize;
+use jangada_script::internal::pluralize;
 use uuid::Uuid;
 
 use super::known_names::{KnownNames, is_uuid};

@@ -13,7 +13,7 @@ use jangada_files::{
 };
 use jangada_invariants::{Operation, Outcome};
 use jangada_raft::{Index, ServerId};
-use jangada_script::{Content, FileCommand, FileView, Load};
+use jangada_script::internal::{Content, FileCommand, FileView, Load};
 
 use super::call_history::{CallHistory, MAX_CONTENT, PendingCall, outcome_of};
 use super::failure::Failure;

@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use jangada_actors::{Client, ClientError, Lock};
 use jangada_files::{LockToken, Refusal};
-use jangada_invariants::{Content, LockFact, LockOperation, LockOutcome, Operation, Outcome};
+use jangada_invariants::internal::{LockFact, LockOperation, LockOutcome};
+use jangada_invariants::{Content, Operation, Outcome};
 use jangada_raft::Time;
 
 use super::call_history::outcome_of;

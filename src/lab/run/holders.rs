@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
 
-use jangada_actors::{Client, ClientError, LockRequest, Loss, Tenure};
+use jangada_actors::internal::{LockRequest, Tenure};
+use jangada_actors::{Client, ClientError, Loss};
 use jangada_files::{LockInfo, LockToken, Refusal};
 use jangada_raft::Time;
-use jangada_script::{Claim, Manner, MaybeQuoted, Take};
+use jangada_script::internal::{Claim, Manner, MaybeQuoted, Take};
 use tokio::sync::{oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -22,7 +23,6 @@ const MAX_CLAIMS: usize = 256;
 
 /// What a client of the console knows of a lock. A stalled one may be wrong.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct Standing {
     /// The lock and the client.
     pub claim: Claim,
@@ -293,6 +293,8 @@ fn no_longer_waits(claim: &Claim) -> String {
 fn taken(lock: &str, waited: Duration) -> String {
     match waited.is_zero() {
         true => format!("`{lock}` is taken; `locks` shows by whom, and `wait 30s` waits for it"),
-        false => format!("`{lock}` is still taken after {}", jangada_script::Time(waited)),
+        false => {
+            format!("`{lock}` is still taken after {}", jangada_script::internal::Time(waited))
+        }
     }
 }

@@ -1,15 +1,13 @@
 //! This module executes interventions, which are the orders that only a sandbox can carry out. It
 //! also shows the messages in flight.
 
-use jangada_actors::{
-    InFlight, Intervention, MessageAction, MessageChoice, OrderError, Sandbox, Servers,
-};
-use jangada_script::{Statement, pluralize};
+use jangada_actors::internal::{Intervention, MessageAction, MessageChoice};
+use jangada_actors::{InFlight, OrderError, Sandbox, Servers};
+use jangada_script::internal::{Statement, pluralize};
 
 use super::{Cluster, Failure, Runner};
 
 /// The message with which a cluster of processes refuses an intervention.
-#[doc(hidden)]
 pub const ONLY_IN_A_SANDBOX: &str = "this needs all servers in one process, as `jangada` and `jangada \
                                      run` have them without `--cluster`";
 /// How many messages `messages` lists.

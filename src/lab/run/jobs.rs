@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use jangada_raft::Time;
-use jangada_script::FileCall;
+use jangada_script::internal::FileCall;
 
 use super::caller::Caller;
 use super::failure::Failure;
@@ -19,7 +19,11 @@ const MAX_FAILURES: usize = 10;
 /// Checks that this thread can run commands in the background.
 pub(super) fn check_local_set() -> Result<(), Failure> {
     let advice = "only a runner inside `actors::run` or a `LocalSet` can work in the background";
-    if jangada_actors::has_local_set() { Ok(()) } else { Err(Failure::Other(advice.to_owned())) }
+    if jangada_actors::internal::has_local_set() {
+        Ok(())
+    } else {
+        Err(Failure::Other(advice.to_owned()))
+    }
 }
 
 /// The commands and clients in the background.

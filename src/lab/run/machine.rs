@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_actors::{Consistency, Sandbox, Servers};
-use jangada_machine::{Blueprint, SessionClient, wire};
+use jangada_machine::internal::{Blueprint, SessionClient, wire};
 use jangada_raft::{Index, ServerId, Time};
-use jangada_script::{FileCommand, Json, LineError, Part, Program, Scenario, Schema, Statement};
+use jangada_script::internal::{FileCommand, Json, Part, Program, Schema, Statement};
+use jangada_script::{LineError, Scenario};
 
 use super::caller::Caller;
 use super::programs::Programs;
@@ -456,7 +457,6 @@ pub(crate) fn check_line(
 ///
 /// # Errors
 /// The lines that do not.
-#[doc(hidden)]
 pub fn check_scenario(
     scenario: &Scenario,
     file: &Path,

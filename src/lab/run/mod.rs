@@ -15,20 +15,21 @@ mod cluster;
 mod contenders;
 mod expectations;
 mod failure;
-mod holders;
+pub(crate) mod flow;
+pub(crate) mod holders;
 mod host;
-mod interventions;
+pub(crate) mod interventions;
 mod jobs;
 mod known_names;
 mod level;
-mod machine;
+pub(crate) mod machine;
 mod programs;
 mod record;
 mod references;
 mod saving;
-mod scenario_file;
-mod screen;
-mod shown_calls;
+pub(crate) mod scenario_file;
+pub(crate) mod screen;
+pub(crate) mod shown_calls;
 mod shown_locks;
 mod stale_reads;
 mod submit;
@@ -46,16 +47,16 @@ use std::time::Duration;
 
 pub use cluster::Cluster;
 pub use failure::{Failure, UnmetExpectation};
-pub use holders::Standing;
-pub use interventions::ONLY_IN_A_SANDBOX;
-pub use machine::check_scenario;
+pub(crate) use flow::Flow;
+use machine::check_scenario;
 pub(crate) use machine::{Answered, Drawer, MachineCall, MachineOutcome, check_line};
 pub(crate) use record::{readable, waits};
 pub(crate) use references::{paths_read_by, relocate};
-pub use scenario_file::{read_scenario, read_scenario_for};
+pub use scenario_file::read_scenario;
 pub(crate) use screen::NoScreen;
-pub use screen::{Progress, Screen, Table, show_remarks};
-pub use shown_calls::ShownCall;
+use screen::show_remarks;
+pub use screen::{Progress, Screen, Table};
+use shown_calls::ShownCall;
 
 use self::call_history::CallHistory;
 pub(crate) use self::call_history::CallTally;
@@ -73,12 +74,13 @@ use jangada_actors::{
     ServerStatus, Servers,
 };
 use jangada_invariants::History;
-use jangada_machine::Blueprint;
+use jangada_machine::internal::Blueprint;
 use jangada_raft::{Index, ServerId, Time};
-use jangada_script::{
-    Binding, FileCall, FileCommand, LineError, OneServer, Reference, Scenario, Statement, Value,
-    Variables, Wait, help, help_for, parse,
+use jangada_script::internal::{
+    Binding, FileCall, FileCommand, OneServer, Reference, Statement, Value, Variables, Wait, help,
+    help_for, parse,
 };
+use jangada_script::{LineError, Scenario};
 
 /// Executes statements on one cluster, one after the other.
 pub struct Runner<C = Sandbox> {
@@ -121,16 +123,6 @@ pub struct Runner<C = Sandbox> {
     pub(crate) narrowed: Cell<Option<Statement>>,
     /// Whether statements write files on the host.
     host_writes: Rc<Cell<bool>>,
-}
-
-/// Whether execution goes on after a statement.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
-pub enum Flow {
-    /// The next statement follows.
-    Next,
-    /// The statement was `quit`.
-    Quit,
 }
 
 /// How long `wait leader` waits by default, and a scenario line that needs a leader.

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use jangada_actors::{Order, OrderError, Sandbox, Servers};
-use jangada_machine::Blueprint;
+use jangada_machine::internal::Blueprint;
 use jangada_raft::ServerId;
-use jangada_script::Program;
+use jangada_script::internal::Program;
 
 /// The programs of the servers. All have the new one until the old one is installed.
 #[derive(Clone, Default)]

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use jangada_actors::Order;
 use jangada_raft::{ServerId, Time};
-use jangada_script::{
-    Binding, ClusterState, Expectation, MAX_BYTES, MAX_DURATION, Scenario, Statement, Variables,
-    Wait, parse,
+use jangada_script::Scenario;
+use jangada_script::internal::{
+    Binding, ClusterState, Expectation, MAX_BYTES, MAX_DURATION, Statement, Variables, Wait, parse,
 };
 
 use super::failure::Failure;

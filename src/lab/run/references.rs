@@ -3,7 +3,9 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use jangada_script::{Binding, Expectation, FileCall, FileCommand, Load, Reference, Statement};
+use jangada_script::internal::{
+    Binding, Expectation, FileCall, FileCommand, Load, Reference, Statement,
+};
 
 use super::host::resolve;
 

@@ -3,7 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use jangada_script::{Setting, Snapshots, Statement, pluralize};
+use jangada_script::Snapshots;
+use jangada_script::internal::{Setting, Statement, pluralize};
 use jangada_storage::DiskKind;
 
 use super::host::{AtomicFile, HostError};

@@ -5,8 +5,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use jangada_machine::Blueprint;
-use jangada_script::{MAX_BYTES, Scenario};
+use jangada_machine::internal::Blueprint;
+use jangada_script::Scenario;
+use jangada_script::internal::MAX_BYTES;
 
 use super::failure::Failure;
 use super::host::{HostError, Input};
@@ -22,7 +23,6 @@ pub fn read_scenario(path: &Path) -> Result<Scenario, Failure> {
 
 /// Reads a scenario as [`read_scenario`] does, and checks it against a user's own state machine if
 /// there is one.
-#[doc(hidden)]
 pub fn read_scenario_for(path: &Path, machine: Option<&Blueprint>) -> Result<Scenario, Failure> {
     let path = &jangada_text::expand_home(path);
     let name = jangada_text::name(path);

@@ -4,7 +4,8 @@
 use jangada_actors::{ClusterStatus, Event, LogLine, ServerStatus};
 use jangada_files::FileInfo;
 use jangada_raft::Index;
-use jangada_script::{Step, Variables, remarks};
+use jangada_script::Step;
+use jangada_script::internal::{Variables, remarks};
 
 /// Shows results: as tables in colour, or as plain text. What is not implemented is not shown.
 /// Background jobs use it too, so its methods take `&self`. They are never called reentrantly.
@@ -28,7 +29,6 @@ pub trait Screen {
 }
 
 /// Says how a line is read, where that may surprise. `place` is `FILE:LINE: `, or empty.
-#[doc(hidden)]
 pub fn show_remarks(screen: &dyn Screen, place: &str, line: &str, variables: &Variables) {
     for remark in remarks(line, variables) {
         match remark.is_warning() {

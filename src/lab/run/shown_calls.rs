@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use jangada_actors::Clock;
 use jangada_raft::{ServerId, Time};
-use jangada_script::FileCommand;
+use jangada_script::internal::FileCommand;
 
 use super::failure::Failure;
 use super::record::CommandOutcome;
@@ -16,7 +16,6 @@ const MAX_CALLS: usize = 20;
 
 /// A file command of a scenario or of the prompt.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct ShownCall {
     /// Counts the calls of the run, from 1.
     pub number: u64,

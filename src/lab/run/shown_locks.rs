@@ -2,7 +2,7 @@
 //! who holds a lock in the cluster from what each holder believes.
 
 use jangada_actors::Holder;
-use jangada_script::{Claim, MaybeQuoted, Time, pluralize};
+use jangada_script::internal::{Claim, MaybeQuoted, Time, pluralize};
 
 use super::Failure;
 use super::caller::Caller;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use jangada_files::Answer;
 use jangada_raft::Index;
-use jangada_script::FileCommand;
+use jangada_script::internal::FileCommand;
 
 /// The most files whose changes are kept.
 const MAX_FILES: usize = 4096;

@@ -3,7 +3,7 @@
 
 use std::mem::discriminant;
 
-use jangada_script::Setting;
+use jangada_script::internal::Setting;
 
 use super::{Cluster, Failure, Runner, scenario_file};
 

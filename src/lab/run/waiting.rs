@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use jangada_raft::{ServerId, majority};
-use jangada_script::Time as Text;
-use jangada_script::{ClusterState, pluralize};
+use jangada_raft::ServerId;
+use jangada_raft::internal::majority;
+use jangada_script::internal::{ClusterState, Time as Text, pluralize};
 
 use super::expectations::followed_leader;
 use super::{Cluster, Failure, LEADER_TIMEOUT, POLL, Runner};

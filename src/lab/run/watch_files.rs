@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jangada_actors::{ClientError, ClockKind};
 use jangada_files::{Answer, ByteSize, Change, ChangeKind, MAX_PAGE, Query};
-use jangada_script::WatchFiles;
+use jangada_script::internal::WatchFiles;
 
 use super::failure::Failure;
 use super::{Cluster, Runner};

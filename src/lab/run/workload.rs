@@ -12,7 +12,7 @@ use bytes::Bytes;
 use jangada_actors::{Consistency, Recorder};
 use jangada_files::CHUNK_BYTES;
 use jangada_raft::{ServerId, Time};
-use jangada_script::{Clients, Workload};
+use jangada_script::internal::{Clients, Workload};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

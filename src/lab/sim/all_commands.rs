@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jangada_actors::{Consistency, Order, Servers};
 use jangada_files::{FeatureLevel, MULTIPART_LIFETIME};
-use jangada_script::{Clients, MAX_DURATION, Statement, Workload};
+use jangada_script::internal::{Clients, MAX_DURATION, Statement, Workload};
 
 use super::Fault;
 use super::faults::{ScenarioBuilder, leases_hold};

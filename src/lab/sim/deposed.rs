@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jangada_actors::{Consistency, Order, Servers};
 use jangada_raft::ServerId;
-use jangada_script::{Clients, OneServer, Statement, Workload};
+use jangada_script::internal::{Clients, OneServer, Statement, Workload};
 use jangada_storage::DiskFault;
 
 use super::Fault;

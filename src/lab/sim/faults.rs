@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jangada_actors::{
-    Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Order, Rate,
-    Servers,
+use jangada_actors::internal::{
+    Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,
 };
+use jangada_actors::{Order, Servers};
 use jangada_files::FeatureLevel;
 use jangada_raft::ServerId;
-use jangada_script::{Clients, Statement, Wait};
+use jangada_script::internal::{Clients, Statement, Wait};
 use jangada_storage::DiskFault;
 
 use super::Fault;

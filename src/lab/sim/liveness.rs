@@ -15,9 +15,10 @@
 
 use std::time::Duration;
 
-use jangada_actors::{Consistency, Intervention, LinkSet, Order, Rate, Servers};
+use jangada_actors::internal::{Intervention, LinkSet, Rate};
+use jangada_actors::{Consistency, Order, Servers};
 use jangada_raft::ServerId;
-use jangada_script::{Clients, ClusterState, Expectation, Statement, Wait, Workload};
+use jangada_script::internal::{Clients, ClusterState, Expectation, Statement, Wait, Workload};
 use jangada_storage::DiskFault;
 
 use super::world::{SimRng, ms};

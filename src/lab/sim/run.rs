@@ -3,16 +3,16 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use jangada_actors::{ClockKind, Event, EventKind, Sandbox, SandboxOptions};
-use jangada_machine::Blueprint;
+use jangada_machine::internal::Blueprint;
 use jangada_raft::RoleKind;
-use jangada_script::{Expectation, Scenario, Statement, Step, Variables};
+use jangada_script::internal::{Expectation, Statement, Variables};
+use jangada_script::{Scenario, Step};
 use serde::Serialize;
 
 use super::tally::CallCounts;

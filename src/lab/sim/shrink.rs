@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use jangada_actors::{Order, Servers};
 use jangada_raft::ServerId;
-use jangada_script::{
-    Clients, FileCall, MAX_DURATION, OneServer, Scenario, Setting, Statement, Variables, Wait,
+use jangada_script::Scenario;
+use jangada_script::internal::{
+    Clients, FileCall, MAX_DURATION, OneServer, Setting, Statement, Variables, Wait,
 };
 
 use super::{Violation, World, WorldOptions, run_scenario};

@@ -7,7 +7,8 @@ use std::time::Duration;
 use jangada_actors::Order;
 use jangada_files::FeatureLevel;
 use jangada_invariants::Undecided;
-use jangada_script::{ClusterState, Scenario, Setting, Statement, Wait};
+use jangada_script::Scenario;
+use jangada_script::internal::{ClusterState, Setting, Statement, Wait};
 
 use super::faults::{FaultInjector, ScenarioBuilder};
 use super::world::SimRng;
@@ -223,7 +224,7 @@ fn shrinks_failing_scenario_to_its_cause() {
         "wait 2s",
     ];
     let statement =
-        |text: &&str| jangada_script::parse(text, &Default::default()).unwrap().unwrap();
+        |text: &&str| jangada_script::internal::parse(text, &Default::default()).unwrap().unwrap();
     let mut statements: Vec<Statement> = statements.iter().map(statement).collect();
     let within = Duration::from_secs(1);
     statements.push(Statement::Expect(ClusterState::Leader(None).within(within)));

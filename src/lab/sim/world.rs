@@ -11,9 +11,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use jangada_actors::{Consistency, Intervention, Order, Servers};
+use jangada_actors::internal::Intervention;
+use jangada_actors::{Consistency, Order, Servers};
 use jangada_raft::ServerId;
-use jangada_script::{Clients, Scenario, Setting, Snapshots, Statement, Workload};
+use jangada_script::internal::{Clients, Setting, Statement, Workload};
+use jangada_script::{Scenario, Snapshots};
 use jangada_storage::{DiskFault, DiskKind};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;

@@ -10,7 +10,8 @@ use std::io;
 use std::time::Duration;
 
 use jangada_raft::Time;
-use jangada_why::{Cause, Reproduced, Suspect, Symptom, Verdict};
+use jangada_why::internal::{Reproduced, Suspect, Symptom};
+use jangada_why::{Cause, Verdict};
 
 use super::trial::Trials;
 use crate::replay::Timeline;

@@ -5,12 +5,15 @@ use std::collections::BTreeSet;
 use std::io;
 
 use jangada_raft::Time;
-use jangada_script::{AnyInquiry, AnyQuestion, ClusterState, Expectation, Statement, pluralize};
+use jangada_script::internal::{
+    AnyInquiry, AnyQuestion, ClusterState, Expectation, Statement, pluralize,
+};
 use jangada_why::Verdict;
 
-use super::{PATIENCE, explain_unless};
+use super::explanation::{PATIENCE, explain_unless};
 use crate::replay::{Ending, Played, Replayer, StopReason, Timeline, Until};
-use crate::run::{Failure, ShownCall};
+use crate::run::Failure;
+use crate::run::shown_calls::ShownCall;
 
 /// The most replays for one answer.
 const MAX_REPLAYS: usize = 256;
@@ -20,7 +23,6 @@ const MAX_REPLAYS: usize = 256;
 ///
 /// # Errors
 /// As [`explain_unless`].
-#[doc(hidden)]
 pub fn explain_failure(
     given_up: &dyn Fn() -> bool,
     timeline: &Timeline,

@@ -7,18 +7,15 @@ use std::time::Duration;
 
 use jangada_actors::{ClusterStatus, Order, TraceEvent};
 use jangada_raft::{Time, VoteRefusal};
-use jangada_script::{AnyInquiry, AnyQuestion, Statement, Variables};
+use jangada_script::internal::{AnyInquiry, AnyQuestion, Statement, Variables};
 use jangada_storage::DiskKind;
-use jangada_why::RunLog;
-use jangada_why::compose_answer;
+use jangada_why::internal::{Observation, RunLog, Symptom, compose_answer};
 use jangada_why::{Answer, Verdict};
-use jangada_why::{Observation, Symptom};
 
 use super::{explain_unless, restage};
 use crate::replay::Timeline;
 
 /// What is known about a run in real time.
-#[doc(hidden)]
 pub struct LiveRun {
     /// The number of servers, the seed and the kind of disks.
     pub settings: (u64, u64, DiskKind),
@@ -38,7 +35,6 @@ pub struct LiveRun {
 ///
 /// # Errors
 /// If a runtime cannot be created, or nobody waits for the answer any more.
-#[doc(hidden)]
 pub fn explain_live(
     given_up: &dyn Fn() -> bool,
     live: LiveRun,
@@ -136,7 +132,8 @@ fn resolved(mut lines: Vec<(Time, String)>, run_log: &RunLog) -> Vec<(Time, Stri
     let ends: Vec<_> = ends.collect();
     let mut carried_out = run_log.orders().peekable();
     for ((began, line), end) in lines.iter_mut().zip(ends) {
-        let Ok(Some(mut statement)) = jangada_script::parse(line, &Variables::new()) else {
+        let Ok(Some(mut statement)) = jangada_script::internal::parse(line, &Variables::new())
+        else {
             continue;
         };
         let orders = match &mut statement {

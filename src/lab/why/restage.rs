@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use jangada_actors::{TraceEvent, TraceKind};
 use jangada_raft::{RoleChangeReason, Time};
-use jangada_script::{AnyInquiry, AnyQuestion, Statement, Variables};
-use jangada_why::{Answer, RunLog};
+use jangada_script::internal::{AnyInquiry, AnyQuestion, Statement, Variables};
+use jangada_why::Answer;
+use jangada_why::internal::RunLog;
 
-use super::{LiveRun, explain_unless, trial};
+use super::live::LiveRun;
+use super::{explain_unless, trial};
 use crate::replay::Timeline;
 
 /// A timeout this soon after `timer ... expire` is taken for the effect of that order.
@@ -42,18 +44,20 @@ pub(super) fn explain(
 /// that.
 fn timeline(live: &LiveRun) -> Option<(Timeline, Vec<usize>)> {
     // Every line has its time, and none may hold up a timeout by waiting.
-    let typed = live.lines.as_ref()?.iter().filter_map(|(at, line)| {
-        match jangada_script::parse(line, &Variables::new()) {
+    let typed =
+        live.lines.as_ref()?.iter().filter_map(|(at, line)| match jangada_script::internal::parse(
+            line,
+            &Variables::new(),
+        ) {
             Ok(Some(Statement::Wait(_))) => None,
             Ok(Some(Statement::Expect(expectation))) => {
-                use jangada_script::Expectation::{Refused, Unknown};
+                use jangada_script::internal::Expectation::{Refused, Unknown};
                 let (Unknown(call) | Refused { call, .. }) = expectation else { return None };
                 Some((*at, format!("& {call}")))
             }
             Ok(Some(Statement::File { call, .. })) => Some((*at, format!("& {call}"))),
             _ => Some((*at, line.clone())),
-        }
-    });
+        });
     let mut lines: Vec<_> = timeouts(&live.events).into_iter().map(|line| (line, true)).collect();
     lines.extend(typed.map(|line| (line, false)));
     lines.sort_by_key(|((at, _), _)| *at);

@@ -6,10 +6,10 @@ use std::io::{self, BufRead};
 use std::time::Duration;
 
 use jangada_raft::{Time, Timing};
-use jangada_script::{AnyInquiry, Inquiry};
+use jangada_script::Inquiry;
+use jangada_script::internal::AnyInquiry;
 use jangada_why::Answer;
-use jangada_why::RunLog;
-use jangada_why::{TraceItem, from_trace_alone};
+use jangada_why::internal::{RunLog, TraceItem, from_trace_alone};
 
 use super::explain_unless;
 use crate::diagram::TraceLines;
@@ -25,7 +25,6 @@ pub fn explain_trace(trace: impl BufRead, inquiry: &Inquiry) -> io::Result<Answe
 }
 
 /// Answers any question of the language from a trace, as [`explain_trace`] does.
-#[doc(hidden)]
 pub fn explain_any_trace(trace: impl BufRead, inquiry: &AnyInquiry) -> io::Result<Answer> {
     let ParsedTrace { header, run_log, latest, settled } = ParsedTrace::read(trace, inquiry)?;
     let runtime =
@@ -87,8 +86,8 @@ impl ParsedTrace {
 mod tests {
     use super::*;
     use jangada_raft::ServerId;
-    use jangada_script::AnyQuestion;
-    use jangada_why::explain_events;
+    use jangada_script::internal::AnyQuestion;
+    use jangada_why::internal::explain_events;
 
     /// The trace of a process that has recorded only its own events, and was killed.
     #[test]

@@ -8,7 +8,8 @@ use std::rc::Rc;
 
 use jangada_actors::{EventKind, OrderError};
 use jangada_raft::{Time, Timing};
-use jangada_why::{Cause, Examined, Observation, Reproduced, RunLog, Symptom};
+use jangada_why::Cause;
+use jangada_why::internal::{Examined, Observation, Reproduced, RunLog, Symptom};
 
 use crate::replay::{Replayer, Timeline, Until};
 

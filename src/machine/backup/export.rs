@@ -11,7 +11,6 @@ use super::messages::{Question, parse_answer};
 
 /// An export that has begun. A machine has one at a time, and keeps it until it is
 /// [ended](Self::end).
-#[doc(hidden)]
 pub struct Export(Proposer);
 
 jangada_actors::impl_debug!(Export);

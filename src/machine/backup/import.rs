@@ -28,7 +28,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 const STALLED_LOOKS: u32 = 6;
 
 /// An import that has taken effect.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Imported {
     /// The index of the entry at which the import took effect.
@@ -38,7 +37,6 @@ pub struct Imported {
 }
 
 /// Why an import has failed.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ImportError {
     /// The import has not taken effect, and never will.
@@ -49,7 +47,6 @@ pub enum ImportError {
 
 /// Imports a backup into the cluster of the machine with this name. `next` returns the parts of its
 /// state, of at most 1 MiB each, and `None` only if all of them were sound.
-#[doc(hidden)]
 pub async fn import(
     (servers, machine): (&StateMachineClient, &str),
     members: impl AsyncFn() -> Vec<ServerId>,
@@ -226,7 +223,6 @@ impl Sender<'_> {
 
 /// While the server `own` leads, abandons each import whose sender has gone, which would stay in
 /// all snapshots. It never returns.
-#[doc(hidden)]
 pub async fn abandon_stalled_imports(
     servers: StateMachineClient,
     own: ServerId,

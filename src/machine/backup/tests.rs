@@ -6,10 +6,9 @@ use std::time::Duration;
 use std::{fs, iter};
 
 use bytes::Bytes;
-use jangada_actors::{
-    Checkpoint, ClockKind, Consistency, OpenMachine, Order, Sandbox, SandboxOptions, Servers, run,
-};
-use jangada_files::checksum::mix;
+use jangada_actors::internal::{Checkpoint, OpenMachine};
+use jangada_actors::{ClockKind, Consistency, Order, Sandbox, SandboxOptions, Servers, run};
+use jangada_files::internal::checksum::mix;
 use jangada_raft::{Index, ServerId};
 use jangada_storage::DiskKind;
 use serde::{Deserialize, Serialize};
@@ -18,12 +17,12 @@ use uuid::Uuid;
 
 use super::messages::{Question, Step, parse_answer};
 use super::*;
+use crate::recipe::Recipe;
 use crate::tests::formats::assert_golden;
+use crate::unopened::Unopened;
 use crate::value::{decode, encode};
 use crate::wire::{self, Item, Outcome};
-use crate::{
-    AnyMachine, Client, Context, DiskMachine, DiskResult, Machine, OnDisk, Recipe, Since, Unopened,
-};
+use crate::{AnyMachine, Client, Context, DiskMachine, DiskResult, Machine, OnDisk, Since};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const ALL: [ServerId; 3] = [ServerId(1), ServerId(2), ServerId(3)];
@@ -457,7 +456,7 @@ impl Driven {
         self.0.apply(self.1, entry).unwrap()
     }
 
-    fn snapshot(&mut self) -> jangada_actors::ExportedChunks {
+    fn snapshot(&mut self) -> jangada_actors::internal::ExportedChunks {
         self.0.commit(Checkpoint { index: self.1, fingerprint: None }).unwrap();
         self.0.export().unwrap()
     }

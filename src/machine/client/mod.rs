@@ -76,7 +76,7 @@ impl<M: AnyMachine> Client<M> {
     pub fn of_sandbox(sandbox: &Sandbox) -> Self {
         let (client, inbox) = Self::new(None, Arc::default());
         let session = SessionClient::new(sandbox.state_machine_client(), M::NAME);
-        if jangada_actors::has_local_set() {
+        if jangada_actors::internal::has_local_set() {
             spawn_local(inbox.drive(session, sandbox.end_probe()));
         }
         client

@@ -21,7 +21,6 @@ use crate::wire::{self, Item, Items, Outcome};
 /// Sends encoded commands, each of which is applied once, and encoded queries. A session has one
 /// request at a time, so it opens as many as it has requests under way. Clones share them, and the
 /// timeout.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct SessionClient {
     shared: Rc<Shared>,

@@ -15,7 +15,8 @@ use std::marker::PhantomData;
 use std::path::Path;
 use std::sync::Arc;
 
-use jangada_actors::{MachineOpener, StateMachine};
+use jangada_actors::StateMachine;
+use jangada_actors::internal::MachineOpener;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

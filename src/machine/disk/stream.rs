@@ -3,7 +3,7 @@
 //! Neither end holds more than a chunk and a frame.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use jangada_files::checksum;
+use jangada_files::internal::checksum;
 use jangada_storage::MAX_CHUNK_BYTES;
 
 /// A chunk has at least this many bytes, and about twice as many on average.

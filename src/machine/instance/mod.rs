@@ -10,7 +10,7 @@ use std::error::Error;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use jangada_actors::panic_text;
+use jangada_actors::internal::panic_text;
 use jangada_raft::Index;
 
 use self::history::History;
@@ -268,7 +268,6 @@ impl<M: AnyMachine> Instance<M> {
 }
 
 /// Fails if the cluster is at a version that this program does not know.
-#[doc(hidden)]
 pub fn check_version<M: AnyMachine>(in_force: u32) -> Result<(), String> {
     let (name, own) = (M::NAME, M::VERSION);
     (in_force <= own).then_some(()).ok_or_else(|| {

@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
-use jangada_net::lock;
+use jangada_net::internal::lock;
 
 use super::{Part, Shape};
 use crate::fields::as_of;
@@ -21,12 +21,10 @@ const MAX_EXAMPLES: usize = 64;
 const MAX_BYTES: usize = 2 << 10;
 
 /// The examples that a machine has met. Clones share them.
-#[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct Examples(Arc<(Mutex<Vec<Vec<u8>>>, AtomicUsize)>);
 
 /// Looks for examples in the values of one type.
-#[doc(hidden)]
 pub struct Collector {
     examples: Examples,
     trace: fn(&[Vec<u8>]) -> Shape,

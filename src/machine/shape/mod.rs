@@ -35,7 +35,6 @@ use crate::machine::AnyMachine;
 pub use examples::{Collector, Examples};
 
 /// The shapes of all types of a machine. Their JSON is stored, so they can only gain variants.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Shapes {
     /// The shape of the state or of a record. It is unknown if the machine encodes its snapshots
@@ -51,7 +50,6 @@ pub struct Shapes {
 }
 
 /// The shape of one type.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Shape {
     root: Part,

@@ -12,7 +12,8 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::{Client, Error, MAX_VALUE_BYTES, SessionClient};
+use crate::client::SessionClient;
+use crate::{Client, Error, MAX_VALUE_BYTES};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const PATIENCE: Duration = Duration::from_secs(60);

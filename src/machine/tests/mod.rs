@@ -20,8 +20,9 @@ use jangada_files::Timestamp;
 use jangada_raft::Index;
 use serde::{Deserialize, Serialize};
 
+use crate::blueprint::Blueprint;
 use crate::wire::{self, Item, Outcome};
-use crate::{Blueprint, Machine, value};
+use crate::{Machine, value};
 
 /// Counts how often each word was added.
 #[derive(Default, Serialize, Deserialize)]

@@ -124,8 +124,8 @@ fn a_leader_that_is_still_replaying_refuses_what_the_earlier_program_cannot_read
         fn apply(&mut self, _: C) {}
         fn query(&self, (): ()) {}
     }
-    let old = crate::Blueprint::of::<Takes<Old, 2>>();
-    let new = crate::Blueprint::upgraded::<Takes<New, 3>>(old, |_| {}).successor();
+    let old = crate::blueprint::Blueprint::of::<Takes<Old, 2>>();
+    let new = crate::blueprint::Blueprint::upgraded::<Takes<New, 3>>(old, |_| {}).successor();
     let request = |item| wire::request(1, 1, [item].into_iter());
     let rewrite = |item| new.controls().unwrap().rewrite(request(item), &mut || unreachable!());
     assert_eq!(rewrite(Item::Value(&[0])), request(Item::Value(&[0])));

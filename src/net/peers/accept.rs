@@ -29,7 +29,7 @@ use crate::handshake::{
     Appendix, Claim, ConnectionRefused, FIRST_LEVEL, HandshakeError, Hello, Lane, OLDEST_VERSION,
     Reply, Role, Welcome, encode_reply,
 };
-use crate::host_of;
+use crate::hosts::host_of;
 use crate::packet::{Packet, WIRE_VERSION};
 use crate::tls::{certificate_name, explain};
 

@@ -18,10 +18,9 @@ use jangada_raft::ServerId;
 
 use super::connection::ConnectionError;
 use crate::handshake::FIRST_LEVEL;
-use crate::lock;
+use crate::mutex::lock;
 
 /// The newest feature level that this program understands.
-#[doc(hidden)]
 pub const NEWEST_LEVEL: u32 = 3;
 /// The upper 32 bits of a ping that announces a level. The lower 32 bits are the level.
 const NOTICE: u64 = 1 << 30;
@@ -30,7 +29,6 @@ const NOTICE: u64 = 1 << 30;
 type Record = Box<dyn FnMut(u32) -> Result<(), String> + Send>;
 
 /// The current feature level of a server, and the levels that others understand.
-#[doc(hidden)]
 pub struct Levels {
     current: AtomicU32,
     record: Mutex<Record>,

@@ -12,7 +12,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::connection::KEEPALIVE_TIMEOUT;
-use crate::{Room, lock};
+use crate::mutex::lock;
+use crate::room::Room;
 
 /// Marks a ping as a notice. The other bits are the nanoseconds for which the link counts as busy.
 const NOTICE: u64 = 1 << 63;
@@ -58,7 +59,7 @@ impl LinkLoad {
     }
 }
 
-/// Whether a ping reports the load or [room](crate::Room), and measures no round trip.
+/// Whether a ping reports the load or [room](crate::room::Room), and measures no round trip.
 pub(super) fn is_notice(number: u64) -> bool {
     number & NOTICE != 0 || Room::from_ping(number).is_some()
 }

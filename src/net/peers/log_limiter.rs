@@ -12,7 +12,6 @@ const TIME: Duration = Duration::from_secs(10);
 const REPEAT_TIME: Duration = Duration::from_secs(60);
 
 /// Allows 10 lines in 10 s, and counts the others.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct LogLimiter {
     since: Option<Instant>,

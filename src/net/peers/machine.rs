@@ -19,10 +19,9 @@ use tokio::sync::watch;
 
 use super::MAX_PEERS;
 use crate::handshake::{Claim, ConnectionRefused, Role};
-use crate::lock;
+use crate::mutex::lock;
 
 /// The state machine of this process, and what it knows about the machines of the servers.
-#[doc(hidden)]
 pub struct Machines {
     own: watch::Sender<Option<MachineName>>,
     is_client: bool,

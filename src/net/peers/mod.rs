@@ -37,11 +37,10 @@ mod stats;
 mod transport;
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use std::{fmt, io};
 
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -64,10 +63,11 @@ use self::load::LinkLoad;
 use self::outbox::{MAX_CLIENT_ANSWER_BYTES, Outbox};
 use self::stats::Counters;
 use super::handshake::{AdvertisedAddresses, FIRST_LEVEL, Hello, Lane, Role};
+use super::mutex::lock;
 use super::packet::Packet;
 use super::tls::Tls;
-use super::{Attachment, Audit, CallError, Request, Response, lock};
-use crate::Room;
+use super::{Attachment, Audit, CallError, Request, Response};
+use crate::room::Room;
 
 /// The most servers that one process has connections with.
 const MAX_PEERS: usize = 128;

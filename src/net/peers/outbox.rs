@@ -8,8 +8,9 @@ use jangada_raft::Refusal;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::frame::MAX_FRAME;
+use crate::mutex::lock;
 use crate::packet::{Frame, Packet};
-use crate::{CallError, Request, Response, lock};
+use crate::{CallError, Request, Response};
 
 /// The most queued messages, and their approximate bytes: more than a leader has in flight to one
 /// peer. Beyond that the oldest are dropped.

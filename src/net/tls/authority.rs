@@ -202,7 +202,6 @@ fn check_role(role: &Role) -> Result<(), CertError> {
 }
 
 /// Whether this is an address or a host name. A mistyped address, such as `10.0.0.256`, is neither.
-#[doc(hidden)]
 pub fn is_host(host: &str) -> bool {
     let is_name = host.split('.').all(is_label) && DnsName::try_from(host).is_ok();
     is_name || host.parse::<IpAddr>().is_ok()

@@ -15,7 +15,7 @@ use super::chain::{self, Chain};
 use super::files::{self, IdentityFiles};
 use super::verifier::AnyServer;
 use super::{Certified, Tls, TlsError, certificate_name, has_name, only_tls13};
-use crate::lock;
+use crate::mutex::lock;
 
 /// What a server presents to HTTPS clients, and how it is a client of the other servers.
 ///

@@ -10,10 +10,10 @@
 //! Only TLS 1.3 is supported, also for HTTPS. Servers and native clients do not resume sessions, so
 //! that every new connection uses the certificates that [`Tls::reload`] has read last.
 
-mod authority;
+pub(crate) mod authority;
 mod chain;
 mod files;
-mod https;
+pub(crate) mod https;
 mod verifier;
 
 use std::io;
@@ -35,15 +35,13 @@ use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore, 
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use uuid::Uuid;
 
-pub use authority::{Authority, CertError, Validity, is_host};
+pub use authority::{Authority, CertError, Validity};
 pub use files::{CertificateInfo, IdentityFiles, TlsFiles};
-#[doc(hidden)]
-pub use https::Https;
 
 use jangada_raft::ServerId;
 
 use super::handshake::Role;
-use super::lock;
+use super::mutex::lock;
 use super::peers::ByteStream;
 use chain::Chain;
 use files::{Identity, LoadedFiles};

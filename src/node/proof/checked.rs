@@ -13,9 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::Bytes;
-use jangada_actors::{Checkpoint, ExportedChunks, Gate, MachineOpener, OpenMachine};
-use jangada_machine::{AnyMachine, Collector, Controls, Recipe, Shapes, describe_entry};
-use jangada_net::lock;
+use jangada_actors::internal::{Checkpoint, ExportedChunks, Gate, MachineOpener, OpenMachine};
+use jangada_machine::AnyMachine;
+use jangada_machine::internal::{Collector, Controls, Recipe, Shapes, describe_entry};
+use jangada_net::internal::lock;
 use jangada_raft::{Index, ServerId};
 use uuid::Uuid;
 

@@ -15,7 +15,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-use jangada_files::checksum;
+use jangada_files::internal::checksum;
 use serde::{Deserialize, Serialize};
 
 /// The name of the journal's file, which ends with the number of its format.

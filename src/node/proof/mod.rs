@@ -53,9 +53,11 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use jangada_actors::{Gate, StateMachine};
-use jangada_machine::{AnyMachine, Arguments, Recipe, Unopened};
-use jangada_net::lock;
+use jangada_actors::StateMachine;
+use jangada_actors::internal::Gate;
+use jangada_machine::AnyMachine;
+use jangada_machine::internal::{Arguments, Recipe, Unopened};
+use jangada_net::internal::lock;
 use jangada_raft::{Index, ServerId};
 use tokio::sync::watch;
 

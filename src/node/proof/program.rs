@@ -8,7 +8,8 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::LazyLock;
 
-use jangada_machine::{AnyMachine, Shape, Shapes, Skip, check_version};
+use jangada_machine::AnyMachine;
+use jangada_machine::internal::{Shape, Shapes, Skip, check_version};
 use serde::{Deserialize, Serialize};
 
 /// The name of the file, which contains the number of its format.

@@ -17,9 +17,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use jangada_actors::{Gate, ReplicaHandle};
-use jangada_machine::Controls;
-use jangada_net::lock;
+use jangada_actors::ReplicaHandle;
+use jangada_actors::internal::Gate;
+use jangada_machine::internal::Controls;
+use jangada_net::internal::lock;
 use jangada_raft::{Configuration, Index, ServerId};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use jangada_machine::Skip;
+use jangada_machine::internal::Skip;
 
 pub(super) const FILE: &str = "skip";
 /// The most bytes of the file: some 3,000 lines.

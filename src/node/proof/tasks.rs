@@ -7,8 +7,9 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::{Gate, Observation, ReplicaHandle};
-use jangada_net::lock;
+use jangada_actors::internal::Gate;
+use jangada_actors::{Observation, ReplicaHandle};
+use jangada_net::internal::lock;
 use jangada_raft::{RoleKind, ServerId};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};

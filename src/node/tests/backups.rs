@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use jangada_client::{FrameReader, FrameWriter};
+use jangada_client::internal::{FrameReader, FrameWriter};
 
 use super::upgrades::{Jobs, Trio, assert_has, catch_up, failure, patient};
 use super::*;

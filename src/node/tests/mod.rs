@@ -318,7 +318,8 @@ fn a_node_that_cannot_start_says_why_and_leaves_nothing_behind() {
 
 #[test]
 fn the_bug_of_a_sandbox_does_not_reach_a_node_that_its_thread_starts() {
-    use jangada_museum::{Bug, is_on, replace_bug_of_run};
+    use jangada_museum::Bug;
+    use jangada_museum::internal::{is_on, replace_bug_of_run};
     let has_bug = || Bug::ALL.iter().copied().any(is_on);
     replace_bug_of_run(Some(Bug::VotesTwice));
     let site = Site::new();

@@ -55,7 +55,8 @@ fn a_body_is_not_read_for_a_form_or_a_stranger() {
             (stranger.clone().in_signed_chunks(2, None), 403),
             (stranger, 403),
         ] {
-            let request = request.build().map(|_| Box::pin(Untouchable) as crate::RequestBody);
+            let request =
+                request.build().map(|_| Box::pin(Untouchable) as crate::host::RequestBody);
             assert_eq!(rig.service.answer(request).await.response.status(), status);
         }
     });

@@ -28,8 +28,10 @@ use jangada_actors::{Client, ClockKind, Consistency, Sandbox, SandboxOptions, ru
 use jangada_files::{Access, AccessKey};
 use s3s::crypto::{Checksum, Md5};
 
+use crate::host::{Body, Direction, Host, MAX_RESERVATION, Reservation};
+use crate::secret::RootKey;
+use crate::service::Service;
 use crate::text::hex;
-use crate::{Body, Direction, Host, MAX_RESERVATION, Reservation, RootKey, Service};
 use signer::Request;
 
 /// The key that may do everything, and signs unless a test says otherwise.
@@ -58,7 +60,7 @@ struct Reserved(Rc<Cell<usize>>, usize);
 #[derive(Debug)]
 struct Reply {
     operation: &'static str,
-    refusal: Option<crate::Refusal>,
+    refusal: Option<crate::refusal::Refusal>,
     status: u16,
     headers: HeaderMap,
     /// `None` if the response has no `Content-Length`.

@@ -8,8 +8,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::{digest, hmac};
 
 use super::{ADMIN, now, root_key};
-use crate::RequestBody;
 use crate::fuzzing::Pieces;
+use crate::host::RequestBody;
 use crate::text::{hex, http_date, url_encode, xml_date};
 
 /// What is changed after signing is not covered. It is signed at the latest when it is sent.

@@ -6,7 +6,10 @@ mod orders;
 use orders::{BY_HAND, DISKS, LINKS, MEMBERS, SERVERS};
 
 use super::cursor::{Cursor, Result};
-use super::{FileCommand, Statement, TimeTravel, files, parse, time_travel, why};
+use super::files::FileCommand;
+use super::parse;
+use super::statement::{Statement, TimeTravel};
+use super::{files, time_travel, why};
 
 /// A keyword of the language: how it is parsed, explained and completed.
 #[derive(Debug)]

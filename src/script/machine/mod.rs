@@ -9,11 +9,12 @@ use jangada_actors::Servers;
 
 use super::cursor::{Cursor, Result};
 use super::error::quoted;
+use super::files::FileCommand;
+use super::json::Json;
 use super::keywords::{Grammar, Keyword};
-use super::{
-    Binding, ClusterState, Expectation, FileCommand, Json, ParseError, Program, Statement, files,
-    parse, value,
-};
+use super::parse;
+use super::statement::{Binding, ClusterState, Expectation, Program, Statement};
+use super::{ParseError, files, value};
 
 /// The name of the file store.
 const FILES: &str = "files";
@@ -22,7 +23,6 @@ const OWN_CONSOLE: &str =
     "a program whose `main` calls `jangada::console::prompt::<YourMachine>()`";
 
 /// What the language needs to know of a user's own state machine.
-#[doc(hidden)]
 pub trait Schema {
     /// Returns the name by which a scenario asks for the machine.
     fn name(&self) -> &str;
@@ -36,7 +36,6 @@ pub trait Schema {
 
 /// One of the types of a state machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Part {
     /// What `propose` takes.
     Command,

@@ -1,8 +1,11 @@
 //! These tests parse the statements for a user's own state machine, and check them against its
 //! types.
 
+use crate::Scenario;
+use crate::help::help_for;
+use crate::json::Json;
+use crate::machine::{Part, Schema};
 use crate::tests::{canonical, completions, error, message_and_span, parsed};
-use crate::{Json, Part, Scenario, Schema, help_for};
 
 /// A machine that finds fault with the number 13, as `serde_json` would.
 struct Superstitious;

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use jangada_raft::MachineName;
 
 use super::{DataDir, DataDirError, ExpectedIdentity, identity_file, lock_existing};
-use crate::{Label, MachineMismatch};
+use crate::MachineMismatch;
+use crate::label::Label;
 
 /// The line `machine` of the identity of an open directory.
 pub(super) struct DirectoryLabel {

@@ -6,7 +6,8 @@
 //! `protected <= synced <= sequence`: the records up to `sequence` are written, those up to
 //! `synced` are durable, and damage to those up to `protected` would be found at the next start.
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::Time;
 
 use super::disk_full::Purpose;

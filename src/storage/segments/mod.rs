@@ -77,18 +77,20 @@ use recovery::RecoveredLog;
 pub(super) use summary::summarize;
 pub use summary::{LogDumpLine, LogSummary};
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::{
     ChunkId, Entries, Entry, Index, PersistentState, Position, ServerId, Term, Time,
 };
 
 use super::disk::{Change, Disk, Outcome};
+use super::label::Label;
 use super::memory_log::MemoryLog;
 use super::server_disk::DiskUsage;
 use super::snapshots::Snapshots;
 use super::{
-    ChunkReader, ChunkWrite, Durable, FileId, Label, Recovered, Reserve, Snapshot, Storage,
-    StorageError, TornTail, WriteId,
+    ChunkReader, ChunkWrite, Durable, FileId, Recovered, Reserve, Snapshot, Storage, StorageError,
+    TornTail, WriteId,
 };
 
 /// How long the log has to be idle before the sync mark is written.

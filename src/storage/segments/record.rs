@@ -37,7 +37,8 @@
 //! | 8, 8 | the term and the index of the entry before the first one that is needed |
 
 use crc32fast::Hasher;
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::{Index, Position, ServerId, Term};
 
 use super::Identity;

@@ -15,11 +15,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use jangada_actors::{ClusterStatus, Condition, ServerStatus, TraceEvent, TraceKind};
-use jangada_console::{LineKind, Transcript};
-use jangada_invariants::blackbox::{Recording, Report, replay_watched};
+use jangada_console::internal::{LineKind, Transcript};
+use jangada_invariants::blackbox::{Recording, Report};
+use jangada_invariants::internal::replay_watched;
 use jangada_lab::run::{Screen, Table};
-use jangada_raft::{Index, Node, Seconds, ServerId, Status, Term, Time, Timing};
-use jangada_script::{AnyInquiry, Statement, TimeTravel, Variables};
+use jangada_raft::internal::Seconds;
+use jangada_raft::{Index, Node, ServerId, Status, Term, Time, Timing};
+use jangada_script::internal::{AnyInquiry, Statement, TimeTravel, Variables};
 
 use crate::chronicle::{Chronicle, MAX_ENTRIES, Track, Violated};
 use crate::frame;
@@ -379,7 +381,9 @@ impl RecordingEngine {
         let transcript = Transcript::new(|| false);
         transcript.set_columns(columns);
         let (mut time, mut why) = (self.now, None);
-        match jangada_script::parse(line, &Variables::new()).map_err(|error| error.to_string())? {
+        match jangada_script::internal::parse(line, &Variables::new())
+            .map_err(|error| error.to_string())?
+        {
             None => {}
             Some(Statement::Status) => transcript.table(&Table::Status(self.status())),
             Some(Statement::Members) => transcript.table(&Table::Members(self.status())),

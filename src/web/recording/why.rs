@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 
 use jangada_actors::{ClusterStatus, TraceEvent, TraceKind};
 use jangada_raft::{ServerId, Time};
-use jangada_script::{AnyInquiry, AnyQuestion};
-use jangada_why::{Answer, Observation, RunLog, Symptom, TraceItem, compose_answer};
+use jangada_script::internal::{AnyInquiry, AnyQuestion};
+use jangada_why::Answer;
+use jangada_why::internal::{Observation, RunLog, Symptom, TraceItem, compose_answer};
 
 use super::{DISTANCE, Incident, Item, RecordingEngine, WINDOW, is_routine, replay};
 

@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use jangada_actors::{ClusterStatus, InFlight, Intervention, ServerStatus};
+use jangada_actors::internal::Intervention;
+use jangada_actors::{ClusterStatus, InFlight, ServerStatus};
 use jangada_files::{Answer, FileInfo, Query};
 use jangada_invariants::Violation;
-use jangada_lab::replay::{Debugger, Watcher};
-use jangada_lab::run::{Screen, ShownCall};
+use jangada_lab::internal::{Debugger, ShownCall, Watcher, lesson};
+use jangada_lab::run::Screen;
 use jangada_raft::{Index, ServerId, Time};
-use jangada_script::{AnyInquiry, CompletionContext, FileCall, OneServer};
+use jangada_script::internal::{AnyInquiry, CompletionContext, FileCall, OneServer};
 use jangada_storage::DiskKind;
 
 use super::run::{Run, text};
@@ -21,7 +22,6 @@ use crate::message::Sent;
 use crate::protocol::{
     Asked, Attempt, Call, Cause, File, Files, Frame, Goal, Message, Moment, Script, Verdict, Why,
 };
-use jangada_lab::lesson;
 
 /// The most characters of a call's line that a frame has.
 const MAX_CALL: usize = 200;
@@ -101,7 +101,7 @@ impl Run {
             holders: debugger.known_holders(),
             variables: debugger.variables().keys().cloned().collect(),
         };
-        let completion = jangada_script::complete(line, line.len(), &context);
+        let completion = jangada_script::internal::complete(line, line.len(), &context);
         // JavaScript counts in UTF-16.
         let start = line[..completion.start].encode_utf16().count();
         Asked::Completion { start, candidates: completion.candidates }
@@ -111,7 +111,7 @@ impl Run {
         rescue::note(|it| it.moves = false);
         let timeline = &self.debugger().shown_timeline();
         let answer =
-            jangada_lab::why::explain_unless(&|| false, timeline, &[], inquiry, self.now());
+            jangada_lab::internal::explain_unless(&|| false, timeline, &[], inquiry, self.now());
         let why = Why::from(answer.map_err(text)?);
         Ok(Why { without: self.without(&why.causes)?, ..why })
     }

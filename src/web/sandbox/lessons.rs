@@ -1,7 +1,7 @@
 //! The sandbox engine offers the lessons of the built-in course, and those that a teacher adds.
 //! This module keeps the added ones, and finds a lesson by its name or from a student's work.
 
-use jangada_lab::lesson::Lesson;
+use jangada_lab::internal::lesson::Lesson;
 
 use super::rescue;
 use crate::protocol::{LessonFile, ListedLesson};

@@ -3,8 +3,8 @@
 
 use jangada_actors::{ClusterStatus, Condition};
 use jangada_files::{Answer, LockToken, Query};
+use jangada_lab::internal::Standing;
 use jangada_lab::replay::Replayer;
-use jangada_lab::run::Standing;
 
 use crate::protocol::{Claim, Lock, Moment, milliseconds};
 

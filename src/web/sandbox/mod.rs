@@ -21,12 +21,12 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_console::{LineKind, Transcript, doubts_about};
-use jangada_invariants::panic_message;
-use jangada_lab::confinement::Confinement;
-use jangada_lab::lesson::Lesson;
+use jangada_console::internal::{LineKind, Transcript, doubts_about};
+use jangada_invariants::internal::panic_message;
+use jangada_lab::internal::confinement::Confinement;
+use jangada_lab::internal::lesson::Lesson;
 use jangada_raft::Time;
-use jangada_script::Statement;
+use jangada_script::internal::Statement;
 
 use self::rescue::Budget;
 pub(crate) use self::rescue::Rescue;
@@ -75,7 +75,7 @@ impl SandboxEngine {
             Request::Run { line, wait, columns } => {
                 let run = self.run()?;
                 run.transcript.set_columns(columns);
-                match jangada_script::parse(&line, run.session.debugger.variables()) {
+                match jangada_script::internal::parse(&line, run.session.debugger.variables()) {
                     Ok(Some(Statement::Why(inquiry))) => {
                         let why = run.why(&inquiry)?;
                         jangada_lab::run::Screen::print(&*run.transcript, &why.text);
@@ -97,7 +97,7 @@ impl SandboxEngine {
             }
             Request::Recall { work } => self.run()?.recall(&work),
             Request::Why { question } => {
-                let inquiry = jangada_script::AnyInquiry::parse(&question);
+                let inquiry = jangada_script::internal::AnyInquiry::parse(&question);
                 let why = self.run()?.why(&inquiry.map_err(|error| error.to_string())?)?;
                 Ok(Answer { why: Some(why), ..Answer::default() })
             }

@@ -6,12 +6,14 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_console::{LineKind, Session, Transcript};
-use jangada_lab::lesson::{Attempt, Lesson};
-use jangada_lab::replay::{Debugger, StopReason, Timeline, Until};
+use jangada_console::internal::{LineKind, Session, Transcript};
+use jangada_lab::internal::Debugger;
+use jangada_lab::internal::lesson::{Attempt, Lesson};
+use jangada_lab::replay::{StopReason, Timeline, Until};
 use jangada_lab::run::Failure;
 use jangada_raft::Time;
-use jangada_script::{Scenario, Statement};
+use jangada_script::Scenario;
+use jangada_script::internal::Statement;
 
 use super::rescue::{self, Budget};
 use super::talk::Talk;
@@ -67,7 +69,7 @@ impl Run {
             run.talk.doubts().for_each(|doubt| run.transcript.add(LineKind::Error, doubt));
             return Ok(run);
         };
-        let text = jangada_console::as_saved(&lesson, &text)?;
+        let text = jangada_console::internal::as_saved(&lesson, &text)?;
         let mut run = Self { wall, text, ..Self::empty(&lesson, budget)? };
         let attempt = Attempt::resume(lesson, &run.text, &mut run.session.debugger);
         run.session.attempt = Some(attempt.map_err(self::text)?);
@@ -341,7 +343,7 @@ impl Run {
             ));
         }
         // The words of a lesson are no statements, and start sandboxes of their own.
-        let statement = jangada_script::parse(line, self.debugger().variables());
+        let statement = jangada_script::internal::parse(line, self.debugger().variables());
         let is_step = !matches!(statement, Ok(Some(Statement::TimeTravel(_))));
         rescue::note(|it| (it.line, it.moves) = (is_step.then(|| line.into()), statement.is_ok()));
         let steps = self.debugger().timeline().steps().to_vec();

@@ -19,7 +19,6 @@ const PANELS: [&str; 10] =
     ["logs", "ring", "roles", "terms", "rules", "network", "files", "locks", "events", "lamps"];
 
 /// A scenario that is divided into stops by its comments.
-#[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct Talk {
     source: String,

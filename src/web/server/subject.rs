@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use jangada_client::Options;
-use jangada_lab::confinement;
-use jangada_lab::lesson::Lesson;
+use jangada_lab::internal::confinement;
+use jangada_lab::internal::lesson::Lesson;
 use jangada_script::Scenario;
 
 use crate::cluster::ClusterEngine;

@@ -3,7 +3,7 @@
 
 use jangada_actors::ServerStatus;
 use jangada_raft::{AppendOutcome, Index, Message, ServerId, Time};
-use jangada_script::pluralize;
+use jangada_script::internal::pluralize;
 
 use super::{ChainBuilder, Rank, list};
 use crate::run_log::{MessageEvent, MessageStatus};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use jangada_raft::{Message, Round, ServerId, Time};
-use jangada_script::pluralize;
+use jangada_script::internal::pluralize;
 
 use super::{ChainBuilder, Rank, list};
 use crate::run_log::{Event, MessageEvent, MessageStatus, Record};

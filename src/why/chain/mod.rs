@@ -9,9 +9,10 @@ mod overwrite;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jangada_actors::{ClusterStatus, Order, Servers};
+use jangada_raft::internal::majority;
 use jangada_raft::{
     Configuration, HandoverReason, Message, Position, RoleChangeReason, RoleKind, ServerId, Term,
-    Time, Timing, VoteRefusal, majority,
+    Time, Timing, VoteRefusal,
 };
 
 use super::phrase::{self, list};
@@ -58,7 +59,6 @@ struct ChainBuilder<'a> {
 }
 
 /// Returns the chain that leads from these causes to a symptom, oldest first: at most ten links.
-#[doc(hidden)]
 pub fn chain(
     symptom: &Symptom,
     causes: &[&Suspect],
@@ -237,7 +237,7 @@ impl<'a> ChainBuilder<'a> {
             }
             Loss::SteppedDown(RoleChangeReason::QuorumLost) => {
                 self.quorum_lost(server, seq);
-                let patience = jangada_script::Time(self.timing.election_timeout_max);
+                let patience = jangada_script::internal::Time(self.timing.election_timeout_max);
                 format!(
                     "{server} stepped down: {}no heartbeat of the last {patience} was answered by a \
                      quorum (check-quorum); it takes {}",
@@ -464,7 +464,7 @@ fn refusal(
 
 /// Describes what a stalled leader failed to do, which distinguishes it from one that was cut off.
 fn stalled(reason: HandoverReason, timing: Timing) -> String {
-    let patience = jangada_script::Time(timing.election_timeout_max);
+    let patience = jangada_script::internal::Time(timing.election_timeout_max);
     match reason {
         HandoverReason::DiskStalled => format!("its disk had finished no write for {patience}"),
         HandoverReason::ApplyStalled => {

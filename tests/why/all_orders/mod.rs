@@ -14,10 +14,11 @@ use jangada::raft::{Index, Message, Position, RoleKind, ServerId, Term, Time};
 use jangada::replay::{Replayer, StopReason, Timeline, Until};
 use jangada::script::Scenario;
 use jangada::why::{Answer, Verdict};
-use jangada_actors::{Chronicle, TraceEvent, TraceKind};
-use jangada_lab::why::explain_unless;
-use jangada_script::{AnyInquiry, AnyQuestion, CompletionContext, complete};
-use jangada_why::Symptom;
+use jangada_actors::internal::Chronicle;
+use jangada_actors::{TraceEvent, TraceKind};
+use jangada_lab::internal::explain_unless;
+use jangada_script::internal::{AnyInquiry, AnyQuestion, CompletionContext, complete};
+use jangada_why::internal::Symptom;
 
 use super::named_lines;
 

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use jangada_files::{Answer, Command, IdempotencyKey, LockInfo, LockToken, Refusal};
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Client, ClientError, Tenure};
@@ -12,7 +13,6 @@ use crate::client::{MAX_RETRY_DELAY, NotDone, Timeout};
 
 /// A request for a file with a time to live.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct LockRequest<'a> {
     /// The name of the file.
     pub name: &'a str,

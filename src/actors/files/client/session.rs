@@ -6,7 +6,8 @@ use std::rc::Rc;
 use std::sync::Mutex;
 
 use jangada_files::{Answer, Command, IdempotencyKey, Query, Refusal};
-use jangada_net::{Request, lock};
+use jangada_net::Request;
+use jangada_net::internal::lock;
 use tokio::sync::MutexGuard;
 
 use super::answers::is_disk_full;

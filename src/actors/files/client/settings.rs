@@ -86,6 +86,8 @@ impl Client {
     /// As [`ClientError`] says.
     #[doc(hidden)]
     pub async fn raise_level(&self, level: FeatureLevel) -> Result<ClientResponse, ClientError> {
-        self.call(Request::Write(jangada_files::raise_level(level)), None).await.into_response()
+        self.call(Request::Write(jangada_files::internal::raise_level(level)), None)
+            .await
+            .into_response()
     }
 }

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use tokio::time::{Instant, sleep_until};
 
 /// The longest time between two renewals. A refused renewal is how a holder learns that somebody
@@ -14,7 +15,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long a lock is certain to be held, by the clock of its holder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct Tenure {
     ttl: Duration,
     /// When the last confirmed request was first sent. No server began to count earlier, whereas
@@ -24,7 +24,6 @@ pub struct Tenure {
 
 /// The outcome of an attempt at a renewal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Renewal {
     /// The cluster has renewed the lock.
     Confirmed,

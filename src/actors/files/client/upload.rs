@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_files::Command;
-use jangada_net::lock;
+use jangada_net::internal::lock;
 use jangada_raft::{Refusal, Time};
 use tokio::task::{JoinHandle, LocalSet};
 use uuid::Uuid;

@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use jangada_files::CHUNK_BYTES;
-use jangada_net::lock;
+use jangada_net::internal::lock;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

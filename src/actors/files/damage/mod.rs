@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use jangada_files::{Answer, ContentHash, Damage, FileStore, Refusal, RestoreError, close_session};
+use jangada_files::internal::Damage;
+use jangada_files::{Answer, ContentHash, FileStore, Refusal, RestoreError, close_session};
 use jangada_raft::{ChunkId, Index, Payload, Position, SnapshotMeta, Time};
-use jangada_storage::{
-    ChunkReader, ChunkWalk, ChunkWrite, Snapshot, Storage, StorageError, is_list, listed,
-};
+use jangada_storage::internal::{ChunkWalk, is_list, listed};
+use jangada_storage::{ChunkReader, ChunkWrite, Snapshot, Storage, StorageError};
 
 use crate::machine::{StateMachine, restorable_snapshot};
 
@@ -35,7 +35,6 @@ impl ChunkReader for WithLost {
 ///
 /// # Errors
 /// If the outcome of the entries after the snapshot cannot be known without a lost chunk.
-#[doc(hidden)]
 pub fn find_damage(storage: &dyn Storage, lost: &[ChunkId]) -> Result<Damage, StorageError> {
     Ok(replay(storage, lost)?.2)
 }
@@ -46,7 +45,6 @@ pub fn find_damage(storage: &dyn Storage, lost: &[ChunkId]) -> Result<Damage, St
 ///
 /// # Errors
 /// As for [`find_damage`], or if the snapshot cannot be written.
-#[doc(hidden)]
 pub fn recover_files(storage: &mut dyn Storage, lost: &[ChunkId]) -> Result<Damage, StorageError> {
     let (mut store, meta, damage) = replay(storage, lost)?;
     for session in &damage.sessions {

@@ -5,7 +5,8 @@ use jangada_files::{
     Command, Completion, FeatureLevel, FileName, Multipart, PartLabel, Request, open_session,
 };
 use jangada_raft::{Configuration, Entry, PersistentState, ServerId, Term};
-use jangada_storage::{DiskKind, Identity, ServerDisk};
+use jangada_storage::internal::ServerDisk;
+use jangada_storage::{DiskKind, Identity};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;

@@ -11,8 +11,10 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_files::{LockInfo, MAX_AGES, MAX_EXPIRED, MAX_TTL, expire_locks, report_ages};
-use jangada_museum::{Bug, is_on};
+use jangada_files::internal::{MAX_AGES, MAX_EXPIRED, expire_locks, report_ages};
+use jangada_files::{LockInfo, MAX_TTL};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::{Term, Time};
 
 /// How long a new leader expires nothing, so that holders can find it.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use jangada_files::renews;
+use jangada_files::internal::renews;
 use jangada_net::Request;
 use jangada_raft::{RoleKind, Time};
 

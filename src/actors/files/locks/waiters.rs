@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_files::{Answer, MAX_WAITERS, Refusal, encode_reply};
+use jangada_files::internal::encode_reply;
+use jangada_files::{Answer, MAX_WAITERS, Refusal};
 use jangada_net::Response;
 use jangada_raft::{Index, Time};
 

@@ -27,7 +27,8 @@ use std::time::Duration;
 
 use actix::prelude::{Context, Handler};
 use jangada_raft::{ChunkId, Index, Input, Position, ServerId, SnapshotPart, Time};
-use jangada_storage::{ChunkWalk, ChunkWrite, Snapshot, Storage, StorageError, WriteId, is_list};
+use jangada_storage::internal::{ChunkWalk, is_list};
+use jangada_storage::{ChunkWrite, Snapshot, Storage, StorageError, WriteId};
 
 pub(crate) use policy::SnapshotPace;
 pub use policy::SnapshotPolicy;

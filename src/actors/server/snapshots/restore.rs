@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use jangada_invariants::Fact;
+use jangada_invariants::internal::Fact;
 use jangada_raft::{ChunkId, Index, SnapshotMeta};
 use jangada_storage::Snapshot;
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use jangada_raft::{ChunkId, Index, Input, ServerId, Time};
-use jangada_storage::{Snapshot, is_list, listed};
+use jangada_storage::Snapshot;
+use jangada_storage::internal::{is_list, listed};
 
 use super::{BuildState, FULL_PEER_INTERVAL, IDLE_AFTER, MAX_UNSYNCED, SaveState, Snapshots};
 use crate::event::EventKind;

@@ -21,7 +21,6 @@ pub(crate) use worker::{Job, Report, Worker};
 
 /// Opens a machine on the thread that is going to use it. Errors, here and in [`OpenMachine`], are
 /// the reasons for which a server ends.
-#[doc(hidden)]
 pub trait MachineOpener: Send + Sync {
     /// Opens the machine of a server of `cluster`, or creates an empty one.
     fn open(&self, directory: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String>;
@@ -36,7 +35,6 @@ pub trait MachineOpener: Send + Sync {
 }
 
 /// A machine on disk. It is dropped after any error.
-#[doc(hidden)]
 pub trait OpenMachine {
     /// Returns what was committed last.
     fn checkpoint(&self) -> Checkpoint;
@@ -94,12 +92,10 @@ pub trait OpenMachine {
 }
 
 /// The chunks of a snapshot, of at most 1 MiB each.
-#[doc(hidden)]
 pub type ExportedChunks = Box<dyn Iterator<Item = Result<Bytes, String>>>;
 
 /// How much of the log a machine has applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct Checkpoint {
     /// The last entry.
     pub index: Index,

@@ -10,7 +10,7 @@ use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use jangada_actors::{Client, ClientError, ClientResponse, Consistency, NotDone};
-use jangada_client::api::{Holder, MAX_VALUE_BYTES};
+use jangada_client::internal::api::{Holder, MAX_VALUE_BYTES};
 use jangada_files::{
     Answer, Command, FileName, IdempotencyKey, LockInfo, LockToken, MIN_TTL, Query, Refusal,
 };

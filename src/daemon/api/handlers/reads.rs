@@ -13,9 +13,9 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use jangada_actors::{Client, ClientError, ClientResponse, Consistency};
-use jangada_client::api::attributes::PARTS;
-use jangada_client::api::blocks::{self, Blocks};
-use jangada_client::api::{File, FilePart, Page, Stat};
+use jangada_client::internal::api::attributes::PARTS;
+use jangada_client::internal::api::blocks::{self, Blocks};
+use jangada_client::internal::api::{File, FilePart, Page, Stat};
 use jangada_files::{
     Answer, Attributes, FileName, LockInfo, MAX_PAGE, Query, Refusal, Selection, Span, VersionInfo,
 };

@@ -7,7 +7,7 @@ use actix_web::dev::Payload;
 use actix_web::http::header::LOCATION;
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_actors::Consistency;
-use jangada_client::api::{self, Mark, Part, Parts, UPLOAD, UploadPage, encode_path};
+use jangada_client::internal::api::{self, Mark, Part, Parts, UPLOAD, UploadPage, encode_path};
 use jangada_files::{
     Answer, Command, Completion, FileName, MAX_PARTS, Multipart, PartLabel, Selection,
 };

@@ -8,11 +8,12 @@ use actix_web::http::header::{
 };
 use actix_web::web::Query;
 use actix_web::{HttpRequest, HttpResponseBuilder};
-use jangada_client::api::attributes::{
+use jangada_client::internal::api::attributes::{
     META, MODE, MODIFIED, add_parameter, format_mode, format_time, parse_type,
 };
-use jangada_client::api::blocks;
-use jangada_files::{Attributes, is_playable};
+use jangada_client::internal::api::blocks;
+use jangada_files::Attributes;
+use jangada_files::internal::is_playable;
 use jangada_host::internal::{Code, Problem, query};
 use serde::de::DeserializeOwned;
 

@@ -6,7 +6,7 @@
 //! that works with this server is safe with those.
 
 use actix_web::HttpRequest;
-use jangada_client::api::IF_LOCK;
+use jangada_client::internal::api::IF_LOCK;
 use jangada_files::LockToken;
 use jangada_host::internal::{Code, Problem};
 

@@ -10,7 +10,7 @@
 
 use actix_web::HttpRequest;
 use actix_web::http::header::{HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH};
-use jangada_client::api::Version;
+use jangada_client::internal::api::Version;
 use jangada_files::{BatchPart, Command, IdempotencyKey, LockToken};
 use jangada_host::internal::{Code, Problem, Versions, percent_decode};
 use uuid::Uuid;

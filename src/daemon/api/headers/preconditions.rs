@@ -5,7 +5,7 @@
 use actix_web::http::header::{
     HeaderMap, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE,
 };
-use jangada_client::api::{Version, etag};
+use jangada_client::internal::api::{Version, etag};
 use jangada_files::{Command, Condition, Test, Timestamp};
 use jangada_host::internal::{Code, Problem, Versions};
 use uuid::Uuid;

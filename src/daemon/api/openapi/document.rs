@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use actix_web::http::StatusCode;
-use jangada_client::api::attributes::AttributeFields;
-use jangada_client::api::{
+use jangada_client::internal::api::attributes::AttributeFields;
+use jangada_client::internal::api::{
     AccessKey, AccessKeys, Appended, ChangeEvent, ChangeMembers, ClusterLevel, Deleted, File,
     FilePart, Holder, KeyRequest, MachineVersions, Names, NewLevel, NewLimits, NewVersion, Page,
     Parts, Renamed, Restored, Status, StoreLimits, UploadPage,

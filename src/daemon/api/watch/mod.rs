@@ -28,7 +28,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use feed::{ChangePage, Feed, Head, POLL_INTERVAL};
 use jangada_actors::{ClientError, Consistency};
-use jangada_client::api::ChangeEvent;
+use jangada_client::internal::api::ChangeEvent;
 use jangada_files::{Answer, Change, ChangeKind, Query, Refusal};
 use jangada_host::internal::{AuthContext, Code, Problem, RequestTracker, WatchPermits, query};
 use serde::Deserialize;

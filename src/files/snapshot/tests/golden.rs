@@ -7,12 +7,10 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::*;
+use crate::protocol::operation::{raise_level, report_ages, with_cluster};
 use crate::testing::acquire;
 use crate::testing::objects::{at, complete, copy, label, rich};
-use crate::{
-    Access, AccessKey, Attributes, FeatureLevel, IdempotencyKey, LockToken, raise_level, renew,
-    report_ages, with_cluster,
-};
+use crate::{Access, AccessKey, Attributes, FeatureLevel, IdempotencyKey, LockToken, renew};
 
 /// The state hash and the digest of a store, and the chunks of its snapshot.
 type Golden = (u64, [u8; 32], Vec<Vec<u8>>);

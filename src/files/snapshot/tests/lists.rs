@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::content::pieces::RUN_PIECES;
-use crate::{BatchPart, FeatureLevel, FileName, Multipart, PartLabel, raise_level};
+use crate::protocol::operation::raise_level;
+use crate::{BatchPart, FeatureLevel, FileName, Multipart, PartLabel};
 
 /// A chunk store that keeps only what its snapshot reaches.
 struct Disk {

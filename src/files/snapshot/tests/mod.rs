@@ -296,7 +296,9 @@ fn restored_upload_is_hashed_incrementally() {
 fn restored_upload_is_not_read_again() {
     for onto in [None, Some(uuid(1))] {
         let mut harness = Harness::new();
-        harness.apply(crate::raise_level(crate::FeatureLevel::NEWEST)).unwrap();
+        harness
+            .apply(crate::protocol::operation::raise_level(crate::FeatureLevel::NEWEST))
+            .unwrap();
         harness.create(1, "a", b"").unwrap();
         let mut plain = if onto.is_some() { pattern(30_001, 9) } else { Vec::new() };
         harness.append("a", &plain).unwrap();

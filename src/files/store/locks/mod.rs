@@ -10,7 +10,8 @@ mod tests;
 
 use std::time::Duration;
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use uuid::Uuid;
 
 use super::FileStore;

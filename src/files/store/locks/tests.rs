@@ -7,13 +7,13 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
+use crate::protocol::limits::MAX_EXPIRED;
+use crate::protocol::operation::{expire_locks, report_ages, reports_ages, with_cluster};
+use crate::protocol::query::awaited_turn;
 use crate::testing::{
     Harness, acquire, append, cases, create_from, delete, name, rename, replace, uuid,
 };
-use crate::{
-    ChangeKind, Command, FeatureLevel, FileStore, MAX_EXPIRED, Query, awaited_turn, expire_locks,
-    makes_room, renew, report_ages, reports_ages, with_cluster,
-};
+use crate::{ChangeKind, Command, FeatureLevel, FileStore, Query, makes_room, renew};
 
 impl Harness {
     fn lock(&mut self, number: u128, name: &str) -> LockInfo {

@@ -14,7 +14,8 @@ mod tests;
 use std::ops::Range;
 use std::rc::Rc;
 
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use uuid::Uuid;
 
 use self::joining::Joining;

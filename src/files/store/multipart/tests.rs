@@ -3,11 +3,12 @@
 use bytes::Bytes;
 
 use super::*;
+use crate::protocol::operation::expire_multiparts;
 use crate::testing::objects::{at, complete, completion, label, typed, written};
 use crate::testing::{Harness, MemoryChunkStore, append, pattern, uuid};
 use crate::{
     ChunkStore, Condition, ContentHash, MAX_DATA, MAX_REHASH, MULTIPART_LIFETIME, Query, Selection,
-    Span, Test, Timestamp, expire_multiparts,
+    Span, Test, Timestamp,
 };
 
 /// Has every chunk, but none may be read.

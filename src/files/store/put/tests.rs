@@ -1,10 +1,11 @@
 //! Tests the commands that put, copy and move files, and set their attributes.
 
+use crate::protocol::operation::raise_level;
 use crate::testing::objects::{at, copy, move_to, put, rich, set_attributes, typed, written};
 use crate::testing::{Harness, MemoryChunkStore, append, create, delete, pattern, rename, uuid};
 use crate::{
     Answer, Attributes, Capacity, Command, FeatureLevel, FileName, HistoryLimits, Limits,
-    MAX_HEADERS, MAX_METADATA, Query, Refusal, Span, raise_level,
+    MAX_HEADERS, MAX_METADATA, Query, Refusal, Span,
 };
 
 fn plain() -> Attributes {

@@ -8,7 +8,8 @@ use std::path::Path;
 
 use jangada_invariants::blackbox::BlackBox;
 use jangada_raft::{MachineName, PersistentState};
-use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity, NEWEST_FORMAT};
+use jangada_storage::internal::NEWEST_FORMAT;
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity};
 use rustix::process::{Resource, getrlimit};
 use uuid::Uuid;
 

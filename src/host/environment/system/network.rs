@@ -10,7 +10,7 @@ use std::time::Duration;
 use actix_http::error::DispatchError;
 use actix_service::{ServiceFactoryExt, fn_service};
 use actix_web::dev::Server;
-use jangada_client::HttpConnection;
+use jangada_client::internal::HttpConnection;
 use jangada_net::{BoxFuture, Tcp, Transport};
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::TcpStream;

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
-use jangada_net::lock;
+use jangada_net::internal::lock;
 use ring::digest::{SHA256, digest};
 use tokio::sync::Semaphore;
 use tokio::time::{Duration, Instant};

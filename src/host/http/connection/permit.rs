@@ -6,7 +6,7 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use jangada_net::{host_of, lock};
+use jangada_net::internal::{host_of, lock};
 
 use crate::http::worker::shared::Shared;
 

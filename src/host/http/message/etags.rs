@@ -3,7 +3,7 @@
 
 use actix_web::HttpRequest;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
-use jangada_client::api::Version;
+use jangada_client::internal::api::Version;
 use jangada_files::MAX_VERSIONS;
 use uuid::Uuid;
 

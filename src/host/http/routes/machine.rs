@@ -11,7 +11,7 @@ use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use jangada_actors::{Consistency, ReplicaHandle};
-use jangada_client::api::NewVersion;
+use jangada_client::internal::api::NewVersion;
 use serde::Deserialize;
 use tokio::sync::{mpsc, oneshot};
 

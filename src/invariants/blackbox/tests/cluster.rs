@@ -15,7 +15,8 @@ use rand_chacha::ChaCha8Rng;
 use tempfile::TempDir;
 use uuid::Uuid;
 
-use crate::blackbox::{BlackBox, Payloads, Recording, Report, replay};
+use crate::blackbox::record::Payloads;
+use crate::blackbox::{BlackBox, Recording, Report, replay};
 
 pub(super) const SERVERS: [ServerId; 3] = [ServerId(1), ServerId(2), ServerId(3)];
 

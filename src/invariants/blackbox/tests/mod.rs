@@ -18,6 +18,7 @@ use tempfile::TempDir;
 use super::file::{FileError, HEADER_BYTES, Header, Records, file_of};
 use super::record::{PayloadDigest, Record, RecordedInput, Step};
 use super::*;
+use crate::internal::{Payloads, fuzz};
 
 mod cluster;
 mod gaps;

@@ -2,8 +2,8 @@
 //! with those of a checker that tries every order and every moment of expiry.
 
 use super::*;
-use crate::LockOutcome::{LockLost, Other, Token};
-use crate::{LockAnswer, LockCall, LockOperation, LockOutcome};
+use crate::lock_calls::LockOutcome::{LockLost, Other, Token};
+use crate::lock_calls::{LockAnswer, LockCall, LockOperation, LockOutcome};
 
 const DONE: LockOutcome = Other(Outcome::Done);
 const BUSY: LockOutcome = Other(Outcome::NameExists);

@@ -12,7 +12,8 @@ use jangada_raft::{
 };
 
 use super::*;
-use crate::{EntryDigest, Property};
+use crate::Property;
+use crate::fact::EntryDigest;
 
 const S1: ServerId = ServerId(1);
 const S2: ServerId = ServerId(2);

@@ -8,15 +8,16 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::{
-    ClockKind, Event, EventKind, Sandbox, SandboxOptions, TraceEvent, TraceKind, VirtualTime,
-};
-use jangada_invariants::Fact;
+use jangada_actors::internal::VirtualTime;
+use jangada_actors::{ClockKind, Event, EventKind, Sandbox, SandboxOptions, TraceEvent, TraceKind};
+use jangada_invariants::internal::Fact;
 use jangada_raft::{ServerId, Time};
-use jangada_script::{Scenario, parse};
+use jangada_script::Scenario;
+use jangada_script::internal::parse;
 use jangada_storage::DiskKind;
 
 use super::*;
+use crate::internal::{Debugger, ReplayOutput, Submitted, passing};
 use crate::run::{NoScreen, Runner};
 
 /// Elections, writes, losses and delays: everything that draws random numbers.

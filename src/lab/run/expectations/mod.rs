@@ -5,14 +5,17 @@ mod past;
 
 use std::time::Duration;
 
+use jangada_actors::internal::Chronicle;
 use jangada_actors::{
-    Chronicle, ClientError, ClusterStatus, Consistency, LogLine, Membership, OrderError,
-    ServerStatus, Servers, Source,
+    ClientError, ClusterStatus, Consistency, LogLine, Membership, OrderError, ServerStatus,
+    Servers, Source,
 };
 use jangada_files::{ByteSize, Query, Refusal};
 use jangada_invariants::LinearizabilityError;
 use jangada_raft::{Configuration, Index, RoleKind, ServerId};
-use jangada_script::{Bound, ClusterState, Content, Expectation, FileCall, Json, Role, Statement};
+use jangada_script::internal::{
+    Bound, ClusterState, Content, Expectation, FileCall, Json, Role, Statement,
+};
 
 use super::caller::ReadResult;
 use super::failure::{Failure, UnmetExpectation};

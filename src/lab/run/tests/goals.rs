@@ -177,8 +177,10 @@ fn expected_violation_is_no_failure() {
             jangada_script::Scenario::parse(format!("wait 1s\n{last}").as_bytes()).unwrap();
         let play = async {
             let (mut runner, _) = runner(3, 1, ClockKind::Virtual);
-            let lost =
-                jangada_invariants::Fact::Lost { server: jangada_raft::ServerId(1), how: "" };
+            let lost = jangada_invariants::internal::Fact::Lost {
+                server: jangada_raft::ServerId(1),
+                how: "",
+            };
             runner.cluster().events().report(&lost);
             runner.run_scenario(&scenario, Path::new("")).await.map_err(|it| it.to_string())
         };

@@ -194,5 +194,5 @@ fn bug_is_on_in_its_own_run_only() {
         matches!(stop, StopReason::Failed { .. })
     });
     assert_eq!(failed, [true, false]);
-    assert!(!jangada_museum::is_on(jangada_museum::Bug::VotesTwice));
+    assert!(!jangada_museum::internal::is_on(jangada_museum::Bug::VotesTwice));
 }

@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use jangada_machine::specimen::{Input, Specimen, encode};
-use jangada_machine::{AnyMachine, DiskResult, Shapes};
-use jangada_script::pluralize;
+use jangada_machine::internal::Shapes;
+use jangada_machine::internal::specimen::{Input, Specimen, encode};
+use jangada_machine::{AnyMachine, DiskResult};
+use jangada_script::internal::pluralize;
 
 use super::run::Inputs;
 use crate::sim::{Tally, tally};

@@ -34,8 +34,10 @@ use std::time::Duration;
 use std::{env, fmt, fs, io, panic, thread};
 
 use bytes::Bytes;
-use jangada_machine::{AnyMachine, Blueprint, Shapes};
-use jangada_script::{Json, MAX_LINE, Scenario, Statement};
+use jangada_machine::AnyMachine;
+use jangada_machine::internal::{Blueprint, Shapes};
+use jangada_script::Scenario;
+use jangada_script::internal::{Json, MAX_LINE, Statement};
 use serde::Serialize;
 
 pub use counterexample::Counterexample;
@@ -54,7 +56,7 @@ use self::upgrade::Upgrade;
 use self::world::Generator;
 use super::tally::CallCounts;
 use super::{Batch, Profile, Tally, World, WorldOptions};
-use crate::run::read_scenario_for;
+use crate::run::scenario_file::read_scenario_for;
 
 /// The environment variables: the seeds to run, and the one scenario to run instead.
 const SEEDS_VARIABLE: &str = "JANGADA_SEEDS";

@@ -17,11 +17,13 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use jangada_actors::catch_panics;
-use jangada_machine::specimen::decode;
-use jangada_machine::{AnyMachine, Shapes};
+use jangada_actors::internal::catch_panics;
+use jangada_machine::AnyMachine;
+use jangada_machine::internal::Shapes;
+use jangada_machine::internal::specimen::decode;
 use jangada_raft::Index;
-use jangada_script::{FileCommand, Json, Scenario, Statement};
+use jangada_script::Scenario;
+use jangada_script::internal::{FileCommand, Json, Statement};
 
 use super::Random;
 use crate::run::{Answered, Drawer};
@@ -226,7 +228,7 @@ impl<M: AnyMachine> Drawer for TypedDrawer<M> {
             let earlier = record.lines.get(&number).map(|it| (it.seen, it.place));
             (record.seed, earlier.unwrap_or((calls.len(), None)))
         };
-        let rng = &mut Random::new(jangada_files::checksum::mix(seed, number));
+        let rng = &mut Random::new(jangada_files::internal::checksum::mix(seed, number));
         let past = Past { time, calls: &calls[..seen] };
         let (json, panic) = catch_panics(true, || generator(rng, &past));
         let record = &mut *self.record.lock();

@@ -6,9 +6,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use jangada_actors::{EventKind, Panic, catch_panics};
-use jangada_machine::specimen::{self, Input};
-use jangada_machine::{Blueprint, DiskResult};
+use jangada_actors::EventKind;
+use jangada_actors::internal::{Panic, catch_panics};
+use jangada_machine::DiskResult;
+use jangada_machine::internal::Blueprint;
+use jangada_machine::internal::specimen::{self, Input};
 use jangada_raft::Index;
 use jangada_script::Scenario;
 use jangada_storage::StorageError;

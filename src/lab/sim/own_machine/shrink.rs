@@ -10,13 +10,13 @@ use std::io;
 use std::time::Duration;
 
 use jangada_actors::{Consistency, Order, Servers};
-use jangada_machine::Blueprint;
-use jangada_machine::specimen::{self, Input};
+use jangada_machine::internal::Blueprint;
+use jangada_machine::internal::specimen::{self, Input};
 use jangada_raft::{Index, ServerId};
-use jangada_script::{
-    Expectation, FileCall, FileCommand, Json, Program, Scenario, Setting, Snapshots, Statement,
-    Wait,
+use jangada_script::internal::{
+    Expectation, FileCall, FileCommand, Json, Program, Setting, Statement, Wait,
 };
+use jangada_script::{Scenario, Snapshots};
 
 use super::past::{Record, SharedRecord};
 use super::run::{Pause, Subject};

@@ -6,8 +6,9 @@
 
 use std::sync::Arc;
 
-use jangada_machine::specimen::{Input, Specimen, Stored, decode, encode, to_json};
-use jangada_machine::{AnyMachine, Blueprint, DiskResult, Examples, Shapes};
+use jangada_machine::internal::specimen::{Input, Specimen, Stored, decode, encode, to_json};
+use jangada_machine::internal::{Blueprint, Examples, Shapes};
+use jangada_machine::{AnyMachine, DiskResult};
 
 use super::run::{Finding, Inputs, Review, UPGRADE};
 

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jangada_actors::{Order, Servers};
-use jangada_machine::Blueprint;
+use jangada_machine::internal::Blueprint;
 use jangada_raft::ServerId;
-use jangada_script::{
+use jangada_script::Snapshots;
+use jangada_script::internal::{
     Clients, ClusterState, Expectation, FileCall, FileCommand, Json, MAX_DURATION, OneServer,
-    Program, Snapshots, Statement, Wait,
+    Program, Statement, Wait,
 };
 
 use super::Random;

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use jangada_actors::SnapshotPolicy;
-use jangada_files::checksum::mix;
+use jangada_files::internal::checksum::mix;
 use jangada_storage::DiskKind;
 
 use super::*;

@@ -23,10 +23,9 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Change, ChangeKind, Watch};
+use crate::recipe::Recipe;
 use crate::value::{decode, encode};
-use crate::{
-    AnyMachine, Client, Context, DiskMachine, DiskResult, Error, Machine, OnDisk, Recipe, wire,
-};
+use crate::{AnyMachine, Client, Context, DiskMachine, DiskResult, Error, Machine, OnDisk, wire};
 
 const SECOND: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(60);

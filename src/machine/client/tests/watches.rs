@@ -6,10 +6,11 @@ use std::pin::Pin;
 use futures_core::Stream;
 
 use super::*;
+use crate::MAX_VALUE_BYTES;
 use crate::instance::Instance;
 use crate::instance::history::{Content, Cursor, Page, page_from};
+use crate::skips::Skip;
 use crate::wire::{Item, Outcome};
-use crate::{MAX_VALUE_BYTES, Skip};
 
 #[test]
 fn a_watch_has_what_reached_the_machine_after_the_state_that_was_read() {

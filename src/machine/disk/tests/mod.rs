@@ -12,7 +12,8 @@ use std::time::Duration;
 use std::{fs, iter};
 
 use bytes::Bytes;
-use jangada_actors::{Checkpoint, Consistency, MachineOpener, OpenMachine, Proposer};
+use jangada_actors::internal::{Checkpoint, MachineOpener, OpenMachine};
+use jangada_actors::{Consistency, Proposer};
 use jangada_raft::Index;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -150,7 +151,7 @@ async fn work_of(server: &Proposer) -> Work {
 const CLUSTER: Uuid = Uuid::from_u128(7);
 
 fn open(directory: &Path) -> Box<dyn OpenMachine> {
-    Opener::<Journal>(crate::Recipe::default()).open(directory, CLUSTER).unwrap()
+    Opener::<Journal>(crate::recipe::Recipe::default()).open(directory, CLUSTER).unwrap()
 }
 
 /// Opens a new journal, and commits these lines, from entry 2 on.
@@ -196,7 +197,7 @@ fn machine_that_has_lost_its_files_is_empty() {
 fn state_of_another_cluster_is_refused_and_kept() {
     let directory = tempfile::tempdir().unwrap();
     drop(filled(directory.path(), &["a".to_owned()]));
-    let refusal = Opener::<Journal>(crate::Recipe::default())
+    let refusal = Opener::<Journal>(crate::recipe::Recipe::default())
         .open(directory.path(), Uuid::nil())
         .err()
         .unwrap();

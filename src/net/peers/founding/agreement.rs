@@ -16,7 +16,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use jangada_raft::{Message, Position, ServerId, Term, majority};
+use jangada_raft::internal::majority;
+use jangada_raft::{Message, Position, ServerId, Term};
 
 use crate::charter::{Charter, FoundingStatus, Record, Stage};
 

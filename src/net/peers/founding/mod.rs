@@ -35,7 +35,7 @@ use super::MAX_PEERS;
 use super::connection::ConnectionError;
 use crate::charter::{Charter, FoundingStatus, OLD_DISK, Record, Stage};
 use crate::handshake::{ConnectionRefused, Role};
-use crate::lock;
+use crate::mutex::lock;
 use crate::packet::Packet;
 
 /// The first byte of a frame that announces a founding status.
@@ -45,7 +45,6 @@ const REFUSAL_RETENTION: Duration = Duration::from_secs(10);
 
 /// The founding that a process belongs to, and the servers that it has refused for belonging to
 /// another.
-#[doc(hidden)]
 pub struct Founding {
     is_client: bool,
     /// The id, once it has been found to be final. Every answer over HTTP asks for it.
@@ -63,7 +62,6 @@ struct State {
 }
 
 /// Why a server does not know its founding.
-#[doc(hidden)]
 #[derive(Debug)]
 pub enum FoundingError {
     /// The record on the server's disk is not valid.

@@ -4,9 +4,9 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
+use jangada_raft::internal::majority;
 use jangada_raft::{
     AppendEntries, Configuration, Index, Position, RequestVote, RequestVoteReply, Round, Term,
-    majority,
 };
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;

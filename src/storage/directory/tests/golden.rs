@@ -12,7 +12,7 @@
 use jangada_raft::ChunkId;
 
 use super::*;
-use crate::{ChunkWalk, list_id};
+use crate::lists::{ChunkWalk, list_id};
 
 const SMALL: Options =
     Options { segment_bytes: 1024, pack_bytes: 1024, cached_bytes: 0, ..FILE_OPTIONS };

@@ -35,7 +35,8 @@ mod tolerant_reader;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::{Entries, Index, Position, Term};
 
 use super::Identity;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use actix::prelude::{AsyncContext, Handler};
 use bytes::Bytes;
-use jangada_invariants::{EntryDigest, Fact};
+use jangada_invariants::internal::{EntryDigest, Fact};
 use jangada_net::{CallError, Response};
 use jangada_raft::{Entry, Index, Payload, Refusal, RoleKind};
 use tokio::time::Instant;

@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_invariants::{EntryDigest, Fact};
-use jangada_museum::{Bug, is_on};
+use jangada_invariants::internal::{EntryDigest, Fact};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_net::Response;
 use jangada_raft::{Entry, Index, Payload, RoleKind};
 

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use actix::prelude::{AsyncContext, SpawnHandle};
 use jangada_raft::{ChunkId, Index, Time};
-use jangada_storage::{ChunkReader, ChunkWalk, Storage};
+use jangada_storage::internal::ChunkWalk;
+use jangada_storage::{ChunkReader, Storage};
 use tokio::time::Instant;
 
 use chunk_reader::TrackingChunkReader;

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_museum::{Bug, is_on};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_net::{CallError, Response};
 use jangada_raft::{Index, Refusal};
 

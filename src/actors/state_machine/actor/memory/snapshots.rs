@@ -7,9 +7,10 @@ use std::time::Duration;
 use actix::fut::wrap_future;
 use actix::prelude::AsyncContext;
 use bytes::Bytes;
-use jangada_invariants::Fact;
+use jangada_invariants::internal::Fact;
 use jangada_raft::{ChunkId, Index};
-use jangada_storage::{ChunkWalk, MAX_CHUNK_BYTES, is_list, matches_id};
+use jangada_storage::MAX_CHUNK_BYTES;
+use jangada_storage::internal::{ChunkWalk, is_list, matches_id};
 use tokio::time::{Instant, sleep};
 
 use super::{Context, InMemory, TIME_SLICE, YIELD_DELAY};

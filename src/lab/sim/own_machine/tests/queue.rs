@@ -1,7 +1,7 @@
 //! These tests simulate a job queue with visibility timeouts. Its receipts cannot be guessed, so
 //! the generators must take them from earlier replies.
 
-use jangada_files::checksum::mix;
+use jangada_files::internal::checksum::mix;
 use jangada_machine::Context;
 
 use super::*;

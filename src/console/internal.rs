@@ -1,0 +1,14 @@
+//! The other crates of the workspace need these items of `jangada-console`. They are not promised to
+//! programs, and may change in any release.
+
+#[cfg(unix)]
+pub use crate::fleet::folder::ServerFolder;
+#[cfg(unix)]
+pub use crate::fleet::launcher::{ChildProcess, ReservedPort, init_server};
+#[cfg(unix)]
+pub use crate::fleet::view::server as server_status;
+pub use crate::grade::{as_saved, doubts_about, grade};
+pub use crate::transcript::{LineKind, Transcript};
+#[cfg(unix)]
+pub use crate::virtual_prompt::lesson;
+pub use crate::virtual_session::Session;

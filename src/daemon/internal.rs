@@ -1,0 +1,7 @@
+//! The other crates of the workspace need these items of `jangada-daemon`. They are not promised to
+//! programs, and may change in any release.
+
+#[cfg(any(test, feature = "fuzzing"))]
+pub use crate::api::fuzzing::{http_body, http_path};
+pub use crate::salvage::{damage_remedy, damage_report, inspect_damage, salvage_damaged};
+pub use jangada_host::internal::{bootstrap_if_missing, cluster_uuid, is_stream, toml_string};

@@ -1,0 +1,13 @@
+//! The other crates of the workspace need these items of `jangada-invariants`. They are not promised to
+//! programs, and may change in any release.
+
+#[cfg(any(test, feature = "fuzzing"))]
+pub use crate::blackbox::fuzzing::fuzz;
+pub use crate::blackbox::join::replay_watched;
+pub use crate::blackbox::record::Payloads;
+pub use crate::fact::{DiskState, EntryDigest, Fact};
+pub use crate::lock_calls::{LockAnswer, LockCall, LockOperation, LockOutcome};
+pub use crate::locks::{LockEvent, LockFact};
+pub use crate::monitor::Monitor;
+pub use crate::one_vote_a_term::vote_in;
+pub use crate::violation::panic_message;

@@ -1,0 +1,25 @@
+//! The other crates of the workspace need these items of `jangada-lab`. They are not promised to
+//! programs, and may change in any release.
+
+pub use crate::replay::debugger::{Debugger, Submitted, Watcher};
+pub use crate::replay::script::passing;
+pub use crate::replay::trace_sink::ReplayOutput;
+pub use crate::run::flow::Flow;
+pub use crate::run::holders::Standing;
+pub use crate::run::interventions::ONLY_IN_A_SANDBOX;
+pub use crate::run::machine::check_scenario;
+pub use crate::run::scenario_file::read_scenario_for;
+pub use crate::run::screen::show_remarks;
+pub use crate::run::shown_calls::ShownCall;
+pub use crate::why::explanation::explain_unless;
+pub use crate::why::failure::explain_failure;
+pub use crate::why::live::{LiveRun, explain_live};
+pub use crate::why::trace::explain_any_trace;
+
+pub mod confinement {
+    pub use crate::confinement::*;
+}
+
+pub mod lesson {
+    pub use crate::lesson::*;
+}

@@ -1,0 +1,107 @@
+//! A question about a run is answered by replaying the run until the symptom shows, and then
+//! searching its orders for the causes.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use jangada_raft::Time;
+use jangada_script::Inquiry;
+use jangada_script::internal::{AnyInquiry, Statement};
+use jangada_why::Answer;
+use jangada_why::internal::{
+    RunLog, Suspect, Symptom, chain, compose_answer, observation_times, suspects,
+};
+
+use super::cause;
+use super::trial::{self, Trial, Trials};
+use crate::replay::Timeline;
+
+/// How much longer than in the original run a line may take in a replay, unless elections are slow.
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Answers a question about a run, asked at the moment `now`.
+///
+/// # Errors
+/// If a runtime cannot be created.
+pub fn explain(timeline: &Timeline, inquiry: &Inquiry, now: Time) -> io::Result<Answer> {
+    explain_unless(&|| false, timeline, &[], &inquiry.into(), now)
+}
+
+/// Answers a question as [`explain`] does, but fails with
+/// [`Interrupted`](io::ErrorKind::Interrupted) as soon as `given_up` says that nobody waits for the
+/// answer any more, because it may take many replays. The steps `added` were not part of the
+/// original run: they are never left out, and no causes.
+pub fn explain_unless(
+    given_up: &dyn Fn() -> bool,
+    timeline: &Timeline,
+    added: &[usize],
+    inquiry: &AnyInquiry,
+    now: Time,
+) -> io::Result<Answer> {
+    let at = inquiry.at.map_or(now, |at| Time::default() + at);
+    if at > now {
+        return Ok(Answer::not_yet(at, now));
+    }
+    let question = inquiry.question;
+    let (mut timeline, watched) = (timeline.clone(), question.overwritten_index());
+    timeline.needs_facts = watched.is_some();
+    let timeline = &timeline;
+    let observe = |at, thorough| -> io::Result<Result<(Trial, Symptom), Answer>> {
+        if given_up() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        let times = observation_times(question, at);
+        let trial = trial::run(
+            timeline,
+            &BTreeSet::new(),
+            &times,
+            RunLog::new(thorough).watching(watched),
+        )?;
+        let symptom = Symptom::find(question, at, &trial.observation);
+        Ok(symptom.map(|symptom| (trial, symptom)).map_err(Answer::not_true))
+    };
+    // An event may lie far back. What counts are the messages, the voters and the timeouts of its
+    // moment.
+    let is_event = question.is_about_event();
+    let observed = match observe(at, !is_event)? {
+        Ok((_, symptom)) if is_event => observe(symptom.at(), true)?,
+        observed => observed,
+    };
+    let (Trial { observation, replayer, .. }, symptom) = match observed {
+        Ok(observed) => observed,
+        Err(instead) => return Ok(instead),
+    };
+    let Some(timing) = observation.statuses.last().and_then(|status| status.timing) else {
+        return Ok(Answer::not_true("The cluster has ended.".to_owned()));
+    };
+    let run_log = &observation.run_log;
+    if !run_log.has_all_events() {
+        // The log has dropped events, which may include orders, so no cause can be confirmed.
+        return Ok(compose_answer(symptom, None, &observation, timing));
+    }
+    let (mut suspects, refused) = suspects(run_log, symptom.seq());
+    suspects.retain(|suspect| !added.contains(&suspect.step));
+    let mut played = replayer.played()[..run_log.steps_before(symptom.seq())].to_vec();
+    drop(replayer);
+    for suspect in &suspects {
+        // The step may have waited for a leader. A run log is exact to a microsecond.
+        let step = &mut played[suspect.step];
+        if suspect.at.since(step.began) > Duration::from_micros(1)
+            && !matches!(step.statement, Some(Statement::Submit(_) | Statement::TryFor { .. }))
+        {
+            step.began = suspect.at;
+        }
+    }
+    let patience = PATIENCE.max(timing.election_timeout_max.saturating_mul(4));
+    let pinned = timeline.pinned(&played, patience);
+    let never = refused.into_iter().collect();
+    let mut trials = Trials::new(&pinned, &symptom, timing, never, given_up);
+    let (verdict, given) = cause::find(timeline, &suspects, &symptom, &mut trials)?;
+    let (replays, examined) = (trials.count(), trials.examined(suspects.len(), given));
+    let causes: BTreeSet<usize> = verdict.causes().iter().map(|cause| cause.step).collect();
+    let named: Vec<&Suspect> = suspects.iter().filter(|it| causes.contains(&it.step)).collect();
+    let chain = chain(&symptom, &named, &observation, timing);
+    let elected = run_log.elected();
+    Ok(Answer { chain, replays, examined, elected, ..Answer::of(symptom, verdict) })
+}

@@ -1,0 +1,21 @@
+//! The other crates of the workspace need these items of `jangada-machine`. They are not promised to
+//! programs, and may change in any release.
+
+pub use crate::backup::{Export, ImportError, Imported, abandon_stalled_imports, import};
+pub use crate::blueprint::Blueprint;
+pub use crate::client::SessionClient;
+pub use crate::controls::Controls;
+pub use crate::describe::entry as describe_entry;
+pub use crate::instance::check_version;
+pub use crate::recipe::{Arguments, Recipe};
+pub use crate::shape::{Collector, Examples, Shape, Shapes};
+pub use crate::skips::Skip;
+pub use crate::unopened::Unopened;
+
+pub mod specimen {
+    pub use crate::specimen::*;
+}
+
+pub mod wire {
+    pub use crate::wire::*;
+}

@@ -1,0 +1,29 @@
+//! Each run of a sandbox can have one bug switched on, which its thread remembers while it executes.
+
+use std::cell::Cell;
+
+use crate::{Bug, enabled};
+
+/// Whether a sandbox of this build can have a bug.
+pub const fn is_available(in_virtual_time: bool) -> bool {
+    cfg!(feature = "museum") || cfg!(feature = "lessons") && in_virtual_time
+}
+
+thread_local! {
+    pub(crate) static OF_RUN: Cell<Option<Bug>> = const { Cell::new(None) };
+}
+
+/// Sets the bug of the run that this thread is executing, which takes the place of the thread's
+/// own. Returns the one before. Whoever switches between runs keeps it for each of them.
+pub fn replace_bug_of_run(bug: Option<Bug>) -> Option<Bug> {
+    OF_RUN.replace(bug)
+}
+
+/// Whether the code that this thread is executing has this bug.
+#[inline(always)]
+pub fn is_on(bug: Bug) -> bool {
+    match cfg!(feature = "museum") {
+        true => enabled(bug),
+        false => cfg!(feature = "lessons") && OF_RUN.get() == Some(bug),
+    }
+}

@@ -1,0 +1,14 @@
+//! The other crates of the workspace need these items of `jangada-s3`. They are not promised to
+//! programs, and may change in any release.
+
+pub use crate::gate::OPERATIONS;
+pub use crate::host::{Answer, Body, Direction, Host, RequestBody, Reservation};
+pub use crate::refusal::Refusal;
+pub use crate::response::{REGION, slow_down};
+pub use crate::secret::RootKey;
+pub use crate::service::Service;
+
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing {
+    pub use crate::fuzzing::*;
+}

@@ -1,0 +1,11 @@
+//! The other crates of the workspace need these items of `jangada-storage`. They are not promised to
+//! programs, and may change in any release.
+
+#[cfg(feature = "disk")]
+pub use crate::directory::NEWEST_FORMAT;
+pub use crate::label::Label;
+pub use crate::lists::{ChunkWalk, is_list, list_id, listed, matches_id};
+pub use crate::salvage::SalvageError;
+#[cfg(any(test, feature = "fuzzing"))]
+pub use crate::segments::log_recovery;
+pub use crate::server_disk::{ServerDisk, ServerDiskError};
