@@ -148,6 +148,9 @@ fn patterns_copy_and_spare_what_those_of_rsync_do() {
 
 #[test]
 fn rules_act_as_in_rsync_or_are_refused_before_anything_changes() {
+    if skip::without("rsync") {
+        return;
+    }
     let place = Place::new(Cluster::alone(&[]));
     place.sh(r#"mkdir -p source/{cache,keep} dest/{cache,old}; touch source/{a,.b,cache/{c,d},keep/e.1}
         touch dest/{.env,gone,cache/f,old/{g.2,h},'i[1]'}; jangada sync source s; jangada sync dest d

@@ -3,7 +3,7 @@
 
 use std::io::Write;
 
-/// Reports that the current test checks nothing here. The test should then return.
+/// Reports that the current test cannot check here what it is meant to.
 pub(crate) fn because(why: &str) {
     let line = format!("\nSKIPPED test {}: {why}\n", std::thread::current().name().unwrap_or("?"));
     // The test harness would hide what `eprintln!` prints.
