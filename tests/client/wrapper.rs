@@ -271,3 +271,13 @@ fn the_command_can_use_the_terminal_and_be_suspended() {
     }
     assert!(terminal.wait().unwrap().success());
 }
+
+#[test]
+fn the_wrapper_may_be_in_a_process_group_from_outside_its_namespace() {
+    let unshare = "unshare --map-root-user --pid --mount-proc --kill-child";
+    if !shell(&format!("{unshare} true"), ".".as_ref()).status().unwrap().success() {
+        return skip::because("this needs namespaces");
+    }
+    let cluster = Cluster::insecure(1);
+    Holder::start_by(unshare, &all_endpoints(&cluster), "lock a -- true").assert_exits(0, "");
+}

@@ -16,9 +16,7 @@ use std::time::Duration;
 
 use jangada::files::LockToken;
 use rustix::io::{FdFlags, fcntl_setfd};
-use rustix::process::{
-    Pid, Signal, WaitOptions, getpgrp, getpid, kill_process, kill_process_group, wait,
-};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, wait};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::channel::{Channel, Exit, Order, Report};
@@ -192,7 +190,7 @@ impl Job {
     fn follow_stop(&self, signal: i32) {
         match signal {
             libc::SIGTSTP => signals::suspend(signals::take_terminal(self.group)),
-            libc::SIGTTIN | libc::SIGTTOU if signals::pass_terminal(getpgrp(), self.group) => {}
+            libc::SIGTTIN | libc::SIGTTOU if signals::give_terminal(self.group) => {}
             // The wrapper is in the background.
             libc::SIGTTIN | libc::SIGTTOU => kill_process(getpid(), Signal::STOP).unwrap_or(()),
             // Whoever has sent SIGSTOP, such as a debugger, will continue the command.

@@ -8,7 +8,7 @@ use std::os::fd::AsRawFd;
 use std::task::Poll;
 use std::{io, mem, ptr};
 
-use rustix::process::{Pid, Signal, getpgrp, getpid, kill_current_process_group, kill_process};
+use rustix::process::{Pid, Signal, getpid, kill_current_process_group, kill_process};
 use tokio::signal::unix::{self, SignalKind};
 
 /// The signals that a wrapper catches, to pass them on.
@@ -67,7 +67,7 @@ pub(super) fn suspend(whole_job: bool) {
 }
 
 /// Makes `to` the foreground group of the terminal if `from` is. Returns whether it has.
-pub(super) fn pass_terminal(from: Pid, to: Pid) -> bool {
+fn pass_terminal(from: Pid, to: Pid) -> bool {
     let Ok(terminal) = File::open("/dev/tty") else { return false };
     let descriptor = terminal.as_raw_fd();
     // Otherwise a process in the background is stopped for this.
@@ -82,7 +82,19 @@ pub(super) fn pass_terminal(from: Pid, to: Pid) -> bool {
 
 /// Takes the terminal back from a group. Returns whether that had it.
 pub(super) fn take_terminal(from: Pid) -> bool {
-    pass_terminal(from, getpgrp())
+    own_group().is_some_and(|own| pass_terminal(from, own))
+}
+
+/// Gives the terminal to a group, if the group of this process has it. Returns whether it did.
+pub(super) fn give_terminal(to: Pid) -> bool {
+    own_group().is_some_and(|own| pass_terminal(own, to))
+}
+
+/// Returns the group of this process. It has no number if its leader is outside of this PID
+/// namespace, which `rustix::process::getpgrp` takes for impossible.
+fn own_group() -> Option<Pid> {
+    // SAFETY: the function has no arguments, and cannot fail.
+    Pid::from_raw(unsafe { libc::getpgrp() })
 }
 
 /// Runs `work` while a signal has the disposition `SIG_DFL` or `SIG_IGN`.
