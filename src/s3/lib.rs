@@ -1,17 +1,17 @@
 //! The S3 API of the file store.
 //!
-//! A [`Service`] turns a request into a response. It knows no sockets and keeps no state: its
-//! [`Host`] has the connections and the clients, and the cluster has buckets, objects and keys. A
+//! A `Service` turns a request into a response. It knows no sockets and keeps no state: its
+//! `Host` has the connections and the clients, and the cluster has buckets, objects and keys. A
 //! bucket is a top folder, and an object a file in it. A request passes, in this order:
 //!
 //! 1. `gate`, which finds its operation and its one signature;
-//! 2. `signature`, which verifies that, with a secret that is derived from the [`RootKey`];
+//! 2. `signature`, which verifies that, with a secret that is derived from the `RootKey`;
 //! 3. `gate` again, which refuses a write if a part of its meaning would be ignored;
 //! 4. `operations`, which read the body through `payload`, with all its checksums, and make one
 //!    command or query of it. That carries the access key, the bucket and the conditions, so the
 //!    state machine tests them in the same step in which it acts.
 //!
-//! Nothing here logs: the headers and the URL of a request are enough to repeat it. A [`Refusal`]
+//! Nothing here logs: the headers and the URL of a request are enough to repeat it. A `Refusal`
 //! has what a log may say.
 
 #![forbid(unsafe_code)]

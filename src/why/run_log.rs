@@ -23,7 +23,7 @@ pub enum TraceItem<'a> {
     Line(&'a TraceEvent),
 }
 
-/// Everything that was recorded, in order. At most [`RunLog::MAX`] events and as many messages are
+/// Everything that was recorded, in order. At most `RunLog::MAX` events and as many messages are
 /// kept; the oldest are dropped.
 #[derive(Default)]
 pub struct RunLog {

@@ -9,8 +9,9 @@ const WORD_LIMIT: usize = 36_000;
 
 /// Returns the Markdown files in a folder of the repository.
 fn pages(folder: &str) -> impl Iterator<Item = PathBuf> {
-    let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap();
-    let files = files.map(|file| file.unwrap().path());
+    let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder))
+        .expect("the folder can be read");
+    let files = files.map(|file| file.expect("the folder can be read").path());
     files.filter(|path| path.extension().is_some_and(|it| it == "md"))
 }
 

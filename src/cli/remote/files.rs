@@ -23,6 +23,7 @@ use super::{
 };
 
 #[derive(Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a run parses one command")]
 pub(crate) enum FileCommand {
     /// Store a file, or all files of a folder.
     Put(Fenced<transfer::Put>),

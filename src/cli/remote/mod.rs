@@ -67,7 +67,7 @@ pub(crate) struct Fenced<T: Args> {
 #[derive(Subcommand)]
 pub(crate) enum Remote {
     #[command(flatten)]
-    File(Box<FileCommand>),
+    File(FileCommand),
     /// Run a command while holding a lock.
     #[command(after_help = lock::EXIT_CODES)]
     Lock(WithOptions<lock::Run>),

@@ -453,7 +453,7 @@ impl RestoreReport {
             }
             Ok(None) => self.skipped_markers.push(name),
             Err(error) => {
-                self.failed.push(FailedFile { error: with_name_and_advice(&name, error), name })
+                self.failed.push(FailedFile { error: with_name_and_advice(&name, error), name });
             }
         }
     }

@@ -395,10 +395,10 @@ impl Command {
             | Self::Discard { .. }
             | Self::RenameFolder { .. } => {}
             Self::If { command, .. } | Self::IfVersion { command, .. } => {
-                command.raise_to_needed(level)
+                command.raise_to_needed(level);
             }
             Self::Batch { parts } => {
-                parts.iter().for_each(|part| part.command.raise_to_needed(level))
+                parts.iter().for_each(|part| part.command.raise_to_needed(level));
             }
             Self::Acquire { .. } | Self::Release { .. } => *level = FeatureLevel::LOCKS.max(*level),
             Self::IfLock { command, .. } => {

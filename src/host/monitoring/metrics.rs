@@ -1,6 +1,6 @@
 //! Collects the metrics of Raft, the disk and the connections, which `/metrics` serves. Some are
 //! counted as events happen, and the others are read from the latest health sample.
-//! docs/operations.md says which to watch.
+//! The rules in `alerts.yml` say which to watch.
 
 use std::collections::BTreeSet;
 use std::fmt;
