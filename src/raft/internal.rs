@@ -2,5 +2,6 @@
 //! programs, and may change in any release.
 
 pub use crate::configuration::majority;
+pub use crate::feature_level::NEWEST_LEVEL;
 pub use crate::membership::MAX_MEMBERS;
 pub use crate::trace::Seconds;

@@ -119,6 +119,7 @@ mod configuration;
 mod election;
 mod entry;
 mod failover;
+mod feature_level;
 mod handover;
 mod ids;
 mod input;

@@ -17,11 +17,10 @@ use jangada_net::Peers;
 use jangada_net::internal::{Levels, NEWEST_LEVEL};
 use jangada_raft::ServerId;
 use jangada_storage::DataDir;
-use jangada_storage::internal::NEWEST_FORMAT;
 
 use crate::http::problem::{Code, Problem};
 
-const _: () = assert!(NEWEST_LEVEL == FeatureLevel::NEWEST.get() && NEWEST_LEVEL == NEWEST_FORMAT);
+const _: () = assert!(NEWEST_LEVEL == FeatureLevel::NEWEST.get());
 
 /// Makes a server that has just been started keep its level in its directory. Only the state of one
 /// that `has_files` follows it: that takes commands of the file store.

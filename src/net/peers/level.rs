@@ -20,8 +20,7 @@ use super::connection::ConnectionError;
 use crate::handshake::FIRST_LEVEL;
 use crate::mutex::lock;
 
-/// The newest feature level that this program understands.
-pub const NEWEST_LEVEL: u32 = 3;
+pub use jangada_raft::internal::NEWEST_LEVEL;
 /// The upper 32 bits of a ping that announces a level. The lower 32 bits are the level.
 const NOTICE: u64 = 1 << 30;
 

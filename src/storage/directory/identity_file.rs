@@ -37,7 +37,7 @@ pub(super) const IDENTITY_FILE: &str = "identity";
 pub(super) const NEW_IDENTITY_FILE: &str = "identity.new";
 /// The newest format of a data directory; the files of the log have a format of their own. The
 /// format is the feature level that a program must understand, so that older ones refuse it.
-pub const NEWEST_FORMAT: u32 = 3;
+pub const NEWEST_FORMAT: u32 = jangada_raft::internal::NEWEST_LEVEL;
 /// Added to the format if the state machine has a name of its own. Programs that do not look at the
 /// name then refuse the directory.
 const NAMED: u32 = 1000;
