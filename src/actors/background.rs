@@ -1,4 +1,5 @@
-//! A background thread with an actor system, for clients whose own thread has none.
+//! This module runs a background thread with an actor system, for clients whose own thread has
+//! none.
 //!
 //! A client needs tasks that outlive a call, such as the one that renews a lock. If it is used from
 //! a plain thread or from another runtime, these tasks run here.

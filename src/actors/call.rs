@@ -61,8 +61,8 @@ impl Proposer {
     /// Proposes a command of at most 4 MiB, and returns the answer when it was applied.
     ///
     /// # Errors
-    /// As [`CallError`] says. A server that does not lead refuses, and names the leader if it knows
-    /// it.
+    /// [`CallError`] lists the ways in which this can fail. A server that does not lead refuses,
+    /// and names the leader if it knows it.
     pub async fn propose(&self, command: Bytes) -> Result<Response, CallError> {
         self.ask(Request::Write(command)).await.unwrap_or(Err(CallError::Unknown))
     }
@@ -70,7 +70,8 @@ impl Proposer {
     /// Sends a query, which is answered from the state, without a log write.
     ///
     /// # Errors
-    /// As [`CallError`] says. A server that cannot confirm who leads refuses.
+    /// [`CallError`] lists the ways in which this can fail. A server that cannot confirm who leads
+    /// refuses.
     pub async fn query(
         &self,
         query: Bytes,

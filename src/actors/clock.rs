@@ -1,4 +1,4 @@
-//! The two kinds of clocks that actors read.
+//! Actors read two kinds of clocks.
 //!
 //! A [`Clock`] is the true time of a run, real or virtual, and drives timers, disks and links. Each
 //! server also has a [`LocalClock`], which is all that its Raft core sees, and which an order can

@@ -1,4 +1,5 @@
-//! The three actors of jangada: [`Server`], [`Supervisor`] and [`StateMachineActor`].
+//! This crate has the three actors of jangada: [`Server`], [`Supervisor`] and
+//! [`StateMachineActor`].
 //!
 //! ```text
 //!              Supervisor           slows, cuts off, crashes and restarts servers

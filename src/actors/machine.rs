@@ -1,4 +1,4 @@
-//! The traits that a replicated state machine implements: [`StateMachine`] applies commands and
+//! A replicated state machine implements these traits: [`StateMachine`] applies commands and
 //! answers queries, and [`StateSnapshot`] and [`StateRestorer`] save and rebuild its state.
 //!
 //! Commands, queries and answers are plain bytes here. The file store implements these traits in

@@ -1,5 +1,5 @@
-//! The messages that the actors send each other. Raft tolerates the loss of a message between
-//! servers, but those within one process must arrive.
+//! This module defines the messages that the actors send each other. Raft tolerates the loss of a
+//! message between servers, but those within one process must arrive.
 //!
 //! | message | from | to | losing it is |
 //! |---|---|---|---|

@@ -1,5 +1,5 @@
-//! The trait through which a server reports its measurements, so that this crate depends on no
-//! library for metrics.
+//! A server reports its measurements through a trait, so that this crate depends on no library for
+//! metrics.
 
 use std::time::Duration;
 

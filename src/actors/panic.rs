@@ -18,7 +18,7 @@ thread_local! {
 /// A panic, as [`catch_panics`] has seen it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Panic {
-    /// As `FILE:LINE:COLUMN`.
+    /// Where the code has panicked, as `FILE:LINE:COLUMN`.
     pub location: String,
     /// The text with which the code has panicked.
     pub message: String,

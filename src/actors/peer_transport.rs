@@ -1,5 +1,6 @@
-//! The trait through which a [`Replica`](crate::Replica) reaches the servers of other processes.
-//! The TCP connections of `jangada-net` implement it, and a program may bring its own transport.
+//! A [`Replica`](crate::Replica) reaches the servers of other processes through a
+//! [`PeerTransport`]. The TCP connections of `jangada-net` implement it, and a program may bring
+//! its own transport.
 
 use std::time::Duration;
 

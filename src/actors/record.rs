@@ -117,7 +117,7 @@ impl Recorder {
     /// Calls `watcher` with every line of the trace from now on, whether or not it is written.
     ///
     /// # Panics
-    /// As [`watch`](Self::watch).
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
     pub fn watch_trace(&self, watcher: impl FnMut(&TraceEvent) + 'static) {
         self.record.borrow_mut().trace_watchers.push(Box::new(watcher));
     }
@@ -126,7 +126,7 @@ impl Recorder {
     /// one.
     ///
     /// # Panics
-    /// As [`watch`](Self::watch).
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
     #[doc(hidden)]
     pub fn watch_facts(&self, watcher: impl FnMut(Time, &Fact<'_>) + 'static) {
         self.record.borrow_mut().fact_watcher = Some(Box::new(watcher));
@@ -136,7 +136,7 @@ impl Recorder {
     /// and the store after it, in place of an earlier one.
     ///
     /// # Panics
-    /// As [`watch`](Self::watch).
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
     #[doc(hidden)]
     pub fn watch_commands(&self, watcher: impl FnMut(Index, &Bytes, &[u8], &FileStore) + 'static) {
         self.record.borrow_mut().command_watcher = Some(Box::new(watcher));
@@ -152,7 +152,7 @@ impl Recorder {
     /// now on, and the index of the first, in place of an earlier one.
     ///
     /// # Panics
-    /// As [`watch`](Self::watch).
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
     #[doc(hidden)]
     pub fn watch_committed(&self, watcher: impl FnMut(Index, &Entries) + 'static) {
         self.record.borrow_mut().entry_watcher = Some(Box::new(watcher));

@@ -1,4 +1,4 @@
-//! The status of one server that can be read without sending it a message: its role, how far it has
+//! Part of a server's status can be read without sending it a message: its role, how far it has
 //! applied the log, and whether it is paused or has ended.
 //!
 //! The server, its state machine actor and the supervisor all run on one thread, so plain cells

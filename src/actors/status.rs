@@ -1,4 +1,4 @@
-//! The status of a cluster at one moment: the role, the log and the injected faults of every
+//! A status describes a cluster at one moment: the role, the log and the injected faults of every
 //! server. The supervisor collects it, the prompt shows it as a table, and tests wait for
 //! conditions on it.
 
@@ -34,10 +34,10 @@ pub struct ServerStatus {
     pub role: Option<RoleKind>,
     /// Whether it believes that it leads, while another server leads a later term.
     pub stale: bool,
-    /// `current_term`. Of a server that is down, this, `voted_for` and `last_log` are what its disk
-    /// holds.
+    /// The server's `current_term`. If the server is down, this field, `voted_for` and `last_log`
+    /// show what its disk holds.
     pub term: Term,
-    /// `voted_for`.
+    /// The candidate that the server has voted for in this term.
     pub voted_for: Option<ServerId>,
     /// The leader that it follows.
     pub leader: Option<ServerId>,

@@ -1,5 +1,5 @@
-//! The client for any state machine, whose commands and queries are plain bytes. It has no
-//! sessions, so it never repeats a command that may have been applied.
+//! A [`StateMachineClient`] works with any state machine, because its commands and queries are
+//! plain bytes. It has no sessions, so it never repeats a command that may have been applied.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ impl StateMachineClient {
     /// happens once.
     ///
     /// # Errors
-    /// As [`RequestError`] says.
+    /// [`RequestError`] lists the ways in which this can fail.
     pub async fn propose(&self, command: Bytes) -> Result<Response, RequestError> {
         let attempts = Attempts { at_most_once: true, ..Attempts::UNLIMITED };
         self.0.call(Request::Write(command), attempts, None).await.into_raw()
@@ -51,7 +51,8 @@ impl StateMachineClient {
     /// Sends a query, which is answered from the state, without a log write.
     ///
     /// # Errors
-    /// As [`RequestError`] says, but never [`RequestError::Unknown`].
+    /// [`RequestError`] lists the ways in which this can fail. It never returns
+    /// [`RequestError::Unknown`].
     pub async fn query(
         &self,
         query: Bytes,

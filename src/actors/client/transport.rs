@@ -1,5 +1,5 @@
-//! The trait through which a client reaches the servers. It is implemented by the network of a
-//! sandbox, by a replica for the clients in its process, and by a connection over TCP.
+//! A client reaches the servers through the trait in this module. It is implemented by the network
+//! of a sandbox, by a replica for the clients in its process, and by a connection over TCP.
 
 use std::rc::Rc;
 

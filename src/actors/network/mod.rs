@@ -1,5 +1,4 @@
-//! The network through which servers and clients send, with the faults that can be injected into
-//! it.
+//! Servers and clients send their messages through this network, into which faults can be injected.
 //!
 //! Each directed link has a rule, which may cut, delay, drop, duplicate or reorder its messages. In
 //! a sandbox, the supervisor sets the rules, and messages end in the mailbox of their receiver. A

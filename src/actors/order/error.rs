@@ -1,5 +1,5 @@
-//! The reasons for which an order is refused. Their texts are shown at the prompt, so most of them
-//! also say what to do instead.
+//! This module lists the reasons for which an order to a cluster is refused. Their texts are shown
+//! at the prompt, so most of them also say what to do instead.
 
 use jangada_raft::{ChangeRefusal, HandoverRefusal, ServerId, TimingError};
 use jangada_storage::StorageError;

@@ -1,5 +1,5 @@
-//! Fault injection for a server in its own process: the orders of a sandbox that affect links,
-//! timings and the state machine.
+//! This module injects faults into a server that has its own process. It carries out those orders
+//! of a sandbox that affect links, timings and the state machine.
 //!
 //! A link's rule applies where messages are sent, so an order only changes the links from this
 //! server. To cut two servers off from each other, give the order to both.

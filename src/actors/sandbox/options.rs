@@ -1,5 +1,5 @@
-//! The options with which a sandbox is started, and the errors with which a sandbox or a replica
-//! refuses to start.
+//! This module defines the options with which a sandbox is started, and the errors with which a
+//! sandbox or a replica refuses to start.
 
 use std::io::Write;
 use std::rc::Rc;

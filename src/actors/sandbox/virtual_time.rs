@@ -1,5 +1,6 @@
-//! An actor system whose clock jumps from timer to timer, and only while its owner drives it. So a
-//! run can be stopped at any moment, looked at, and continued without being changed.
+//! In virtual time, the clock of an actor system jumps from timer to timer, and only while its
+//! owner drives it. So a run can be stopped at any moment, looked at, and continued without being
+//! changed.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -109,8 +110,8 @@ impl VirtualTime {
         Self::idle(&self.idle).await;
     }
 
-    /// As [`until_idle`](Self::until_idle), for the system in which it is called. In real time it
-    /// returns at once.
+    /// Waits as [`until_idle`](Self::until_idle) does, for the system in which it is called. In
+    /// real time it returns at once.
     pub async fn settle() {
         if let Some(idle) = DRIVEN.with_borrow(Clone::clone) {
             Self::idle(&idle).await;

@@ -1,4 +1,4 @@
-//! The half of the seam that the `Server` calls before commands enter its log.
+//! The `Server` calls this half of the seam to the file store before commands enter its log.
 
 use std::sync::Arc;
 use std::time::Duration;

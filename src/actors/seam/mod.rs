@@ -1,4 +1,5 @@
-//! The seam between the three actors, which carry any state machine, and the file store.
+//! The seam is the interface between the three actors, which carry any state machine, and the file
+//! store.
 //!
 //! To Raft, commands are opaque bytes. The file store needs more of its server: a leader must put
 //! the time into commands, expire locks, and let deletions through when the disks are full. The

@@ -1,4 +1,5 @@
-//! The half of the seam that the `StateMachineActor` calls around the entries that it applies.
+//! The `StateMachineActor` calls this half of the seam to the file store around the entries that it
+//! applies.
 
 use bytes::Bytes;
 use jangada_raft::{Entry, Index, Time};

@@ -1,4 +1,4 @@
-//! The queue in which the calls of clients wait for a server. Any thread can add to it, and the
+//! The calls of clients wait for their server in this queue. Any thread can add to it, and the
 //! server takes from it in batches. It is bounded, so an overloaded server refuses calls as busy.
 
 use std::collections::VecDeque;

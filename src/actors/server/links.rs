@@ -1,5 +1,5 @@
-//! The trait through which a server sends to its peers, and learns what the connections know about
-//! them. `network/` implements it, for sandboxes and for real processes alike.
+//! Through the trait in this module, a server sends to its peers, and learns what the connections
+//! know about them. `network/` implements it, for sandboxes and for real processes alike.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The transfer of a snapshot from the leader to a follower: what the follower requests, and what
-//! the leader sends.
+//! A follower that lacks compacted entries downloads a snapshot from the leader. This module
+//! decides what the follower requests, and what the leader sends.
 //!
 //! A snapshot is sent as the list of its chunks, in pages, and the chunks that the follower lacks,
 //! each identified by the blake3 hash of its bytes. The parts may come in any order, from any

@@ -1,4 +1,4 @@
-//! Tests of downloading a snapshot, in which the test plays the sender.
+//! These tests cover the download of a snapshot, and play the sender themselves.
 
 use jangada_raft::{Configuration, Index, PersistentState, ServerId, Term};
 use jangada_storage::internal::{ServerDisk, list_id};

@@ -1,4 +1,4 @@
-//! Two traits through which a server consults a typed machine without waiting for it, since the
+//! Through these two traits, a server consults a typed machine without waiting for it, since the
 //! machine may be busy on another thread. [`MachineControls`] prepares its commands, and a [`Gate`]
 //! keeps the server from serving until the state is known to be right.
 

@@ -1,5 +1,5 @@
-//! The client's methods that take a lock, with or without waiting, and release it. `guard.rs`
-//! builds locks that renew themselves on them.
+//! These methods of the file store's client take a lock, with or without waiting, and release it.
+//! `guard.rs` builds locks that renew themselves on them.
 
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ impl Client {
     /// call. [`lock`](Self::lock) also waits, renews, and tells when the lock is lost.
     ///
     /// # Errors
-    /// As [`ClientError`] says; refused with [`Refusal::NameExists`] if the lock is held.
+    /// [`ClientError`] lists the ways in which this can fail. It is refused with
+    /// [`Refusal::NameExists`] if the lock is held.
     pub async fn take(
         &self,
         name: &str,
@@ -44,7 +45,8 @@ impl Client {
     /// Releases a lock, so that the next waiter gets it.
     ///
     /// # Errors
-    /// As [`ClientError`] says; refused with [`Refusal::LockLost`] if it is gone already.
+    /// [`ClientError`] lists the ways in which this can fail. It is refused with
+    /// [`Refusal::LockLost`] if it is gone already.
     pub async fn release(&self, token: LockToken) -> Result<(), ClientError> {
         self.change_after_idling(Command::Release { token }, &[]).await.map(drop)
     }

@@ -50,7 +50,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`ClientError`] says; refused with [`Refusal::NameExists`] if the lock is still held.
+    /// [`ClientError`] lists the ways in which this can fail. It is refused with
+    /// [`Refusal::NameExists`] if the lock is still held.
     pub async fn lock(
         &self,
         name: &str,
@@ -66,7 +67,7 @@ impl Client {
     /// lists a group.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn announce(
         &self,
         name: &str,
@@ -164,8 +165,8 @@ impl Lock {
     /// Releases it, and waits until the cluster has done so.
     ///
     /// # Errors
-    /// As [`ClientError`] says; refused with [`Refusal::LockLost`] if it is gone already. It is not
-    /// renewed any more in either case.
+    /// [`ClientError`] lists the ways in which this can fail. It is refused with
+    /// [`Refusal::LockLost`] if it is gone already. It is not renewed any more in either case.
     pub async fn release(self) -> Result<(), ClientError> {
         let (client, token) = (self.client.clone(), self.token);
         self.abandon();

@@ -1,5 +1,5 @@
-//! The client's methods that tell who holds a lock. Elections and presence are locks, too, so these
-//! also tell who has won and who is alive.
+//! These methods of the file store's client tell who holds a lock. Elections and presence are
+//! locks, too, so these also tell who has won and who is alive.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ impl Client {
     /// Returns who holds a lock; `None` if no file with a time to live has this name.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn holder(&self, name: &str) -> Result<Option<Holder>, ClientError> {
         let fetch = Query::Fetch { file: name.to_owned(), offset: 0, limit: MAX_READ as u64 };
         match self.query(fetch.with_locks()).await {
@@ -62,7 +62,7 @@ impl Client {
     /// name. Each takes a query of its own, so some may be slightly older than others.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn holders(&self, prefix: &str) -> Result<Vec<Holder>, ClientError> {
         let (mut holders, mut after) = (Vec::new(), prefix.to_owned());
         loop {

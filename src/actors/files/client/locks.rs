@@ -1,5 +1,5 @@
-//! The client's single requests about locks: renewing one, waiting for a turn, and fencing a change
-//! with a token. `acquire.rs` and `guard.rs` combine them.
+//! These methods of the file store's client make single requests about locks: they renew one, wait
+//! for a turn, or fence a change with a token. `acquire.rs` and `guard.rs` combine them.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ impl Client {
     /// `place`, which is `None` the first time.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     #[doc(hidden)]
     pub async fn wait_for_turn(
         &self,

@@ -1,5 +1,5 @@
-//! The native [`Client`] of the file store, which has every change applied exactly once. The HTTP
-//! and S3 interfaces reach the store through it, too.
+//! The native [`Client`] of the file store has every change applied exactly once. The HTTP and S3
+//! interfaces reach the store through it, too.
 //!
 //! This file has the client and its two basic requests, [`change`](Client::change) and
 //! [`query`](Client::query). `session.rs` numbers the changes, `staged.rs` uploads contents, and
@@ -280,7 +280,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn change(
         &self,
         command: Command,
@@ -313,7 +313,7 @@ impl Client {
     /// Makes a [change](Self::change) that adds no content, exactly once.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn propose(&self, command: Command) -> Result<ClientResponse, ClientError> {
         self.change(command, &[]).await
     }
@@ -322,7 +322,7 @@ impl Client {
     /// unless [`with`](Self::with) says otherwise.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn query(&self, query: Query) -> Result<ClientResponse, ClientError> {
         let query = match &self.bucket {
             Some(bucket) => Query::InBucket { bucket: bucket.to_string(), query: Box::new(query) },
@@ -338,7 +338,7 @@ impl Client {
     /// Asks about the files, with this consistency for this one query.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn query_with(
         &self,
         query: Query,

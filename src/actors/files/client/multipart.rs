@@ -1,5 +1,5 @@
-//! The client's methods for uploads in parts, as in S3. Such an upload belongs to no session, so
-//! any client can continue it through any server.
+//! These methods of the file store's client upload a file in parts, as in S3. Such an upload
+//! belongs to no session, so any client can continue it through any server.
 
 use std::ops::Range;
 
@@ -15,7 +15,7 @@ impl Client {
     /// Begins an upload in parts, of a file with this name and these attributes.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     #[doc(alias = "begin_upload")]
     pub async fn begin_multipart(
         &self,
@@ -30,7 +30,7 @@ impl Client {
     /// Makes a part of [uploaded](Self::upload_part) content, in place of the one with its number.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn put_part(
         &self,
         upload: &Multipart,
@@ -45,7 +45,7 @@ impl Client {
     /// Makes a part of a file, or of a range of it, without moving its bytes.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn copy_part(
         &self,
         upload: &Multipart,
@@ -61,7 +61,7 @@ impl Client {
     /// Joins parts to the file. Doing that again succeeds again.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     #[doc(alias = "complete_upload")]
     pub async fn complete_multipart(
         &self,
@@ -75,7 +75,7 @@ impl Client {
     /// Drops an upload with its parts.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     #[doc(alias = "abort_upload")]
     pub async fn abort_multipart(&self, upload: &Multipart) -> Result<(), ClientError> {
         self.change(Command::AbortMultipart { upload: upload.clone() }, &[]).await.map(drop)
@@ -84,7 +84,7 @@ impl Client {
     /// Returns a page of the open uploads: see [`Query::Multiparts`].
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     #[doc(alias = "uploads")]
     pub async fn multiparts(
         &self,
@@ -98,7 +98,7 @@ impl Client {
     /// Returns up to `limit` parts of an upload, with numbers above `after`.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn parts(
         &self,
         upload: &Multipart,
@@ -112,7 +112,7 @@ impl Client {
     /// Returns the parts that a file was joined from.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn layout(&self, uuid: Uuid) -> Result<Vec<JoinedPart>, ClientError> {
         answer!(self.query(Query::Layout { uuid }).await?, Answer::Layout(parts) => parts)
     }

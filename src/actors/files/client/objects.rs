@@ -1,5 +1,6 @@
-//! The client's methods for files with attributes, and for buckets. Most send one command or query
-//! and unpack its answer. All names here are exact, and never taken for a uuid.
+//! These methods of the file store's client work on files with attributes, and on buckets. Most
+//! send one command or query and unpack its answer. All names here are exact, and never taken for a
+//! uuid.
 
 use std::ops::Range;
 
@@ -38,7 +39,7 @@ impl Client {
     /// Makes a file of [uploaded](Self::upload) content, in place of one that has the name.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn put(
         &self,
         name: &str,
@@ -54,7 +55,7 @@ impl Client {
     /// Uploads bytes in memory, and [puts](Self::put) them.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn put_bytes(
         &self,
         name: &str,
@@ -70,7 +71,7 @@ impl Client {
     /// append at an offset.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn append_staged(
         &self,
         name: &str,
@@ -83,7 +84,7 @@ impl Client {
     /// attributes, the copy has those of the original.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn copy(
         &self,
         from: &str,
@@ -99,7 +100,7 @@ impl Client {
     /// Renames a file, in place of one that has the new name.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn rename_over(&self, from: &str, to: &str) -> Result<(), ClientError> {
         let rename = Command::Move { file: format!("/{from}"), name: to.to_owned(), replace: true };
         self.change(rename, &[]).await.map(drop)
@@ -111,7 +112,7 @@ impl Client {
     /// [`rename_over`](Self::rename_over), which means the same in all clients.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn rename(&self, from: &str, to: &str) -> Result<(), ClientError> {
         self.rename_over(from, to).await
     }
@@ -119,7 +120,7 @@ impl Client {
     /// Replaces the attributes of a file.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn set_attributes(
         &self,
         name: &str,
@@ -142,7 +143,7 @@ impl Client {
     /// what has become of each.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn delete_each(&self, files: Vec<Deletion>) -> Result<Vec<Removal>, ClientError> {
         answer!(self.change(Command::DeleteEach { files }, &[]).await?, Answer::Removals(all) => all)
     }
@@ -151,7 +152,7 @@ impl Client {
     /// query. [`read_page`](Self::read_page) returns the others.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn get(&self, name: &str, span: Span, limit: u64) -> Result<Excerpt, ClientError> {
         let get = Query::Get { file: format!("/{name}"), span, limit };
         answer!(self.query(get).await?, Answer::Excerpt(excerpt) => *excerpt)
@@ -168,7 +169,7 @@ impl Client {
     /// Returns all that is known about a file.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn details(&self, name: &str) -> Result<FileDetails, ClientError> {
         Ok(self.get(name, Span::From(0), 0).await?.file)
     }
@@ -177,7 +178,7 @@ impl Client {
     /// begins. A reader can go on even if the file is deleted, and its bucket.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn read_page(&self, uuid: Uuid, range: Range<u64>) -> Result<Bytes, ClientError> {
         let (offset, limit) = (range.start, range.end.saturating_sub(range.start));
         let read = self.query_anywhere(&Query::Read { uuid, offset, limit }).await?;
@@ -187,7 +188,7 @@ impl Client {
     /// Returns a page of files and folders.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn browse(&self, selection: Selection) -> Result<Listing, ClientError> {
         answer!(self.query(Query::Browse(selection)).await?, Answer::Listing(listing) => listing)
     }
@@ -195,7 +196,7 @@ impl Client {
     /// Creates the record of a [bucket](Condition::Bucket). Returns whether it is new.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn create_bucket(&self, bucket: &str) -> Result<bool, ClientError> {
         let (uuid, name, attributes) = (self.new_uuid(), format!("{bucket}/"), Box::default());
         let put = Command::Put { uuid, name, size: 0, upload: None, replace: false, attributes };
@@ -230,7 +231,7 @@ impl Client {
     /// Returns all top folders.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn buckets(&self) -> Result<Vec<Folder>, ClientError> {
         let (mut all, mut selection) = (Vec::new(), Selection::new(""));
         selection.delimiter = Some("/".to_owned());

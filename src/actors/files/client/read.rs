@@ -1,5 +1,5 @@
-//! The client's methods that read a content or the list of files. One answer is limited in size, so
-//! they ask page by page.
+//! These methods of the file store's client read a content or the list of files. One answer is
+//! limited in size, so they ask page by page.
 
 use std::io;
 use std::ops::Range;
@@ -16,7 +16,8 @@ impl Client {
     /// content of a uuid only grows, so all chunks are of one state.
     ///
     /// # Errors
-    /// As [`ClientError`] says; an error of `sink` becomes [`ClientError::Sink`].
+    /// [`ClientError`] lists the ways in which this can fail. An error of `sink` becomes
+    /// [`ClientError::Sink`].
     pub async fn read(
         &self,
         file: &str,
@@ -42,7 +43,7 @@ impl Client {
     /// Reads a whole file into memory; see [`read`](Self::read).
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn read_bytes(&self, file: &str) -> Result<Bytes, ClientError> {
         let mut content = Vec::new();
         let sink = |chunk: &[u8]| {
@@ -130,7 +131,7 @@ impl Client {
     /// some may be slightly older than others.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn list(&self) -> Result<Vec<jangada_files::FileInfo>, ClientError> {
         self.list_with_index().await.map(|(_, files)| files)
     }

@@ -41,7 +41,7 @@ impl Client {
     /// log, or from an earlier attempt of this very call.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     #[doc(hidden)]
     pub async fn request(
         &self,
@@ -111,7 +111,7 @@ impl Client {
     /// Returns the session's id, and opens the session first if there is none.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     #[doc(hidden)]
     pub async fn session(&self) -> Result<u64, ClientError> {
         if let Ok(session) = self.shared.session.id.try_lock() {
@@ -146,7 +146,7 @@ impl Client {
     /// Closes a session, whoever opened it, and discards its uploads.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     #[doc(hidden)]
     pub async fn close_session(&self, session: u64) -> Result<ClientResponse, ClientError> {
         self.call(Request::Write(jangada_files::close_session(session)), None).await.into_response()
@@ -156,7 +156,7 @@ impl Client {
     /// accepts it, as it accepts deletions, until what is left of its reserve is needed for those.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn check_writable(&self) -> Result<(), ClientError> {
         match self.close_session(NO_SESSION).await {
             Err(ClientError::Refused(Refusal::SessionExpired { .. })) => Ok(()),

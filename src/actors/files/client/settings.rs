@@ -1,5 +1,5 @@
-//! The client's methods for the settings that are replicated to all servers: the limits of the
-//! store, access keys, and the feature level.
+//! These methods of the file store's client read and change the settings that are replicated to all
+//! servers: the limits of the store, access keys, and the feature level.
 
 use jangada_files::{AccessKey, Answer, Command, FeatureLevel, Query, Usage};
 use jangada_net::Request;
@@ -10,7 +10,7 @@ impl Client {
     /// Returns the limits of the store, and how full it is.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     #[doc(alias = "limits")]
     pub async fn capacity(&self) -> Result<Usage, ClientError> {
         let usage = async || answer!(self.query(Query::Usage).await?, Answer::Usage(it) => it);
@@ -24,7 +24,7 @@ impl Client {
     /// Changes the [limits](jangada_files::Capacity) that are given.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     #[doc(alias = "set_limits")]
     pub async fn set_capacity(
         &self,
@@ -65,7 +65,7 @@ impl Client {
     /// Returns an access key, if it exists.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn access_key(&self, id: &str) -> Result<Option<AccessKey>, ClientError> {
         let found = self.query(Query::AccessKeys { id: Some(id.to_owned()) }).await?;
         answer!(found, Answer::AccessKeys(keys) => keys.into_iter().next())
@@ -74,7 +74,7 @@ impl Client {
     /// Returns all access keys.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     #[doc(alias = "keys")]
     pub async fn access_keys(&self) -> Result<Vec<AccessKey>, ClientError> {
         answer!(self.query(Query::AccessKeys { id: None }).await?, Answer::AccessKeys(keys) => keys)
@@ -83,7 +83,7 @@ impl Client {
     /// Raises the cluster's feature level.
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     #[doc(hidden)]
     pub async fn raise_level(&self, level: FeatureLevel) -> Result<ClientResponse, ClientError> {
         self.call(Request::Write(jangada_files::internal::raise_level(level)), None)

@@ -118,7 +118,7 @@ impl Client {
     /// the part is expected to have in the file: see [`Command::PutPart`].
     ///
     /// # Errors
-    /// As for [`upload`](Self::upload).
+    /// Fails for the same reasons as [`upload`](Self::upload).
     pub async fn upload_part(
         &self,
         at: u64,
@@ -135,7 +135,7 @@ impl Client {
     /// this name.
     ///
     /// # Errors
-    /// As for [`upload`](Self::upload).
+    /// Fails for the same reasons as [`upload`](Self::upload).
     pub async fn upload_onto(
         &self,
         name: &str,

@@ -1,5 +1,6 @@
-//! The client's methods that load or append a content of known size in one call, and the [`Source`]
-//! from which every upload reads. They take both steps of `staged.rs`.
+//! These methods of the file store's client load or append a content of known size in one call,
+//! which takes both steps of `staged.rs`. Every upload reads from a [`Source`], which is defined
+//! here.
 
 use std::io;
 
@@ -47,7 +48,7 @@ impl Client {
     /// Loads bytes in memory as a new file; see [`load`](Self::load).
     ///
     /// # Errors
-    /// As [`ClientError`] says; refused if the name is taken.
+    /// [`ClientError`] lists the ways in which this can fail. It is refused if the name is taken.
     pub async fn load_bytes(
         &self,
         name: &str,
@@ -61,7 +62,7 @@ impl Client {
     /// [`load`](Self::load).
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn append(
         &self,
         file: &str,
@@ -76,7 +77,7 @@ impl Client {
     /// Appends bytes in memory to a file; see [`append`](Self::append).
     ///
     /// # Errors
-    /// As [`ClientError`] says.
+    /// [`ClientError`] lists the ways in which this can fail.
     pub async fn append_bytes(
         &self,
         file: &str,

@@ -44,7 +44,7 @@ pub fn find_damage(storage: &dyn Storage, lost: &[ChunkId]) -> Result<Damage, St
 /// Sessions that have staged damaged contents are closed, which no operator could do.
 ///
 /// # Errors
-/// As for [`find_damage`], or if the snapshot cannot be written.
+/// Fails for the same reasons as [`find_damage`], or if the snapshot cannot be written.
 pub fn recover_files(storage: &mut dyn Storage, lost: &[ChunkId]) -> Result<Damage, StorageError> {
     let (mut store, meta, damage) = replay(storage, lost)?;
     for session in &damage.sessions {

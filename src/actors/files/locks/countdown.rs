@@ -31,7 +31,7 @@ const AGE_STEP: Duration = Duration::from_millis(100);
 pub(crate) struct Countdown {
     /// The count of each lock by the index of its token, at most [`jangada_files::MAX_LOCKS`].
     counts: BTreeMap<u64, Count>,
-    /// The same indexes, by when they are due.
+    /// The index of each lock's token, ordered by when the lock is due.
     due: BTreeSet<(Time, u64)>,
     /// When the store's last report was applied, until it is taken into the counts.
     reported_at: Option<Time>,

@@ -1,4 +1,4 @@
-//! The parts of locks that are not replicated.
+//! These modules keep the parts of locks that are not replicated.
 //!
 //! A lock is a file with a time to live, and the replicated state says only who holds it. Each
 //! server counts its time down (`countdown`), queues the clients that wait for it (`waiters`),

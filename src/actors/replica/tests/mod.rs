@@ -1,4 +1,5 @@
-//! Tests of replicas that run in one process, and reach each other through a hub in place of TCP.
+//! These tests cover replicas that run in one process, and reach each other through a hub in place
+//! of TCP.
 
 mod costs;
 mod replacement;
@@ -86,7 +87,7 @@ fn start_on(hub: &Arc<Hub>, id: ServerId, disk: &MemoryDisk) -> Replica {
     start_with(hub, id, disk, |_| {})
 }
 
-/// Does the same, with other options.
+/// Starts a server on `disk`, after `change` has adjusted its options.
 fn start_with(
     hub: &Arc<Hub>,
     id: ServerId,

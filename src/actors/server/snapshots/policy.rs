@@ -1,5 +1,5 @@
-//! The settings that say how far a log may grow before its server takes a snapshot. `take.rs` acts
-//! on them.
+//! These settings say how far a log may grow before its server takes a snapshot. `take.rs` acts on
+//! them.
 
 use std::time::Duration;
 

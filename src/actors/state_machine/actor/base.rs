@@ -1,5 +1,5 @@
-//! The part of the state machine actor that is the same for machines in memory and on disk: the
-//! ways to its server, and the queues of entries and queries.
+//! This module is the part of the state machine actor that is the same for machines in memory and
+//! on disk: the ways to its server, and the queues of entries and queries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

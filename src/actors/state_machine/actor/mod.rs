@@ -1,4 +1,5 @@
-//! The actor that owns one server's state machine, and the messages that it handles.
+//! This module defines the actor that owns one server's state machine, and the messages that it
+//! handles.
 //!
 //! It passes each message to one of two drivers, which is chosen when it is built. `memory/` runs a
 //! machine on the server's thread, in time slices. `disk/` gives the work of a machine that may

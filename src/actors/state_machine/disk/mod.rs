@@ -1,6 +1,6 @@
-//! The interface to a state machine that may block, as one does that keeps its state on disk. The
-//! [`StateMachineActor`](super::StateMachineActor) decides what the machine does next, and has a
-//! worker do it: on a thread of its own, or at once in a sandbox.
+//! This module is the interface to a state machine that may block, as one does that keeps its state
+//! on disk. The [`StateMachineActor`](super::StateMachineActor) decides what the machine does next,
+//! and has a worker do it: on a thread of its own, or at once in a sandbox.
 //!
 //! The log and its snapshot have the whole state all the same. So the machine's directory may be
 //! behind them, or lost, and is committed only now and then.
@@ -39,10 +39,11 @@ pub trait OpenMachine {
     /// Returns what was committed last.
     fn checkpoint(&self) -> Checkpoint;
 
-    /// As [`StateMachine::apply`](crate::StateMachine::apply).
+    /// Applies a committed command, like [`StateMachine::apply`](crate::StateMachine::apply).
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<Bytes, String>;
 
-    /// As [`StateMachine::last_executed`](crate::StateMachine::last_executed).
+    /// Returns the session and the serial number of the request that the last `apply` carried out,
+    /// like [`StateMachine::last_executed`](crate::StateMachine::last_executed).
     fn last_executed(&self) -> Option<(u64, u64)>;
 
     /// Returns a hash that takes no time, and differs between servers that have answered
@@ -74,7 +75,7 @@ pub trait OpenMachine {
         blake3::hash(&self.state_hash().to_le_bytes()).into()
     }
 
-    /// As [`StateMachine::query`](crate::StateMachine::query).
+    /// Answers a query, like [`StateMachine::query`](crate::StateMachine::query).
     fn query(&self, query: &Bytes) -> Result<Bytes, String>;
 
     /// Makes what was applied or imported durable, in one step with the checkpoint.
