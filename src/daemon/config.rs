@@ -1,5 +1,5 @@
-//! The settings of a server. A flag takes precedence over an environment variable, that over the
-//! configuration file, and that over the default.
+//! This module reads the settings of a file server. A flag takes precedence over an environment
+//! variable, that over the configuration file, and that over the default.
 //!
 //! Every setting is a [`Key`], from whose name follow its flag, its variable (`JANGADA_` and the
 //! name in capitals) and its key in the file. A value has its origin, for errors and for
@@ -98,7 +98,7 @@ impl Layers {
     /// Parses the values, for a program that needs no more than [`Settings`].
     ///
     /// # Errors
-    /// As [`config`](Self::config), and if something is set that only [`Config`] has.
+    /// If [`config`](Self::config) would fail, or if something is set that only [`Config`] has.
     pub fn settings(&self) -> Result<Settings, ConfigError> {
         self.0.settings()
     }

@@ -1,5 +1,5 @@
-//! The file server: the process that `jangada serve` runs, and that [`Server`] embeds in another
-//! program.
+//! This crate is the file server: the process that `jangada serve` runs, and that [`Server`] embeds
+//! in another program.
 //!
 //! The crate `jangada-host` provides the process, with its settings, its data directory and its
 //! HTTP server. This crate gives it the file store as its state machine, and the two ways in which

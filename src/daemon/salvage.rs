@@ -17,8 +17,8 @@ use uuid::Uuid;
 /// those whose content is lost in part.
 ///
 /// # Errors
-/// As for [`DataDir::salvage`], or if the old disk has lost something else that the server needs to
-/// start.
+/// Fails for the same reasons as [`DataDir::salvage`], or if the old disk has lost something else
+/// that the server needs to start.
 pub fn salvage(
     old: &Path,
     data: &Path,
@@ -31,7 +31,7 @@ pub fn salvage(
 /// Salvages a directory as [`salvage`] does, and returns all that is missing or damaged.
 ///
 /// # Errors
-/// As for [`salvage`].
+/// Fails for the same reasons as [`salvage`].
 pub fn salvage_damaged(
     old: &Path,
     data: &Path,

@@ -1,6 +1,6 @@
-//! The process of one jangada server, for any state machine. Programs do not use this crate
-//! directly: `jangada-daemon` makes a file server of it, and `jangada-node` a node for a machine of
-//! your own.
+//! This crate runs the process of one jangada server, for any state machine. Programs do not use
+//! this crate directly: `jangada-daemon` makes a file server of it, and `jangada-node` a node for a
+//! machine of your own.
 //!
 //! The process reads its settings (`config`), creates or opens its data directory (`founding`), and
 //! starts the actors and their connections (`serve`). While it runs, it keeps track of the other

@@ -1,5 +1,5 @@
-//! The file API: files, uploads, locks, watches and access keys over HTTP. docs/http.md describes
-//! it for its users.
+//! The file API serves files, uploads, locks, watches and access keys over HTTP. docs/http.md
+//! describes it for its users.
 //!
 //! `PUT /v1/files/NAME` shows the way of a request. `router` finds its row in the table of
 //! `routes`, and decodes the name. The host's [`Worker`] checks the sender and the parameters

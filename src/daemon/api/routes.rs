@@ -1,4 +1,4 @@
-//! The table of the file API's routes, which continues that of the cluster's routes in
+//! This table lists the routes of the file API, and continues the table of the cluster's routes in
 //! `jangada-host`. Routing, authorization, the check for unknown parameters, dispatch and the
 //! OpenAPI document all come from it. A new route is one row here and its handler in `handlers/`.
 

@@ -50,7 +50,7 @@ impl Secret {
         self.root.secret(id)
     }
 
-    /// Those of these keys that were made with another secret.
+    /// Picks out the keys that were made with another secret.
     pub(crate) fn foreign<'a>(&self, keys: &'a [AccessKey]) -> Vec<&'a AccessKey> {
         let check = self.root.check();
         keys.iter().filter(|key| key.check != check).collect()

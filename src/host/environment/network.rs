@@ -1,5 +1,5 @@
-//! The network as a server sees it: name resolution, the connections between servers, and the
-//! sockets of its HTTP server.
+//! These traits describe the network as a server sees it: name resolution, the connections between
+//! servers, and the sockets of its HTTP server.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

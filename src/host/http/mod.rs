@@ -1,4 +1,4 @@
-//! The HTTP server of a process. It serves the routes that administer the cluster, and carries
+//! Each process has an HTTP server. It serves the routes that administer the cluster, and carries
 //! those that the state machine adds.
 //!
 //! `server` wraps each accepted socket in a `connection`. A `worker` takes each request from there,

@@ -1,4 +1,4 @@
-//! The handlers of the file API, grouped by subject. Each one is named by a row of the table in
+//! The handlers of the file API are grouped by subject. Each one is named by a row of the table in
 //! `routes.rs`, turns its request into commands or queries of the file store, and turns the answer
 //! into a response.
 

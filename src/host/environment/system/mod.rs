@@ -1,4 +1,4 @@
-//! The environment of a real server, which the operating system provides.
+//! A real server gets its environment from the operating system, through these modules.
 
 #![expect(
     clippy::disallowed_types,

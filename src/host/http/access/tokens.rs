@@ -93,7 +93,7 @@ impl fmt::Display for Role {
 }
 
 impl Hash {
-    /// Those of a token, one of each kind.
+    /// Returns the hashes of a token, one of each kind.
     fn all_of(token: &str) -> [Self; 2] {
         let sha256 = digest(&SHA256, token.as_bytes());
         let sha256 = sha256.as_ref().try_into().expect("invariant: SHA-256 has 32 bytes");

@@ -110,8 +110,8 @@ impl Body {
     /// [yet to be checked](Self::check_length), because the request may be a retry.
     ///
     /// # Errors
-    /// As [`new`](Self::new), and if the request has no body at all, not even an empty one: a
-    /// forgotten body, as with `curl -X PUT`, would truncate the file.
+    /// If [`new`](Self::new) would fail, or if the request has no body at all, not even an empty
+    /// one: a forgotten body, as with `curl -X PUT`, would truncate the file.
     pub fn content(
         request: &HttpRequest,
         payload: Payload,

@@ -1,6 +1,6 @@
-//! The table of the routes that every server has, whatever its state machine: those that administer
-//! and monitor the cluster. The file server continues the table in its `api/routes.rs`. A new route
-//! is one row and its handler.
+//! This table lists the routes that every server has, whatever its state machine: those that
+//! administer and monitor the cluster. The file server continues the table in its `api/routes.rs`.
+//! A new route is one row and its handler.
 
 pub(crate) mod cluster;
 pub(crate) mod file_paths;
