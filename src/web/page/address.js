@@ -1,4 +1,4 @@
-// Keeps the browser's address and the run the same, so that reloading loses nothing.
+// This module keeps the current run in the browser's address, so that reloading loses nothing.
 
 import { fragment, openLink } from "./runs.js";
 import { ask } from "./session.js";

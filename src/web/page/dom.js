@@ -1,5 +1,5 @@
 // Views describe elements as values, and `render` makes the document agree with them. Elements that
-// stay are kept, so focus, scrolling and a click in progress survive. Text only ever becomes text.
+// stay are kept, so focus, scrolling and a click in progress survive. Text is never parsed as HTML.
 
 /** @typedef {string | number | boolean | null | undefined | ((event: any) => unknown)} Property */
 /** @typedef {Record<string, Property>} Properties */
@@ -28,7 +28,7 @@ export function h(tag, properties = {}, ...children) {
 }
 
 /**
- * The names whose value is true, as a `class`.
+ * Joins the names whose value is true into a `class` attribute.
  * @param {Record<string, unknown>} names
  */
 export function classes(names) {
@@ -38,7 +38,7 @@ export function classes(names) {
 }
 
 /**
- * An element of index.html.
+ * Returns the element of index.html that has this id.
  * @param {string} id
  */
 export function byId(id) {

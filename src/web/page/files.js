@@ -1,4 +1,5 @@
-// Keeps the files that are shown those of the present moment: of one server, or in a talk of all.
+// This module fetches the stored files again when the moment on screen changes. It asks one server,
+// or in a talk all of them.
 
 /** @import { Files, Frame, ServerId } from "./protocol.js" */
 import { shownPanel } from "./panel.js";

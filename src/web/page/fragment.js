@@ -1,6 +1,7 @@
-// A run as the fragment of a URL: `#run=SCENARIO&at=MILLISECONDS`, with the scenario deflated and in
-// base64url. `#example=NAME`, `#talk=NAME` and `#lesson=NAME` name those that the page has, and
-// `&stop=N` a stop of the talk. After `lesson=NAME`, `&file=` has the lesson of a teacher, like a scenario.
+// A run is shared as the fragment of a URL: `#run=SCENARIO&at=MILLISECONDS`, with the scenario
+// deflated and in base64url. `#example=NAME`, `#talk=NAME` and `#lesson=NAME` name those that the
+// page has, and `&stop=N` a stop of the talk. After `lesson=NAME`, `&file=` has the lesson of a
+// teacher, like a scenario.
 
 /** @import { LessonFile, Script, Time } from "./protocol.js" */
 
@@ -39,7 +40,7 @@ async function deflate(text) {
 }
 
 /**
- * What a link or its fragment opens; `null` if it names nothing.
+ * Returns what a link or its fragment opens, or `null` if it names nothing.
  * @param {string} link
  * @param {number} limit of the scenario, in bytes
  * @returns {Promise<{ source: Source, own?: LessonFile, stop?: number } | null>}
@@ -61,7 +62,8 @@ export async function decode(link, limit) {
 }
 
 /**
- * Stops at the limit: a short link can inflate to a thousand times its size.
+ * Inflates the text of a link, up to a limit: a short link can inflate to a thousand times its
+ * size.
  * @param {string} base64
  * @param {number} limit
  */

@@ -1,4 +1,5 @@
-// The keys that work everywhere, unless a control has its own use for them.
+// This module handles the keyboard shortcuts. They work everywhere, unless a control has its own
+// use for a key.
 
 import { byId } from "./dom.js";
 import { nextPanel } from "./panel.js";
@@ -8,7 +9,7 @@ import { changed, isLive, state } from "./state.js";
 import { endTalk, turn } from "./talk.js";
 
 /**
- * For the help.
+ * The shortcuts and their meanings, as the help lists them.
  * @type {[string, string][]}
  */
 export const KEYS = [

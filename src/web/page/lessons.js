@@ -1,4 +1,5 @@
-// What a student does in a lesson. The engine judges it; the browser remembers what was solved.
+// This module carries out what a student does in a lesson. The engine judges it; the browser
+// remembers what was solved.
 
 /** @import { Lesson } from "./protocol.js" */
 import { goTo, pause, play } from "./player.js";
@@ -6,7 +7,7 @@ import { recall, remember } from "./preferences.js";
 import { ask, run } from "./session.js";
 import { lesson, notify, onChange, state } from "./state.js";
 
-/** The replay of an attempt takes no longer than this, in milliseconds of ours. */
+/** The replay of an attempt takes no longer than this, in real milliseconds. */
 const LONGEST_REPLAY = 15_000;
 
 /** @param {Lesson} lesson */
@@ -49,7 +50,7 @@ export async function recallWork() {
   const work = current && recall(`work-${key(current)}`);
   if (!work || state.frame?.lesson?.verdict) return;
   const { frame } = await ask({ op: "recall", work });
-  // The lesson has changed since.
+  // Without a verdict, the lesson has changed since the work was saved.
   if (frame && !frame.lesson?.verdict) forget(current);
 }
 
@@ -60,7 +61,7 @@ export function forget(lesson) {
 }
 
 /**
- * One of a lesson's own words: `hint`, `check`, `predict a`, `mend`, `again`.
+ * Runs one of a lesson's own commands: `hint`, `check`, `predict a`, `mend`, `again`.
  * @param {string} line
  */
 export async function tell(line) {
@@ -74,7 +75,7 @@ export async function tell(line) {
 }
 
 /**
- * Begins again, and types these lines.
+ * Restarts the lesson, and types the lines of a solution.
  * @param {string[]} solution
  */
 export async function carryOut(solution) {

@@ -76,7 +76,7 @@ function drawMotion(frame) {
 }
 
 /**
- * What grows at its end stays scrolled there, unless the reader has scrolled away.
+ * Keeps a growing box scrolled to its end, unless the reader has scrolled away.
  * @param {Element} box
  */
 function isAtEnd(box) {

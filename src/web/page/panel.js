@@ -1,4 +1,5 @@
-// The panel of a talk: the one that the stop names, unless the presenter has chosen another.
+// A talk shows one panel beside the ring of servers: the one that its current stop names, unless
+// the presenter has chosen another.
 
 import { changed, onChange, panel, state } from "./state.js";
 
@@ -19,14 +20,14 @@ export const PANELS = {
 /** @type {{ name: string, stop: number | null } | null} */
 let chosen = null;
 
-/** A choice lasts for one stop. */
+/** Forgets the presenter's choice of a panel when the talk moves to another stop. */
 export function followStops() {
   onChange(() => {
     if (chosen?.stop !== state.stop) chosen = null;
   });
 }
 
-/** `null` outside a talk. */
+/** Returns the name of the panel on screen, or `null` outside a talk. */
 export function shownPanel() {
   return chosen?.stop === state.stop ? chosen.name : panel();
 }

@@ -1,11 +1,11 @@
-// Lets time pass, and moves in it.
+// The player moves through the time of a run: it plays, pauses, steps and seeks.
 
 /** @import { Time } from "./protocol.js" */
 import { ask, demand, say } from "./session.js";
 import { changed, isLive, notify, state, toured } from "./state.js";
 import { moment } from "./words.js";
 
-/** How far the clock may run ahead of the engine, in seconds of ours: a slow engine slows it. */
+/** How far the clock may run ahead of the engine, in real seconds: a slow engine slows it. */
 const LEAD = 0.2;
 const POLL_MS = 500;
 
@@ -40,7 +40,7 @@ export function play(until = Infinity, pace) {
   animation = requestAnimationFrame((now) => tick(now, now));
 }
 
-/** While a stop of a talk is its scenario's, time does not pass beyond what its caption says. */
+/** Returns the time at which playing must end, so that a talk does not run past its caption. */
 function endOfStop() {
   const { stop, tape } = state;
   const isOwn = stop !== null && !tape.orders.some(({ typed }) => typed);
@@ -93,7 +93,7 @@ function violations() {
 }
 
 /**
- * Goes to a moment. Of those that are wanted while the engine works, only the last is visited.
+ * Goes to a moment. If several are requested while the engine is busy, only the last is visited.
  * @param {Time} at
  */
 export async function seek(at) {
@@ -118,7 +118,7 @@ export function destination() {
 }
 
 /**
- * As `seek`, and shows the line that does the same.
+ * Goes to a moment, and shows the command for that in the prompt.
  * @param {Time} at
  */
 export function goTo(at) {

@@ -1,4 +1,5 @@
-// What this browser remembers. It may refuse to, as in a private window: then nothing is remembered.
+// Preferences and the work on lessons are kept in the browser's storage. If the browser refuses, as
+// in a private window, they last only as long as the page.
 
 /** @typedef {"theme" | "address" | "solved" | `solved-${string}` | `work-${string}`} Name */
 
@@ -23,6 +24,6 @@ export function remember(name, value) {
   try {
     localStorage.setItem(`jangada-${name}`, value);
   } catch {
-    // It lasts as long as the page, then.
+    // The browser refuses to store the value, so it lasts only as long as the page.
   }
 }

@@ -1,4 +1,5 @@
-// What the page and an engine say to each other: one JSON request, one JSON answer, the same for every engine.
+// These types describe what the page and an engine say to each other. Every engine takes one JSON
+// request, and gives one JSON answer.
 //
 // Times are milliseconds since the start of the run. The virtual clock ticks in whole milliseconds; the page
 // interpolates between frames. A server is its number. Every string may come from a stranger: show it as text.

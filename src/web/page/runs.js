@@ -1,4 +1,4 @@
-// Opens runs, and hands them out: as links and as files.
+// This module opens runs of a cluster, and shares them as links and as files.
 
 /** @import { Source } from "./fragment.js" */
 /** @import { LessonFile, Output } from "./protocol.js" */
@@ -81,12 +81,13 @@ export async function openFile(file) {
 }
 
 /**
- * Of the work on a lesson, it shows what is graded, with its verdict, and not what was tried later.
+ * Opens a scenario. If it is the work on a lesson, the page shows the graded attempt with its
+ * verdict, and not what was tried later.
  * @param {string} text
  */
 async function openScenario(text) {
   const current = lesson();
-  // Bare moves that are dropped on a lesson are the work on it.
+  // A file that has only moves counts as work on the lesson that is open.
   const isBare = current && !/^\s*((# )?lesson|servers) /m.test(text);
   const isOpen = isBare && (await open({ text: `# lesson ${current.name}\n${text}` }));
   if (!isOpen && !(await open({ text: text.replace(/^#> .*/gm, "") }))) return;
@@ -112,7 +113,7 @@ function warn(output = []) {
 }
 
 /**
- * The lesson under way if it is a teacher's: whole, or for an exam.
+ * Returns the current lesson if a teacher has written it, either whole or in its exam version.
  * @param {"file" | "exam"} version
  */
 export function ownLesson(version) {
@@ -122,7 +123,7 @@ export function ownLesson(version) {
 }
 
 /**
- * The fragment of a link to that lesson, without any work on it.
+ * Returns the fragment of a link to the teacher's lesson, without any work on it.
  * @param {"file" | "exam"} version
  */
 export async function lessonFragment(version) {

@@ -1,4 +1,5 @@
-// Asks the engine, and keeps what it answers in the state.
+// This module sends requests to the engine, which runs the cluster, and keeps its answers in the
+// page's state.
 
 /** @import { Answer, Engine, Frame, Request } from "./protocol.js" */
 /** @import { Said } from "./state.js" */
@@ -12,7 +13,8 @@ const STORY_LINES = 200;
 let engine;
 
 /**
- * Never fails: an engine that cannot be reached is an answer with an error, too.
+ * Sends a request to the engine. This never throws: an engine that cannot be reached is an answer
+ * with an error, too.
  * @param {Request} request
  * @returns {Promise<Answer>}
  */
@@ -39,7 +41,7 @@ export async function ask(request) {
 }
 
 /**
- * As `ask`, and shows the error if there is one.
+ * Sends a request to the engine, and shows the error if there is one.
  * @param {Request} request
  */
 export async function demand(request) {
@@ -67,7 +69,7 @@ export async function run(line, options) {
 }
 
 /**
- * The line of a button: time does not jump to its end, so that one can watch what it does.
+ * Runs the command of a button. Time does not jump to its end, so that one can watch what it does.
  * @param {string} line
  */
 export async function order(line) {
@@ -90,7 +92,9 @@ export function say(...lines) {
   changed({ transcript: [...state.transcript, ...lines].slice(-TRANSCRIPT_LINES) });
 }
 
-/** A fork may have discarded the orders that the answer to "why?" names. */
+/**
+ * Whether the run still has the orders that the answer to "why?" names. A fork may discard them.
+ */
 function causesRemain() {
   return state.why?.causes.every((cause) => state.tape.orders[cause.order]?.at === cause.at);
 }
@@ -110,7 +114,8 @@ function keep({ hello, tape, frame, output, happenings = [] }) {
   const story = state.story.filter((happening) => happening.at <= frame.now);
   story.push(...happenings.filter((happening) => happening.notable));
   state.story = story.slice(-STORY_LINES);
-  // Before the first order nothing has a cause, and the questions of later are the better ones.
+  // Before the first order nothing has a cause, and questions from later in the run are more
+  // useful.
   const untouched =
     isSandbox() && !state.tape.orders.some(({ at, acts }) => acts && at && at <= frame.now);
   if (frame.questions.length > 0 && !(untouched && state.doubts && state.doubts.at > frame.now)) {

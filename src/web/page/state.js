@@ -1,4 +1,5 @@
-// All that the page knows. Actions change it and call `changed`; views only read it.
+// The state holds all that the page knows. Actions change it and call `changed`; views only read
+// it.
 
 /** @import { Files, Frame, Happening, Hello, Question, Script, Tape, Time, Why } from "./protocol.js" */
 
@@ -22,7 +23,7 @@ export const state = {
   /** The moment on screen: while playing, it runs between the frames. */
   clock: 0,
   playing: false,
-  /** Time of the cluster for each second of ours. */
+  /** The seconds that pass in the cluster for each real second. */
   pace: 1 / 30,
   /** Requests that the engine has not answered. */
   waiting: 0,
@@ -35,7 +36,7 @@ export const state = {
   tab: /** @type {Tab} */ ("roles"),
   sheet: /** @type {Sheet | null} */ (null),
   filesOf: 1,
-  /** Those of that server, or why it shows none. */
+  /** The files of the chosen server, or the reason why it shows none. */
   files: /** @type {Files | string | null} */ (null),
   /** The fragment of the link that is being shared. */
   shared: "",
@@ -48,7 +49,7 @@ export const state = {
   foreign: false,
   /** Whether a lesson's moves are shown on the right code. */
   mended: false,
-  /** The stop of the talk mode. */
+  /** The current stop of a talk, or `null` outside a talk. */
   stop: /** @type {number | null} */ (null),
   /** What a newcomer might try next. */
   tour: /** @type {"crash" | "back" | "why" | "lesson" | null} */ (null),

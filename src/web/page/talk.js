@@ -1,10 +1,11 @@
-// The talk mode: each comment of a scenario is a stop, and a key press plays the lines below it.
+// In talk mode, a scenario is a presentation: each of its comments is a stop, and a key press plays
+// the lines below it.
 
 import { pause, play } from "./player.js";
 import { demand } from "./session.js";
 import { changed, notify, reducedMotion, state } from "./state.js";
 
-/** No stop plays for longer than this, in milliseconds of ours. */
+/** No stop plays for longer than this, in real milliseconds. */
 const LONGEST_STOP = 12_000;
 
 /** @param {number} [stop] */

@@ -1,4 +1,4 @@
-// Reads a file of text, as editors save it.
+// This module decodes a text file, in whichever encoding an editor has saved it.
 
 /**
  * Some editors and shells of Windows write UTF-16, or the system's own code page.

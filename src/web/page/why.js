@@ -1,4 +1,5 @@
-// Asks why, and plays the run without the causes.
+// This module asks the engine why something has happened, and replays the run without the orders
+// that caused it.
 
 /** @import { Time } from "./protocol.js" */
 import { pause, play, seek } from "./player.js";
@@ -23,7 +24,7 @@ export async function askWhy(question, at) {
   document.getElementById("tabs")?.scrollIntoView({ block: "nearest" });
 }
 
-/** Asks the first question that there is now, or else was last. */
+/** Asks the first question that is on offer now, or else at the last moment that had any. */
 export async function askAnything() {
   const questions = state.doubts?.questions ?? [];
   // On the tour, one has just crashed the leader.

@@ -1,4 +1,4 @@
-// How times, servers and terms are written.
+// These functions format times, servers and terms for all views.
 
 /** @import { Server, ServerId, Time } from "./protocol.js" */
 import { h } from "./dom.js";
@@ -9,7 +9,7 @@ export function seconds(time) {
 }
 
 /**
- * As the scenario language writes it.
+ * Formats a time as the scenario language writes it.
  * @param {Time} time
  */
 export function moment(time) {
@@ -39,7 +39,7 @@ export function termClass(term) {
 }
 
 /**
- * Text in quotes, as the scenario language reads it.
+ * Quotes a text for the scenario language.
  * @param {string} text
  */
 export function quoted(text) {
@@ -55,7 +55,7 @@ export function fileName(name) {
 }
 
 /**
- * A line with `code` in backticks.
+ * Renders a line with `code` in backticks.
  * @param {string} text
  */
 export function inline(text) {
@@ -63,7 +63,7 @@ export function inline(text) {
 }
 
 /**
- * Paragraphs; those that are indented keep their layout.
+ * Renders paragraphs. Those that are indented keep their layout.
  * @param {string} text
  */
 export function prose(text) {

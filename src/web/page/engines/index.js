@@ -1,5 +1,6 @@
-// The engine of the page that `jangada web` serves. In the single file, `scripts/page` puts
-// single-file.js in the place of this module.
+// The engine runs the cluster that the page shows. This module reaches it over HTTP, when
+// `jangada web` serves the page. In the single file, `scripts/page` puts single-file.js in the
+// place of this module.
 
 /** @import { Answer, Engine } from "../protocol" */
 

@@ -1,5 +1,5 @@
-// The engine of the single file: WebAssembly in a worker. `scripts/page` puts both into the page as
-// data, because a page from file:// can fetch nothing.
+// When the page is a single file, its engine runs as WebAssembly in a worker. `scripts/page` puts
+// both into the page as data, because a page from file:// can fetch nothing.
 
 /** @import { Answer, Engine } from "../protocol" */
 

@@ -1,5 +1,5 @@
-// The host of the engine in WebAssembly (worker.rs). Of WASI it has standard input and output, a clock and
-// random bytes. There are no files, so nothing that the engine does can reach one.
+// This module hosts the engine (worker.rs) in WebAssembly. It provides only a part of WASI:
+// standard input and output, a clock and random bytes. So the engine cannot reach any file.
 
 const SUCCESS = 0;
 const BAD_DESCRIPTOR = 8;
@@ -23,7 +23,7 @@ export async function load(bytes) {
   return (request) => {
     let { text, ended } = engine(request);
     if (!ended) return text;
-    // A panic ends an instance. Its last words make the next one open the same run again.
+    // A panic ends an instance. Its last output makes the next one open the same run again.
     engine = start(module);
     if (text === "") return ENDED;
     ({ text, ended } = engine(text));

@@ -1,5 +1,5 @@
-// The worker of the single file. Its first message is the module, as gzip in base64; every other one is a
-// request, which it answers.
+// This web worker runs the engine when the page is a single file. Its first message is the module,
+// as gzip in base64; every other one is a request, which it answers.
 
 import { load } from "./wasm.js";
 

@@ -1,4 +1,4 @@
-// The caption of the talk mode, in large type.
+// This view shows the caption of a talk's current stop, in large type.
 
 import { h } from "../dom.js";
 import { PANELS, choosePanel, shownPanel } from "../panel.js";

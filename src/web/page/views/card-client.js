@@ -1,4 +1,4 @@
-// The client's card: a call to make, and the calls so far with their outcomes.
+// The client's card lets the reader make a call, and lists the calls so far with their outcomes.
 
 /** @import { Call, Frame, ServerId } from "../protocol.js" */
 import { h } from "../dom.js";

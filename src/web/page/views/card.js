@@ -1,4 +1,5 @@
-// The card of what is selected: what it is now, and what can be done to it.
+// A card shows the state of whatever is selected, such as a server or a link, and what can be done
+// to it.
 
 /** @import { Child } from "../dom.js" */
 /** @import { Frame, Question, ServerId } from "../protocol.js" */

@@ -1,4 +1,4 @@
-// The buttons, icons and fields that the views share.
+// The views share these buttons, icons and fields.
 
 /** @import { Child, Properties } from "../dom.js" */
 import { h } from "../dom.js";
@@ -59,7 +59,8 @@ export function iconButton(name, label, onclick, properties) {
 }
 
 /**
- * A button that is a line of the scenario language. It is left out where that is not allowed.
+ * Returns a button that runs a line of the scenario language. It is left out where that is not
+ * allowed.
  * @param {Child} label
  * @param {string} line
  * @param {Properties} [properties]
@@ -95,7 +96,7 @@ export function field(label, control) {
 }
 
 /**
- * Names and values.
+ * Renders a list of names with their values.
  * @param {([string, Child] | false | null)[]} rows
  */
 export function facts(rows) {

@@ -1,17 +1,18 @@
-// Where things are in the picture of the ring.
+// The servers are drawn in a ring. This module has the sizes and positions that the parts of that
+// picture share.
 
 /** @import { ServerId } from "../protocol.js" */
 
 /** @typedef {{ x: number, y: number }} Point */
 /** @typedef {{ width: number, height: number }} Size */
 /**
- * `scale` is that of the servers; those of an island are listed clockwise.
+ * `scale` is the scale at which servers are drawn. Each island lists its servers clockwise.
  * @typedef {Size & { centre: Point, seats: Map<ServerId, Point>, scale: number, islands: ServerId[][] }} Layout
  */
 
-/** Of a server with its timer, at full scale. */
+/** The radius of a server with its timer, at full scale. */
 export const RADIUS = 54;
-/** From a server to the shore of its island. */
+/** The distance from a server to the shore of its island. */
 export const BEACH = 8;
 
 /**

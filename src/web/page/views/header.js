@@ -1,4 +1,4 @@
-// The top of the page, and the notice that floats over it.
+// This view draws the top of the page, and the notice that floats over it.
 
 import { classes, h } from "../dom.js";
 import { pause } from "../player.js";

@@ -1,4 +1,4 @@
-// One sentence on what has happened.
+// The headline says in one sentence what has just happened in the cluster.
 
 /** @import { Frame } from "../protocol.js" */
 import { classes, h } from "../dom.js";

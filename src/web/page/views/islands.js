@@ -1,9 +1,10 @@
-// The groups into which cut links have divided the cluster.
+// Cut links can divide a cluster into groups of servers, which the page calls islands.
 
 /** @import { Frame, ServerId } from "../protocol.js" */
 
 /**
- * No message gets from one island to another, not even by way of a third server.
+ * Groups the servers into islands. No message gets from one island to another, not even by way of a
+ * third server.
  * @param {Frame} frame
  * @returns {ServerId[][]} a single island if there is no partition
  */

@@ -32,7 +32,7 @@ export function clearance({ x, y }, centre, { width, height }) {
   );
 }
 
-/** The room in one picture. Who asks first is served first. */
+/** Keeps track of the free room in one picture. Who asks first is served first. */
 export class Room {
   /** @type {(Point & Size)[]} */
   #taken = [];

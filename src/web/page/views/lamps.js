@@ -1,4 +1,4 @@
-// A lamp for each property of figure 3.
+// This view shows a lamp for each safety property in figure 3 of the Raft paper.
 
 /** @import { Frame } from "../protocol.js" */
 import { classes, h } from "../dom.js";
@@ -22,7 +22,7 @@ export function lamps({ lamps }) {
 }
 
 /**
- * The five properties with what they promise; the sixth lamp only if it is red.
+ * Lists the five properties with what they promise. The sixth lamp is listed only if it is red.
  * @param {Frame} frame
  */
 export function properties({ lamps }) {

@@ -1,4 +1,5 @@
-// The panel of a lesson: its text, the question or goal, hints, the verdict, and handing in.
+// The panel of a lesson shows its text, its question or goal, the hints and the verdict, and lets
+// the student hand in.
 
 /** @import { Attempt, Frame, Lesson, Verdict } from "../protocol.js" */
 import { classes, h } from "../dom.js";

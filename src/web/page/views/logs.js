@@ -1,4 +1,5 @@
-// The logs side by side, as in figure 7 of the paper: a row for each server, a box for each entry.
+// This view shows the logs side by side, as in figure 7 of the Raft paper: a row for each server, a
+// box for each entry.
 
 /** @import { Entry, Frame, Log, Server } from "../protocol.js" */
 import { classes, h } from "../dom.js";
@@ -78,7 +79,7 @@ function table({ servers, leader }) {
   const indexes = columns(servers);
   const frontier = Math.max(0, ...servers.map(({ log }) => log.last)) + 1;
   const leading = servers.find(({ id }) => id === leader);
-  /** The leader's come last, and win. */
+  /** The entries by index. The leader's are added last, so they replace those of other servers. */
   const entries = new Map(
     [...servers, ...(leading ? [leading] : [])].flatMap(({ log }) =>
       log.entries.map((entry) => [entry.index, entry]),

@@ -1,4 +1,5 @@
-// The moves that one wants most, under the ring, and a newcomer's next step.
+// The buttons under the ring of servers offer the most common orders, and suggest a newcomer's next
+// step.
 
 /** @import { Frame } from "../protocol.js" */
 import { classes, h } from "../dom.js";

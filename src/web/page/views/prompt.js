@@ -1,4 +1,5 @@
-// The prompt: every click appears here as a line, and every line can be typed.
+// The prompt is the page's command line. Every click appears here as a line, and every line can be
+// typed.
 
 /** @import { Frame } from "../protocol.js" */
 /** @import { Said } from "../state.js" */
@@ -12,7 +13,7 @@ const CHARACTER_PX = 7.9;
 
 /** @type {string[]} */
 const typed = [];
-/** How far the arrow keys have gone back in it. */
+/** How far the arrow keys have gone back in the history of typed lines. */
 let recalled = 0;
 
 /** @param {Frame} frame */
@@ -68,7 +69,7 @@ async function enter() {
   recalled = 0;
   pause();
   if (line === "play") {
-    // Without an end, it is the button's job.
+    // Without an end time, the command does what the play button does.
     say({ kind: "line", text: line });
     return play();
   }

@@ -1,4 +1,5 @@
-// The client, in the corner: its latest call, whom it waits for, and what came of it.
+// This view draws the client in a corner of the picture, with its latest call, the server that it
+// waits for, and the outcome.
 
 /** @import { Call, Frame } from "../protocol.js" */
 /** @import { Layout } from "./geometry.js" */
@@ -19,7 +20,7 @@ export const OUTCOMES = {
 
 const HEIGHT = 48;
 const DOOR = { x: 150, y: HEIGHT };
-/** The width of a character of the call, whose font has a fixed one. */
+/** The width of one character in the monospaced font of the call. */
 const CHARACTER = 9.7;
 
 /**

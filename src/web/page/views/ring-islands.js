@@ -1,4 +1,4 @@
-// A partition: the sea comes in, and each group of servers is left on an island.
+// This view draws a partition as a sea, in which each group of servers is left on an island.
 
 /** @import { Layout } from "./geometry.js" */
 import { h } from "../dom.js";

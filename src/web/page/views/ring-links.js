@@ -1,5 +1,5 @@
-// The links between the servers. One that is cut is dotted, and one that works one way is an arrow;
-// one that is odd says how. Those between islands show only under the pointer.
+// This view draws the links between the servers. A cut link is dotted, a one-way link is an arrow,
+// and other faults get a label. Links between islands show only under the pointer.
 
 /** @import { Frame, Link, ServerId } from "../protocol.js" */
 /** @import { Layout } from "./geometry.js" */

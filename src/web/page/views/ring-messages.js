@@ -1,6 +1,6 @@
-// Messages on their way. Requests are filled and replies hollow; votes are diamonds, entries boxes
-// with their number, heartbeats dots. A lost message ends in a cross, with the reason; one that
-// is bound for another island fades away.
+// This view draws the messages in flight. Requests are filled and replies hollow; votes are
+// diamonds, entries boxes with their number, heartbeats dots. A lost message ends in a cross, with
+// the reason; one that is bound for another island fades away.
 
 /** @import { Frame, Message } from "../protocol.js" */
 /** @import { Layout, Point, Size } from "./geometry.js" */

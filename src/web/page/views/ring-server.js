@@ -1,4 +1,5 @@
-// A server: its role is a shape and a word, its term a colour and a number, its timer a ring.
+// This view draws a server: its role is a shape and a word, its term a colour and a number, its
+// timer a ring.
 
 /** @import { Frame, Role, Server } from "../protocol.js" */
 /** @import { Layout, Point, Size } from "./geometry.js" */

@@ -1,4 +1,5 @@
-// The picture of the cluster: islands, links, servers, the client and messages, from back to front.
+// This view composes the picture of the cluster: islands, links, servers, the client and messages,
+// from back to front.
 
 /** @import { Frame } from "../protocol.js" */
 import { classes, h } from "../dom.js";

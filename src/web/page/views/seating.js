@@ -1,11 +1,12 @@
-// Seats the servers in a ring. Those of an island move together, and leave water to the next.
+// This module places the servers in a ring. During a partition, the servers of each group (an
+// island) move together, and leave a gap to the next group.
 
 /** @import { ServerId } from "../protocol.js" */
 /** @import { Layout, Point, Size } from "./geometry.js" */
 import { BEACH, RADIUS } from "./geometry.js";
 
 const TURN = 2 * Math.PI;
-/** Above and below the ring: room for two lines, or for the client. */
+/** The room above and below the ring, for two lines of text or for the client. */
 const MARGIN = 52;
 /** The least room between two servers, and between two islands. */
 const [ELBOW, STRAIT] = [44, 26];
@@ -103,7 +104,7 @@ function slack({ seats, islands, scale, centre }) {
 }
 
 /**
- * From a point to the line between `a` and `b`.
+ * Returns the distance from a point to the line between `a` and `b`.
  * @param {Point} point
  * @param {Point} a
  */

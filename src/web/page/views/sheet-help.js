@@ -1,4 +1,4 @@
-// The key to the picture, and the keys of the keyboard.
+// The help sheet explains the symbols of the picture, and lists the keyboard shortcuts.
 
 /** @import { Child } from "../dom.js" */
 import { h } from "../dom.js";

@@ -1,4 +1,5 @@
-// The link to this run and moment. It is all in the fragment, so it opens in any copy of the page.
+// The sharing sheet offers a link to the current run and moment. The whole run is in the link's
+// fragment, so it opens in any copy of the page.
 
 /** @import { Frame } from "../protocol.js" */
 import { byId, h } from "../dom.js";
@@ -76,7 +77,7 @@ async function copy(link) {
     changed({ sheet: null });
     notify("The link is copied.");
   } catch {
-    // The browser does not allow it, so the reader has to.
+    // The browser denies access to the clipboard, so the reader has to copy the link.
     byId("link").focus();
   }
 }

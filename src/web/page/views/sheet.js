@@ -1,4 +1,4 @@
-// The sheets that open over the page: lessons, talks, runs, sharing and help.
+// Sheets are the dialogs that open over the page, for lessons, talks, runs, sharing and help.
 
 /** @import { Child } from "../dom.js" */
 /** @import { Frame, Lesson } from "../protocol.js" */

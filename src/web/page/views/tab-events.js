@@ -1,4 +1,4 @@
-// What has happened, newest first. Each line leads to its moment.
+// This tab lists what has happened, newest first. Each line leads to its moment.
 
 /** @import { Frame, Time } from "../protocol.js" */
 import { h } from "../dom.js";
@@ -14,7 +14,7 @@ const EVENTS_SHOWN = 100;
 export function events(frame, most = EVENTS_SHOWN) {
   const { headline, now } = frame;
   const { story, tape } = state;
-  // Of time that was skipped and not played, only the tape tells.
+  // Events in time that was skipped, and not played, are known only from the tape.
   const told = new Set(story.map(({ at }) => at));
   const elections = termsSoFar(frame).flatMap(({ term, leader, elected }) =>
     elected === null ? [] : { at: elected, text: `S${leader} leads term ${term}.` },

@@ -1,4 +1,5 @@
-// The files of a server: what it has applied, which may be less than what is committed.
+// This tab lists the files of a server: what it has applied, which may be less than what is
+// committed.
 
 /** @import { Files, Frame } from "../protocol.js" */
 import { h } from "../dom.js";
@@ -25,7 +26,7 @@ export function files(frame) {
 }
 
 /**
- * The files of all servers, with those together that have the same.
+ * Lists the files of all servers, and groups the servers whose files are equal.
  * @param {Frame} frame
  */
 export function copies({ servers }) {

@@ -1,4 +1,5 @@
-// Locks: who holds each and for how long, and what the clients that have asked for it believe.
+// This tab shows who holds each lock and for how long, and what the clients that have asked for it
+// believe.
 
 /** @import { Claim, Frame, Lock } from "../protocol.js" */
 import { h } from "../dom.js";

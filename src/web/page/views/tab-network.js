@@ -1,4 +1,4 @@
-// Partitions and latency, the links that are not in order, and the messages on their way.
+// This tab sets partitions and latency, and lists the faulty links and the messages in flight.
 
 /** @import { Frame } from "../protocol.js" */
 import { h } from "../dom.js";
@@ -34,7 +34,7 @@ function survey(frame) {
 }
 
 /**
- * The network for an audience.
+ * Shows the state of the network as the panel of a talk.
  * @param {Frame} frame
  */
 export function traffic(frame) {

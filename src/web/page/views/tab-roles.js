@@ -1,4 +1,5 @@
-// The state diagram (figure 4): who is in which role, and the transition that was taken last.
+// This tab draws the state diagram in figure 4 of the Raft paper. It shows which server has which
+// role, and the transition that was taken last.
 
 /** @import { Frame, Role } from "../protocol.js" */
 import { classes, h } from "../dom.js";
@@ -28,7 +29,8 @@ function places(low) {
 }
 
 /**
- * From, to, the path, the label and its place. A crash leads to `down` from every role.
+ * Lists the transitions, each with its two roles, its path, its label and the label's place. A
+ * crash leads to `down` from every role.
  * @param {number} low
  * @returns {[Place | "any", Place, string, string, number, number][]}
  */
@@ -123,7 +125,7 @@ function lastChange(frame) {
     const { from, to } = happening?.transition ?? {};
     return from !== to || to === "candidate";
   });
-  // Of time that was skipped and not played, the tape still has the elections.
+  // The tape has the elections even for time that was skipped and not played.
   const { term, leader, elected = null } = termsSoFar(frame).at(-1) ?? {};
   if (elected === null || leader !== frame.leader || (seen && seen.at >= elected)) return seen;
   const transition = { from: "candidate", to: "leader" };

@@ -1,4 +1,4 @@
-// Figure 2, with the rule that has just fired.
+// This tab shows the rules in figure 2 of the Raft paper, and marks the one that has just fired.
 
 /** @import { Frame } from "../protocol.js" */
 import { h } from "../dom.js";

@@ -1,4 +1,5 @@
-// The questions that can be asked, and the answer: the causes, and how one thing led to the next.
+// This tab offers the "why?" questions that can be asked. An answer shows the causes, and how one
+// thing led to the next.
 
 /** @import { Why } from "../protocol.js" */
 import { h } from "../dom.js";

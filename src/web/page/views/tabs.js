@@ -1,4 +1,5 @@
-// What is one click away: the state diagram, figure 2, the network, files, locks, events and "why?".
+// The tabs switch between the state diagram, Raft's rules, the network, files, locks, events and
+// "why?".
 
 /** @import { Child } from "../dom.js" */
 /** @import { Frame } from "../protocol.js" */

@@ -1,4 +1,4 @@
-// What a talk shows in place of the tabs: one thing, large, and without its controls.
+// In place of the tabs, a talk shows a single panel, large and without its controls.
 
 /** @import { Child } from "../dom.js" */
 /** @import { Frame } from "../protocol.js" */

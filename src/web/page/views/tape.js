@@ -1,4 +1,5 @@
-// The tape of terms, elections and orders. It is the scrubber, too.
+// The tape is the timeline of a run, with its terms, elections and orders. Dragging along it moves
+// through time.
 
 /** @import { Frame, Tape, Time } from "../protocol.js" */
 import { classes, h } from "../dom.js";
@@ -8,7 +9,7 @@ import { seconds, termClass } from "../words.js";
 import { icon } from "./controls.js";
 import { termsSoFar } from "./terms.js";
 
-/** Of things closer to each other than this part of the tape, one is drawn. */
+/** If marks are closer together than this fraction of the tape, only one of them is drawn. */
 const GRAIN = 1 / 400;
 
 /** @param {Frame} frame */
@@ -126,7 +127,7 @@ function joined(orders) {
   return { at: orders[0]?.at ?? 0, line, cause: orders.some(({ cause }) => cause) };
 }
 
-/** Lines that say what kind of cluster it is are no moves in it. */
+/** Matches the lines that configure the cluster, which do not count as moves. */
 const SETTING = /^(raft|latency|bug|entries-per-message|election-timeout|heartbeat) /;
 
 /**

@@ -1,4 +1,5 @@
-// The terms so far, as in figure 5 of the paper: each begins with an election, which may fail.
+// This view shows the terms so far, as in figure 5 of the Raft paper: each begins with an election,
+// which may fail.
 
 /** @import { Frame } from "../protocol.js" */
 import { h } from "../dom.js";

@@ -1,4 +1,4 @@
-// Play, pause and step; the clock; and how fast it runs.
+// This view has the buttons to play, pause and step, the clock, and the choice of its speed.
 
 /** @import { Frame } from "../protocol.js" */
 import { classes, h } from "../dom.js";
