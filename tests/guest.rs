@@ -1,5 +1,6 @@
-//! A node is a good guest in another program's process: it leaves nothing behind, and its log says who and
-//! why in any logger. These tests look at the whole process, so they are one, in a program of its own.
+//! A node that runs in another program's process must leave nothing behind, and its log must name
+//! the server and the cause in any logger. These checks look at the whole process, so they are a
+//! single test in a program of its own.
 
 #![cfg(target_os = "linux")]
 

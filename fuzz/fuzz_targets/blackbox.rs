@@ -1,4 +1,5 @@
-//! See `src/invariants/blackbox/fuzzing.rs`.
+//! This target replays arbitrary bytes as a server's black box. Its checks are in
+//! `src/invariants/blackbox/fuzzing.rs`.
 #![no_main]
 
 use std::panic::{set_hook, take_hook};

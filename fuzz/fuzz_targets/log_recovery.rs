@@ -1,4 +1,5 @@
-//! See `src/storage/segments/fuzzing.rs`.
+//! This target recovers a segment log from arbitrary bytes. Its checks are in
+//! `src/storage/segments/fuzzing.rs`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| jangada::storage::log_recovery(data));

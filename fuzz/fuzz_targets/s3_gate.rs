@@ -1,4 +1,5 @@
-//! See `src/s3/fuzzing.rs`.
+//! This target gives arbitrary requests to the gate that admits S3 requests. Its checks are in
+//! `src/s3/fuzzing.rs`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| jangada_s3::internal::fuzzing::gate(data));

@@ -1,4 +1,5 @@
-//! See `src/files/snapshot/fuzzing.rs`.
+//! This target restores a file store from arbitrary and corrupted snapshots. Its checks are in
+//! `src/files/snapshot/fuzzing.rs`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| jangada::files::snapshot(data));

@@ -1,5 +1,5 @@
-//! The manual stays usable: each link leads to a file and to a heading in it, the index names each
-//! page, and the whole is short enough to be read.
+//! These tests check that the manual stays usable: each link leads to a file and to a heading in
+//! it, the index names each page, and the whole is short enough to be read.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Checks what cargo cannot: which words a module must not contain, and the form of the sources.
+//! These tests check the rules of the architecture that cargo cannot: which words a module must not
+//! contain, and the form of the sources.
 
 mod crates;
 mod dependencies;

@@ -1,4 +1,4 @@
-//! `jangada cert`.
+//! These tests cover `jangada cert`, which makes the certificates of a cluster.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! `jangada check-history`, and what writes the histories.
+//! These tests cover `jangada check-history`, and the commands that write the histories that it
+//! checks.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! The console with piped input, in real and in virtual time.
+//! These tests run the console with piped input, in real and in virtual time.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! `jangada diagram`, and the diagrams in `docs/`, which are drawn again.
+//! These tests cover `jangada diagram`, and draw the diagrams in `docs/` again to check that they
+//! are current.
 //!
 //! `UPDATE_GOLDENFILES=1 cargo test --test cli diagram` rewrites `docs/diagrams/`. Look at the
 //! result.

@@ -1,4 +1,5 @@
-//! Scenarios, pipes and traces as people write and save them: nothing is taken for something else.
+//! These tests give the program scenarios, pipes and traces as people write and save them, and
+//! check that it misreads none.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! `jangada lesson` and `jangada grade`, with the commands of docs/learning.md and docs/teaching.md.
+//! These tests run `jangada lesson` and `jangada grade`, with the commands of docs/learning.md and
+//! docs/teaching.md.
 
 use std::fs;
 

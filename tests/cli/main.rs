@@ -1,4 +1,5 @@
-//! The program without a cluster of processes: what it prints, and how it exits.
+//! These tests run the `jangada` program without a cluster of processes, and check what it prints
+//! and how it exits.
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
 
 mod cert;

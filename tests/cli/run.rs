@@ -1,4 +1,4 @@
-//! `jangada run`.
+//! These tests cover `jangada run`, which runs scenario files.
 
 use std::fs;
 use std::path::Path;

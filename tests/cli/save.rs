@@ -1,4 +1,5 @@
-//! What `save` writes, and scenarios in a pipe.
+//! These tests cover the scenarios that the console's `save` writes, and scenarios that arrive
+//! through a pipe.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! `jangada sim`.
+//! These tests cover `jangada sim`, which simulates clusters under faults that are drawn from a
+//! seed.
 
 use std::fs;
 

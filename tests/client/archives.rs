@@ -1,4 +1,4 @@
-//! Backups through pipes, and who may read a backup.
+//! These tests send backups through pipes, and check who may read a backup.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Attributes, parts and limits on the command line, and without the feature level for them.
+//! These tests cover the commands for attributes, uploads in parts and limits, also on a cluster
+//! whose feature level is too low for them.
 
 use std::fs;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! Backups of a cluster that is in use, and whose history is short.
+//! These tests back up a cluster that is in use, and that keeps only a short history of changes.
 
 use std::fs;
 use std::io::{self, Write};

@@ -1,4 +1,5 @@
-//! The blocking client, from plain threads and from where it should not be used.
+//! These tests call the blocking client from plain threads, and from places where it should not be
+//! used.
 
 use std::io::{BufRead, Read};
 use std::thread;

@@ -1,4 +1,4 @@
-//! The commands when everything works, and when the cluster refuses.
+//! These tests run the client commands when everything works, and when the cluster refuses.
 
 use std::ffi::OsStr;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Downloads that break off, or are not what was asked for.
+//! These tests cover downloads that break off, or are not what was asked for.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! The commands when servers refuse, answers are lost, or connections break.
+//! These tests run the client commands when servers refuse, answers are lost, or connections break.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

@@ -1,4 +1,4 @@
-//! Servers and proxies that fail in one way or another.
+//! These servers and proxies fail on purpose, so that tests can see how a client copes.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -1,4 +1,4 @@
-//! The commands with `-r`, which work on whole folders.
+//! These tests cover the client commands with `-r`, which work on whole folders.
 
 use std::ffi::OsStr;
 use std::fs;

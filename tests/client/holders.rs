@@ -1,4 +1,4 @@
-//! Programs that hold locks, for tests to disturb.
+//! This module starts programs that hold locks, so that tests can disturb them.
 
 use std::fs::{self, File};
 use std::process::{Child, ExitStatus};

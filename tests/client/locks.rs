@@ -1,4 +1,4 @@
-//! Elections, presence and fenced changes, and the guards behind them.
+//! These tests cover elections, presence and fenced changes, and the guards behind them.
 
 use std::io::Write;
 use std::os::unix::process::ExitStatusExt;

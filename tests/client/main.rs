@@ -1,4 +1,5 @@
-//! The client commands, as people and scripts use them: the real program against real servers.
+//! These tests use the client commands as people and scripts do: they run the real program against
+//! real servers.
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
 #![expect(

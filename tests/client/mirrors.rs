@@ -1,5 +1,5 @@
-//! What `sync`, `put -r`, `get -r` and `cp -r` make of links, locks, private folders, odd names and
-//! file systems that are not like those of Unix.
+//! These tests check what `sync`, `put -r`, `get -r` and `cp -r` make of links, locks, private
+//! folders, odd names and file systems that are not like those of Unix.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The commands behind a real nginx.
+//! These tests run the client commands against servers behind a real nginx.
 
 use std::fs;
 use std::net::TcpStream;

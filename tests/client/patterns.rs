@@ -1,4 +1,5 @@
-//! The patterns of `sync`, compared with a real rsync on trees and rules that a seed generates.
+//! These tests compare the patterns of `jangada sync` with those of a real rsync, on trees and
+//! rules that a seed generates.
 
 use std::collections::BTreeSet;
 use std::fs;

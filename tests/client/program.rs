@@ -1,4 +1,4 @@
-//! The program of docs/programs.md.
+//! This is the program that docs/programs.md shows. `manual.rs` compares the two, and runs it.
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -1,4 +1,5 @@
-//! Files that change while a command is at work. A proxy makes each change at one exact request.
+//! These tests change files while a client command is at work. A proxy makes each change at one
+//! exact request.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::FileExt;

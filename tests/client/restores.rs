@@ -1,4 +1,5 @@
-//! What `restore` and `backup --verify` do with backups that are damaged, or do not fit.
+//! These tests check what `restore` and `backup --verify` do with backups that are damaged, or do
+//! not fit.
 
 use std::fs;
 use std::io::Write;

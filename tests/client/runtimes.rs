@@ -1,4 +1,5 @@
-//! The Rust client in programs with runtimes of their own, and without a `LocalSet`.
+//! These tests use the Rust client in programs with runtimes of their own, and without a
+//! `LocalSet`.
 
 use std::cell::Cell;
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! What shells and scripts rely on.
+//! These tests check the behaviour of the client commands that shells and scripts rely on.
 
 use std::io::Read;
 use std::os::fd::OwnedFd;

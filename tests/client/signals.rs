@@ -1,4 +1,5 @@
-//! The commands when they are interrupted, or nobody reads what they print.
+//! These tests check what the client commands do when they are interrupted, or when nobody reads
+//! their output.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

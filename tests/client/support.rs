@@ -1,4 +1,4 @@
-//! Runs the program against a cluster.
+//! These helpers run the client commands of `jangada` against a cluster.
 
 use std::io::Write;
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! `jangada sync`, and the other commands that keep times and modes.
+//! These tests cover `jangada sync`, and the other commands that keep times and modes.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! The commands when servers are down, hang, or are not of this cluster, or not servers at all.
+//! These tests run the client commands when servers are down, hang, or are not of this cluster, or
+//! not servers at all.
 
 use std::io::{Read, Write};
 use std::sync::Arc;

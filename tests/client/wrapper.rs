@@ -1,4 +1,5 @@
-//! `jangada lock`, and the processes of its command.
+//! These tests cover `jangada lock`, which runs a command under a lock, and what becomes of that
+//! command's processes.
 
 use std::io::Write;
 use std::os::unix::process::ExitStatusExt;

@@ -1,5 +1,5 @@
-//! The first answer to a change stands: every kind of write of the native client, after every kind
-//! of change between its attempts.
+//! A retried change must get its first answer again. These tests repeat every kind of write of the
+//! native client, with every kind of change between its attempts.
 
 use bytes::Bytes;
 use jangada::actors::{Client, ClientError, Order, Sandbox, SandboxOptions, Servers};

@@ -1,4 +1,5 @@
-//! Clients: exactly-once changes, unknown outcomes, refusals, sessions, full queues.
+//! These tests cover what clients see of a cluster: exactly-once changes, unknown outcomes,
+//! refusals, sessions and full queues.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Servers whose clocks run at a wrong rate, or jump. The files are not affected: the times of two
-//! servers are never compared, and no guarantee depends on the clock alone.
+//! These tests make the clocks of servers run at a wrong rate, or jump. The files are not affected:
+//! the times of two servers are never compared, and no guarantee depends on the clock alone.
 
 use std::time::Duration;
 

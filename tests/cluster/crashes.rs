@@ -1,4 +1,4 @@
-//! What survives a crash and what does not; stops and starts of one server, and of all.
+//! These tests crash, stop and restart one server or all of them, and check what survives.
 
 use jangada::actors::{Condition, Order, SandboxOptions, Servers};
 use jangada::raft::{Index, ServerId};

@@ -1,4 +1,4 @@
-//! Files with a time to live, as the servers keep them.
+//! These tests check how the servers keep and expire files that have a time to live.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

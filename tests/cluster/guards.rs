@@ -1,4 +1,5 @@
-//! The guards of locks, elections and presence, and where those of other systems went wrong.
+//! These tests cover the guards of locks, elections and presence, including cases that other
+//! systems got wrong.
 
 use std::cell::{Cell, RefCell};
 use std::pin::pin;

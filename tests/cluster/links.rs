@@ -1,4 +1,5 @@
-//! Partitions, one-way cuts, loss, duplication, reordering and delay.
+//! These tests disturb the links between servers with partitions, one-way cuts, loss, duplication,
+//! reordering and delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 

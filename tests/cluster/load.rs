@@ -1,4 +1,5 @@
-//! High load: Raft messages never wait behind client calls, and payloads are not copied.
+//! These tests check that under high load, Raft messages never wait behind client calls, and
+//! payloads are not copied.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

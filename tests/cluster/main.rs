@@ -1,5 +1,5 @@
-//! The actors in virtual time: what a person would try by hand. `jangada sim` tries what a seed
-//! stands for.
+//! These tests run the actors in virtual time, and try what a person would try by hand. Random
+//! faults are left to `jangada sim`.
 //!
 //! | module | tests |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Members that hand over the leadership, or rejoin without their disk.
+//! These tests cover members that hand over the leadership, or rejoin without their disk.
 
 use jangada::actors::{Condition, EventKind, Order, OrderError, SandboxOptions, Servers};
 use jangada::raft::ServerId;

@@ -1,4 +1,5 @@
-//! What the monitor finds in a cluster, and how it is reported.
+//! These tests check which violations the monitor of invariants finds in a cluster, and how they
+//! are reported.
 
 use bytes::Bytes;
 use jangada::actors::{ClockKind, EventKind, Sandbox, SandboxOptions, StateMachine, run};

@@ -1,4 +1,4 @@
-//! Files with attributes, buckets, and uploads in parts, through the native client.
+//! These tests use files with attributes, buckets, and uploads in parts, through the native client.
 
 use std::io;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Elections by order, timings that change at run time, and orders that are refused.
+//! These tests give orders to the supervisor: to start elections, to change timings at run time,
+//! and to do things that it must refuse.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Paused servers, and slow ones.
+//! These tests check how a cluster copes with servers that are paused or slow.
 
 use jangada::actors::{ClientError, Condition, Consistency, Order, Servers};
 use jangada::raft::RoleKind;

@@ -1,5 +1,6 @@
-//! Links with a rate: nothing depends on a time or a window that only suits fast ones. The figures
-//! are in virtual time, and the same on every machine; `scripts/links` measures real TCP.
+//! These tests limit the bandwidth of links, and check that nothing depends on a timeout or a
+//! window that only suits fast ones. The figures are in virtual time, and the same on every
+//! machine; `scripts/links` measures real TCP.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Linearizable reads from every server.
+//! These tests check that reads are linearizable, whichever server answers them.
 
 use jangada::actors::{Client, ClientError, Consistency, Order, Sandbox, SandboxOptions, Servers};
 use jangada::files::Query;

@@ -1,4 +1,5 @@
-//! Stores whose snapshots are trees of lists. On simulated disks, a few files are enough for that.
+//! These tests cover stores so large that their snapshots are trees of lists of chunks. On
+//! simulated disks, a few files are enough for that.
 
 use bytes::Bytes;
 use jangada::actors::{Client, EventKind, Order, Sandbox, SandboxOptions, Servers};

@@ -1,5 +1,5 @@
-//! Snapshots: taken during other work, used for restarts, and sent to servers that lack compacted
-//! entries.
+//! These tests check that snapshots are taken during other work, used for restarts, and sent to
+//! servers that lack compacted entries.
 
 use std::cell::Cell;
 use std::pin::pin;

@@ -1,5 +1,5 @@
-//! Helpers for all cluster tests: a sandbox in virtual time, servers by number, and one file to
-//! append to.
+//! All cluster tests share these helpers: a sandbox in virtual time, servers by number, and one
+//! file to append to.
 
 use std::pin::Pin;
 use std::task::Poll;

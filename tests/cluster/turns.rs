@@ -1,4 +1,4 @@
-//! Clients that wait for their turn to acquire a lock.
+//! These tests cover clients that wait for their turn to acquire a lock.
 
 use std::cell::RefCell;
 use std::rc::Rc;

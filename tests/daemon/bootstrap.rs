@@ -1,4 +1,4 @@
-//! `jangada init` and `jangada join`.
+//! These tests cover `jangada init` and `jangada join`, which prepare a server's data directory.
 
 use crate::load::{patient, with_runtime};
 use crate::process::{Cluster, SmallDisk, run, until};

@@ -1,4 +1,5 @@
-//! Certificates of other authorities, and files that change while a server runs.
+//! These tests give servers certificates of other authorities, and change the files while a server
+//! runs.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,4 @@
-//! The settings, as the command reads them.
+//! These tests check how `jangada serve` reads its settings.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,4 @@
-//! The console, connected to a cluster of processes.
+//! These tests connect the console to a cluster of processes.
 
 use std::io::Write;
 use std::process::{Output, Stdio};

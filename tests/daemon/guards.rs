@@ -1,4 +1,4 @@
-//! The guard of a lock, over the native port.
+//! This test holds a lock through its guard, in a client that is connected to the native port.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Feature levels: where a cluster begins, and who may raise it. Tests that need the released
-//! program are ignored unless `scripts/check upgrade` runs them.
+//! These tests check at which feature level a cluster begins, and who may raise it. Tests that need
+//! the released program are ignored unless `scripts/check upgrade` runs them.
 
 use std::fs;
 use std::path::{Path, PathBuf};

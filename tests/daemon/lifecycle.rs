@@ -1,4 +1,4 @@
-//! How a server starts and stops.
+//! These tests check how a server process starts and stops.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;

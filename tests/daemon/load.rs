@@ -1,4 +1,5 @@
-//! Clients that read and write over the native port, and a check of the answers that they get.
+//! This module puts load on a cluster: its clients read and write over the native port, and it
+//! checks the answers that they get.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

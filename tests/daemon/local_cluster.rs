@@ -1,4 +1,4 @@
-//! `jangada cluster` on one machine.
+//! These tests run a cluster on one machine with `jangada cluster`.
 
 use std::fs::{self, File};
 use std::net::TcpListener;

@@ -1,4 +1,5 @@
-//! `jangada cluster create`, and its servers on machines that are network namespaces.
+//! These tests prepare a cluster with `jangada cluster create`, and run its servers in network
+//! namespaces that stand in for machines.
 
 use std::fs;
 use std::io::{BufRead, BufReader};

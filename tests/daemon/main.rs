@@ -1,4 +1,4 @@
-//! Servers as processes: real disks, real sockets, real signals.
+//! These tests run servers as processes, with real disks, sockets and signals.
 //!
 //! No test sleeps for a guessed time: conditions are polled until a deadline. The system chooses
 //! the ports.

@@ -1,4 +1,5 @@
-//! The files of `packaging/monitoring`, with promtool, and with a Prometheus that scrapes a cluster.
+//! These tests check the files of `packaging/monitoring` with promtool, and with a Prometheus that
+//! scrapes a cluster.
 
 use std::collections::BTreeSet;
 use std::fs;

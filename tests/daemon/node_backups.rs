@@ -1,4 +1,5 @@
-//! `jangada backup`, `restore`, `upgrade` and `salvage` for the nodes of a program's own machine.
+//! These tests run `jangada backup`, `restore`, `upgrade` and `salvage` for the nodes of a
+//! program's own machine.
 
 use std::collections::BTreeMap;
 use std::fs;

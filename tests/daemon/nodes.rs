@@ -1,4 +1,4 @@
-//! The commands of `jangada` at the admin ports of nodes that replicate a bank.
+//! These tests use the commands of `jangada` at the admin ports of nodes that replicate a bank.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,5 @@
-//! What containers, service managers and monitoring give to a server, and expect of it.
+//! These tests cover what containers, service managers and monitoring give to a server, and expect
+//! of it.
 
 use std::fs::{self, File, Permissions};
 use std::io::{BufRead, BufReader};

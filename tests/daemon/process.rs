@@ -1,4 +1,4 @@
-//! Clusters of server processes, for tests.
+//! These helpers start and control clusters of server processes.
 
 use std::collections::BTreeMap;
 use std::fs;

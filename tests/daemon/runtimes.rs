@@ -1,5 +1,5 @@
-//! The API in an ordinary tokio program, which has no `LocalSet`: every call works there, or says
-//! what to do.
+//! These tests use the Rust API in an ordinary tokio program, which has no `LocalSet`: every call
+//! works there, or says what to do.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -1,5 +1,5 @@
-//! A cluster started by `jangada cluster` or `scripts/cluster`, as in the examples of the
-//! documentation, with other ports.
+//! These helpers start a cluster with `jangada cluster` or `scripts/cluster`, as the examples of
+//! the documentation do, but on other ports.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

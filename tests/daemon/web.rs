@@ -1,4 +1,4 @@
-//! `jangada web`: whom it answers, and what it shows of a cluster of processes.
+//! These tests check whom `jangada web` answers, and what it shows of a cluster of processes.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

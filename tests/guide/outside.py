@@ -1,4 +1,5 @@
-"""Crates outside the checkout that depend on its history, and the three nodes that they run."""
+"""These helpers build crates outside the checkout that depend on its commits, and run three nodes
+of them."""
 
 import http.client
 import json

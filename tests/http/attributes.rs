@@ -1,4 +1,5 @@
-//! Times, types, modes and metadata; copies; lists of one level; deleting many.
+//! These tests cover the times, types, modes and metadata of files over HTTP. They also copy files,
+//! list one level of names, and delete many files at once.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Who may send requests: hosts, origins and tokens.
+//! These tests check who may send requests, by host, origin and token.
 
 use jangada::http::hash_token;
 

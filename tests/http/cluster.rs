@@ -1,4 +1,5 @@
-//! Any server answers: on its own, by forwarding to the leader, or by redirecting to it.
+//! These tests check that any server answers a request: on its own, by forwarding to the leader, or
+//! by redirecting to it.
 
 use crate::process::{Cluster, until};
 use crate::raw_client::{RawClient, ask, get};

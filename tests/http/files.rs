@@ -1,4 +1,5 @@
-//! Files: bodies, ranges, conditions, names, pages.
+//! These tests read and write files over HTTP. They cover bodies, ranges, conditions, names and the
+//! pages of listings.
 
 use std::io::Write;
 

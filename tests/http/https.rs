@@ -1,4 +1,4 @@
-//! HTTPS for clients and between servers.
+//! These tests cover HTTPS for clients and between servers.
 
 use std::process::Command;
 

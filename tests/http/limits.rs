@@ -1,4 +1,5 @@
-//! Limits: sizes of bodies, timeouts, request rates and connections.
+//! These tests check the limits of the HTTP server: sizes of bodies, timeouts, request rates and
+//! connections.
 
 use std::io::{Read, Write};
 use std::net::SocketAddr;

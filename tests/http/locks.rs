@@ -1,4 +1,4 @@
-//! Locks and fenced changes.
+//! These tests cover locks over HTTP, and changes that are fenced by a lock's token.
 
 use jangada::files::CHUNK_BYTES;
 

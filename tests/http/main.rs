@@ -1,4 +1,4 @@
-//! The HTTP API as clients see it: real servers, real sockets, curl.
+//! These tests use the HTTP API as clients do, with real servers, real sockets and curl.
 //!
 //! docs/http.md describes it. `raw_client.rs` sends requests that are as slow and as malformed as a
 //! test needs.

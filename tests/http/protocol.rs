@@ -1,4 +1,5 @@
-//! What RFC 9110 and RFC 9112 demand, and what the OpenAPI document says of requests.
+//! These tests check what RFC 9110 and RFC 9112 demand, and what the OpenAPI document says of
+//! requests.
 
 use serde_json::Value;
 

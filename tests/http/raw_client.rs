@@ -1,4 +1,4 @@
-//! A minimal HTTP client that can send anything.
+//! This minimal HTTP client lets a test send any bytes, however slow or malformed.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Uploads in parts, and the limits of the store.
+//! These tests cover uploads in parts over HTTP, and the limits of the store.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Watches, read by hand and by the usual clients of server-sent events.
+//! These tests read watches, both by hand and with the usual clients of server-sent events.
 
 use std::fs::{self, File};
 use std::io::Read;

@@ -1,4 +1,5 @@
-"""A real API server with its etcd and the controllers that a StatefulSet needs, on loopback."""
+"""This module runs a real Kubernetes API server with its etcd and the controllers that a
+StatefulSet needs, on loopback."""
 
 import http.client
 import json

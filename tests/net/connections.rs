@@ -1,4 +1,4 @@
-//! Peers that connect, move to other addresses, and misbehave.
+//! These tests cover peers that connect, move to other addresses, and misbehave.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The encoding of wire version 1. It never changes: what one release has sent, every later one
-//! reads.
+//! These tests pin the encoding of wire version 1. It never changes: what one release has sent,
+//! every later one reads.
 
 use std::fmt::Write;
 use std::sync::Arc;

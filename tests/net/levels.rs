@@ -1,4 +1,4 @@
-//! Feature levels: what servers tell each other, and whom they refuse.
+//! These tests check what servers tell each other about their feature levels, and whom they refuse.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! State machines: what the two ends of a connection say of theirs, and whom they refuse.
+//! These tests check what the two ends of a connection say about their state machines, and whom
+//! they refuse.
 
 use std::time::Duration;
 

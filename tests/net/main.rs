@@ -1,4 +1,5 @@
-//! The wire protocol: its encoding, and connections over a network with partitions.
+//! These tests cover the wire protocol: its encoding, and connections over a network with
+//! partitions.
 
 mod connections;
 mod golden;

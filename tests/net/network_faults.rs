@@ -1,4 +1,5 @@
-//! Connections under partitions, crashes and slow links, in virtual time, reproducible from a seed.
+//! These tests put connections through partitions, crashes and slow links. They run in virtual
+//! time, and a seed reproduces them.
 
 use std::time::Duration;
 

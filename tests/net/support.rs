@@ -1,4 +1,4 @@
-//! Servers that log what they receive, over a network simulated by turmoil.
+//! These stand-ins for servers log what they receive over a network that turmoil simulates.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,5 +1,5 @@
-//! Which certificates may connect to which server; over turmoil, so that waiting takes no real
-//! time.
+//! These tests check which certificates may connect to which server. They run over turmoil, so that
+//! waiting takes no real time.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};

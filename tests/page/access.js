@@ -1,4 +1,4 @@
-// The page without a mouse, on small and large screens, and in both themes.
+// These tests use the page without a mouse, on small and large screens, and in both themes.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

@@ -1,4 +1,5 @@
-// The picture on a projector, a laptop and a telephone.
+// These tests check the picture of the cluster on the screens of a projector, a laptop and a
+// telephone.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

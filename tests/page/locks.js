@@ -1,4 +1,4 @@
-// The paused holder, without a typed command.
+// These tests pause the holder of a lock with the page's controls alone, without a typed command.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

@@ -1,4 +1,4 @@
-// The first minutes of a newcomer, with nothing but the mouse.
+// These tests follow a newcomer's first minutes on the page, with nothing but the mouse.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

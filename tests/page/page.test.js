@@ -1,4 +1,5 @@
-// All tests in the browser, in one process: they share the browsers and one `jangada web`.
+// All tests in the browser run in this one process, so that they share the browsers and one
+// `jangada web`.
 
 import { after } from "node:test";
 import { stop } from "./support.js";

@@ -1,4 +1,4 @@
-// Runs as links and as files; also those of strangers.
+// These tests share runs as links and as files, and open some that come from strangers.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";

@@ -1,4 +1,4 @@
-// The page on a cluster of processes, and on the black boxes that it leaves.
+// These tests open the page on a cluster of processes, and on the black boxes that it leaves.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";

@@ -1,4 +1,4 @@
-//! The values of the Helm chart, with their types and their defaults.
+//! This test pins the values of the Helm chart, with their types and their defaults.
 
 use serde_json::Value;
 

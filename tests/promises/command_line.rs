@@ -1,6 +1,6 @@
-//! Every command, argument and flag, as the help describes it: with its short form, its variable,
-//! its default and its possible values; and the exit codes of each command. No command or flag is
-//! hidden.
+//! These tests pin every command, argument and flag, as the help describes it: with its short form,
+//! its variable, its default and its possible values; and the exit codes of each command. No
+//! command or flag is hidden.
 
 use crate::facts::Facts;
 use crate::process::{Cluster, jangada, output_of, run};

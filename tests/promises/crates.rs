@@ -1,4 +1,4 @@
-//! The crates, their features, and what is behind those.
+//! These tests pin the crates, their features, and what each feature enables.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,6 @@
-//! The exit codes that no other test pins. `tests/daemon` has those of the servers, `tests/client`
-//! those of the file commands, `tests/cli` and `tests/why` most of the others.
+//! These tests check the exit codes that no other test pins. `tests/daemon` has those of the
+//! servers, `tests/client` those of the file commands, `tests/cli` and `tests/why` most of the
+//! others.
 
 use std::process::Command;
 

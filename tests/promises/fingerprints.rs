@@ -1,5 +1,6 @@
-//! The idempotency keys that requests leave in the log. Logs and snapshots keep them, so if one
-//! changed, a retry across an upgrade would be refused as a reused key, or be applied again.
+//! These tests pin the idempotency keys that requests leave in the log. Logs and snapshots keep
+//! them, so if one changed, a retry across an upgrade would be refused as a reused key, or be
+//! applied again.
 
 use jangada::files::{CHUNK_BYTES, IdempotencyKey};
 use jangada::raft::{Index, Payload};

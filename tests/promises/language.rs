@@ -1,5 +1,5 @@
-//! The language of the console and of scenarios. `scripts/check upgrade` runs the scenarios of the
-//! releases, too, and `scripts/check lessons` solves their lessons.
+//! This test pins the language of the console and of scenarios. `scripts/check upgrade` runs the
+//! scenarios of the releases, too, and `scripts/check lessons` solves their lessons.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! What programs, scripts and dashboards that were written against a release rely on. A later
-//! release may add to it, but neither removes nor changes anything.
+//! These tests pin what programs, scripts and dashboards that were written against a release rely
+//! on. A later release may add to it, but neither removes nor changes anything.
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
 #![expect(

@@ -1,4 +1,4 @@
-//! The metrics of a server, with their types and labels.
+//! This test pins the metrics of a server, with their types and labels.
 
 use crate::facts::Facts;
 use crate::process::{Cluster, ClusterOptions, PATIENCE, request, until};

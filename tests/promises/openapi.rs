@@ -1,5 +1,6 @@
-//! What the documents of the HTTP API say: operations, parameters, headers, the fields of bodies, and
-//! problem codes. Unit tests of the server keep the documents true; `routes.rs` asks a server.
+//! These tests pin what the documents of the HTTP API say: operations, parameters, headers, the
+//! fields of bodies, and problem codes. Unit tests of the server keep the documents true;
+//! `routes.rs` asks a server.
 
 use serde_json::Value;
 

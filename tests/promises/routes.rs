@@ -1,4 +1,4 @@
-//! The paths of the HTTP API, with their methods and their parameters.
+//! These tests pin the paths of the HTTP API, with their methods and their parameters.
 
 use crate::process::{Cluster, until};
 use crate::raw_client::{RawClient, ask, get};

@@ -1,4 +1,5 @@
-//! The operations of the S3 port, with their parameters. `tests/s3` has real clients.
+//! This test pins the operations of the S3 port, with their parameters. `tests/s3` has real
+//! clients.
 
 use crate::process::{Cluster, ClusterOptions, PATIENCE};
 use crate::signer::{Key, Request, connect};

@@ -1,4 +1,5 @@
-//! What a release has written stays as it is, whichever test could write it again.
+//! The golden files of a release must never change. This test checks their hashes, because other
+//! tests could write them again.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! The settings of a server: their names in the file, their variables, and their defaults.
+//! This test pins the settings of a server: their names in the file, their variables, and their
+//! defaults.
 
 use std::process::Command;
 

@@ -1,4 +1,5 @@
-//! Data directories, black boxes and backups that the program of release cfe76432 has written.
+//! These tests read data directories, black boxes and backups that the program of release cfe76432
+//! has written.
 //!
 //! `tests/golden/cfe76432/files.tar.gz` holds them. `level-2` was begun by a9fd7c1e, and then raised.
 //! Both directories have a snapshot and a log after it, and their servers were killed. The transcripts

@@ -1,5 +1,6 @@
-//! Data directories that nodes of release cfe76432 have written, for a machine in memory and for one
-//! on disk: entries, snapshots, checkpoints, and the addresses of the other nodes.
+//! These tests open data directories that nodes of release cfe76432 have written, for a machine in
+//! memory and for one on disk: entries, snapshots, checkpoints, and the addresses of the other
+//! nodes.
 //!
 //! `tests/golden/cfe76432/nodes.tar.gz` has two nodes for each machine. They have applied the
 //! commands 1 to 30, with a snapshot after the first 20.

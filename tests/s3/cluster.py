@@ -1,4 +1,5 @@
-"""Clusters of `jangada cluster up --s3`, clients for them, and the examples of the manual."""
+"""These helpers start clusters with `jangada cluster up --s3`, make clients for them, and provide
+the examples of the manual."""
 
 import json
 import re

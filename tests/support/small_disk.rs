@@ -1,4 +1,4 @@
-//! A small file system that a test can fill up.
+//! This module provides a small file system that a test can fill up.
 
 use std::fs::{self, File};
 use std::io::Write;

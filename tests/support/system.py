@@ -1,4 +1,4 @@
-"""Namespaces, commands and waiting."""
+"""The Python tests share these helpers to enter namespaces, run commands and wait."""
 
 import ctypes
 import os

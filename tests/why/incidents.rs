@@ -1,4 +1,5 @@
-//! Incidents, each with one order that caused it and several that did not.
+//! These tests ask `why` about incidents, each with one order that caused it and several that did
+//! not.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

@@ -1,5 +1,6 @@
-//! Incidents among hundreds of orders, with `leader` in them. Each answer is checked as a reader
-//! would check it: by deleting what it names from the scenario, and running that.
+//! These tests ask `why` about incidents among hundreds of orders, some of which name their server
+//! as `leader`. Each answer is checked as a reader would check it: by deleting what it names from
+//! the scenario, and running that.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Tests of `why`: incidents with a known cause, and other questions.
+//! These tests cover `why`, which explains what happened in a run. They ask about incidents with a
+//! known cause, and put other questions.
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
 
 mod all_orders;

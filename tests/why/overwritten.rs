@@ -1,4 +1,4 @@
-//! Why an entry was overwritten.
+//! These tests ask why an entry of the log was overwritten.
 
 use super::{ask, assert_cause};
 

@@ -1,5 +1,5 @@
-//! Simulated worlds, run in pieces: where a run stops must not change it, or `why` would explain
-//! another one.
+//! These tests run simulated worlds in pieces. Where a run stops must not change it, or `why` would
+//! explain a different run.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The only server that is left has lost contents of every kind.
+//! In these tests, the only server that is left has lost contents of every kind.
 
 use bytes::Bytes;
 use jangada::files::{Attributes, PartLabel};

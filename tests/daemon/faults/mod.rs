@@ -1,4 +1,4 @@
-//! Faults in a cluster of processes and on its disks.
+//! These tests inject faults into a cluster of processes and into its disks.
 
 mod room;
 

@@ -1,4 +1,5 @@
-//! Which machine may start from which directory, and what the offline tools do with its name.
+//! These tests check which state machine may start from which data directory, and what the offline
+//! tools do with the machine's name.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Servers and clients of another machine, with names and without.
+//! These tests confront a server with peers and clients of another state machine, named or unnamed.
 
 use jangada::actors::{ClientError, Connection, Consistency, NotDone, RequestError};
 use jangada::net::{PeersConfig, Role, Security};

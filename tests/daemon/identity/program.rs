@@ -1,4 +1,5 @@
-//! A program with a state machine of its own, put together as in `examples/own_servers.rs`.
+//! This module stands in for a program with a state machine of its own, put together as in
+//! `examples/own_servers.rs`.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Whatever any door lets into the store can be fetched, copied, saved and restored.
+//! Every file that any interface lets into the store can be fetched, copied, saved and restored.
 
 use std::collections::BTreeMap;
 

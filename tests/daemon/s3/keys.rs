@@ -1,4 +1,4 @@
-//! Access keys, and the secret from which theirs derive.
+//! These tests cover S3 access keys, and the server's secret from which their secrets are derived.
 
 use std::fs;
 

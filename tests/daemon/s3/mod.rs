@@ -1,5 +1,5 @@
-//! The S3 port of a server process. The protocol has its tests in `src/s3`, and real clients have
-//! theirs in `tests/s3`.
+//! These tests cover the S3 port of a server process. The protocol has its tests in `src/s3`, and
+//! real clients have theirs in `tests/s3`.
 
 mod backups;
 mod keys;

@@ -1,4 +1,5 @@
-//! What the port shares with that for HTTP: limits, metrics, checks and the graceful stop.
+//! These tests cover what the S3 port shares with the HTTP port: limits, metrics, checks and the
+//! graceful stop.
 
 use std::fs;
 use std::io::Write;

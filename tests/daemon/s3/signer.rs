@@ -1,4 +1,4 @@
-//! A small S3 client: one connection for each request, signed with version 4.
+//! This small S3 client opens one connection for each request, and signs with Signature Version 4.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,5 @@
-//! Clients that use the files over HTTP, each in its own thread, and the histories of their calls.
+//! These clients of the torture test use the files over HTTP, each in its own thread, and record
+//! the histories of their calls.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! The faults injected into the processes, drawn from a seed.
+//! Each cycle of the torture test injects faults into the processes. The faults are drawn from a
+//! seed.
 
 use std::fmt;
 use std::time::Duration;

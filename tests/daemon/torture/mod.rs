@@ -1,6 +1,6 @@
-//! Torture test: processes are killed with -9, again and again, while clients use the files over
-//! HTTP and S3. The history of all calls must be linearizable, all servers must end up with the same
-//! files, and each acknowledged write must be there exactly once.
+//! In the torture test, processes are killed with -9, again and again, while clients use the files
+//! over HTTP and S3. The history of all calls must be linearizable, all servers must end up with
+//! the same files, and each acknowledged write must be there exactly once.
 //!
 //! `JANGADA_TORTURE_CYCLES` sets the number of cycles (default: 12), and `JANGADA_TORTURE_SEED` the
 //! seed of the faults. A seed does not reproduce a run: the timing of processes and system still

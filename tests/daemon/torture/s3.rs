@@ -1,4 +1,5 @@
-//! Clients that use the same files over S3, with conditions, copies and uploads in parts.
+//! These clients of the torture test use its files over S3, with conditions, copies and uploads in
+//! parts.
 
 use jangada::invariants::{Content, Operation, Outcome};
 

@@ -1,4 +1,4 @@
-//! The checks at the end of a run.
+//! These checks decide at the end of a torture run whether it has passed.
 
 use std::collections::BTreeMap;
 use std::fmt;
