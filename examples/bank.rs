@@ -1,4 +1,4 @@
-//! A bank on three durable nodes, whose leader stops while deposits are under way.
+//! A bank runs on three durable nodes, whose leader stops while deposits are under way.
 //!
 //! `cargo run --example bank` runs it, and `cargo test --example bank` simulates its machine.
 

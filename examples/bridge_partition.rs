@@ -1,5 +1,5 @@
-//! A partial partition, the bridge: only the server in the middle hears both halves. Then a star,
-//! in which everybody hears only the middle.
+//! A partial partition forms a bridge: only the server in the middle hears both halves. Then it
+//! becomes a star, in which everybody hears only the middle.
 //!
 //! Watch: with the bridge, the leader keeps its majority. The half that does not hear it is refused
 //! by the server in the middle, so no election succeeds, and the term stays. In the star, a leaf

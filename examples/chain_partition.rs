@@ -1,5 +1,5 @@
-//! A partial partition, the chain: every server hears only its neighbours, and the leader is at one
-//! end.
+//! A partial partition forms a chain: every server hears only its neighbours, and the leader is at
+//! one end.
 //!
 //! Watch: with a single neighbour, the leader has no majority, and steps down. One of the three in
 //! the middle takes over. The servers that do not hear it try to get elected, and are refused by

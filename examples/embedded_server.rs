@@ -1,4 +1,4 @@
-//! A complete server inside your program, as `jangada serve` runs it, with the HTTP API.
+//! A complete server runs inside your program, with the HTTP API, as it does in `jangada serve`.
 //!
 //! Watch: a file is written over HTTP. The server stops, starts again from its disk, and still has
 //! the file, also for clients without HTTP.

@@ -1,4 +1,4 @@
-//! A ledger whose accounts are in redb, not in memory. After a restart it goes on from its last
+//! This ledger keeps its accounts in redb, not in memory. After a restart it goes on from its last
 //! commit. `bank.rs` shows several nodes.
 //!
 //! `cargo run --example ledger` runs it, and `cargo test --example ledger` simulates its machine.

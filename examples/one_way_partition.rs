@@ -1,4 +1,4 @@
-//! A partial partition, in one direction: a leader that hears nobody, then one that nobody hears.
+//! Links fail in one direction: first a leader hears nobody, then nobody hears a leader.
 //!
 //! Watch: the heartbeats of the deaf leader keep the others from electing another, yet nothing can
 //! be committed. It steps down because no majority answers (check-quorum). The mute leader is

@@ -1,4 +1,4 @@
-//! A state machine of your own, in place of the file store: an account.
+//! A state machine of your own, an account, takes the place of the file store.
 //!
 //! Watch: each deposit is proposed twice, as by a client that has lost the first answer, and made
 //! once, because the state knows its number. When snapshots have replaced the logs, servers start

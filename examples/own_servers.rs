@@ -1,4 +1,4 @@
-//! Servers that your program assembles itself, on files and sockets. Here, three share one process.
+//! Your program can assemble servers itself, on files and sockets. Here, three share one process.
 //! `embedded_server.rs` runs a complete server, with the HTTP API.
 //!
 //! Watch: a file is written over the servers' own protocol. One server stops gracefully, and starts

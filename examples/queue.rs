@@ -1,4 +1,4 @@
-//! A job queue with visibility timeouts and long polling, as one of three nodes.
+//! This program is one of three nodes of a job queue with visibility timeouts and long polling.
 //!
 //! Start `cargo run --example queue -- 1`, `2` and `3`. At port 8001, 8002 or 8003, `POST /jobs` adds a
 //! job, `POST /take` waits for one and answers `RECEIPT BODY`, `DELETE /jobs/RECEIPT` says that it is done,

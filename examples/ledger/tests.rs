@@ -1,4 +1,4 @@
-//! The tests of `ledger.rs`.
+//! These tests check the state machine of `ledger.rs`.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;

@@ -1,4 +1,4 @@
-//! The console, scenarios and time travel for a state machine of your own: the seats of a theatre.
+//! Your own state machine, here a theatre's seats, gets the console, scenarios and time travel.
 //!
 //! ```sh
 //! cargo run --example own_console

@@ -1,4 +1,4 @@
-//! What the examples share: their arguments, their output and their checks.
+//! The examples share these helpers for their arguments, their output and their checks.
 
 use std::error::Error;
 use std::fmt::Display;
