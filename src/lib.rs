@@ -1,4 +1,4 @@
-//! Raft on the actix actor framework, carrying a replicated file store.
+//! Jangada implements Raft on the actix actor framework, and replicates a file store with it.
 //!
 //! A *jangada* is a raft that fishermen sail out to sea. This one carries files: a cluster whose
 //! servers are actors, with a supervisor that can slow, pause, isolate, crash and restart any of
@@ -132,7 +132,7 @@ pub mod client {
         read_token, run,
     };
 
-    /// The same for programs that are not async.
+    /// This client of the HTTP API blocks, for programs that are not async.
     ///
     /// [`jangada_client::blocking`] has an example.
     pub mod blocking {

@@ -89,7 +89,7 @@ impl AttemptState {
 }
 
 impl Meter {
-    /// The same meter for a part that begins at `offset`.
+    /// Returns a meter with the same total, for a part that begins at `offset`.
     pub(super) fn after(&self, offset: u64) -> Self {
         Self { total: Arc::clone(&self.total), offset }
     }

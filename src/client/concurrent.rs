@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// prove that the future is `Send` if it has a reference.
 ///
 /// # Errors
-/// Those of `work`.
+/// If `work` fails for an item.
 pub async fn for_each<T, E>(items: &[T], work: impl AsyncFn(&T) -> Result<(), E>) -> Result<(), E> {
     for_each_index(items.len(), |index| work(&items[index])).await
 }

@@ -231,7 +231,7 @@ mod tests {
         fs::write(&path, "-----BEGIN CERTIFICATE-----\n").unwrap();
         let error = read_token(Some(&path)).unwrap_err().to_string();
         assert!(error.contains("ca.pem: the token must be "), "{error}");
-        // As `>` of PowerShell saves it.
+        // PowerShell's `>` saves text as UTF-16.
         fs::write(&path, b"\xff\xfea\0b\0\r\0\n\0").unwrap();
         assert_eq!(read_token(Some(&path)).unwrap().as_deref(), Some("ab"));
         assert!(read_token(Some(Path::new("/dev/zero"))).is_err());

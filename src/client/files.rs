@@ -63,7 +63,7 @@ impl Client {
     /// `attributes`, or else those of the file with a new time. The precondition is about `to`.
     ///
     /// # Errors
-    /// As for [`put`](Self::put). It needs feature level 3.
+    /// Fails for the same reasons as [`put`](Self::put). It needs feature level 3.
     pub async fn copy(
         &self,
         from: &str,
@@ -186,8 +186,8 @@ impl Client {
     /// [`MAX_BATCH`](jangada_files::MAX_BATCH) files, and all stay if one has changed.
     ///
     /// # Errors
-    /// As for [`delete_each`](Self::delete_each). Servers up to release cfe76432 refuse it.
-    /// `precondition_failed` if all files stay because one has changed.
+    /// Fails for the same reasons as [`delete_each`](Self::delete_each). Servers up to release
+    /// cfe76432 refuse it. `precondition_failed` if all files stay because one has changed.
     pub async fn delete_unchanged(&self, files: &[&FileDetails]) -> Result<Deleted, Error> {
         let each = |text: fn(&FileInfo) -> String| files.iter().map(|it| text(&it.file)).collect();
         let (s3_etags, versions) = match files.iter().any(|it| it.attributes.etag.is_some()) {

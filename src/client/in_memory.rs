@@ -10,7 +10,7 @@ impl Client {
     /// Stores bytes under a name, and replaces the file that has that name.
     ///
     /// # Errors
-    /// As for [`put_with`](Self::put_with).
+    /// Fails for the same reasons as [`put_with`](Self::put_with).
     pub async fn put_bytes(
         &self,
         name: &str,

@@ -95,7 +95,8 @@ impl Client {
     /// go on with the parts that an interrupted call has left.
     ///
     /// # Errors
-    /// As for [`put`](Self::put), and `needs_upgrade` if the cluster keeps no attributes.
+    /// Fails for the same reasons as [`put`](Self::put), and with `needs_upgrade` if the cluster
+    /// keeps no attributes.
     pub async fn put_with(
         &self,
         name: &str,

@@ -107,7 +107,8 @@ impl Client {
     /// Makes a file of these parts, which are sorted by number, and drops the others.
     ///
     /// # Errors
-    /// As for [`put`](Self::put), and `no_such_part` if one is missing or was replaced.
+    /// Fails for the same reasons as [`put`](Self::put), and with `no_such_part` if a part is
+    /// missing or was replaced.
     #[doc(alias = "complete_multipart")]
     pub async fn complete_upload(
         &self,

@@ -1,4 +1,4 @@
-//! The key-value pairs of a record, which say which server is meant and why something failed.
+//! A log record can have key-value pairs, which say which server is meant and why something failed.
 //!
 //! Most loggers drop them: `env_logger` does without its feature `kv`, and so does the bridge to
 //! `tracing`. So they are appended to the message, unless the logger is jangada's own.

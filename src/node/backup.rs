@@ -81,7 +81,7 @@ impl<M: AnyMachine> Node<M> {
     /// That state is lost, with every command before the entry at which the backup takes effect.
     ///
     /// # Errors
-    /// As for [`import`](Self::import).
+    /// Fails for the same reasons as [`import`](Self::import).
     pub async fn import_replacing(&self, backup: impl AsRef<Path>) -> Result<Restored, NodeError> {
         self.restore(backup.as_ref().to_owned(), true).await
     }

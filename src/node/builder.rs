@@ -211,7 +211,7 @@ impl<M: AnyMachine> Builder<M> {
     /// executor.
     ///
     /// # Errors
-    /// As for [`start`](Self::start).
+    /// Fails for the same reasons as [`start`](Self::start).
     pub fn start_blocking(self) -> Result<Node<M>, NodeError> {
         block_on(self.start())
     }

@@ -306,7 +306,7 @@ impl<M: AnyMachine> Node<M> {
     /// Stops the node as [`stop`](Self::stop) does, but blocks, for a program without an executor.
     ///
     /// # Errors
-    /// As for [`stop`](Self::stop).
+    /// Fails for the same reasons as [`stop`](Self::stop).
     pub fn stop_blocking(&self) -> Result<(), NodeError> {
         block_on(self.stop())
     }

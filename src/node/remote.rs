@@ -89,7 +89,7 @@ impl<M: AnyMachine> Connect<M> {
     /// Connects without an executor, and returns a client that needs none.
     ///
     /// # Errors
-    /// As for [`connect`].
+    /// Fails for the same reasons as [`connect`].
     pub fn blocking(self) -> Result<BlockingClient<M>, NodeError> {
         Ok(block_on(self.into_future())?.blocking())
     }

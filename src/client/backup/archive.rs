@@ -57,8 +57,8 @@ impl Client {
     /// errors.
     ///
     /// # Errors
-    /// As for [`backup`](Self::backup). What has been written then is no backup, and
-    /// [`Archive::read`] refuses it.
+    /// Fails for the same reasons as [`backup`](Self::backup). What has been written then is no
+    /// backup, and [`Archive::read`] refuses it.
     pub async fn backup_to_archive(
         &self,
         to: impl Write + Send + 'static,
@@ -203,7 +203,7 @@ impl Verification {
     /// Checks an archive as it is read, without a temporary file. Blocks until that is done.
     ///
     /// # Errors
-    /// As for [`BackupSource::archive`].
+    /// Fails for the same reasons as [`BackupSource::archive`].
     pub fn of_archive(input: impl Read, what: &str) -> Result<Self, Error> {
         check(input, what).map(|(manifest, _)| Self::of(manifest))
     }
@@ -265,7 +265,7 @@ impl Found {
     /// the archive.
     ///
     /// # Errors
-    /// Of the kind `Other` if that block is not made of zeros.
+    /// Fails with the kind `Other` if the block after the last entry is not made of zeros.
     fn read_entries(&mut self, input: impl Read, start: u64) -> io::Result<()> {
         let most_entries = Capacity::default().files as usize * PASSES as usize;
         // The entries are read raw, because the library would read a long name of any size into

@@ -114,7 +114,7 @@ impl Verification {
     /// Checks a backup in a directory.
     ///
     /// # Errors
-    /// As for [`BackupSource::folder`].
+    /// Fails for the same reasons as [`BackupSource::folder`].
     pub async fn of_folder(folder: &Path) -> Result<Self, Error> {
         Manifest::open(folder).await.map(Self::of)
     }
@@ -186,8 +186,8 @@ pub(super) fn open_manifest(folder: &Path) -> Result<fs::File, Error> {
     };
     match manifest.try_lock() {
         Ok(()) => {}
-        // Some network file systems have no locks. There, an unfinished backup may still be written
-        // to.
+        // Some network file systems have no locks. On those, an unfinished backup may still be
+        // written to.
         Err(fs::TryLockError::Error(_)) if is_new => {}
         Err(_) => {
             return Err(Error::Conflict(format!(

@@ -46,7 +46,8 @@ impl Client {
     /// `to`, on a thread of its own. `what` names the destination in errors.
     ///
     /// # Errors
-    /// As for [`backup_machine`](Self::backup_machine). What has been written then is no backup.
+    /// Fails for the same reasons as [`backup_machine`](Self::backup_machine). What has been
+    /// written then is no backup.
     pub async fn backup_machine_to(
         &self,
         to: impl Write + Send + 'static,

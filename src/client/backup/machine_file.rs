@@ -223,7 +223,7 @@ impl MachineSource {
     /// is done.
     ///
     /// # Errors
-    /// As for [`MachineBackup::verify`].
+    /// Fails for the same reasons as [`MachineBackup::verify`].
     pub fn open(path: &Path) -> Result<Self, Error> {
         if path.join(super::MANIFEST).exists() && !path.join(FILE).exists() {
             return Err(Error::Damaged(format!("{}: {OF_FILES}", path.display())));
@@ -234,7 +234,7 @@ impl MachineSource {
     /// Reads and checks the backup in a content. Blocks until that is done.
     ///
     /// # Errors
-    /// As for [`MachineBackup::verify`].
+    /// Fails for the same reasons as [`MachineBackup::verify`].
     pub fn new(content: Content) -> Result<Self, Error> {
         let backup = MachineBackup::copy(pieces_of(&content), io::sink(), content.what())?;
         Ok(Self { content, backup })

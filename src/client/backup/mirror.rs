@@ -55,7 +55,7 @@ pub(super) struct Mirror {
     is_listing: bool,
     /// The files that are still to be saved in this pass, by the index of their last change.
     waiting: BTreeSet<(u64, Arc<str>)>,
-    /// Those of them that have changed. The servers will soon forget their old versions.
+    /// The files of the pass that have changed. The servers will soon forget their old versions.
     urgent: VecDeque<Arc<str>>,
 }
 
@@ -154,8 +154,9 @@ impl Mirror {
         (self.files.len() - self.waiting.len(), self.files.len())
     }
 
-    /// Hands out the next file of the pass, or only one that has changed. Of the others, what has
-    /// changed lately comes first, because it is likely to change again.
+    /// Returns the next file of the pass. Urgent files, which have changed, come first, and with
+    /// `only_urgent` no others. The rest follow with the latest change first, because such a file
+    /// is likely to change again.
     pub(super) fn next_file(&mut self, only_urgent: bool) -> Option<(Arc<str>, Version)> {
         let name = match self.urgent.pop_front() {
             None if !only_urgent => self.waiting.pop_last()?.1,

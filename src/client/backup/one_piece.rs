@@ -18,7 +18,7 @@ use crate::{FileInfo, PutOptions};
 
 /// The revision of the file after its upload.
 const UPLOADED: u64 = 1;
-/// Its revision after the empty append.
+/// The revision of the file after the empty append.
 const APPENDED: u64 = 2;
 
 /// The mark of the upload that restores an entry with this layout.

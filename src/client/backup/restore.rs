@@ -119,7 +119,7 @@ impl Client {
     /// Does what [`restore`](Self::restore) does, with a backup in an archive.
     ///
     /// # Errors
-    /// As for [`restore`](Self::restore).
+    /// Fails for the same reasons as [`restore`](Self::restore).
     pub async fn restore_archive(
         &self,
         archive: &Archive,

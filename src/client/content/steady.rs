@@ -70,8 +70,8 @@ impl Content {
             if file.read_exact_at(&mut again, 0).is_ok() && again == *bytes)
     }
 
-    /// The same content, which from now on fails to be read to its end if its file has changed. The
-    /// file may grow.
+    /// Returns this content, pinned: reading it to its end fails if its file changes from now on.
+    /// The file may grow.
     pub(crate) async fn pinned(&self) -> Result<Self, Error> {
         let (Source::File(file, _), Some(opened), None) = (&self.source, self.opened, self.pinned)
         else {

@@ -91,7 +91,7 @@ pub fn prompt<M: AnyMachine>() -> ExitCode {
 /// same way, and `why` explains it.
 ///
 /// # Panics
-/// As [`prompt`].
+/// Inside an async runtime, because it drives its own: call it from a plain `fn main`.
 pub fn prompt_with<M: AnyMachine>(simulation: &Simulation<M>) -> ExitCode {
     main(&Arguments::parse(), &simulation.blueprint())
 }

@@ -101,7 +101,7 @@ impl Attributes {
 /// Whether a browser opens a content of this type in its player, and never as a page.
 pub fn is_playable(content_type: &str) -> bool {
     let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
-    // Of a list of types, browsers take the last. `codecs="a, b"` is no list.
+    // Browsers take the last type of a list. `codecs="a, b"` is no list.
     let is_list = content_type.split('"').step_by(2).any(|unquoted| unquoted.contains(','));
     let is_media = ["audio/", "video/", "application/ogg"].iter().any(|it| essence.starts_with(it));
     is_media && !essence.contains("xml") && !is_list && !content_type.contains('\\')

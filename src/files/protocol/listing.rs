@@ -54,11 +54,11 @@ pub struct Folder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Span {
-    /// Those from this offset on.
+    /// The bytes from this offset on.
     From(u64),
     /// This many at the end.
     Last(u64),
-    /// Those of a part, counted from 1. A file that was not joined from parts has one.
+    /// The bytes of a part, counted from 1. A file that was not joined from parts has one.
     Part(u32),
 }
 

@@ -432,7 +432,8 @@ pub enum Refusal {
     /// There would be too many of something.
     #[error("too many {what}: the limit is {limit}")]
     TooMany {
-        /// Of what. Servers store and compare this text, so it never changes.
+        /// What there would be too many of. Servers store and compare this text, so it never
+        /// changes.
         what: String,
         /// The maximum number.
         limit: u64,

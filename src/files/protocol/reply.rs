@@ -239,10 +239,10 @@ impl Answer {
         }
     }
 
-    /// The same as [`decode`](Self::decode), but a page of a download is not copied.
+    /// Decodes a reply as [`decode`](Self::decode) does, without copying a page of a download.
     ///
     /// # Errors
-    /// As `decode`.
+    /// The refusal, if the reply is one; [`Refusal::UnknownAnswer`] if it cannot be decoded.
     #[doc(hidden)]
     pub fn decode_shared(reply: &Bytes) -> Reply {
         match reply.strip_prefix(&CONTENT).map(postcard::take_from_bytes::<(u64, u64, &[u8])>) {

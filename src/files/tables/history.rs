@@ -29,7 +29,7 @@ pub(crate) struct ChangeRecord {
 pub(crate) enum Before {
     /// Nothing, or a file or attributes that have been forgotten.
     Nothing,
-    /// The same file, last changed at this index, and the attributes that it had.
+    /// The file existed already. It was last changed at this index, and had these attributes.
     Changed(u64, PackedAttributes),
     /// The file that was deleted or replaced.
     Removed(Rc<File>),

@@ -163,7 +163,7 @@ impl<'a> Versions<'a> {
         self.since(index).fold(now, |state, record| state.undo(uuid, record))
     }
 
-    /// Does the same as [`Catalogue::resolve`], as of this index.
+    /// Finds the file that `reference` meant at this index, by the rules of [`Catalogue::resolve`].
     fn resolve(self, reference: &str, index: u64) -> Result<Uuid, Refusal> {
         let range = |lowest, highest| self.uuids(lowest, highest, index);
         let listed = |uuid| match self.state(uuid, index) {

@@ -98,8 +98,8 @@ impl RequiredCalls {
     }
 }
 
-/// Of these pieces, which are sorted by position, those that occur in every way to split `len`
-/// bytes.
+/// Returns the pieces that occur in every way to split `len` bytes. `pieces` must be sorted by
+/// position.
 fn unavoidable_pieces(pieces: &[Piece], len: usize) -> Vec<Piece> {
     let mut reaches_end = vec![false; len + 1];
     reaches_end[len] = true;

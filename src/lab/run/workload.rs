@@ -26,7 +26,7 @@ use super::{Cluster, Runner};
 const NAMES: [&str; 5] = ["ants", "bees", "cats", "dogs", "eels"];
 /// A file of several chunks, which is always replaced as a whole.
 const LARGE: &str = "flock";
-/// Of the random numbers below 1000, those that read a file with the given consistency.
+/// A random number below 1000 that is in this range reads a file with the given consistency.
 const READS: Range<u64> = 450..750;
 const LINEARIZABLE: Consistency = Consistency::Linearizable;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(4);

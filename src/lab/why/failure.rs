@@ -22,7 +22,7 @@ const MAX_REPLAYS: usize = 256;
 /// explains the latest check of safety that failed, or call that failed or still waits.
 ///
 /// # Errors
-/// As [`explain_unless`].
+/// Fails for the same reasons as [`explain_unless`].
 pub fn explain_failure(
     given_up: &dyn Fn() -> bool,
     timeline: &Timeline,

@@ -65,7 +65,8 @@ impl<const VERSION: u32> Machine for InMemory<VERSION> {
     }
 }
 
-/// The same in a new file for each commit. An export opens that file as late as it can.
+/// A list of words that is kept in a new file for each commit. An export opens that file as late as
+/// it can.
 struct InFiles<const VERSION: u32> {
     directory: PathBuf,
     commits: usize,

@@ -27,7 +27,7 @@ impl<M: AnyMachine> BlockingClient<M> {
     /// Proposes a command, and blocks until its reply arrives. See [`Client::propose`].
     ///
     /// # Errors
-    /// As [`Error`] says.
+    /// [`Error`] lists the ways in which this can fail.
     pub fn propose(&self, command: M::Command) -> Result<M::Reply, Error> {
         self.wait(self.0.propose(command))
     }
@@ -35,7 +35,7 @@ impl<M: AnyMachine> BlockingClient<M> {
     /// Returns the answer to a linearizable query. See [`Client::query`].
     ///
     /// # Errors
-    /// As [`Error`] says.
+    /// [`Error`] lists the ways in which this can fail.
     pub fn query(&self, query: M::Query) -> Result<M::Answer, Error> {
         self.wait(self.0.query(query))
     }
@@ -43,7 +43,7 @@ impl<M: AnyMachine> BlockingClient<M> {
     /// Returns the answer to a query with the given consistency. See [`Client::query_with`].
     ///
     /// # Errors
-    /// As [`Error`] says.
+    /// [`Error`] lists the ways in which this can fail.
     pub fn query_with(
         &self,
         query: M::Query,
@@ -56,7 +56,7 @@ impl<M: AnyMachine> BlockingClient<M> {
     /// [`Client::query_with_index`].
     ///
     /// # Errors
-    /// As [`Error`] says.
+    /// [`Error`] lists the ways in which this can fail.
     pub fn query_with_index(
         &self,
         query: M::Query,
@@ -68,7 +68,7 @@ impl<M: AnyMachine> BlockingClient<M> {
     /// Blocks until a query has an answer that `is_wanted`. See [`Client::wait_for`].
     ///
     /// # Errors
-    /// As for [`Client::wait_for`].
+    /// Fails for the same reasons as [`Client::wait_for`].
     pub fn wait_for(
         &self,
         query: M::Query,
@@ -80,7 +80,7 @@ impl<M: AnyMachine> BlockingClient<M> {
     /// Like [`wait_for`](Self::wait_for), but returns `None` when the timeout is over.
     ///
     /// # Errors
-    /// As for [`Client::wait_for`].
+    /// Fails for the same reasons as [`Client::wait_for`].
     pub fn wait_for_timeout(
         &self,
         query: M::Query,
@@ -98,7 +98,7 @@ impl<M: AnyMachine> BlockingClient<M> {
     /// Follows the changes of the machine from now on. See [`Client::watch_from_now`].
     ///
     /// # Errors
-    /// As [`Error`] says.
+    /// [`Error`] lists the ways in which this can fail.
     pub fn watch_from_now(&self) -> Result<BlockingWatch<M>, Error> {
         self.wait(self.0.watch_from_now()).map(BlockingWatch)
     }
@@ -142,7 +142,7 @@ impl<M: AnyMachine> BlockingWatch<M> {
     /// Blocks until the next change, and returns it. See [`Watch::recv`].
     ///
     /// # Errors
-    /// As for [`Watch::recv`].
+    /// Fails for the same reasons as [`Watch::recv`].
     pub fn recv(&mut self) -> Result<ChangeOf<M>, Error> {
         self.0.client.blocking().wait(self.0.recv())
     }
@@ -151,7 +151,7 @@ impl<M: AnyMachine> BlockingWatch<M> {
     /// then.
     ///
     /// # Errors
-    /// As for [`Watch::recv`].
+    /// Fails for the same reasons as [`Watch::recv`].
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<ChangeOf<M>>, Error> {
         self.0.client.blocking().wait_at_most(timeout, self.0.recv())
     }

@@ -121,7 +121,8 @@ impl<M: AnyMachine> Client<M> {
     /// Proposes a command, and returns its reply when it is committed and applied.
     ///
     /// # Errors
-    /// As [`Error`] says. If the machine refuses the command, that is a reply.
+    /// [`Error`] lists the ways in which this can fail. If the machine refuses the command, that is
+    /// a reply.
     pub async fn propose(&self, command: M::Command) -> Result<M::Reply, Error> {
         let value = encode_request(&command)?;
         drop(command);
@@ -140,7 +141,7 @@ impl<M: AnyMachine> Client<M> {
     /// Returns the answer to a query. It sees every command whose reply arrived before it began.
     ///
     /// # Errors
-    /// As [`Error`] says, but never [`Error::Unknown`].
+    /// [`Error`] lists the ways in which this can fail. It never returns [`Error::Unknown`].
     pub async fn query(&self, query: M::Query) -> Result<M::Answer, Error> {
         self.query_with(query, Consistency::Linearizable).await
     }
@@ -148,7 +149,7 @@ impl<M: AnyMachine> Client<M> {
     /// Like [`query`](Self::query), with a choice of how recent the state must be.
     ///
     /// # Errors
-    /// As [`Error`] says, but never [`Error::Unknown`].
+    /// [`Error`] lists the ways in which this can fail. It never returns [`Error::Unknown`].
     pub async fn query_with(
         &self,
         query: M::Query,
@@ -161,7 +162,7 @@ impl<M: AnyMachine> Client<M> {
     /// state had applied. A [watch](Self::watch) from the next index has exactly the later changes.
     ///
     /// # Errors
-    /// As [`Error`] says, but never [`Error::Unknown`].
+    /// [`Error`] lists the ways in which this can fail. It never returns [`Error::Unknown`].
     pub async fn query_with_index(
         &self,
         query: M::Query,
@@ -245,7 +246,7 @@ impl<M: AnyMachine> Client<M> {
     /// before this was called, and every one that is proposed after this has returned.
     ///
     /// # Errors
-    /// As [`Error`] says, but never [`Error::Unknown`].
+    /// [`Error`] lists the ways in which this can fail. It never returns [`Error::Unknown`].
     pub async fn watch_from_now(&self) -> Result<Watch<M>, Error> {
         let now = self.send(Vec::new(), |_| Ok(()), Kind::Now).await?;
         Ok(self.watch(now.index.0 + 1))

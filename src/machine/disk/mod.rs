@@ -55,8 +55,8 @@ pub type DiskResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 /// differ from those of the majority stops, and builds its state again when it restarts.
 ///
 /// In a sandbox or a simulation, it runs on the sandbox's thread, in a temporary directory that
-/// survives a crash of its server and is lost with its disk. There, exports are compared, too:
-/// between servers, and before and after each restart and import.
+/// survives a crash of its server and is lost with its disk. In such runs, exports are compared,
+/// too: between servers, and before and after each restart and import.
 pub trait DiskMachine: Sized + 'static {
     /// The name that tells this machine from others. See [`Machine::NAME`](crate::Machine::NAME).
     const NAME: &'static str;

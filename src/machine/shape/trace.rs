@@ -17,7 +17,7 @@ use super::{Definition, Member, Part, Shape};
 
 /// What is nested more deeply than this is unknown.
 const MAX_DEPTH: usize = 64;
-/// Of a longer tuple, which is an array, only the first element is traced.
+/// A tuple longer than this is an array, and only its first element is traced.
 const MAX_TUPLE: usize = 16;
 
 type Names = &'static [&'static str];

@@ -33,7 +33,7 @@ const RENAME: Names = "x-amz-client-token x-amz-rename-source x-amz-rename-sourc
     x-amz-rename-source-if-unmodified-since";
 
 /// Headers of features that are not supported, with the values that ask for nothing, in any case.
-/// So does the empty value. Every bucket and object has the same owner.
+/// An empty value asks for nothing either. Every bucket and object has the same owner.
 const DEFAULTS: [(Names, &[&str]); 10] = [
     ("x-amz-acl", &["private", "bucket-owner-full-control", "bucket-owner-read"]),
     ("x-amz-grant-*", &["id=jangada", "id=\"jangada\""]),

@@ -216,7 +216,8 @@ pub(crate) fn parameters_of(uri: &Uri) -> impl Iterator<Item = S3Result<(String,
     })
 }
 
-/// Of a parameter that is repeated, a read takes the first value. A write must have only one.
+/// Parses a query. If a parameter is repeated, a read takes its first value. A write must have only
+/// one.
 fn parse_query(uri: &Uri, is_read: bool) -> S3Result<BTreeMap<String, String>> {
     let mut parameters = BTreeMap::new();
     for (count, pair) in parameters_of(uri).enumerate() {

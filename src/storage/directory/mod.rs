@@ -175,8 +175,8 @@ impl DataDir {
     /// could not start.
     ///
     /// # Errors
-    /// As for [`open`](Self::open) and [`create`](Self::create), if the log may have lost any of
-    /// these three, or if `mend` fails. No data directory is created then.
+    /// Fails for the same reasons as [`open`](Self::open) and [`create`](Self::create), if the log
+    /// may have lost any of these three, or if `mend` fails. No data directory is created then.
     pub fn salvage(
         old: &Path,
         path: &Path,

@@ -412,10 +412,10 @@ impl<M: AnyMachine> Simulation<M> {
     /// command and reply came.
     ///
     /// # Errors
-    /// As `check`.
+    /// Returns a counterexample whenever [`check`](Self::check) would.
     ///
     /// # Panics
-    /// As `check`.
+    /// Panics whenever [`check`](Self::check) would.
     #[track_caller]
     pub fn coverage(&self) -> Result<Coverage, Counterexample> {
         let caller = thread::current();

@@ -33,7 +33,7 @@ fn follower() -> Server {
     Server::with_log(3, 3, &[1, 1, 2])
 }
 
-/// The same follower with S2 as its leader.
+/// A follower in term 3 with a log of three entries, whose leader is S2.
 fn following() -> Server {
     let mut server = follower();
     server.heartbeat(S2, 3);

@@ -79,7 +79,7 @@ fn s5_2_votes_count_once_and_in_their_term() {
     assert_eq!(server.role(), RoleKind::Leader);
 }
 
-/// The same applies to pre-votes: those for another term do not count.
+/// Pre-votes for another term do not count.
 #[test]
 fn s5_2_pre_votes_count_in_their_term() {
     let mut server = Server::with_log(3, 3, &[]);

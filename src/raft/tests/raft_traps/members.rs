@@ -707,7 +707,8 @@ fn stale_handover_candidate_gets_no_vote() {
     assert_eq!(vote_of(&voter.receive(S3, handed_over(4))).vote, Ok(()));
 }
 
-/// The same if the voter has already learned of the new term from another server.
+/// The candidate of a stale handover gets no vote, even if the voter has already learned of the new
+/// term from another server.
 #[test]
 fn stale_handover_candidate_gets_no_vote_in_known_term() {
     let mut voter = Server::with_log(3, 1, &[1]);
@@ -776,7 +777,7 @@ fn priority_handover_works_under_read_load() {
     assert_eq!(cluster.leader(), Some(S3));
 }
 
-/// The same applies to a membership change that had to wait for a handover.
+/// A membership change that had to wait for a handover resumes when the handover fails.
 #[test]
 fn membership_change_resumes_after_failed_handover() {
     let mut cluster = led(5);

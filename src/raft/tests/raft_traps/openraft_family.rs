@@ -23,7 +23,7 @@ fn trap_actix_raft_41_a_deposed_leader_stands_again() {
     assert_eq!(server.role(), RoleKind::PreCandidate);
 }
 
-/// The same if it steps down by itself, because no quorum answers.
+/// A leader that steps down by itself, because no quorum answers, stands for election again.
 #[test]
 fn trap_actix_raft_41_a_leader_without_a_quorum_stands_again() {
     let mut cluster = Cluster::new(3);
@@ -231,7 +231,8 @@ fn trap_openraft_beb0302b_learners_alone_commit_nothing() {
     assert_eq!(server.commit(), 1);
 }
 
-/// The same for reads and check-quorum: a leader that only learners can hear has no quorum.
+/// Learners count neither for reads nor for check-quorum: a leader that only learners can hear has
+/// no quorum.
 #[test]
 fn trap_openraft_beb0302b_learners_confirm_no_leader() {
     let configuration = Configuration::joint([], [S1, S2, S3], [S4, S5]);

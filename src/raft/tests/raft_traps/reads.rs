@@ -42,7 +42,7 @@ fn trap_22_a_leader_without_a_quorum_answers_no_read() {
     }
 }
 
-/// The same by numbers (openraft d60f1e85): a quorum is a majority, and not one server less.
+/// A read must be confirmed by a majority, and not by one server less (openraft d60f1e85).
 #[test]
 fn trap_22_one_confirmation_of_five_is_no_quorum() {
     let mut leader = Server::of(5);

@@ -147,7 +147,8 @@ fn trap_74_every_crash_point_of_snapshots_and_compaction_recovers() {
     }
 }
 
-/// The same with lists, which outlive the snapshot that wrote them, and the places that they state.
+/// The log recovers from a power failure at every point when snapshots have lists, too. That covers
+/// the lists, which outlive the snapshot that wrote them, and the places that they state.
 #[test]
 fn every_crash_point_of_snapshots_with_lists_recovers() {
     use Op::*;

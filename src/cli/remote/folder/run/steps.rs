@@ -33,8 +33,8 @@ impl Run<'_> {
         }
     }
 
-    /// Reports a change. Of the top, only a new mode is worth that: it is not among the files that
-    /// the user counts, and its time changes with them.
+    /// Reports a change. For the top folder, only a new mode is reported: that folder is not among
+    /// the files that the user counts, and its time changes with them.
     pub(super) fn done(&self, action: Action, path: &str) {
         let (entry, there) = (&self.source.entries[path], self.dest.entries.get(path));
         let has_new_mode =

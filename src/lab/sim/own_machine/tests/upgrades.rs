@@ -8,7 +8,7 @@ use super::*;
 
 /// The new limit applies before the raise.
 const UNGUARDED: u8 = 1;
-/// So does the new discount, which no reply shows.
+/// The new discount, which no reply shows, applies before the raise.
 const UNGUARDED_QUIETLY: u8 = 2;
 /// A rule reads the total before the raise.
 const READS_SINCE: u8 = 3;
