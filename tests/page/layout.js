@@ -154,7 +154,9 @@ test("on a telephone, the ring stays in sight during a lesson", async (t) => {
 
 test("each of nine servers says what it is, also where room is short", async (t) => {
   const timers = [2, 3, 4, 5, 6, 7, 8, 9].map((id) => `timer ${id} expire\n`).join("");
-  const user = await present(t, 9, [`partition 1,2 | 3,4 | 5,6 | 7,8 | 9\n${timers}write a.txt text &\nwait 20ms`]);
+  const user = await present(t, 9, [
+    `partition 1,2 | 3,4 | 5,6 | 7,8 | 9\n${timers}write a.txt text &\nwait 20ms`,
+  ]);
   await user.page.setViewportSize({ width: 1024, height: 600 });
   await user.reads("#ring", /S\d: 1 of 9 votes/);
   assert.equal(await user.count("#ring .detail:has-text('1 of 9 votes')"), 8);

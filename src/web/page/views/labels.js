@@ -74,10 +74,16 @@ export class Room {
    * @param {Point} point
    */
   findNearest(size, point) {
-    const steps = (/** @type {number} */ length) => Array.from({ length: length / 10 }, (_, i) => 10 * i);
+    const steps = (/** @type {number} */ length) =>
+      Array.from({ length: length / 10 }, (_, i) => 10 * i);
     const { width, height } = this.#layout;
-    const centres = steps(width).flatMap((x) => steps(height).map((y) => ({ x, y, away: clearance(point, { x, y }, size) })));
-    return this.find(size, centres.sort((a, b) => a.away - b.away));
+    const centres = steps(width).flatMap((x) =>
+      steps(height).map((y) => ({ x, y, away: clearance(point, { x, y }, size) })),
+    );
+    return this.find(
+      size,
+      centres.sort((a, b) => a.away - b.away),
+    );
   }
 
   /**

@@ -71,7 +71,8 @@ function server(server, frame, { scale }, { seat, parts, texts }) {
   const looks = classes({
     stale: server.stale,
     paused: server.condition === "paused",
-    outside: server.membership === "none" || server.membership === "learner" || learns(server, frame),
+    outside:
+      server.membership === "none" || server.membership === "learner" || learns(server, frame),
     selected: selection?.kind === "server" && selection.id === id,
   });
   return h(
