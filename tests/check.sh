@@ -110,6 +110,14 @@ test_an_old_tool_or_a_failed_installation_is_a_skip() {
     says 'actionlint.* could not be installed'
 }
 
+test_a_fault_of_the_repository_is_no_skip() {
+    mock bin/node && mock bin/npm '[ "$1" != ls ]'
+    exits 1 scripts/check page
+    echo 'check_format() { needs rustfnt; }' >scripts/checks/typo.sh
+    exits 1 scripts/check format
+    says "unknown tool 'rustfnt'"
+}
+
 test_new_lints_fail_only_in_ci() {
     mock bin/rustc 'echo rustc 1.999.0'
     mock bin/cargo 'case "$*" in *"-D warnings"*) exit 1 ;; esac'

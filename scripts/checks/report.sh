@@ -10,7 +10,10 @@ skip() {
 # part_needs WHAT NAME...: has scripts/need provide tools. If it cannot, reports WHAT as skipped, and fails.
 part_needs() {
     local why
-    why=$(scripts/need "${@:2}") || { skip "$1" "$why" && return 1; }
+    why=$(scripts/need "${@:2}") && return
+    # Any other status means that the repository is at fault, and fails the whole check.
+    (($? == 69)) || exit 1
+    skip "$1" "$why" && return 1
 }
 
 # needs NAME...: has scripts/need provide tools. If it cannot, ends the check, which runs in a subshell, as skipped.
@@ -21,7 +24,7 @@ needs() {
 # wants NAME...: installs tools if that is possible. The tests that use them skip themselves otherwise.
 wants() {
     local tool
-    for tool in "$@"; do scripts/need "$tool" || true; done
+    for tool in "$@"; do scripts/need "$tool" || (($? == 69)) || exit 1; done
 }
 
 # as_test WHAT COMMAND...: runs a command that must succeed, and reports it as one test.
