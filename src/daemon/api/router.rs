@@ -82,16 +82,30 @@ impl Pattern {
         let route = choose_by_method(&self.routes, method).map_err(|allowed| match action {
             Some(action) => action_not_allowed(action, &allowed),
             None => Problem::method_not_allowed(&allowed),
-        })?;
+        });
         let subject = match self.front {
-            _ if self.action.is_none() => Subject::Nothing,
-            FILES if action.is_none() && !verbatim => Subject::File(decode_plain_name(captured)?),
-            LOCKS => Subject::File(decode_lock_name(captured)?),
-            UPLOAD => Subject::Upload(decode_upload(captured)?),
-            front if front.starts_with(KEYS) => Subject::AccessKey(decode(captured)?),
-            _ => Subject::File(decode_name(captured)?),
+            _ if self.action.is_none() => Ok(Subject::Nothing),
+            FILES if action.is_none() && !verbatim => {
+                decode_plain_name(captured).map(Subject::File)
+            }
+            LOCKS => decode_lock_name(captured).map(Subject::File),
+            UPLOAD => decode_upload(captured).map(Subject::Upload),
+            front if front.starts_with(KEYS) => decode(captured).map(Subject::AccessKey),
+            _ => decode_name(captured).map(Subject::File),
         };
-        Ok((route, subject))
+        match (route, subject) {
+            (Err(_), Err(bad_name)) if self.reports_name_first(captured) => Err(bad_name),
+            (route, subject) => Ok((route?, subject?)),
+        }
+    }
+
+    /// Whether a request with a wrong method and a bad name is refused for its name. The paths differ
+    /// in this, and keep the status codes that they were released with.
+    fn reports_name_first(&self, captured: &str) -> bool {
+        match self.front {
+            FILES => decode_name(captured).is_ok(),
+            front => front != LOCKS && !front.starts_with(KEYS),
+        }
     }
 }
 
@@ -196,6 +210,20 @@ mod tests {
         assert!(parse("PUT", "/v1/files/a?replace=false&&meta.x=1&%6Dode=600").is_ok());
         for query in ["replce=false", "limit=7", "name=a", "Prefer=hash", "meta=1", "=1"] {
             assert_eq!(parse("PUT", &format!("/v1/files/a?{query}")), Err(Code::BadParameter));
+        }
+    }
+
+    #[test]
+    fn a_wrong_method_with_a_bad_name_keeps_its_released_code() {
+        for (path, code) in [
+            ("/v1/uploads/", Code::BadName),
+            ("/v1/upload/x/a", Code::NoSuchRoute),
+            ("/v1/files/a/", Code::BadName),
+            ("/v1/files/%ff", Code::MethodNotAllowed),
+            ("/v1/locks/%ff", Code::MethodNotAllowed),
+            ("/v1/keys/%ff", Code::MethodNotAllowed),
+        ] {
+            assert_eq!(parse("PATCH", path), Err(code), "{path}");
         }
     }
 
