@@ -7,6 +7,7 @@ mod internal;
 mod links;
 mod rooms;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -138,6 +139,34 @@ fn rules_detect_violations() {
     assert_eq!(faults("files", "#[error(transparent)]\nA(#[from] B),\n#[error(\"no\")]\nC,"), 0);
     assert_eq!(faults("files", "#[error(\"it says: {0}\")]\nA(#[from] B),"), 1);
     assert_eq!(faults("files", &"\n".repeat(MAX_FILE_LINES + 1)), 1);
+}
+
+/// The root of `actors` re-exports these names from its `files/`, which would hide where they are from.
+#[test]
+fn the_actors_use_no_re_export_of_the_file_store() {
+    let sources = sources();
+    let words = |text: &str| -> BTreeSet<String> {
+        let words = text.split(|it: char| !it.is_alphanumeric() && it != '_');
+        words.filter(|it| !it.is_empty()).map(str::to_owned).collect()
+    };
+    let after = |text: &str, start| -> BTreeSet<_> {
+        text.split(start)
+            .skip(1)
+            .filter_map(|rest| rest.split([';', '(']).next())
+            .flat_map(words)
+            .collect()
+    };
+    let roots = sources.iter().filter(|it| {
+        ["actors/lib", "actors/internal"].iter().any(|root| it.path == Path::new(root))
+    });
+    let names: BTreeSet<_> = roots.flat_map(|it| after(&it.text, "files::")).collect();
+    assert!(names.contains("Staged"));
+    for (folder, _) in FORBIDDEN_WORDS.iter().filter(|(_, words)| *words == FILE_STORE) {
+        for source in sources.iter().filter(|it| it.path.starts_with(folder)) {
+            let used = &after(source.without_tests(), "crate::") & &names;
+            assert!(used.is_empty(), "{} uses {used:?}", source.path.display());
+        }
+    }
 }
 
 /// A source file without its comments.

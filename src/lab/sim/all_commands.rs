@@ -30,7 +30,7 @@ pub(super) fn add_clients(
     let rng = &mut SimRng::for_extra_clients(seed);
     if rng.below(3) == 0 {
         let from = *rng.choose(&[FeatureLevel::FIRST, FeatureLevel::LOCKS]);
-        script.raise_level(from, FeatureLevel::ATTRIBUTES, time, rng);
+        script.raise_level(from, FeatureLevel::NEWEST, time, rng);
     }
     let (count, every) = (rng.within(2, 4), ms(*rng.choose(&[40, 80, 160])));
     let leases = leases_hold(faults);
