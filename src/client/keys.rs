@@ -11,19 +11,16 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`]. Refused if a key has this name, or the server has no S3 port.
-    #[doc(alias = "add_access_key")]
     pub async fn create_key(&self, key: &KeyRequest) -> Result<AccessKey, Error> {
         self.call(Request::keyed(Method::POST, KEYS).json(key)).await?.json()
     }
 
     /// All access keys, sorted by name.
-    #[doc(alias = "access_keys")]
     pub async fn keys(&self) -> Result<Vec<AccessKey>, Error> {
         Ok(self.call(Request::get(KEYS)).await?.json::<AccessKeys>()?.keys)
     }
 
     /// Revokes the access key with this id. No server takes it for a request that begins later.
-    #[doc(alias = "revoke_access_key")]
     pub async fn revoke_key(&self, id: &str) -> Result<(), Error> {
         let target = format!("{KEYS}/{}", encode(id));
         self.call(Request::keyed(Method::DELETE, target)).await?.without_content()

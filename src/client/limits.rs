@@ -8,7 +8,6 @@ use super::error::Error;
 
 impl Client {
     /// The limits of the store, and how much of them is used.
-    #[doc(alias = "capacity")]
     pub async fn limits(&self) -> Result<StoreLimits, Error> {
         self.call_needing_level_3(Request::get(LIMITS)).await?.json()
     }
@@ -17,7 +16,6 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`]. It needs the role `admin`, and feature level 3.
-    #[doc(alias = "set_capacity")]
     pub async fn set_limits(&self, limits: &NewLimits) -> Result<StoreLimits, Error> {
         self.call_needing_level_3(Request::keyed(Method::POST, LIMITS).json(limits)).await?.json()
     }

@@ -18,7 +18,6 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`]. It needs feature level 3.
-    #[doc(alias = "begin_multipart")]
     pub async fn begin_upload(
         &self,
         name: &str,
@@ -109,7 +108,6 @@ impl Client {
     /// # Errors
     /// Fails for the same reasons as [`put`](Self::put), and with `no_such_part` if a part is
     /// missing or was replaced.
-    #[doc(alias = "complete_multipart")]
     pub async fn complete_upload(
         &self,
         upload: &Upload,
@@ -124,7 +122,6 @@ impl Client {
     }
 
     /// Ends an upload, and frees the space of its parts.
-    #[doc(alias = "abort_multipart")]
     pub async fn abort_upload(&self, upload: &Upload) -> Result<(), Error> {
         self.call_needing_level_3(self.change_request(Method::DELETE, target(upload)?))
             .await?
@@ -132,7 +129,6 @@ impl Client {
     }
 
     /// The unfinished uploads whose names begin with `prefix`, also those of the S3 port.
-    #[doc(alias = "multiparts")]
     pub async fn uploads(&self, prefix: &str) -> Result<Vec<Upload>, Error> {
         let mut all = Vec::<Upload>::new();
         loop {

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use jangada::actors::{ClockKind, Connection, Consistency, Sandbox, SandboxOptions, run};
+use jangada::actors::{
+    ClockKind, Connection, Consistency, Order, Sandbox, SandboxOptions, Servers, run,
+};
 use jangada::client::Precondition::Always;
 use jangada::client::{self, Options};
 use jangada::files::{Answer, Attributes, Command, Deletion, Query};
@@ -95,6 +97,12 @@ fn the_native_client_has_the_verbs_for_files_and_for_commands() {
         for response in propose_and_query!(client.await, limit, Query::Usage) {
             assert!(matches!(response.answer, Answer::Usage(usage) if usage.capacity.files == 7));
         }
+        client.set_limits(None, None, Some(8)).await.unwrap();
+        assert_eq!(client.limits().await.unwrap().capacity.files, 8);
+        let upload = client.begin_upload("d", Attributes::default()).await.unwrap();
+        client.abort_upload(&upload).await.unwrap();
+        client.abort_upload(&upload).await.unwrap_err();
+        assert!(client.keys().await.unwrap().is_empty());
     });
 }
 
@@ -165,4 +173,17 @@ fn the_clients_of_a_machine_have_the_verbs_for_commands() {
         assert_eq!(blocking.await.unwrap(), [7, 7]);
     };
     run(ClockKind::Real, calls).unwrap();
+}
+
+#[test]
+fn the_client_for_bytes_has_a_timeout_of_its_own() {
+    let test = async {
+        let sandbox = Sandbox::start(SandboxOptions::default()).unwrap();
+        sandbox.order(Order::Pause(Servers::All)).await.unwrap();
+        let (client, began) = (sandbox.state_machine_client(), tokio::time::Instant::now());
+        let patient = client.with_timeout(Duration::from_secs(100));
+        patient.query("".into(), Consistency::Linearizable).await.unwrap_err();
+        assert_eq!(began.elapsed().as_secs(), 100);
+    };
+    run(ClockKind::Virtual, test).unwrap();
 }

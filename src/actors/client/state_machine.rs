@@ -26,16 +26,25 @@ use super::{Attempt, Attempts, NotDone, RequestError, Requester, Timeout};
 /// duplicates, as that of `examples/own_machine.rs` does. A command whose future is dropped may be
 /// applied, too.
 #[derive(Clone)]
-pub struct StateMachineClient(Rc<Requester>);
+pub struct StateMachineClient {
+    requester: Rc<Requester>,
+    attempts: Attempts,
+}
 
 impl StateMachineClient {
     pub(crate) fn new(requester: Requester) -> Self {
-        Self(Rc::new(requester))
+        Self { requester: Rc::new(requester), attempts: Attempts::UNLIMITED }
+    }
+
+    /// Returns the same client, which keeps trying each request for this long, whatever
+    /// [`set_timeout`](Self::set_timeout) says. Other clones are not affected.
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { attempts: Attempts { timeout: Some(timeout), ..self.attempts }, ..self.clone() }
     }
 
     /// Sets how long to keep trying, for all clones, too.
     pub fn set_timeout(&self, timeout: Duration) {
-        self.0.timeout.set(timeout);
+        self.requester.timeout.set(timeout);
     }
 
     /// Proposes a command of at most 4 MiB, and returns the answer when it was applied, which
@@ -44,8 +53,8 @@ impl StateMachineClient {
     /// # Errors
     /// [`RequestError`] lists the ways in which this can fail.
     pub async fn propose(&self, command: Bytes) -> Result<Response, RequestError> {
-        let attempts = Attempts { at_most_once: true, ..Attempts::UNLIMITED };
-        self.0.call(Request::Write(command), attempts, None).await.into_raw()
+        let attempts = Attempts { at_most_once: true, ..self.attempts };
+        self.requester.call(Request::Write(command), attempts, None).await.into_raw()
     }
 
     /// Sends a query, which is answered from the state, without a log write.
@@ -58,13 +67,13 @@ impl StateMachineClient {
         query: Bytes,
         consistency: Consistency,
     ) -> Result<Response, RequestError> {
-        self.0.call(Request::Read(query, consistency), Attempts::UNLIMITED, None).await.into_raw()
+        self.requester.call(Request::Read(query, consistency), self.attempts, None).await.into_raw()
     }
 
     /// Sends one request in eight twice from now on, as a network might.
     #[doc(hidden)]
     pub fn duplicate_requests(&self) {
-        self.0.duplicates_requests.set(true);
+        self.requester.duplicates_requests.set(true);
     }
 
     /// Sends a request that does no harm if it is repeated, to the leader unless it is `pinned`.
@@ -77,7 +86,7 @@ impl StateMachineClient {
         timeout: Duration,
     ) -> (Result<Response, NotDone>, bool) {
         let attempts = Attempts { pinned, timeout: Some(timeout), ..Attempts::UNLIMITED };
-        let outcome = self.0.call(request, attempts, None).await;
+        let outcome = self.requester.call(request, attempts, None).await;
         (outcome.answered, outcome.maybe_applied)
     }
 
@@ -89,29 +98,31 @@ impl StateMachineClient {
         request: &Request,
         timeout: Duration,
     ) -> Result<Response, NotDone> {
-        if let Some(mismatch) = self.0.transport.mismatch(server, self.0.machine) {
+        if let Some(mismatch) = self.requester.transport.mismatch(server, self.requester.machine) {
             return Err(mismatch);
         }
         let attempts =
             Attempts { pinned: Some(server), per_server: timeout, ..Attempts::UNLIMITED };
         let attempt = Attempt { target: server, known: None, attempts, permit: None };
         let mut limit = Timeout { from: Instant::now(), length: timeout };
-        self.0.call_server(attempt, request, &mut limit).await.map_err(|error| match error {
-            CallError::Refused(refusal) => NotDone::Refused { server, refusal },
-            CallError::Unreachable => NotDone::Down(server),
-            CallError::Unknown => NotDone::Timeout(timeout),
-        })
+        self.requester.call_server(attempt, request, &mut limit).await.map_err(
+            |error| match error {
+                CallError::Refused(refusal) => NotDone::Refused { server, refusal },
+                CallError::Unreachable => NotDone::Down(server),
+                CallError::Unknown => NotDone::Timeout(timeout),
+            },
+        )
     }
 
     /// Returns the servers that it can ask.
     #[doc(hidden)]
     pub fn servers(&self) -> Vec<ServerId> {
-        self.0.transport.servers()
+        self.requester.transport.servers()
     }
 
     /// Returns who leads, if it runs beside a server that knows.
     #[doc(hidden)]
     pub fn leader(&self) -> Option<ServerId> {
-        self.0.known_leader()
+        self.requester.known_leader()
     }
 }

@@ -6,6 +6,7 @@
 //! the other modules add the methods for files, locks and settings.
 
 mod acquire;
+mod aliases;
 mod answers;
 mod guard;
 mod holders;

@@ -16,7 +16,6 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
-    #[doc(alias = "begin_upload")]
     pub async fn begin_multipart(
         &self,
         name: &str,
@@ -62,7 +61,6 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
-    #[doc(alias = "complete_upload")]
     pub async fn complete_multipart(
         &self,
         upload: &Multipart,
@@ -76,7 +74,6 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
-    #[doc(alias = "abort_upload")]
     pub async fn abort_multipart(&self, upload: &Multipart) -> Result<(), ClientError> {
         self.change(Command::AbortMultipart { upload: upload.clone() }, &[]).await.map(drop)
     }
@@ -85,7 +82,6 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
-    #[doc(alias = "uploads")]
     pub async fn multiparts(
         &self,
         selection: Selection,

@@ -11,7 +11,6 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
-    #[doc(alias = "limits")]
     pub async fn capacity(&self) -> Result<Usage, ClientError> {
         let usage = async || answer!(self.query(Query::Usage).await?, Answer::Usage(it) => it);
         match usage().await {
@@ -25,7 +24,6 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
-    #[doc(alias = "set_limits")]
     pub async fn set_capacity(
         &self,
         file_bytes: Option<u64>,
@@ -40,7 +38,6 @@ impl Client {
     ///
     /// # Errors
     /// Refused if its ID is taken; else as [`ClientError`] says.
-    #[doc(alias = "create_key")]
     pub async fn add_access_key(&self, key: AccessKey) -> Result<(), ClientError> {
         self.change(Command::PutAccessKey { key, replace: false }, &[]).await.map(drop)
     }
@@ -57,7 +54,6 @@ impl Client {
     ///
     /// # Errors
     /// Refused if there is none; else as [`ClientError`] says.
-    #[doc(alias = "revoke_key")]
     pub async fn revoke_access_key(&self, id: &str) -> Result<(), ClientError> {
         self.change(Command::RevokeAccessKey { id: id.to_owned() }, &[]).await.map(drop)
     }
@@ -75,7 +71,6 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
-    #[doc(alias = "keys")]
     pub async fn access_keys(&self) -> Result<Vec<AccessKey>, ClientError> {
         answer!(self.query(Query::AccessKeys { id: None }).await?, Answer::AccessKeys(keys) => keys)
     }
