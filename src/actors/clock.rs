@@ -7,6 +7,7 @@
 use std::cell::Cell;
 use std::fmt;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use jangada_files::Timestamp;
@@ -21,8 +22,17 @@ pub struct Clock {
 
 /// The clock of one server. It may run faster or slower than the sandbox's, and may have jumped.
 /// Clones are handles to the same clock, which keeps running while its server is down.
-#[derive(Clone, Debug)]
-pub(crate) struct LocalClock(Rc<Cell<ClockSetting>>);
+#[derive(Clone)]
+pub(crate) struct LocalClock {
+    setting: Rc<Cell<ClockSetting>>,
+    /// Tells the date in a server process. In a sandbox, the date follows the setting.
+    wall_clock: Option<WallClock>,
+}
+
+crate::impl_debug!(LocalClock);
+
+/// Returns the time of a wall clock, counted from the Unix epoch.
+pub(crate) type WallClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// How a server's time is derived from the sandbox's.
 #[derive(Clone, Copy, Debug)]
@@ -34,8 +44,6 @@ struct ClockSetting {
     /// Microseconds that it counts in a second. An integer, so that a time converted there and back
     /// is never too early: a timer would fire for nothing, again and again.
     rate: u64,
-    /// Whether the date is that of the operating system.
-    has_system_date: bool,
 }
 
 /// How wrong a server's clock is.
@@ -86,43 +94,36 @@ impl LocalClock {
     /// Creates an accurate clock.
     pub(crate) fn new() -> Self {
         let since = Time::default();
-        Self(Rc::new(Cell::new(ClockSetting {
-            since,
-            shown: since + INITIAL_TIME,
-            rate: NOMINAL_RATE,
-            has_system_date: false,
-        })))
+        let setting = ClockSetting { since, shown: since + INITIAL_TIME, rate: NOMINAL_RATE };
+        Self { setting: Rc::new(Cell::new(setting)), wall_clock: None }
     }
 
-    /// Creates an accurate clock that tells the date of the operating system.
+    /// Creates an accurate clock that takes the date from a wall clock.
     #[cfg(feature = "tcp")]
-    pub(crate) fn of_system() -> Self {
-        let clock = Self::new();
-        clock.0.set(ClockSetting { has_system_date: true, ..clock.0.get() });
-        clock
+    pub(crate) fn with_date_of(wall_clock: WallClock) -> Self {
+        Self { wall_clock: Some(wall_clock), ..Self::new() }
     }
 
     /// Returns the date and the time at `now` of the sandbox's clock. In a sandbox, that is what
     /// the clock shows, counted from the Unix epoch.
-    #[expect(clippy::disallowed_types, reason = "only for a server in a process of its own")]
     pub(crate) fn date(&self, now: Time) -> Timestamp {
-        let since_epoch = match self.0.get().has_system_date {
-            true => std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
-            false => self.at(now).since(Time::default()),
+        let since_epoch = match &self.wall_clock {
+            Some(wall_clock) => wall_clock(),
+            None => self.at(now).since(Time::default()),
         };
         Timestamp::from_nanos(i64::try_from(since_epoch.as_nanos()).unwrap_or(i64::MAX))
     }
 
     /// Returns what the clock shows at `moment` of the sandbox's clock.
     pub(crate) fn at(&self, moment: Time) -> Time {
-        let ClockSetting { since, shown, rate, .. } = self.0.get();
+        let ClockSetting { since, shown, rate, .. } = self.setting.get();
         shown + scaled(moment.since(since), rate, NOMINAL_RATE, 0)
     }
 
     /// Returns when the clock will have reached `moment`, by the sandbox's clock, if it is not set
     /// before.
     pub(crate) fn when(&self, moment: Time) -> Time {
-        let ClockSetting { since, shown, rate, .. } = self.0.get();
+        let ClockSetting { since, shown, rate, .. } = self.setting.get();
         since + scaled(moment.since(shown), NOMINAL_RATE, rate, rate - 1)
     }
 
@@ -130,7 +131,12 @@ impl LocalClock {
     pub(crate) fn set_rate(&self, now: Time, rate: f64) {
         let (slowest, fastest) = Self::RATES;
         let rate = (rate.clamp(slowest, fastest) * NOMINAL_RATE as f64).round() as u64;
-        self.0.set(ClockSetting { since: now, shown: self.at(now), rate, ..self.0.get() });
+        self.setting.set(ClockSetting {
+            since: now,
+            shown: self.at(now),
+            rate,
+            ..self.setting.get()
+        });
     }
 
     /// Sets the clock forward or back at `now`, to at most thirty years from where it started.
@@ -141,12 +147,12 @@ impl LocalClock {
         } else {
             (shown + by).min(Time::default() + 2 * INITIAL_TIME)
         };
-        self.0.set(ClockSetting { since: now, shown, ..self.0.get() });
+        self.setting.set(ClockSetting { since: now, shown, ..self.setting.get() });
     }
 
     /// Returns how wrong the clock is at `now`; `None` if it is accurate.
     pub(crate) fn skew(&self, now: Time) -> Option<ClockSkew> {
-        let rate = self.0.get().rate;
+        let rate = self.setting.get().rate;
         let (shown, right) = (self.at(now), now + INITIAL_TIME);
         (rate != NOMINAL_RATE || shown != right).then(|| ClockSkew {
             rate: rate as f64 / NOMINAL_RATE as f64,

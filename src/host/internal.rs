@@ -13,7 +13,9 @@ pub use crate::config::{
 pub use crate::environment::network::{
     Acceptor, ClientSocket, ConnectionService, Network, StopSignal, Workers,
 };
-pub use crate::environment::{Environment, FileStatus, FileSystem, Threads, Trigger};
+pub use crate::environment::{
+    Environment, FileStatus, FileSystem, OpenDirectory, OpenLog, Threads, Trigger,
+};
 pub use crate::error::{ServerError, rejoin_instructions, unexpected_end};
 pub use crate::founding::bootstrap::{
     BootstrapError, bootstrap, bootstrap_if_missing, join, rejoin,
@@ -49,5 +51,5 @@ pub use crate::http::worker::shared::{MemoryPermits, Shared, Wait, WatchPermits}
 pub use crate::members::goal::{Goal, Missed};
 pub use crate::members::grace_period::expired;
 pub use crate::monitoring::logging::start_logging;
-pub use crate::run::embedded::spawn;
+pub use crate::run::embedded::{run_server, spawn};
 pub use crate::run::foreground::run_in_foreground;

@@ -36,7 +36,7 @@ use super::MetricsSink;
 use super::call::{Call, Proposer, Reply, answer};
 use super::caller::has_local_set;
 use super::client::{Requester, StateMachineClient};
-use super::clock::{Clock, LocalClock};
+use super::clock::{Clock, LocalClock, WallClock};
 use super::event::EventKind;
 use super::files::{Client, UploadWindow, check_disk_is_unnamed, claim_disk, name_of};
 use super::machine::StateMachineFactory;
@@ -167,7 +167,18 @@ impl Replica {
     /// Anywhere else, if the timings are inconsistent, or if the disk is a data directory of
     /// another state machine. One without data gets the [name](super::StateMachine::name) of this
     /// one.
+    #[expect(clippy::disallowed_types, reason = "only for a server in a process of its own")]
     pub fn start(options: ReplicaOptions) -> Result<Self, StartError> {
+        let now = || std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        Self::start_with_clock(options, Arc::new(now))
+    }
+
+    /// Starts a server whose entries get their dates from this clock.
+    #[doc(hidden)]
+    pub fn start_with_clock(
+        options: ReplicaOptions,
+        wall_clock: WallClock,
+    ) -> Result<Self, StartError> {
         let ReplicaOptions { id, seed, raft, .. } = options;
         raft.timing.check()?;
         if !has_local_set() {
@@ -196,7 +207,7 @@ impl Replica {
             network: Box::new(network.clone()),
             recorder: recorder.clone(),
             clock,
-            local: LocalClock::of_system(),
+            local: LocalClock::with_date_of(wall_clock),
             rng: seeded_rng(seed, &RngStream::Server { id, incarnation: 0 }),
             machine,
             apply_delay: Some(Duration::ZERO),

@@ -3,8 +3,10 @@
 //! system, and a test or a simulation can replace any of them.
 //!
 //! Timers and tasks are not part of it, because they come from the tokio runtime in which the
-//! server is started, whose clock may be virtual. Certificates are read by `jangada-net`.
+//! server is started, whose clock may be virtual. Certificates are read by `jangada-net`. What a
+//! hosted machine does is its own affair: that of a node has a thread and files of its own.
 
+mod directory;
 pub(crate) mod network;
 mod system;
 
@@ -16,9 +18,11 @@ use std::time::Duration;
 use jangada_invariants::blackbox::BlackBox;
 use jangada_net::BoxFuture;
 use jangada_raft::{MachineName, PersistentState};
-use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity};
+use jangada_storage::{DataDirError, ExpectedIdentity, Identity};
 use network::Network;
 use uuid::Uuid;
+
+pub use directory::{OpenDirectory, OpenLog};
 
 /// Everything that a server gets from outside. Clones share their parts.
 #[derive(Clone)]
@@ -86,7 +90,7 @@ pub trait FileSystem: Send + Sync {
     ) -> Result<(), DataDirError>;
 
     /// Locks a data directory, recovers its log, and starts whatever writes to it.
-    fn open(&self, data: &Path, expected: ExpectedIdentity) -> Result<DataDir, DataDirError>;
+    fn open(&self, data: &Path, expected: ExpectedIdentity) -> Result<OpenDirectory, DataDirError>;
 
     /// Begins a recording of the Raft core's inputs, which may grow to `limit` bytes.
     fn open_black_box(

@@ -23,12 +23,12 @@ use jangada_raft::{
     Configuration, Index, Message, PersistentState, Position, RequestVote, ServerId, Timing,
     VoteRefusal,
 };
-use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity};
+use jangada_storage::{DataDirError, ExpectedIdentity, Identity};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::config::{Config, ConfigError, Settings};
-use crate::environment::FileSystem;
+use crate::environment::{Environment, FileSystem, OpenDirectory};
 use crate::error::ServerError;
 
 /// How often it is checked whether the server has founded the cluster, or recovered.
@@ -101,23 +101,28 @@ pub(crate) fn cluster_of(settings: &Settings) -> Result<Uuid, ServerError> {
 }
 
 /// Reads which founding of its cluster a server belongs to, before the server starts.
-pub(crate) fn of_directory(directory: &DataDir) -> Result<Arc<Founding>, ServerError> {
-    let (id, write) = (directory.identity().server, directory.charter_writer());
+pub(crate) fn of_directory(
+    environment: &Environment,
+    directory: &OpenDirectory,
+) -> Result<Arc<Founding>, ServerError> {
+    let (id, write) = (directory.identity.server, directory.set_charter.clone());
     let keep = move |record: &str| write(record).map_err(|error| error.to_string());
-    let storage = directory.storage();
+    let storage = directory.log.storage();
     let is_empty =
         storage.snapshot().is_none() && storage.read(Index(0), Index(1), u64::MAX).is_empty();
     let empty = is_empty.then(|| storage.load().persistent);
     // An older release may have served a salvaged directory since, and left the record as it was.
     // That cluster has been founded without an id, and its other servers know none.
     let is_current = |term: &str| term.parse() == Ok(storage.load().persistent.current_term.0);
-    let record = match directory.charter().and_then(|record| record.strip_prefix("salvaged ")) {
-        Some(term) => is_current(term).then_some("salvaged"),
-        None => directory.charter(),
-    };
-    Founding::of_server(id, empty.as_ref(), record, keep).map_err(|error| match error {
+    let record =
+        match directory.charter.as_deref().and_then(|record| record.strip_prefix("salvaged ")) {
+            Some(term) => is_current(term).then_some("salvaged"),
+            None => directory.charter.as_deref(),
+        };
+    let new_uuid = || environment.new_uuid();
+    Founding::of_server(id, empty.as_ref(), record, new_uuid, keep).map_err(|error| match error {
         FoundingError::Unreadable => {
-            let path = directory.path().join("identity");
+            let path = directory.path.join("identity");
             DataDirError::Unreadable { path, what: "charter" }.into()
         }
         FoundingError::Unrecorded(why) => {
@@ -127,9 +132,9 @@ pub(crate) fn of_directory(directory: &DataDir) -> Result<Arc<Founding>, ServerE
 }
 
 /// Returns the replicas that are not founders. They may be the only ones that still have the data.
-pub(crate) fn later_replicas(config: &Config, directory: &DataDir) -> Vec<ServerId> {
-    let founders = directory.founders();
-    let applies = config.replicas_file.is_some() && directory.is_unanimous();
+pub(crate) fn later_replicas(config: &Config, directory: &OpenDirectory) -> Vec<ServerId> {
+    let founders = directory.founders.clone();
+    let applies = config.replicas_file.is_some() && directory.is_unanimous;
     config.settings.peers.0.keys().copied().filter(|id| applies && !founders.contains(id)).collect()
 }
 
@@ -172,12 +177,12 @@ impl PreVoteGate {
     /// Returns what passes deliveries on to the server of this directory.
     pub(crate) fn guard(
         server: ReplicaHandle,
-        directory: &DataDir,
+        directory: &OpenDirectory,
         later: &[ServerId],
         timing: Timing,
     ) -> impl Fn(Delivery) + Send + Sync + use<> {
-        let mut others = directory.founders();
-        others.retain(|other| directory.is_unanimous() && *other != server.id());
+        let mut others = directory.founders.clone();
+        others.retain(|other| directory.is_unanimous && *other != server.id());
         let this = Arc::new(Mutex::new(Self::new(others, later, timing.election_timeout_max)));
         actix_rt::spawn(Self::end_with_recovery(Arc::downgrade(&this), server.clone()));
         move |delivery| match delivery {

@@ -30,7 +30,16 @@ pub fn spawn<T: Send + 'static>(
     on_end: impl FnOnce(Result<(), ServerError>) -> T + Send + 'static,
 ) -> Result<(oneshot::Sender<()>, JoinHandle<T>), ServerError> {
     let (stop, stopped) = oneshot::channel();
-    let server = move || run_in_system(run_server(config, machine, on_role, on_start, stopped));
+    let server = move || {
+        run_in_system(run_server(
+            Environment::system(),
+            config,
+            machine,
+            on_role,
+            on_start,
+            stopped,
+        ))
+    };
     let thread = Builder::new().name("jangada-server".to_owned()).spawn(move || {
         on_end(catch_unwind(AssertUnwindSafe(server)).unwrap_or_else(|panic| {
             Err(ServerError::Assertion(panic_message(&*panic).unwrap_or_default().to_owned()))
@@ -39,7 +48,10 @@ pub fn spawn<T: Send + 'static>(
     Ok((stop, thread.map_err(|error| ServerError::System { what: "a thread", error })?))
 }
 
-async fn run_server(
+/// Runs a server in this environment, as tasks of the current actor system, until it fails or is
+/// `stopped`. The callbacks are those of [`spawn`].
+pub async fn run_server(
+    environment: Environment,
     config: Config,
     machine: Hosted,
     on_role: impl Fn(RoleKind, Term, Option<ServerId>) + 'static,
@@ -48,7 +60,7 @@ async fn run_server(
 ) -> Result<(), ServerError> {
     let (process, receivers) = tokio::select! {
         biased;
-        started = Process::start(Environment::system(), config, machine) => started?,
+        started = Process::start(environment, config, machine) => started?,
         // The start can be cancelled, because it may wait minutes for a name to resolve.
         _ = &mut stopped => return Ok(()),
     };

@@ -20,7 +20,6 @@ use addresses::to_listen_at;
 use credentials::Credentials;
 use jangada_actors::Replica;
 use jangada_net::{BoxFuture, Peers};
-use jangada_storage::DataDir;
 use listeners::{advertised_http, listen_error, listen_for_http, peers_config, start_http};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -33,7 +32,7 @@ use crate::admin::jobs::{self, Job, run_jobs};
 use crate::admin::why::initial_members;
 use crate::admin::{AdminService, Links};
 use crate::config::{Config, ConfigError, Settings};
-use crate::environment::Environment;
+use crate::environment::{Environment, OpenDirectory};
 use crate::error::{ServerError, unexpected_end};
 use crate::founding::{self, PreVoteGate, level};
 use crate::hosted::{Hosted, Services};
@@ -48,7 +47,7 @@ use crate::monitoring::metrics::StateCollector;
 /// A running server, with everything that belongs to it.
 pub(crate) struct Process {
     pub(crate) settings: Settings,
-    directory: DataDir,
+    directory: OpenDirectory,
     pub(crate) server: Replica,
     pub(crate) admin: Arc<AdminService>,
     http: HttpAddresses,
@@ -98,7 +97,7 @@ impl Process {
         }
         founding::create_if_missing(files, &config)?;
         let directory = open_directory(files, &settings, machine.name(), seed)?;
-        let cluster = directory.identity().cluster;
+        let cluster = directory.identity.cluster;
         let watched = WatchedFiles::of(&environment, &config);
         let credentials = Credentials::load(files, &config, cluster)?;
         let services = (machine.load_services)(&environment, &config, credentials.s3.clone())?;
@@ -109,12 +108,14 @@ impl Process {
             None => Vec::new(),
         };
         let mut registry = Registry::with_prefix("jangada");
-        let (name, own_founding) = (machine.name(), founding::of_directory(&directory)?);
-        let server = start_server(files, &settings, &directory, machine, seed, &mut registry)?;
+        let (name, own_founding) =
+            (machine.name(), founding::of_directory(&environment, &directory)?);
+        let server =
+            start_server(&environment, &settings, &directory, machine, seed, &mut registry)?;
         let levels = level::track(&server, &directory, own_machine.is_none());
         let failed = watch_failures(server.events(), &directory);
         let handle = server.handle();
-        directory.on_progress(move || handle.wake());
+        directory.log.on_progress(Box::new(move || handle.wake()));
         let initial = server.handle().observe().await;
 
         let (acceptor, http) = listen_for_http(network, &settings, HttpAddresses { api, s3 })?;
@@ -127,7 +128,7 @@ impl Process {
         let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
         let peers = Peers::start_with(Some(name), of_peers, levels, own_founding, inbound).await?;
         let relay = own_machine.map(|_| {
-            let book = AddressBook::open(environment.clone(), directory.path(), peers.clone());
+            let book = AddressBook::open(environment.clone(), &directory.path, peers.clone());
             actix_rt::spawn(book.clone().keep_saving());
             let relay = Relay { handle: server.handle(), peers: peers.clone(), book };
             actix_rt::spawn(relay.clone().serve(orders));
@@ -215,7 +216,7 @@ impl Process {
         let mut line = serde_json::json!({
             "event": "serving",
             "id": id.0,
-            "cluster": self.directory.identity().cluster.to_string(),
+            "cluster": self.directory.identity.cluster.to_string(),
             "peers": self.admin.links.peers.local_address().map(|address| address.to_string()),
             "http": self.http.api.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "pid": std::process::id(),
@@ -284,7 +285,7 @@ impl Process {
             relay.book.save().await;
         }
         drop(self.server);
-        self.directory.close()?;
+        self.directory.log.close()?;
         Ok(())
     }
 

@@ -8,13 +8,13 @@ use jangada_actors::internal::claim_disk;
 use jangada_actors::{EventKind, Recorder, Replica, ReplicaOptions};
 use jangada_invariants::blackbox::{self, BlackBox};
 use jangada_raft::{Limits, MachineName, Options};
-use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
+use jangada_storage::{DataDirError, ExpectedIdentity};
 use prometheus_client::registry::Registry;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use crate::config::{ConfigError, Settings};
-use crate::environment::FileSystem;
+use crate::environment::{Environment, FileSystem, OpenDirectory};
 use crate::error::ServerError;
 use crate::hosted::Hosted;
 use crate::monitoring::logging;
@@ -25,7 +25,7 @@ pub(super) fn open_directory(
     settings: &Settings,
     machine: MachineName,
     seed: u64,
-) -> Result<DataDir, ServerError> {
+) -> Result<OpenDirectory, ServerError> {
     let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
     let (id, data) = (settings.id, settings.data.display().to_string());
     // This may take minutes, in which the server answers nobody.
@@ -33,10 +33,10 @@ pub(super) fn open_directory(
     // Opening may repair the log, so a directory that names another machine is refused before that.
     files.expect_machine(&settings.data, machine)?;
     let directory = files.open(&settings.data, expected)?;
-    claim_disk(&*directory.storage(), machine).map_err(DataDirError::from)?;
-    let cluster = directory.identity().cluster;
+    claim_disk(&*directory.log.storage(), machine).map_err(DataDirError::from)?;
+    let cluster = directory.identity.cluster;
     log::info!(server = id.0, cluster:% = cluster, data, seed; "{id} starts");
-    if let Some(tail) = directory.torn() {
+    if let Some(tail) = directory.torn {
         log::warn!(server = id.0; "{id} truncated {tail}");
     }
     warn_if_shared(files, &settings.data);
@@ -58,19 +58,19 @@ pub(crate) fn warn_if_shared(files: &dyn FileSystem, data: &Path) {
 
 /// Starts the actors, without connections yet.
 pub(super) fn start_server(
-    files: &dyn FileSystem,
+    environment: &Environment,
     settings: &Settings,
-    directory: &DataDir,
+    directory: &OpenDirectory,
     machine: Hosted,
     seed: u64,
     registry: &mut Registry,
 ) -> Result<Replica, ServerError> {
-    let cluster = directory.identity().cluster;
+    let cluster = directory.identity.cluster;
     let has_files = machine.own_name().is_none();
-    let black_box = start_recording(files, settings, cluster, seed);
+    let black_box = start_recording(&*environment.files, settings, cluster, seed);
     let recording = black_box.as_ref().map(BlackBox::metrics);
-    let counts = Metrics::new(registry, directory.metrics(), recording, has_files);
-    let server = Replica::start(ReplicaOptions {
+    let counts = Metrics::new(registry, directory.metrics.clone(), recording, has_files);
+    let options = ReplicaOptions {
         id: settings.id,
         cluster,
         seed,
@@ -82,18 +82,19 @@ pub(super) fn start_server(
         },
         snapshots: settings.snapshots,
         scrub_period: settings.scrub_period,
-        storage: directory.storage(),
+        storage: directory.log.storage(),
         machine: machine.into_factory(),
         metrics: Some(Rc::new(counts.clone())),
         black_box,
-    });
+    };
+    let server = Replica::start_with_clock(options, environment.clock.clone());
     let server = server.map_err(|error| ConfigError(error.to_string()))?;
     if !has_files {
         // Snapshots are paced only under the default policy. One that was set is followed exactly.
         let usual = Settings::new(settings.id, &settings.data, None)?.snapshots;
         server.pace_snapshots(settings.snapshots == usual);
     }
-    server.keep_machine_in(directory.path().join("machine"));
+    server.keep_machine_in(directory.path.join("machine"));
     logging::log_events(server.events());
     counts.count_events(server.events());
     Ok(server)
@@ -124,11 +125,11 @@ fn largest_recording(files: &dyn FileSystem, data: &Path) -> Option<u64> {
 /// Watches the events of a server for those after which it must stop.
 pub(super) fn watch_failures(
     recorder: &Recorder,
-    directory: &DataDir,
+    directory: &OpenDirectory,
 ) -> oneshot::Receiver<ServerError> {
     let (fail, failed) = oneshot::channel();
     let mut fail = Some(fail);
-    let (data, identity) = (directory.path().to_owned(), directory.identity());
+    let (data, identity) = (directory.path.clone(), directory.identity);
     recorder.watch(move |event| {
         let failure = match &event.kind {
             EventKind::Failed { error, .. } => {

@@ -3,20 +3,22 @@
 use std::future::pending;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use actix_service::{Service, ServiceFactory};
 use jangada_actors::{ClockKind, run};
 use jangada_client::internal::HttpConnection;
-use jangada_files::FileStore;
+use jangada_files::{Attributes, FileStore, Timestamp};
 use jangada_invariants::blackbox::BlackBox;
-use jangada_net::internal::lock;
+use jangada_net::internal::{NEWEST_LEVEL, lock};
 use jangada_net::{BoxFuture, ByteStream, Listener, Transport};
 use jangada_raft::{MachineName, PersistentState, ServerId};
-use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity};
+use jangada_storage::{
+    DataDir, DataDirError, DiskMetrics, DiskUsage, ExpectedIdentity, Identity, MemoryDisk, Storage,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio_rustls::rustls::ClientConfig;
 use uuid::Uuid;
@@ -24,10 +26,13 @@ use uuid::Uuid;
 use super::Process;
 use crate::config::{Config, Settings};
 use crate::environment::network::{Acceptor, ClientSocket, Network, Workers};
-use crate::environment::{Environment, FileStatus, FileSystem, Threads, Trigger};
+use crate::environment::{
+    Environment, FileStatus, FileSystem, OpenDirectory, OpenLog, Threads, Trigger,
+};
 use crate::founding::bootstrap::bootstrap;
 use crate::hosted::Hosted;
 use crate::http::access::tokens::hash_token;
+use crate::http::admin::Admin;
 use crate::run::run_in_system;
 
 /// Otherwise the process would wait for a disk that hangs when nothing ends it any more.
@@ -51,13 +56,20 @@ fn a_failed_server_releases_its_disk_before_the_process_ends() {
 
 #[test]
 fn a_process_uses_the_environment_that_it_is_given() {
-    let folder = tempfile::tempdir().unwrap();
-    let fake = Fake { data: folder.path().join("elsewhere"), ..Fake::default() };
+    let [first, again, other] = [1, 1, 2].map(found_a_cluster);
+    assert_eq!(first, again);
+    assert_ne!(first, other);
+}
+
+/// Runs a server in virtual time, in a [`Fake`] environment whose uuids end in this number. Returns
+/// the id of its founding.
+fn found_a_cluster(random: u64) -> Uuid {
+    let (folder, fake) = (tempfile::tempdir().unwrap(), Fake::default());
     let environment = Environment {
         network: Arc::new(fake.clone()),
         files: Arc::new(fake.clone()),
         clock: Arc::new(|| Duration::from_secs(86_400)),
-        random: Arc::new(|| Uuid::from_u64_pair(42, 0)),
+        random: Arc::new(move || Uuid::from_u64_pair(42, random)),
         threads: Arc::new(fake.clone()),
     };
     let data = folder.path().join("S1");
@@ -74,21 +86,27 @@ fn a_process_uses_the_environment_that_it_is_given() {
         assert!(status.contains(&format!("\"peer\":\"{ADDRESS}\"")), "{status}");
         let refusal = fake.exchange("not HTTP\r\n\r\n").await;
         assert!(refusal.contains("date: Fri, 02 Jan 1970 00:00:00 GMT"), "{refusal}");
-        process.abandon().await;
+        let client = process.server.handle().client();
+        let written = client.put_bytes("a", "text", Attributes::default()).await.unwrap();
+        assert_eq!(written.modified, Some(Timestamp::from_seconds(86_400)));
+        let founding = process.admin.founding().unwrap();
+        process.stop().await.unwrap();
+        founding
     };
-    run(ClockKind::Real, test).unwrap();
+    let founding = run(ClockKind::Virtual, test).unwrap();
     assert_eq!(*lock(&fake.calls), ["black box with seed 42", "thread jangada-reload"]);
-    assert!(fake.data.join("identity").exists() && !data.exists());
+    assert!(!data.exists());
+    founding
 }
 
 /// The only address of the [`Fake`] network.
 const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
-/// An environment without sockets and threads. Every file contains one token, and the data
-/// directory is `data`, whatever the settings say.
+/// An environment without sockets, disks and threads, in which every file contains one token.
 #[derive(Clone, Default)]
 struct Fake {
-    data: PathBuf,
+    /// What the data directory was created with.
+    founder: Arc<OnceLock<(Identity, PersistentState)>>,
     workers: Arc<Mutex<Option<Workers>>>,
     calls: Arc<Mutex<Vec<String>>>,
 }
@@ -219,20 +237,20 @@ impl FileSystem for Fake {
         None
     }
 
-    fn identify(&self, _: &Path, expected: ExpectedIdentity) -> Result<Identity, DataDirError> {
-        DataDir::identify(&self.data, expected)
+    fn identify(&self, data: &Path, _: ExpectedIdentity) -> Result<Identity, DataDirError> {
+        self.founder.get().map(|it| it.0).ok_or(DataDirError::NotFound { path: data.to_owned() })
     }
 
     fn is_unfinished(&self, _: &Path) -> bool {
-        DataDir::is_unfinished(&self.data)
+        false
     }
 
-    fn expect_machine(&self, _: &Path, machine: MachineName) -> Result<(), DataDirError> {
-        DataDir::expect_machine(&self.data, machine)
+    fn expect_machine(&self, _: &Path, _: MachineName) -> Result<(), DataDirError> {
+        Ok(())
     }
 
-    fn create_joining(&self, _: &Path, identity: &Identity) -> Result<(), DataDirError> {
-        Environment::system().files.create_joining(&self.data, identity)
+    fn create_joining(&self, _: &Path, _: &Identity) -> Result<(), DataDirError> {
+        unreachable!("the server is a founder")
     }
 
     fn create_founder(
@@ -240,17 +258,48 @@ impl FileSystem for Fake {
         _: &Path,
         identity: &Identity,
         state: &PersistentState,
-        unanimous: bool,
+        _: bool,
     ) -> Result<(), DataDirError> {
-        Environment::system().files.create_founder(&self.data, identity, state, unanimous)
+        self.founder.set((*identity, state.clone())).unwrap();
+        Ok(())
     }
 
-    fn open(&self, _: &Path, expected: ExpectedIdentity) -> Result<DataDir, DataDirError> {
-        DataDir::open(&self.data, expected)
+    fn open(&self, data: &Path, _: ExpectedIdentity) -> Result<OpenDirectory, DataDirError> {
+        let (identity, state) = self.founder.get().unwrap();
+        Ok(OpenDirectory {
+            path: data.to_owned(),
+            identity: *identity,
+            founders: vec![identity.server],
+            is_unanimous: true,
+            charter: Some("new".to_owned()),
+            set_charter: Arc::new(|_| Ok(())),
+            level: 1,
+            set_level: Arc::new(|_| Ok(())),
+            founding_level: Some(NEWEST_LEVEL),
+            torn: None,
+            metrics: DiskMetrics::default(),
+            log: Box::new(MemoryDisk::new(state)),
+        })
     }
 
     fn open_black_box(&self, _: &Path, _: Uuid, seed: u64, _: u64) -> io::Result<BlackBox> {
         lock(&self.calls).push(format!("black box with seed {seed}"));
         Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+}
+
+impl OpenLog for MemoryDisk {
+    fn storage(&self) -> Box<dyn Storage> {
+        Box::new(self.clone())
+    }
+
+    fn on_progress(&self, _: Box<dyn Fn() + Send + Sync>) {}
+
+    fn usage(&self) -> (DiskUsage, bool) {
+        (DiskUsage::default(), false)
+    }
+
+    fn close(self: Box<Self>) -> Result<(), DataDirError> {
+        Ok(())
     }
 }

@@ -5,16 +5,17 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
+use std::sync::Arc;
 
 use jangada_invariants::blackbox::BlackBox;
 use jangada_raft::{MachineName, PersistentState};
 use jangada_storage::internal::NEWEST_FORMAT;
-use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity};
+use jangada_storage::{DataDir, DataDirError, DiskUsage, ExpectedIdentity, Identity, Storage};
 use rustix::process::{Resource, getrlimit};
 use uuid::Uuid;
 
 use super::OperatingSystem;
-use crate::environment::{FileStatus, FileSystem};
+use crate::environment::{FileStatus, FileSystem, OpenDirectory, OpenLog};
 
 impl FileSystem for OperatingSystem {
     fn read_text(&self, path: &Path, limit: u64) -> Result<String, String> {
@@ -74,8 +75,23 @@ impl FileSystem for OperatingSystem {
         DataDir::create_founder(data, identity, state, NEWEST_FORMAT, unanimous)
     }
 
-    fn open(&self, data: &Path, expected: ExpectedIdentity) -> Result<DataDir, DataDirError> {
-        DataDir::open(data, expected)
+    fn open(&self, data: &Path, expected: ExpectedIdentity) -> Result<OpenDirectory, DataDirError> {
+        let directory = DataDir::open(data, expected)?;
+        let set_level = directory.level_writer();
+        Ok(OpenDirectory {
+            path: data.to_owned(),
+            identity: directory.identity(),
+            founders: directory.founders(),
+            is_unanimous: directory.is_unanimous(),
+            charter: directory.charter().map(str::to_owned),
+            set_charter: Arc::new(directory.charter_writer()),
+            level: directory.level(),
+            set_level: Arc::new(move |level| set_level(*level)),
+            founding_level: directory.founding_level(),
+            torn: directory.torn(),
+            metrics: directory.metrics(),
+            log: Box::new(directory),
+        })
     }
 
     fn open_black_box(
@@ -86,5 +102,23 @@ impl FileSystem for OperatingSystem {
         limit: u64,
     ) -> io::Result<BlackBox> {
         BlackBox::open(folder, cluster, seed, limit)
+    }
+}
+
+impl OpenLog for DataDir {
+    fn storage(&self) -> Box<dyn Storage> {
+        DataDir::storage(self)
+    }
+
+    fn on_progress(&self, wake: Box<dyn Fn() + Send + Sync>) {
+        DataDir::on_progress(self, wake);
+    }
+
+    fn usage(&self) -> (DiskUsage, bool) {
+        (self.sizes(), self.is_full())
+    }
+
+    fn close(self: Box<Self>) -> Result<(), DataDirError> {
+        DataDir::close(*self)
     }
 }

@@ -111,6 +111,7 @@ impl Founding {
         server: ServerId,
         empty: Option<&PersistentState>,
         record: Option<&str>,
+        new_uuid: impl FnOnce() -> Uuid,
         mut persist: impl FnMut(&str) -> Result<(), String> + Send + 'static,
     ) -> Result<Arc<Self>, FoundingError> {
         let founders = match (record, empty) {
@@ -122,7 +123,7 @@ impl Founding {
         let (disk, charter) = match record {
             // The disk's number is drawn only now, because a directory that never ran may have been
             // copied.
-            Some("new" | "salvaged") => (founds.then(Uuid::new_v4), None),
+            Some("new" | "salvaged") => (founds.then(new_uuid), None),
             Some(text) => {
                 let Record { disk, charter } = text.parse().or(Err(FoundingError::Unreadable))?;
                 (disk, Some(charter))

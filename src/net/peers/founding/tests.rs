@@ -83,7 +83,7 @@ impl World {
             Ok(())
         };
         let empty = Some(&state).filter(|_| !founder.has_entries);
-        founder.founding = Founding::of_server(id, empty, Some(&text), keep).unwrap();
+        founder.founding = Founding::of_server(id, empty, Some(&text), Uuid::new_v4, keep).unwrap();
         founder.votes = None;
     }
 
