@@ -180,7 +180,7 @@ pub const KEYS: &[Key] = &[
     key(
         "http-body",
         "SIZE",
-        "The largest content of unannounced length; below 1GiB, of any",
+        "The limit of a content without a stated length; one below 1GiB limits all contents",
         Some("1GiB"),
     ),
     key("http-headers-timeout", "TIME", "How long the headers of a request may take", Some("5s")),
