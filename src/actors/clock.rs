@@ -131,12 +131,7 @@ impl LocalClock {
     pub(crate) fn set_rate(&self, now: Time, rate: f64) {
         let (slowest, fastest) = Self::RATES;
         let rate = (rate.clamp(slowest, fastest) * NOMINAL_RATE as f64).round() as u64;
-        self.setting.set(ClockSetting {
-            since: now,
-            shown: self.at(now),
-            rate,
-            ..self.setting.get()
-        });
+        self.setting.set(ClockSetting { since: now, shown: self.at(now), rate });
     }
 
     /// Sets the clock forward or back at `now`, to at most thirty years from where it started.

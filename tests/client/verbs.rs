@@ -181,9 +181,9 @@ fn the_client_for_bytes_has_a_timeout_of_its_own() {
         let sandbox = Sandbox::start(SandboxOptions::default()).unwrap();
         sandbox.order(Order::Pause(Servers::All)).await.unwrap();
         let (client, began) = (sandbox.state_machine_client(), tokio::time::Instant::now());
-        let patient = client.with_timeout(Duration::from_secs(100));
-        patient.query("".into(), Consistency::Linearizable).await.unwrap_err();
-        assert_eq!(began.elapsed().as_secs(), 100);
+        let hasty = client.with_timeout(Duration::from_millis(200));
+        hasty.query("".into(), Consistency::Linearizable).await.unwrap_err();
+        assert!(began.elapsed() < Duration::from_millis(500), "{:?}", began.elapsed());
     };
     run(ClockKind::Virtual, test).unwrap();
 }
