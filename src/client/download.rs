@@ -11,7 +11,7 @@ use std::ops::Range;
 use bytes::{Buf, Bytes, BytesMut};
 use http::StatusCode;
 use http::header::{ACCEPT, IF_MATCH, RANGE};
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use jangada_files::Timestamp;
 use uuid::Uuid;
 

@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use http::Method;
 use http::header::IF_NONE_MATCH;
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use jangada_files::{Attributes, FileName};
 use serde_json::{Value, json};
 use tokio::time::Instant;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
-use jangada_actors::Loss;
-use jangada_actors::internal::{Renewal, Tenure};
+use jangada_engine::Loss;
+use jangada_engine::internal::{Renewal, Tenure};
 use jangada_files::LockToken;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;

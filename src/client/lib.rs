@@ -4,7 +4,7 @@
 //! forwards what only the leader can do. The client sends a request to one server, and tries the
 //! next one if that one is unreachable, does not answer, knows no leader, or rejects the token,
 //! until one succeeds or the timeout expires. It has the same guarantees as the
-//! [`Client`](jangada_actors::Client) inside a process:
+//! [`Client`](jangada_engine::Client) inside a process:
 //!
 //! - **A change is made once.** All attempts have the same `Idempotency-Key`. If the answer to a
 //!   change was lost, the retry gets it again, and the change is not repeated.
@@ -108,10 +108,10 @@ pub use api::{
     Holder, MachineVersions, Member, MemberLevel, MemberVersion, Membership, NewLimits, NewMember,
     Part, Priority, Progress, Renamed, Restored, Stat as FileDetails, Status, StoreLimits, Upload,
 };
-use jangada_actors::ClockKind;
-use jangada_actors::internal::{Background, is_in_runtime};
+use jangada_engine::ClockKind;
+use jangada_engine::internal::{Background, is_in_runtime};
 
-jangada_actors::impl_debug!(Client, Download<'_>, FileList<'_>, Lock, Watch<'_>);
+jangada_engine::impl_debug!(Client, Download<'_>, FileList<'_>, Lock, Watch<'_>);
 
 /// Runs a future that uses [`Client`]s to completion, on the current thread, in an actix system of
 /// its own.
@@ -124,7 +124,7 @@ jangada_actors::impl_debug!(Client, Download<'_>, FileList<'_>, Lock, Watch<'_>)
 pub fn run<F: Future>(program: F) -> F::Output {
     let done = match is_in_runtime() {
         true => Background::get().map(|background| background.block_on(program)),
-        false => jangada_actors::run(ClockKind::Real, program),
+        false => jangada_engine::run(ClockKind::Real, program),
     };
     done.unwrap_or_else(|error| panic!("the system refuses a runtime: {error}"))
 }

@@ -3,7 +3,7 @@
 
 use std::marker::PhantomData;
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use jangada_files::FileName;
 
 use super::api::Page;

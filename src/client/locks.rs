@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use http::Method;
-use jangada_actors::Consistency;
-use jangada_actors::internal::Tenure;
+use jangada_engine::Consistency;
+use jangada_engine::internal::Tenure;
 use jangada_files::{LockToken, MAX_TTL, MIN_TTL};
 use tokio::time::Instant;
 

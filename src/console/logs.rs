@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::iter::once;
 
-use jangada_actors::{LogLine, ServerStatus};
+use jangada_engine::{LogLine, ServerStatus};
 use jangada_raft::Index;
 
 use super::table::{self, Column};

@@ -1,7 +1,7 @@
 //! Formats the table of the console's `members` command: who votes, who only learns, and how far
 //! each has caught up with the leader.
 
-use jangada_actors::{ClusterStatus, Condition, Membership, ServerStatus};
+use jangada_engine::{ClusterStatus, Condition, Membership, ServerStatus};
 use jangada_raft::{Configuration, Fetched, Index, PeerStatus, RoleKind, ServerId};
 
 use super::paint::{Color, Paint};

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
-use jangada_actors::{Event, EventKind, Recorder};
+use jangada_engine::{Event, EventKind, Recorder};
 use jangada_raft::{RoleKind, ServerId};
 use jangada_script::internal::pluralize;
 

@@ -1,7 +1,7 @@
 //! Formats the results of console commands and the events of a cluster as text. The terminal,
 //! `jangada run` and the page's prompt all show what this module returns.
 
-use jangada_actors::{Event, EventKind, LogLine, ServerStatus};
+use jangada_engine::{Event, EventKind, LogLine, ServerStatus};
 use jangada_files::{ByteSize, FileInfo, escape_control};
 use jangada_lab::run::Table;
 use jangada_raft::{Index, RoleKind};
@@ -181,7 +181,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use jangada_actors::Condition;
+    use jangada_engine::Condition;
     use jangada_files::{ContentHash, FileName};
     use jangada_raft::{Position, ServerId, Term, Time};
 

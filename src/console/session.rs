@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::{Client, ClockKind, Sandbox, SandboxOptions, Servers, TraceEvent};
+use jangada_engine::{Client, ClockKind, Sandbox, SandboxOptions, Servers, TraceEvent};
 use jangada_files::{Answer, Query, escape_control};
 use jangada_lab::internal::{Flow, LiveRun, explain_live, passing};
 use jangada_lab::run::{Cluster, Failure, Runner, Screen};
@@ -59,7 +59,7 @@ pub fn main(options: &Options) -> ExitCode {
     if options.virtual_time {
         return virtual_prompt::open(options, None);
     }
-    let ended = jangada_actors::run(ClockKind::Real, run(options)).and_then(|ended| ended);
+    let ended = jangada_engine::run(ClockKind::Real, run(options)).and_then(|ended| ended);
     exit_code(ended.and_then(|ended| match ended {
         ControlFlow::Break(status) => Ok(status),
         ControlFlow::Continue(lines) => virtual_prompt::run_piped(lines, options, None),

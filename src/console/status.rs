@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use jangada_actors::internal::text::format_latency;
-use jangada_actors::{ClusterStatus, Condition, ServerStatus};
+use jangada_engine::internal::text::format_latency;
+use jangada_engine::{ClusterStatus, Condition, ServerStatus};
 use jangada_net::LinkRule;
 use jangada_raft::{Index, RoleKind, ServerId};
 use jangada_script::internal::{NORMAL, Percent, SLOW, Time};
@@ -256,7 +256,7 @@ fn painted(line: &str, server: &ServerStatus, role: &str, paint: Paint) -> Strin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use jangada_actors::ClockSkew;
+    use jangada_engine::ClockSkew;
     use jangada_raft::{Configuration, Position, Term, Time as Moment, Timing};
     use jangada_storage::StorageError;
 

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::ClockKind;
+use jangada_engine::ClockKind;
 use jangada_lab::internal::lesson::{Attempt, Lesson};
 use jangada_lab::internal::{Debugger, Flow, check_scenario};
 use jangada_lab::replay::Timeline;
@@ -148,7 +148,7 @@ fn run_with(
     set_up: impl FnOnce(&mut Session) -> io::Result<()>,
 ) -> io::Result<u8> {
     // This check must fail before the line editor takes over the terminal.
-    jangada_actors::internal::check_outside_runtime()?;
+    jangada_engine::internal::check_outside_runtime()?;
     let (context, prompt) = (SharedContext::default(), Prompt::default());
     context.update(|context| context.servers = (1..=timeline.servers()).map(ServerId).collect());
     prompt.set(prompt_at(now));

@@ -32,7 +32,7 @@ impl WallClock {
     /// # Errors
     /// If a runtime cannot be created.
     pub(super) fn new(interactive: bool) -> io::Result<Self> {
-        jangada_actors::internal::check_outside_runtime()?;
+        jangada_engine::internal::check_outside_runtime()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let interrupted = Arc::<AtomicBool>::default();
         if interactive {

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use jangada_actors::ReplicaHandle;
+use jangada_engine::ReplicaHandle;
 use jangada_files::{FileStore, HistoryLimits};
 use jangada_host::internal::{
     Config, Environment, Hosted, LocalFuture, Port, Responder, ServerError, Services, Worker,

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jangada_actors::ReplicaHandle;
+use jangada_engine::ReplicaHandle;
 use jangada_files::{Answer, ByteSize, PendingUploads, Query};
 use jangada_host::internal::expired;
 use tokio::time::Instant;
@@ -53,7 +53,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use jangada_actors::{ClockKind, Replica, ReplicaOptions, run};
+    use jangada_engine::{ClockKind, Replica, ReplicaOptions, run};
     use jangada_files::CHUNK_BYTES;
     use jangada_raft::{Configuration, PersistentState, ServerId};
     use jangada_storage::{Identity, MemoryDisk};
@@ -67,7 +67,7 @@ mod tests {
             let disk = Box::new(MemoryDisk::new(&founding));
             let server = Replica::start(ReplicaOptions::new(identity, 1, disk)).unwrap();
             actix_rt::spawn(drop_abandoned(server.handle()));
-            let stage = async |client: &jangada_actors::Client, upload, offset| {
+            let stage = async |client: &jangada_engine::Client, upload, offset| {
                 let upload = Uuid::from_u128(upload);
                 let command = jangada_files::Command::Stage { upload, offset, onto: None };
                 client.change(command, &vec![7; CHUNK_BYTES]).await.unwrap();

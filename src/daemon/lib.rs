@@ -39,4 +39,4 @@ pub mod http {
     pub use jangada_host::internal::{Limits, Tokens, hash_token};
 }
 
-jangada_actors::impl_debug!(Server);
+jangada_engine::impl_debug!(Server);

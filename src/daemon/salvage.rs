@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use jangada_actors::internal::{find_damage, recover_files};
 use jangada_client::internal::api::{UPLOAD, encode_path};
+use jangada_engine::internal::{find_damage, recover_files};
 use jangada_files::FileName;
 use jangada_files::internal::Damage;
 use jangada_host::internal::BootstrapError;

@@ -5,7 +5,7 @@ use std::convert::identity;
 use std::sync::mpsc::channel;
 use std::thread::JoinHandle;
 
-use jangada_actors::ReplicaHandle;
+use jangada_engine::ReplicaHandle;
 use jangada_host::internal::{
     ConfigError, Control, Environment, ServerError, Settings, run_in_foreground, spawn,
     unexpected_end,

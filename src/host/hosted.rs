@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use jangada_actors::{ReplicaHandle, StateMachine, StateMachineFactory};
+use jangada_engine::{ReplicaHandle, StateMachine, StateMachineFactory};
 use jangada_net::internal::Https;
 use jangada_raft::MachineName;
 use prometheus_client::registry::Registry;

@@ -26,4 +26,4 @@ mod monitoring;
 mod run;
 mod serve;
 
-jangada_actors::impl_debug!(internal::Control, internal::Hosted);
+jangada_engine::impl_debug!(internal::Control, internal::Hosted);

@@ -15,7 +15,7 @@ pub use pairs::{PairsInText, leave_pairs_to_the_logger, pairs_as_text};
 
 /// These modules have moved since a release, and keep the targets that they had in it.
 const MOVED: &[(&str, &str)] = &[
-    ("jangada_actors::files::identity", "jangada::actors::identity"),
+    ("jangada_engine::files::identity", "jangada::actors::identity"),
     ("jangada_daemon::api::download", "jangada::http::content"),
     ("jangada_daemon::s3::foreign_keys", "jangada::daemon::foreign_keys"),
     ("jangada_daemon::s3::gateway", "jangada::http::s3::gateway"),
@@ -37,6 +37,7 @@ const MOVED: &[(&str, &str)] = &[
 const PREFIXES: &[(&str, &str)] = &[
     ("jangada_console::fleet", "jangada::fleet"),
     ("jangada_daemon::api", "jangada::http"),
+    ("jangada_engine", "jangada::actors"),
     ("jangada_host::http", "jangada::http"),
     ("jangada_host", "jangada::daemon"),
     ("jangada_invariants::blackbox", "jangada::blackbox"),

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use jangada_actors::{SandboxOptions, StateMachine};
+use jangada_engine::{SandboxOptions, StateMachine};
 
 use crate::hash::StateHash;
 use crate::machine::AnyMachine;

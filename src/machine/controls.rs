@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use jangada_actors::internal::MachineControls;
+use jangada_engine::internal::MachineControls;
 use jangada_files::Timestamp;
 use jangada_net::internal::lock;
 

@@ -1,7 +1,7 @@
 //! Every call of a client fails with the same error type, which tells the caller why, and whether
 //! the command may have been applied nonetheless.
 
-use jangada_actors::{NotDone, RequestError};
+use jangada_engine::{NotDone, RequestError};
 use jangada_raft::Refusal;
 
 use crate::value::MAX_VALUE_BYTES;

@@ -1,4 +1,4 @@
-//! This crate replicates a typed state machine of your own. The servers of `jangada-actors` know
+//! This crate replicates a typed state machine of your own. The servers of `jangada-engine` know
 //! only bytes; it adds types, sessions and clients.
 //!
 //! Implement [`Machine`], and call it through a [`Client`]. Each command is applied once, whichever
@@ -86,4 +86,4 @@ pub use machine::{AnyMachine, Machine};
 pub use replicated::state_machine;
 pub use value::MAX_VALUE_BYTES;
 
-pub use jangada_actors::{Consistency, block_on};
+pub use jangada_engine::{Consistency, block_on};

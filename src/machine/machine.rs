@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use jangada_actors::StateMachine;
-use jangada_actors::internal::MachineOpener;
+use jangada_engine::StateMachine;
+use jangada_engine::internal::MachineOpener;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use jangada_actors::internal::MachineControls;
-use jangada_actors::{StateMachine, StateRestorer, StateSnapshot};
+use jangada_engine::internal::MachineControls;
+use jangada_engine::{StateMachine, StateRestorer, StateSnapshot};
 use jangada_files::internal::checksum;
 use jangada_raft::{ChunkId, Index};
 
@@ -19,7 +19,7 @@ use crate::recipe::Recipe;
 use crate::snapshot::{self, Head, Snapshot};
 
 /// Returns an empty `M` with its sessions, for
-/// [`SandboxOptions::with_state_machine`](jangada_actors::SandboxOptions::with_state_machine) and
+/// [`SandboxOptions::with_state_machine`](jangada_engine::SandboxOptions::with_state_machine) and
 /// for a `Replica`. Its commands come from a [`Client`](crate::Client).
 pub fn state_machine<M: Machine>() -> impl StateMachine {
     Replicated::<M>::new(Recipe::default())

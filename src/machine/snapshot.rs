@@ -9,7 +9,7 @@
 //! chunk, so the chunks of a state that has not changed are not stored again.
 
 use bytes::Bytes;
-use jangada_actors::StateSnapshot;
+use jangada_engine::StateSnapshot;
 use jangada_raft::ChunkId;
 use jangada_storage::MAX_CHUNK_BYTES;
 use serde::de::DeserializeOwned;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::thread;
 
 use bytes::Bytes;
-use jangada_actors::internal::{
+use jangada_engine::internal::{
     Checkpoint, ExportedChunks, MachineOpener, OpenMachine, panic_text,
 };
 use jangada_raft::Index;

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use jangada_actors::StateMachine;
-use jangada_actors::internal::{MachineControls, MachineOpener, OpenMachine};
+use jangada_engine::StateMachine;
+use jangada_engine::internal::{MachineControls, MachineOpener, OpenMachine};
 use jangada_raft::Index;
 use uuid::Uuid;
 

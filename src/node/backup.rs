@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::{iter, thread};
 
-use jangada_actors::Consistency;
 use jangada_client::{Error, MachineSource};
+use jangada_engine::Consistency;
 use jangada_host::internal::MachineAdmin;
 use jangada_machine::AnyMachine;
 use tokio::sync::{mpsc, oneshot};

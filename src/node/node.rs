@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use jangada_actors::ReplicaHandle;
 use jangada_client::internal::api::{Member, Status};
+use jangada_engine::ReplicaHandle;
 use jangada_host::internal::{Control, Goal, Hosted, MachineAdmin, ServerError};
 use jangada_machine::internal::Arguments;
 use jangada_machine::{AnyMachine, Client, block_on};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::{Consistency, ReplicaHandle};
 use jangada_client::internal::api::{MachineVersions, Restored};
 use jangada_client::internal::{FrameReader, FrameWriter};
+use jangada_engine::{Consistency, ReplicaHandle};
 use jangada_host::internal::{MachineAdmin, Missed};
 use jangada_machine::internal::{Export, ImportError, abandon_stalled_imports, wire};
 use jangada_raft::Index;

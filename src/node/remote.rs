@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::thread;
 use std::time::Duration;
 
-use jangada_actors::{ClockKind, run};
+use jangada_engine::{ClockKind, run};
 use jangada_machine::{AnyMachine, BlockingClient, Client, block_on};
 use jangada_net::tls::{Tls, TlsFiles};
 use jangada_net::{Peers, PeersConfig, Role, Security};

@@ -2,7 +2,7 @@
 //! code matters, because SDKs decide by it whether to retry.
 
 use http::StatusCode;
-use jangada_actors::{ClientError, NotDone};
+use jangada_engine::{ClientError, NotDone};
 use jangada_files::Refusal;
 use jangada_raft::Refusal::{DiskFull, TooLarge};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};

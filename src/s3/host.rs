@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_core::Stream;
-use jangada_actors::Client;
+use jangada_engine::Client;
 
 use crate::refusal::Refusal;
 

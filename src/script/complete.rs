@@ -1,7 +1,7 @@
 //! This module completes the word at the cursor of the prompt. It takes the candidates from the
 //! table of keywords, and from the servers, files and variables that exist.
 
-use jangada_actors::internal::MESSAGE_KINDS;
+use jangada_engine::internal::MESSAGE_KINDS;
 use jangada_invariants::Property;
 use jangada_museum::Bug;
 use jangada_raft::ServerId;

@@ -1,11 +1,11 @@
 //! Every statement has a canonical text, which parses back to the same value and is what saved
-//! scenarios consist of. This module writes it, except for orders, which `jangada-actors` formats.
+//! scenarios consist of. This module writes it, except for orders, which `jangada-engine` formats.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use jangada_actors::Consistency;
-use jangada_actors::internal::text::{numbers, write_order};
+use jangada_engine::Consistency;
+use jangada_engine::internal::text::{numbers, write_order};
 use jangada_files::internal::is_control;
 use jangada_text::is_blank;
 

@@ -1,7 +1,7 @@
 //! An `expect` statement asserts something about the cluster or about the outcome of a command.
 //! This module has the keywords that may follow `expect`, and their parsers.
 
-use jangada_actors::Servers;
+use jangada_engine::Servers;
 use jangada_invariants::Property;
 use jangada_raft::{Index, Position, Term};
 

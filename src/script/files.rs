@@ -6,7 +6,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use jangada_files::MAX_BATCH;
 use jangada_raft::Index;
 

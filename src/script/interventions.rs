@@ -3,7 +3,7 @@
 
 use std::num::NonZeroU64;
 
-use jangada_actors::internal::{
+use jangada_engine::internal::{
     Intervention, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate, TimerAction,
 };
 use jangada_museum::Bug;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use jangada_actors::internal::LinkSet;
-use jangada_actors::{Order, Servers};
+use jangada_engine::internal::LinkSet;
+use jangada_engine::{Order, Servers};
 use jangada_raft::ServerId;
 use jangada_storage::DiskFault;
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::Servers;
+use jangada_engine::Servers;
 
 use super::cursor::{Cursor, Result, Token};
 use super::error::quoted;

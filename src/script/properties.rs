@@ -158,7 +158,7 @@ fn argument(word: &str) -> BoxedStrategy<String> {
         "SIGN" => select(Bound::SIGNS.to_vec()).prop_map(str::to_owned).boxed(),
         "ENTRY" => vec(argument("NUMBER"), 2).prop_map(|numbers| numbers.join("@")).boxed(),
         "KIND" => {
-            select(jangada_actors::internal::MESSAGE_KINDS.to_vec()).prop_map(str::to_owned).boxed()
+            select(jangada_engine::internal::MESSAGE_KINDS.to_vec()).prop_map(str::to_owned).boxed()
         }
         "CHANCE" => (0.0..=1.0_f64).prop_map(|chance| chance.to_string()).boxed(),
         "RATE" => (0.01..=100.0_f64).prop_map(|rate| rate.to_string()).boxed(),

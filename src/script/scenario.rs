@@ -4,7 +4,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::rc::Rc;
 
-use jangada_actors::SandboxOptions;
+use jangada_engine::SandboxOptions;
 use jangada_files::FileStore;
 use jangada_raft::ServerId;
 use jangada_storage::DiskKind;

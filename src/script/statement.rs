@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use jangada_actors::internal::Intervention;
-use jangada_actors::{Consistency, Order, Servers};
+use jangada_engine::internal::Intervention;
+use jangada_engine::{Consistency, Order, Servers};
 use jangada_files::FeatureLevel;
 use jangada_invariants::Property;
 use jangada_raft::{Index, Position, ServerId};

@@ -1,7 +1,7 @@
 //! These tests use the language as a person does: they type lines, make mistakes, and ask for help
 //! and completions.
 
-use jangada_actors::{Order, Servers};
+use jangada_engine::{Order, Servers};
 use jangada_raft::ServerId;
 use uuid::Uuid;
 

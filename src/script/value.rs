@@ -1,5 +1,5 @@
 //! These functions parse the values that many statements share: durations, probabilities, counts
-//! and servers. `jangada-actors` has the code that formats them.
+//! and servers. `jangada-engine` has the code that formats them.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use super::error::quoted;
 use super::remark::{self, Remark};
 use super::statement::{OneServer, Role};
 
-pub use jangada_actors::internal::text::{NORMAL, Percent, SLOW, Time};
-use jangada_actors::{Consistency, Servers};
+pub use jangada_engine::internal::text::{NORMAL, Percent, SLOW, Time};
+use jangada_engine::{Consistency, Servers};
 use jangada_raft::internal::MAX_MEMBERS;
 use jangada_raft::{Index, ServerId};
 use jangada_storage::DiskKind;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::time::Duration;
 
-use jangada_actors::{ClusterStatus, TraceEvent, TraceKind};
+use jangada_engine::{ClusterStatus, TraceEvent, TraceKind};
 use jangada_invariants::internal::{EntryDigest, Fact};
 use jangada_raft::{Index, Message, RoleKind, ServerId, Term, Time};
 

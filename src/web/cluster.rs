@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix_rt::{System, SystemRunner};
-use jangada_actors::{Clock, ClusterStatus, Condition, Consistency};
 use jangada_client::{Client, Endpoint, Options, ReadOptions, Status};
 use jangada_console::internal::{Transcript, server_status};
+use jangada_engine::{Clock, ClusterStatus, Condition, Consistency};
 use jangada_lab::run::{Screen, Table};
 use jangada_raft::{Index, ServerId, Time};
 use jangada_script::internal::{AnyInquiry, AnyQuestion, Statement, Variables};
@@ -144,7 +144,7 @@ impl ClusterEngine {
     /// Returns the connections between servers that answer, with half of their round trips.
     fn links(&self) -> Vec<Link> {
         let is_up = |id: u64| {
-            self.status.server(ServerId(id)).is_some_and(jangada_actors::ServerStatus::is_up)
+            self.status.server(ServerId(id)).is_some_and(jangada_engine::ServerStatus::is_up)
         };
         let statuses = self.servers.values().flatten().map(|(_, status)| status);
         let mut links = Vec::new();

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use jangada_actors::{ClusterStatus, Condition, LogLine, Membership, ServerStatus};
+use jangada_engine::{ClusterStatus, Condition, LogLine, Membership, ServerStatus};
 use jangada_raft::{Index, PeerStatus, RoleKind, ServerId};
 use jangada_script::internal::{AnyInquiry, AnyQuestion, NORMAL, SLOW, Time};
 use jangada_storage::DiskSpeed;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use jangada_actors::{ServerStatus, TraceEvent, TraceKind};
+use jangada_engine::{ServerStatus, TraceEvent, TraceKind};
 use jangada_raft::{
     AppendOutcome, Index, Message, RoleChangeReason, RoleKind, ServerId, Term, Time, VoteRefusal,
 };

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use jangada_actors::{Order, Servers};
+use jangada_engine::{Order, Servers};
 use jangada_raft::{Configuration, Index, ServerId, Term, Time};
 
 use super::run_log::{Event, RunLog};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::TraceEvent;
+use jangada_engine::TraceEvent;
 use jangada_raft::{Time, Timing};
 use jangada_script::internal::{AnyInquiry, AnyQuestion};
 

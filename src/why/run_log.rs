@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use jangada_actors::internal::Intervention;
-use jangada_actors::{Order, Servers, TraceEvent, TraceKind};
+use jangada_engine::internal::Intervention;
+use jangada_engine::{Order, Servers, TraceEvent, TraceKind};
 use jangada_invariants::internal::Fact;
 use jangada_raft::{
     Configuration, HandoverReason, Index, Message, Node, Position, RoleChangeReason, RoleKind,

@@ -1,8 +1,8 @@
 //! A suspect is a step of a run that gave orders, and so may have caused a symptom. This module
 //! finds the suspects, and tells which of them could do harm and how long each was in force.
 
-use jangada_actors::internal::{Intervention, MessageAction, MessageChoice, TimerAction};
-use jangada_actors::{Order, Servers};
+use jangada_engine::internal::{Intervention, MessageAction, MessageChoice, TimerAction};
+use jangada_engine::{Order, Servers};
 use jangada_raft::Time;
 use jangada_storage::DiskFault;
 

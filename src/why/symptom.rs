@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::{ClusterStatus, ServerStatus};
+use jangada_engine::{ClusterStatus, ServerStatus};
 use jangada_raft::{
     Index, Message, Position, RoleChangeReason, RoleKind, ServerId, Term, Time, Timing, VoteRefusal,
 };

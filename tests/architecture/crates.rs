@@ -47,17 +47,15 @@ fn only_crates_with_virtual_time_turn_on_the_test_clock_of_tokio() {
     let has_test_clock = |name| {
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["tree", "--locked", "--edges", "normal", "--format", "{p} {f}", "-p", name]);
+        cargo.arg("--no-default-features");
         let output =
             cargo.current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("cargo runs tests");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).contains("test-util")
     };
-    let with = ["jangada", "jangada-actors", "jangada-machine", "jangada-lab"];
-    assert_eq!(with.map(has_test_clock), [true; 4]);
-    assert_eq!(
-        ["jangada-node", "jangada-client", "jangada-daemon"].map(has_test_clock),
-        [false; 3]
-    );
+    assert_eq!(["jangada", "jangada-actors", "jangada-lab"].map(has_test_clock), [true; 3]);
+    let without = ["jangada-engine", "jangada-node", "jangada-client", "jangada-daemon"];
+    assert_eq!(without.map(has_test_clock), [false; 4]);
 }
 
 #[test]

@@ -21,9 +21,9 @@ const FORBIDDEN_WORDS: &[(&str, &[&str])] = &[
     ("invariants", PURE),
     ("invariants/blackbox", &["std::net", "std::thread"]),
     ("invariants/blackbox/writer", &["std::net"]),
-    ("actors/server", FILE_STORE),
-    ("actors/state_machine", FILE_STORE),
-    ("actors/supervisor", FILE_STORE),
+    ("engine/server", FILE_STORE),
+    ("engine/state_machine", FILE_STORE),
+    ("engine/supervisor", FILE_STORE),
     ("host", OUTSIDE_WORLD),
     ("host/environment/system", &[]),
     ("daemon", OUTSIDE_WORLD),
@@ -41,7 +41,7 @@ const FORBIDDEN_WORDS: &[(&str, &[&str])] = &[
     ("lab/sim", &["actix"]),
 ];
 
-/// The three actors carry any state machine, and reach the file store only through `actors/seam`.
+/// The three actors carry any state machine, and reach the file store only through `engine/seam`.
 const FILE_STORE: &[&str] = &[
     "jangada_files",
     "::files",
@@ -106,8 +106,8 @@ const MAX_FILE_LINES: usize = 1000;
 const MAY_SWITCH_BUGS: [&str; 4] = [
     "museum/run",
     "museum/internal",
-    "actors/sandbox/virtual_time",
-    "actors/supervisor/interventions",
+    "engine/sandbox/virtual_time",
+    "engine/supervisor/interventions",
 ];
 
 #[test]
@@ -126,11 +126,11 @@ fn rules_detect_violations() {
     assert_eq!(faults("raft", "if is_on(Bug::A) && late {\n}"), 0);
     assert_eq!(faults("raft", "if late && !is_on(Bug::A) {\n}"), 1);
     assert_eq!(faults("raft", "let index = if is_on(Bug::A) { 0 } else { last };"), 1);
-    assert_eq!(faults("actors/server/calls", "use jangada_files::internal::renews;"), 1);
-    assert_eq!(faults("actors/supervisor/mod", "use super::files::Client;"), 1);
-    assert_eq!(faults("actors/state_machine/actor/mod", "use crate::files::Client;"), 1);
-    assert_eq!(faults("actors/state_machine/actor/mod", "machine.file_store();"), 1);
-    assert_eq!(faults("actors/files/upkeep", "use jangada_files::internal::renews;"), 0);
+    assert_eq!(faults("engine/server/calls", "use jangada_files::internal::renews;"), 1);
+    assert_eq!(faults("engine/supervisor/mod", "use super::files::Client;"), 1);
+    assert_eq!(faults("engine/state_machine/actor/mod", "use crate::files::Client;"), 1);
+    assert_eq!(faults("engine/state_machine/actor/mod", "machine.file_store();"), 1);
+    assert_eq!(faults("engine/files/upkeep", "use jangada_files::internal::renews;"), 0);
     assert_eq!(faults("storage/log", "use std::fs;"), 1);
     assert_eq!(faults("storage/directory/folder", "use std::fs;"), 0);
     assert_eq!(faults("files", "#[expect(dead_code)]\nfn f() {}"), 1);
@@ -141,7 +141,7 @@ fn rules_detect_violations() {
     assert_eq!(faults("files", &"\n".repeat(MAX_FILE_LINES + 1)), 1);
 }
 
-/// The root of `actors` re-exports these names from its `files/`, which would hide where they are from.
+/// The root of `engine` re-exports these names from its `files/`, which would hide where they are from.
 #[test]
 fn the_actors_use_no_re_export_of_the_file_store() {
     let sources = sources();
@@ -157,7 +157,7 @@ fn the_actors_use_no_re_export_of_the_file_store() {
             .collect()
     };
     let roots = sources.iter().filter(|it| {
-        ["actors/lib", "actors/internal"].iter().any(|root| it.path == Path::new(root))
+        ["engine/lib", "engine/internal"].iter().any(|root| it.path == Path::new(root))
     });
     let names: BTreeSet<_> = roots.flat_map(|it| after(&it.text, "files::")).collect();
     assert!(names.contains("Staged"));

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::{env, thread};
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use jangada_files::Capacity;
 use tar::{EntryType, Header};
 use tempfile::SpooledTempFile;

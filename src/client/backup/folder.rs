@@ -9,7 +9,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use tempfile::NamedTempFile;
 use tokio::task::yield_now;
 

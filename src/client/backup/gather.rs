@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use serde::Deserialize;
 use tokio::sync::Notify;
 use tokio::time::sleep;

@@ -1,7 +1,7 @@
 //! Records what a backup does not save: locks, unfinished uploads, access keys and changed limits.
 //! A restore reports these, so that the operator can set them up again.
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use jangada_files::{Capacity, Limits};
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::{fs, iter, thread};
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use tokio::sync::{mpsc, oneshot};
 
 use super::folder::{UNFINISHED_MANIFEST, open_manifest};

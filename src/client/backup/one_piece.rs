@@ -5,7 +5,7 @@
 //! the file tells how many of these three writes were made, and the mark in its uuid tells that a
 //! restore has made the first. So the next restore can go on after any of them.
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use jangada_files::Attributes;
 
 use super::BackupEntry;

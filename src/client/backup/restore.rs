@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use jangada_files::{Attributes, FeatureLevel, FileName};
 use serde::Serialize;
 use tokio::sync::Mutex as AsyncMutex;

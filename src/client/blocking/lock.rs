@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use jangada_actors::Loss;
-use jangada_actors::internal::Background;
+use jangada_engine::Loss;
+use jangada_engine::internal::Background;
 use jangada_files::LockToken;
 use tokio::time::{timeout, timeout_at};
 

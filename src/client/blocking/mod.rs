@@ -28,8 +28,8 @@ mod streams;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::Consistency;
-use jangada_actors::internal::Background;
+use jangada_engine::Consistency;
+use jangada_engine::internal::Background;
 use jangada_files::{Attributes, LockToken};
 
 pub use lock::Lock;

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Read};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use jangada_actors::internal::Background;
+use jangada_engine::internal::Background;
 use tokio::time::timeout;
 
 use crate::{Change, Error};

@@ -8,11 +8,11 @@ use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::{
+use jangada_client::{Endpoint, Member, Membership, Status};
+use jangada_engine::{
     Client, ClientError, Clock, Connection, Consistency, EventKind, NotDone, Order, OrderError,
     Recorder, Servers,
 };
-use jangada_client::{Endpoint, Member, Membership, Status};
 use jangada_files::Query;
 use jangada_net::{PeersConfig, Role, Security};
 use jangada_raft::{Index, ServerId};

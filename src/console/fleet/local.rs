@@ -7,11 +7,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use jangada_actors::{
+use jangada_daemon::BootstrapError;
+use jangada_engine::{
     Client, ClusterStatus, Condition, EventKind, LogLine, Meant, Order, OrderError, Recorder,
     Servers,
 };
-use jangada_daemon::BootstrapError;
 use jangada_lab::run::Cluster;
 use jangada_net::Security;
 use jangada_raft::{Index, ServerId, Term, Timing};
@@ -61,7 +61,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl LocalCluster {
-    /// Creates the servers and starts them. Call it inside [`run`](jangada_actors::run).
+    /// Creates the servers and starts them. Call it inside [`run`](jangada_engine::run).
     ///
     /// # Errors
     /// If the directory exists already, or a server does not start.

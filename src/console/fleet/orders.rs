@@ -2,8 +2,8 @@
 //! numbers, since the servers may disagree about them, and changes of members or leadership are
 //! sent to the leader.
 
-use jangada_actors::{Order, OrderError, Servers};
 use jangada_client::{ChangeMembers, NewMember, Priority};
+use jangada_engine::{Order, OrderError, Servers};
 use jangada_raft::ServerId;
 
 use super::connections::{Connections, process_error};

@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use jangada_actors::Condition;
+use jangada_engine::Condition;
 use jangada_raft::ServerId;
 use rustix::process::Signal;
 

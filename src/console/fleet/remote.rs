@@ -4,10 +4,10 @@
 use std::cell::RefCell;
 use std::path::PathBuf;
 
-use jangada_actors::{
+use jangada_client::{Endpoint, Member};
+use jangada_engine::{
     Client, ClusterStatus, Condition, LogLine, Meant, Order, OrderError, Recorder, Servers,
 };
-use jangada_client::{Endpoint, Member};
 use jangada_lab::run::Cluster;
 use jangada_net::tls::{Tls, TlsFiles};
 use jangada_net::{Role, Security};
@@ -47,7 +47,7 @@ pub struct RemoteCluster {
 
 impl RemoteCluster {
     /// Connects to a cluster, and learns the addresses of its members. Call it inside
-    /// [`run`](jangada_actors::run).
+    /// [`run`](jangada_engine::run).
     ///
     /// # Errors
     /// If no server answers, or its native port cannot be used.

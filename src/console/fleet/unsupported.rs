@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use jangada_actors::Order;
+use jangada_engine::Order;
 use jangada_lab::internal::ONLY_IN_A_SANDBOX;
 use jangada_lab::run::read_scenario;
 use jangada_script::Scenario;

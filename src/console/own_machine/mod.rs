@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use std::rc::Rc;
 
 use clap::Parser;
-use jangada_actors::{ClockKind, Sandbox};
+use jangada_engine::{ClockKind, Sandbox};
 use jangada_files::escape_control;
 use jangada_lab::Simulation;
 use jangada_lab::internal::read_scenario_for;
@@ -130,7 +130,7 @@ fn main(arguments: &Arguments, machine: &Blueprint) -> ExitCode {
             return ExitCode::from(EXIT_PARSE_ERROR);
         }
     };
-    let ran = jangada_actors::run(ClockKind::Virtual, run(arguments, &scenario, path, machine));
+    let ran = jangada_engine::run(ClockKind::Virtual, run(arguments, &scenario, path, machine));
     match ran.flatten() {
         Ok((end, _)) if arguments.open => {
             let timeline = Timeline::new(&scenario, path).with_machine(machine.clone());

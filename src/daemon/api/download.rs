@@ -10,8 +10,8 @@ use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, VARY};
 use actix_web::rt::task::JoinHandle;
 use bytes::Bytes;
-use jangada_actors::{Client, ClientResponse};
 use jangada_client::internal::api::blocks::{BLOCK_BYTES, Blocks};
+use jangada_engine::{Client, ClientResponse};
 use jangada_files::{Answer, CHUNK_BYTES, Query};
 use jangada_host::internal::{InFlight, MemoryPermits, PAGE_BYTES};
 use uuid::Uuid;
@@ -220,8 +220,8 @@ mod tests {
     use bytes::Bytes;
 
     use crate::api::testing;
-    use jangada_actors::{ClockKind, Sandbox, SandboxOptions, run};
     use jangada_client::internal::api::blocks::MEDIA_TYPE;
+    use jangada_engine::{ClockKind, Sandbox, SandboxOptions, run};
     use jangada_files::{FileName, FileStore, HistoryLimits};
 
     /// A busy cluster discards old versions of a file within seconds.

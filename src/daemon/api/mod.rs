@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
-use jangada_actors::{Client, Consistency};
+use jangada_engine::{Client, Consistency};
 use jangada_files::FeatureLevel;
 use jangada_host::internal::{AuthContext, Call, LocalFuture, Problem, Responder, Shared, Worker};
 use watch::feed::Feed;
@@ -108,7 +108,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use jangada_actors::{ClockKind, Order, Servers, run};
+    use jangada_engine::{ClockKind, Order, Servers, run};
 
     /// They need hardly any memory, so one client can have thousands.
     #[test]

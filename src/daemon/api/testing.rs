@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use jangada_actors::{Client, Sandbox, SandboxOptions};
+use jangada_engine::{Client, Sandbox, SandboxOptions};
 use jangada_files::FeatureLevel;
 use jangada_host::internal::{Limits, Worker};
 

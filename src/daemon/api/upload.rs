@@ -4,7 +4,7 @@
 use std::io;
 
 use bytes::Bytes;
-use jangada_actors::Source;
+use jangada_engine::Source;
 use jangada_files::CHUNK_BYTES;
 use jangada_host::internal::{Body, Problem};
 

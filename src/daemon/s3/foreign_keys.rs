@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::{Consistency, ReplicaHandle};
+use jangada_engine::{Consistency, ReplicaHandle};
 
 use super::S3Port;
 

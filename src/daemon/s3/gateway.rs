@@ -15,7 +15,7 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use futures_core::Stream;
-use jangada_actors::{Client, Consistency};
+use jangada_engine::{Client, Consistency};
 use jangada_host::internal::{
     Body, Code, HeadBody, InFlight, LocalFuture, Problem, RawResponse, RefusalFormat,
     RequestTracker, Responder, without_body,

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use jangada_actors::ReplicaHandle;
 use jangada_client::internal::api::Status;
+use jangada_engine::ReplicaHandle;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 

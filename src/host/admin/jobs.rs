@@ -1,7 +1,7 @@
 //! A [`Replica`] cannot leave the server's thread, but some HTTP requests need it. The workers
 //! therefore send functions to that thread, and wait for their results.
 
-use jangada_actors::Replica;
+use jangada_engine::Replica;
 use tokio::sync::{mpsc, oneshot};
 
 /// A function that runs on the server's thread.

@@ -9,11 +9,11 @@ pub(crate) mod why;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_actors::{
-    ClusterView, Observation, Order, OrderError, Replica, ReplicaHandle, TraceEvent,
-};
 use jangada_client::internal::api::{
     ChangeMembers, ClusterLevel, Member, Membership, Progress, Status,
+};
+use jangada_engine::{
+    ClusterView, Observation, Order, OrderError, Replica, ReplicaHandle, TraceEvent,
 };
 use jangada_net::Peers;
 use jangada_raft::{
@@ -391,7 +391,7 @@ fn faults(line: &str) -> Result<Vec<Order>, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use jangada_actors::{ClockKind, ReplicaOptions, run};
+    use jangada_engine::{ClockKind, ReplicaOptions, run};
     use jangada_net::{PeersConfig, Role, Security};
     use jangada_raft::{Configuration, PersistentState};
     use jangada_storage::{Identity, MemoryDisk};

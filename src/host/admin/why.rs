@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use jangada_actors::{Event, EventKind, Replica, ReplicaHandle, TraceEvent};
+use jangada_engine::{Event, EventKind, Replica, ReplicaHandle, TraceEvent};
 use jangada_raft::{Index, Status, Time};
 use jangada_script::internal::{AnyInquiry, AnyQuestion};
 use jangada_why::internal::explain_events;
@@ -111,7 +111,7 @@ pub(crate) fn initial_members(raft: &Status) -> TraceEvent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use jangada_actors::ServerStatus;
+    use jangada_engine::ServerStatus;
     use jangada_raft::RoleKind;
 
     #[test]

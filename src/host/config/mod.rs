@@ -18,7 +18,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use jangada_actors::SnapshotPolicy;
+use jangada_engine::SnapshotPolicy;
 use jangada_net::Role;
 use jangada_net::tls::{IdentityFiles, TlsFiles};
 use jangada_raft::{ServerId, Timing};

@@ -9,8 +9,8 @@
 
 use std::sync::Arc;
 
-use jangada_actors::{EventKind, Observation, Replica, ReplicaHandle};
 use jangada_client::internal::api::{ClusterLevel, MemberLevel};
+use jangada_engine::{EventKind, Observation, Replica, ReplicaHandle};
 use jangada_files::FeatureLevel;
 use jangada_files::internal::raise_level;
 use jangada_net::Peers;

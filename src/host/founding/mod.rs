@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use jangada_actors::ReplicaHandle;
+use jangada_engine::ReplicaHandle;
 use jangada_net::internal::{Founding, FoundingError, lock};
 use jangada_net::{Attachment, Delivery, Peers};
 use jangada_raft::{

@@ -5,10 +5,10 @@
 use std::pin::Pin;
 
 use bytes::Bytes;
-use jangada_actors::{Consistency, ReplicaHandle};
 use jangada_client::internal::api::{
     ChangeMembers, ClusterLevel, MachineVersions, Restored, Status,
 };
+use jangada_engine::{Consistency, ReplicaHandle};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;

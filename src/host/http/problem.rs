@@ -12,7 +12,7 @@ use actix_web::http::header::{
     WWW_AUTHENTICATE,
 };
 use bytes::Bytes;
-use jangada_actors::{ClientError, NotDone};
+use jangada_engine::{ClientError, NotDone};
 use jangada_raft::Refusal;
 use serde::{Deserialize, Serialize};
 

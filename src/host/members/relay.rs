@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::{OrderError, ReplicaHandle};
+use jangada_engine::{OrderError, ReplicaHandle};
 use jangada_net::{CallError, Caller, Delivery, Peers, Request, Response, Role};
 use jangada_raft::{ChangeRefusal, ChangeRequest, Configuration, HandoverRefusal, Index, ServerId};
 use serde::{Deserialize, Serialize};

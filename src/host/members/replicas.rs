@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use jangada_actors::ReplicaHandle;
+use jangada_engine::ReplicaHandle;
 use jangada_net::Peers;
 use jangada_raft::{Change, ChangeRequest, Configuration, ServerId};
 

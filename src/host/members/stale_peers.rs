@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use jangada_actors::ReplicaHandle;
+use jangada_engine::ReplicaHandle;
 use jangada_net::Peers;
 use jangada_raft::ServerId;
 use tokio::time::Instant;

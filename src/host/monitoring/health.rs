@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use jangada_actors::{Observation, ReplicaHandle};
+use jangada_engine::{Observation, ReplicaHandle};
 use jangada_net::Peers;
 use jangada_net::internal::lock;
 use jangada_raft::{Configuration, ServerId, Status};

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use env_logger::Logger;
 use env_logger::fmt::Formatter;
-use jangada_actors::{Event, EventKind, Recorder};
+use jangada_engine::{Event, EventKind, Recorder};
 use jangada_net::internal::lock;
 use jangada_raft::{RoleKind, Term};
 use log::kv::{self, Key, Value, VisitSource};

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use jangada_actors::{EventKind, MetricsSink, Recorder};
+use jangada_engine::{EventKind, MetricsSink, Recorder};
 use jangada_files::Capacity;
 use jangada_invariants::blackbox::RecordingMetrics;
 use jangada_net::internal::NEWEST_LEVEL;
@@ -173,7 +173,7 @@ pub(crate) struct StateCollector {
     pub(crate) valid_until: Box<dyn Fn() -> Option<i64> + Send + Sync>,
 }
 
-jangada_actors::impl_debug!(StateCollector);
+jangada_engine::impl_debug!(StateCollector);
 
 impl Collector for StateCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {

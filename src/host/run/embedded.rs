@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread::{Builder, JoinHandle};
 
-use jangada_actors::EventKind;
+use jangada_engine::EventKind;
 use jangada_invariants::internal::panic_message;
 use jangada_raft::{RoleKind, ServerId, Term};
 use tokio::sync::oneshot;

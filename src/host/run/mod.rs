@@ -7,7 +7,7 @@ pub(crate) mod foreground;
 mod signals;
 mod system;
 
-use jangada_actors::{ClockKind, run};
+use jangada_engine::{ClockKind, run};
 
 use crate::error::{ServerError, unexpected_end};
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use addresses::to_listen_at;
 use credentials::Credentials;
-use jangada_actors::Replica;
+use jangada_engine::Replica;
 use jangada_net::{BoxFuture, Peers};
 use listeners::{advertised_http, listen_error, listen_for_http, peers_config, start_http};
 use prometheus_client::metrics::gauge::Gauge;

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::rc::Rc;
 
-use jangada_actors::internal::claim_disk;
-use jangada_actors::{EventKind, Recorder, Replica, ReplicaOptions};
+use jangada_engine::internal::claim_disk;
+use jangada_engine::{EventKind, Recorder, Replica, ReplicaOptions};
 use jangada_invariants::blackbox::{self, BlackBox};
 use jangada_raft::{Limits, MachineName, Options};
 use jangada_storage::{DataDirError, ExpectedIdentity};

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use actix_service::{Service, ServiceFactory};
-use jangada_actors::{ClockKind, run};
 use jangada_client::internal::HttpConnection;
+use jangada_engine::{ClockKind, run};
 use jangada_files::{Attributes, FileStore, Timestamp};
 use jangada_invariants::blackbox::BlackBox;
 use jangada_net::internal::{NEWEST_LEVEL, lock};
@@ -111,7 +111,7 @@ struct Fake {
     calls: Arc<Mutex<Vec<String>>>,
 }
 
-jangada_actors::impl_debug!(Fake);
+jangada_engine::impl_debug!(Fake);
 
 impl Fake {
     /// Sends a request over a connection in memory, and returns the response.

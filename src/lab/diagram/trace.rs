@@ -3,7 +3,7 @@
 
 use std::io::{self, BufRead};
 
-use jangada_actors::{ParseTraceError, TraceEvent, TraceKind};
+use jangada_engine::{ParseTraceError, TraceEvent, TraceKind};
 use jangada_raft::{AppendOutcome, Index, Message as Raft, RoleKind, ServerId, Term, Time};
 use jangada_text::{Limits, Lines, trim, words};
 

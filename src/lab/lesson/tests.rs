@@ -195,7 +195,7 @@ fn check_goes_to_the_moment_at_which_the_goal_holds() {
     for _ in 0..2 {
         let answer = student.types("check").unwrap();
         let status = student.debugger.present().status().unwrap();
-        assert!(status.servers.iter().any(jangada_actors::ServerStatus::leads), "{answer}");
+        assert!(status.servers.iter().any(jangada_engine::ServerStatus::leads), "{answer}");
         assert!(answer.contains(&format!("holds at {} s", status.at)), "{answer}");
         student.debugger.goto(crashed + std::time::Duration::from_millis(5)).unwrap();
         student.types("crash 2,3,4").unwrap();

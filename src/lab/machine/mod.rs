@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::Recorder;
+use jangada_engine::Recorder;
 use jangada_machine::internal::Blueprint;
 use jangada_machine::internal::wire::{self, Item, Items, Message};
 use jangada_raft::{Index, Payload, ServerId};

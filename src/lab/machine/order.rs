@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use jangada_machine::internal::Blueprint;
 use jangada_raft::Index;
 

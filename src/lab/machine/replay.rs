@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use jangada_actors::StateMachine;
+use jangada_engine::StateMachine;
 use jangada_invariants::internal::panic_message;
 use jangada_machine::internal::Blueprint;
 use jangada_machine::internal::wire::{self, Items, Message, Outcome};

@@ -1,7 +1,7 @@
 //! These tests give the checker histories that no correct cluster can produce, and similar ones
 //! that it must accept.
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use jangada_machine::Machine;
 use jangada_machine::internal::specimen::{self, Input};
 use jangada_machine::internal::wire;

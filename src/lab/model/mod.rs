@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_actors::{ClientError, ClientResponse};
+use jangada_engine::{ClientError, ClientResponse};
 use jangada_files::internal::{LoggedRequest, expiry_of, request_of};
 use jangada_files::{
     Answer, Command, FeatureLevel, FileStore, IdempotencyKey, KEY_WINDOW, Request, Timestamp,

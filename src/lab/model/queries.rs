@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use jangada_actors::{ClientError, ClientResponse};
+use jangada_engine::{ClientError, ClientResponse};
 use jangada_files::{Answer, Change, Query, Refusal, Selection, Span, VersionInfo};
 use uuid::Uuid;
 

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use jangada_actors::{ClientError, ClientResponse};
+use jangada_engine::{ClientError, ClientResponse};
 use jangada_files::{
     Answer, Attributes, Capacity, FileDetails, FileInfo, Multipart, MultipartInfo, PartInfo,
     PartLabel, Refusal, Reply, Timestamp,

@@ -1,7 +1,7 @@
 //! These tests run the model beside a real store, and check that it notices when the store or a
 //! client deviates.
 
-use jangada_actors::NotDone;
+use jangada_engine::NotDone;
 use jangada_files::{Query, Refusal, open_session};
 use jangada_raft::Index;
 use uuid::Uuid;

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use jangada_actors::{TraceEvent, TraceKind};
+use jangada_engine::{TraceEvent, TraceKind};
 use jangada_script::Scenario;
 use jangada_script::internal::{Setting, Statement, Variables};
 

@@ -11,8 +11,8 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use jangada_actors::internal::VirtualTime;
-use jangada_actors::{Clock, ClockKind, ClusterStatus, Event, Sandbox};
+use jangada_engine::internal::VirtualTime;
+use jangada_engine::{Clock, ClockKind, ClusterStatus, Event, Sandbox};
 use jangada_raft::Time;
 use jangada_script::internal::Statement;
 use tokio::sync::oneshot;

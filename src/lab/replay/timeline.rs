@@ -8,7 +8,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::SandboxOptions;
+use jangada_engine::SandboxOptions;
 use jangada_machine::internal::Blueprint;
 use jangada_raft::Time;
 use jangada_script::Scenario;

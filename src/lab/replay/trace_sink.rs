@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
 use std::rc::Rc;
 
-use jangada_actors::{TraceEvent, TraceKind};
+use jangada_engine::{TraceEvent, TraceKind};
 use jangada_raft::Message;
 use jangada_why::internal::TraceItem;
 

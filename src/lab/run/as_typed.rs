@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::internal::VirtualTime;
+use jangada_engine::internal::VirtualTime;
 use jangada_script::internal::Statement;
 
 use super::{Cluster, Runner};

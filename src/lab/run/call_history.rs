@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_actors::ClientError;
+use jangada_engine::ClientError;
 use jangada_files::Refusal;
 use jangada_invariants::internal::{LockAnswer, LockCall, LockOperation, LockOutcome};
 use jangada_invariants::{

@@ -4,7 +4,7 @@
 //! A cluster is a [`Sandbox`] in virtual time, one in real time, or servers that are separate
 //! processes. The same scenario has the same verdict on each.
 
-use jangada_actors::{
+use jangada_engine::{
     Client, Clock, ClusterStatus, LogLine, Meant, Order, OrderError, Recorder, Sandbox, Servers,
 };
 use jangada_raft::{Index, ServerId};

@@ -4,7 +4,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
 
-use jangada_actors::{ClientError, Event, OrderError};
+use jangada_engine::{ClientError, Event, OrderError};
 use jangada_invariants::{Undecided, Violation};
 use jangada_script::{LineError, ScenarioError};
 use jangada_text::twins;

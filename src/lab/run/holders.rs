@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
 
-use jangada_actors::internal::{LockRequest, Tenure};
-use jangada_actors::{Client, ClientError, Loss};
+use jangada_engine::internal::{LockRequest, Tenure};
+use jangada_engine::{Client, ClientError, Loss};
 use jangada_files::{LockInfo, LockToken, Refusal};
 use jangada_raft::Time;
 use jangada_script::internal::{Claim, Manner, MaybeQuoted, Take};

@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use jangada_actors::{ClockKind, Source};
+use jangada_engine::{ClockKind, Source};
 use jangada_files::{ByteSize, CHUNK_BYTES, Limits};
 use tempfile::NamedTempFile;
 use tokio::sync::mpsc;

@@ -1,8 +1,8 @@
 //! This module executes interventions, which are the orders that only a sandbox can carry out. It
 //! also shows the messages in flight.
 
-use jangada_actors::internal::{Intervention, MessageAction, MessageChoice};
-use jangada_actors::{InFlight, OrderError, Sandbox, Servers};
+use jangada_engine::internal::{Intervention, MessageAction, MessageChoice};
+use jangada_engine::{InFlight, OrderError, Sandbox, Servers};
 use jangada_script::internal::{Statement, pluralize};
 
 use super::{Cluster, Failure, Runner};

@@ -19,7 +19,7 @@ const MAX_FAILURES: usize = 10;
 /// Checks that this thread can run commands in the background.
 pub(super) fn check_local_set() -> Result<(), Failure> {
     let advice = "only a runner inside `actors::run` or a `LocalSet` can work in the background";
-    if jangada_actors::internal::has_local_set() {
+    if jangada_engine::internal::has_local_set() {
         Ok(())
     } else {
         Err(Failure::Other(advice.to_owned()))

@@ -1,7 +1,7 @@
 //! The statement `level` raises the feature level of the file store. In a sandbox, that stands for
 //! an upgrade of the servers.
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use jangada_files::{Answer, FeatureLevel, Query};
 
 use super::{Cluster, Failure, Runner};

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::{Consistency, Sandbox, Servers};
+use jangada_engine::{Consistency, Sandbox, Servers};
 use jangada_machine::internal::{Blueprint, SessionClient, wire};
 use jangada_raft::{Index, ServerId, Time};
 use jangada_script::internal::{FileCommand, Json, Part, Program, Schema, Statement};

@@ -69,7 +69,7 @@ use self::machine::OwnMachine;
 use self::record::{CommandOutcome, Recording};
 use self::references::for_each_reference;
 use self::shown_calls::ShownCalls;
-use jangada_actors::{
+use jangada_engine::{
     Client, ClockKind, Consistency, Event, EventKind, Membership, Order, OrderError, Sandbox,
     ServerStatus, Servers,
 };
@@ -134,7 +134,7 @@ const SHOWN_EVENTS: usize = 20;
 const SHOWN_ENTRIES: u64 = 50;
 
 impl<C: Cluster> Runner<C> {
-    /// Creates a runner on this cluster. `clock_kind` is what [`run`](jangada_actors::run) was
+    /// Creates a runner on this cluster. `clock_kind` is what [`run`](jangada_engine::run) was
     /// given.
     pub fn new(cluster: C, screen: Rc<dyn Screen>, clock_kind: ClockKind) -> Self {
         let servers = cluster.resolve(&Servers::All).map_or(0, |servers| servers.len());

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::Order;
+use jangada_engine::Order;
 use jangada_raft::{ServerId, Time};
 use jangada_script::Scenario;
 use jangada_script::internal::{

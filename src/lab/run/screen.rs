@@ -1,7 +1,7 @@
 //! The runner prints nothing itself. It hands its results to a [`Screen`], which may be a terminal,
 //! the web page or a test.
 
-use jangada_actors::{ClusterStatus, Event, LogLine, ServerStatus};
+use jangada_engine::{ClusterStatus, Event, LogLine, ServerStatus};
 use jangada_files::FileInfo;
 use jangada_raft::Index;
 use jangada_script::Step;

@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-use jangada_actors::Clock;
+use jangada_engine::Clock;
 use jangada_raft::{ServerId, Time};
 use jangada_script::internal::FileCommand;
 

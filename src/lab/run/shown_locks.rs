@@ -1,7 +1,7 @@
 //! This module executes the statement `locks` and the expectations about locks. They distinguish
 //! who holds a lock in the cluster from what each holder believes.
 
-use jangada_actors::Holder;
+use jangada_engine::Holder;
 use jangada_script::internal::{Claim, MaybeQuoted, Time, pluralize};
 
 use super::Failure;

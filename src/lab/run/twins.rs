@@ -1,7 +1,7 @@
 //! Two file names are twins if they look the same but differ in their Unicode form. This module
 //! warns when a command creates a twin, and points to the twin of a name that is not found.
 
-use jangada_actors::{ClientError, Consistency};
+use jangada_engine::{ClientError, Consistency};
 use jangada_files::{Answer, Query, Refusal};
 use jangada_text::twins;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::{ClientError, ClockKind};
+use jangada_engine::{ClientError, ClockKind};
 use jangada_files::{Answer, ByteSize, Change, ChangeKind, MAX_PAGE, Query};
 use jangada_script::internal::WatchFiles;
 

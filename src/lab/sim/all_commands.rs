@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::{Consistency, Order, Servers};
+use jangada_engine::{Consistency, Order, Servers};
 use jangada_files::{FeatureLevel, MULTIPART_LIFETIME};
 use jangada_script::internal::{Clients, MAX_DURATION, Statement, Workload};
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::{Consistency, Order, Servers};
+use jangada_engine::{Consistency, Order, Servers};
 use jangada_raft::ServerId;
 use jangada_script::internal::{Clients, OneServer, Statement, Workload};
 use jangada_storage::DiskFault;

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jangada_actors::internal::{
+use jangada_engine::internal::{
     Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,
 };
-use jangada_actors::{Order, Servers};
+use jangada_engine::{Order, Servers};
 use jangada_files::FeatureLevel;
 use jangada_raft::ServerId;
 use jangada_script::internal::{Clients, Statement, Wait};

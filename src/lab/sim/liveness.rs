@@ -15,8 +15,8 @@
 
 use std::time::Duration;
 
-use jangada_actors::internal::{Intervention, LinkSet, Rate};
-use jangada_actors::{Consistency, Order, Servers};
+use jangada_engine::internal::{Intervention, LinkSet, Rate};
+use jangada_engine::{Consistency, Order, Servers};
 use jangada_raft::ServerId;
 use jangada_script::internal::{Clients, ClusterState, Expectation, Statement, Wait, Workload};
 use jangada_storage::DiskFault;

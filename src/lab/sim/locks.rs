@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::{Consistency, Order};
+use jangada_engine::{Consistency, Order};
 use jangada_files::FeatureLevel;
 use jangada_script::internal::{
     Claim, Clients, ClusterState, FileCall, FileCommand, Manner, Statement, Take, Wait, Workload,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::{Order, Servers};
+use jangada_engine::{Order, Servers};
 use jangada_raft::ServerId;
 
 use super::Fault;

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use jangada_actors::{ClockKind, Event, EventKind, Sandbox, SandboxOptions};
+use jangada_engine::{ClockKind, Event, EventKind, Sandbox, SandboxOptions};
 use jangada_machine::internal::Blueprint;
 use jangada_raft::RoleKind;
 use jangada_script::internal::{Expectation, Statement, Variables};
@@ -95,7 +95,7 @@ pub(super) fn run_and_inspect<T>(
     Setup { faults_by_step, machine, drawer, before_check }: Setup,
     inspect: impl FnOnce(&Runner, Option<&Failure>) -> T,
 ) -> io::Result<(Outcome, T)> {
-    jangada_actors::run(ClockKind::Virtual, async {
+    jangada_engine::run(ClockKind::Virtual, async {
         let mut options = SandboxOptions { record_commands: false, ..scenario.sandbox() };
         if let Some(machine) = &machine {
             options = machine.install(options);

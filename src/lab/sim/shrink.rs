@@ -7,7 +7,7 @@
 use std::io;
 use std::time::Duration;
 
-use jangada_actors::{Order, Servers};
+use jangada_engine::{Order, Servers};
 use jangada_raft::ServerId;
 use jangada_script::Scenario;
 use jangada_script::internal::{

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jangada_actors::Traffic;
+use jangada_engine::Traffic;
 use serde::Serialize;
 
 use super::Fault;

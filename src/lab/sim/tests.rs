@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use jangada_actors::Order;
+use jangada_engine::Order;
 use jangada_files::FeatureLevel;
 use jangada_invariants::Undecided;
 use jangada_script::Scenario;

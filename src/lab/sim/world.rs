@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use jangada_actors::internal::Intervention;
-use jangada_actors::{Consistency, Order, Servers};
+use jangada_engine::internal::Intervention;
+use jangada_engine::{Consistency, Order, Servers};
 use jangada_raft::ServerId;
 use jangada_script::internal::{Clients, Setting, Statement, Workload};
 use jangada_script::{Scenario, Snapshots};

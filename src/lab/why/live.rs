@@ -5,7 +5,7 @@ use std::io;
 use std::mem::discriminant;
 use std::time::Duration;
 
-use jangada_actors::{ClusterStatus, Order, TraceEvent};
+use jangada_engine::{ClusterStatus, Order, TraceEvent};
 use jangada_raft::{Time, VoteRefusal};
 use jangada_script::internal::{AnyInquiry, AnyQuestion, Statement, Variables};
 use jangada_storage::DiskKind;
@@ -165,7 +165,7 @@ mod tests {
 
     use super::*;
     use crate::run::{NoScreen, Runner};
-    use jangada_actors::{ClockKind, Sandbox, SandboxOptions};
+    use jangada_engine::{ClockKind, Sandbox, SandboxOptions};
     use jangada_raft::{Index, ServerId};
 
     /// Executes these lines, and returns what is known at the end.
@@ -186,7 +186,7 @@ mod tests {
                 status: sandbox.status().await.unwrap(),
             }
         };
-        jangada_actors::run(ClockKind::Virtual, run).unwrap()
+        jangada_engine::run(ClockKind::Virtual, run).unwrap()
     }
 
     const LINES: [&str; 5] =

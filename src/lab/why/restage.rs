@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use jangada_actors::{TraceEvent, TraceKind};
+use jangada_engine::{TraceEvent, TraceKind};
 use jangada_raft::{RoleChangeReason, Time};
 use jangada_script::internal::{AnyInquiry, AnyQuestion, Statement, Variables};
 use jangada_why::Answer;

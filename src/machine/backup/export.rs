@@ -2,7 +2,7 @@
 //! side: it asks the machine to begin an export, and fetches the state chunk by chunk.
 
 use bytes::Bytes;
-use jangada_actors::{Consistency, Proposer};
+use jangada_engine::{Consistency, Proposer};
 use jangada_raft::Index;
 use serde::de::DeserializeOwned;
 
@@ -13,7 +13,7 @@ use super::messages::{Question, parse_answer};
 /// [ended](Self::end).
 pub struct Export(Proposer);
 
-jangada_actors::impl_debug!(Export);
+jangada_engine::impl_debug!(Export);
 
 impl Export {
     /// Returns the export of a server of this process.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
-use jangada_actors::internal::{Checkpoint, ExportedChunks, OpenMachine};
+use jangada_engine::internal::{Checkpoint, ExportedChunks, OpenMachine};
 use jangada_raft::Index;
 use uuid::Uuid;
 

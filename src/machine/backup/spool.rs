@@ -8,7 +8,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_actors::internal::ExportedChunks;
+use jangada_engine::internal::ExportedChunks;
 use jangada_storage::MAX_CHUNK_BYTES;
 
 /// An append-only temporary file. A clone keeps the length that the file had, and can be read while

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::{fs, iter};
 
 use bytes::Bytes;
-use jangada_actors::internal::{Checkpoint, ExportedChunks, panic_text};
+use jangada_engine::internal::{Checkpoint, ExportedChunks, panic_text};
 use jangada_raft::Index;
 use serde::{Deserialize, Serialize};
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use std::{fs, iter};
 
 use bytes::Bytes;
-use jangada_actors::internal::{Checkpoint, OpenMachine};
-use jangada_actors::{ClockKind, Consistency, Order, Sandbox, SandboxOptions, Servers, run};
+use jangada_engine::internal::{Checkpoint, OpenMachine};
+use jangada_engine::{ClockKind, Consistency, Order, Sandbox, SandboxOptions, Servers, run};
 use jangada_files::internal::checksum::mix;
 use jangada_raft::{Index, ServerId};
 use jangada_storage::DiskKind;
@@ -457,7 +457,7 @@ impl Driven {
         self.0.apply(self.1, entry).unwrap()
     }
 
-    fn snapshot(&mut self) -> jangada_actors::internal::ExportedChunks {
+    fn snapshot(&mut self) -> jangada_engine::internal::ExportedChunks {
         self.0.commit(Checkpoint { index: self.1, fingerprint: None }).unwrap();
         self.0.export().unwrap()
     }

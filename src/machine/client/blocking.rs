@@ -4,7 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use jangada_actors::{Consistency, block_on};
+use jangada_engine::{Consistency, block_on};
 use jangada_raft::ServerId;
 
 use super::driver::Kind;

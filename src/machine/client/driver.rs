@@ -12,7 +12,7 @@ use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::{Consistency, NotDone, Response};
+use jangada_engine::{Consistency, NotDone, Response};
 use jangada_raft::{Index, ServerId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;

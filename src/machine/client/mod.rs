@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::ThreadId;
 use std::time::Duration;
 
-use jangada_actors::{Consistency, Response, Sandbox};
+use jangada_engine::{Consistency, Response, Sandbox};
 use jangada_raft::ServerId;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc::error::TrySendError;
@@ -76,7 +76,7 @@ impl<M: AnyMachine> Client<M> {
     pub fn of_sandbox(sandbox: &Sandbox) -> Self {
         let (client, inbox) = Self::new(None, Arc::default());
         let session = SessionClient::new(sandbox.state_machine_client(), M::NAME);
-        if jangada_actors::internal::has_local_set() {
+        if jangada_engine::internal::has_local_set() {
             spawn_local(inbox.drive(session, sandbox.end_probe()));
         }
         client
@@ -84,7 +84,7 @@ impl<M: AnyMachine> Client<M> {
 
     /// Returns a client that works through this server, until it ends. Any thread can call this.
     #[cfg(feature = "tcp")]
-    pub fn of_replica(replica: &jangada_actors::ReplicaHandle) -> Self {
+    pub fn of_replica(replica: &jangada_engine::ReplicaHandle) -> Self {
         let (client, inbox) = Self::new(Some(replica.id()), replica.machine_thread());
         let handle = replica.clone();
         replica.run_beside(move || {
@@ -101,7 +101,7 @@ impl<M: AnyMachine> Client<M> {
     /// If the name of the machine is not valid, or the thread cannot be started.
     #[cfg(feature = "tcp")]
     pub fn connect(mut config: jangada_net::PeersConfig) -> std::io::Result<Self> {
-        use jangada_actors::{ClockKind, Connection, run};
+        use jangada_engine::{ClockKind, Connection, run};
 
         let machine = jangada_raft::MachineName::new(M::NAME).map_err(std::io::Error::other)?;
         let (client, inbox) = Self::new(None, Arc::default());

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::{Consistency, Response, StateMachineClient};
+use jangada_engine::{Consistency, Response, StateMachineClient};
 use jangada_net::Request;
 use jangada_raft::{Index, ServerId};
 use tokio::time::Instant;
@@ -48,7 +48,7 @@ pub(super) struct Done {
     outcome: Bytes,
 }
 
-jangada_actors::impl_debug!(SessionClient);
+jangada_engine::impl_debug!(SessionClient);
 
 impl SessionClient {
     /// Returns a client of the machine with this name.
@@ -138,7 +138,7 @@ impl SessionClient {
                     if !left.is_zero() {
                         continue;
                     }
-                    Err(Error::NotDone(jangada_actors::NotDone::Timeout(timeout)))
+                    Err(Error::NotDone(jangada_engine::NotDone::Timeout(timeout)))
                 }
                 Ok(other) => Err(self.refusal(other)),
                 Err(reason) => Err(Error::NotDone(*reason)),

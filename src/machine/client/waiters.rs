@@ -11,8 +11,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::Consistency::Linearizable;
-use jangada_actors::{Response, StateMachineActor};
+use jangada_engine::Consistency::Linearizable;
+use jangada_engine::{Response, StateMachineActor};
 use jangada_raft::{Index, ServerId};
 use tokio::task::spawn_local;
 use tokio::time::sleep;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_core::Stream;
-use jangada_actors::Response;
+use jangada_engine::Response;
 use jangada_raft::Index;
 
 use super::Client;

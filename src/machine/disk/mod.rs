@@ -15,8 +15,8 @@ use std::marker::PhantomData;
 use std::path::Path;
 use std::sync::Arc;
 
-use jangada_actors::StateMachine;
-use jangada_actors::internal::MachineOpener;
+use jangada_engine::StateMachine;
+use jangada_engine::internal::MachineOpener;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -137,7 +137,7 @@ pub struct OnDisk<D>(PhantomData<fn() -> D>);
 
 impl<D: DiskMachine> OnDisk<D> {
     /// Returns the machine for
-    /// [`SandboxOptions::with_state_machine`](jangada_actors::SandboxOptions::with_state_machine),
+    /// [`SandboxOptions::with_state_machine`](jangada_engine::SandboxOptions::with_state_machine),
     /// or for a `Replica`, which must be told where to keep it (`Replica::keep_machine_in`).
     pub fn state_machine() -> impl StateMachine {
         Unopened::<Self>::new(Recipe::default())

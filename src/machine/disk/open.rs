@@ -5,7 +5,7 @@ use std::error::Error;
 use std::path::Path;
 
 use bytes::Bytes;
-use jangada_actors::internal::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine};
+use jangada_engine::internal::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine};
 use jangada_files::internal::checksum;
 use jangada_raft::Index;
 use uuid::Uuid;

@@ -10,7 +10,7 @@ use std::error::Error;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use jangada_actors::internal::panic_text;
+use jangada_engine::internal::panic_text;
 use jangada_raft::Index;
 
 use self::history::History;

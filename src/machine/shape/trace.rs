@@ -8,7 +8,7 @@
 use std::any::type_name;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use jangada_actors::internal::catch_panics;
+use jangada_engine::internal::catch_panics;
 use serde::de::value::{Error, StrDeserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Visitor};
 

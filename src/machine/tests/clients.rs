@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::{
+use jangada_engine::{
     ClockKind, EventKind, NotDone, Order, Sandbox, SandboxOptions, Servers, SnapshotPolicy, run,
 };
 use tokio::task::{JoinHandle, spawn_local};

@@ -15,7 +15,7 @@ mod versions;
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
-use jangada_actors::StateMachine;
+use jangada_engine::StateMachine;
 use jangada_files::Timestamp;
 use jangada_raft::Index;
 use serde::{Deserialize, Serialize};

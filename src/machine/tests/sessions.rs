@@ -1,6 +1,6 @@
 //! These tests apply entries to a machine directly, and check its sessions and outcomes.
 
-use jangada_actors::StateMachine;
+use jangada_engine::StateMachine;
 use proptest::prelude::{any, proptest};
 
 use super::*;

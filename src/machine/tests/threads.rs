@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::routing::post;
-use jangada_actors::{ClockKind, ReplicaHandle, ReplicaOptions, run};
+use jangada_engine::{ClockKind, ReplicaHandle, ReplicaOptions, run};
 use jangada_net::{Peers, PeersConfig, Role, Security};
 use jangada_raft::{Configuration, PersistentState, ServerId};
 use jangada_storage::{Identity, MemoryDisk};
@@ -39,7 +39,7 @@ impl Server {
             let identity = Identity { cluster: CLUSTER, server: ID };
             let mut options = ReplicaOptions::new(identity, 1, Box::new(disk));
             options.machine = std::rc::Rc::new(|| Blueprint::of::<Tally>().fresh());
-            let replica = jangada_actors::Replica::start(options).unwrap();
+            let replica = jangada_engine::Replica::start(options).unwrap();
             let mut config = PeersConfig::new(CLUSTER, Role::Server(ID), Security::Insecure);
             config.listen = Some("127.0.0.1:0".to_owned());
             let inbound = replica.handle();

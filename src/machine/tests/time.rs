@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::{ClockKind, Order, Sandbox, SandboxOptions, Servers, run};
+use jangada_engine::{ClockKind, Order, Sandbox, SandboxOptions, Servers, run};
 
 use super::*;
 use crate::{Client, Context, state_machine};

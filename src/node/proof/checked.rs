@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::Bytes;
-use jangada_actors::internal::{Checkpoint, ExportedChunks, Gate, MachineOpener, OpenMachine};
+use jangada_engine::internal::{Checkpoint, ExportedChunks, Gate, MachineOpener, OpenMachine};
 use jangada_machine::AnyMachine;
 use jangada_machine::internal::{Collector, Controls, Recipe, Shapes, describe_entry};
 use jangada_net::internal::lock;

@@ -53,8 +53,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use jangada_actors::StateMachine;
-use jangada_actors::internal::Gate;
+use jangada_engine::StateMachine;
+use jangada_engine::internal::Gate;
 use jangada_machine::AnyMachine;
 use jangada_machine::internal::{Arguments, Recipe, Unopened};
 use jangada_net::internal::lock;

@@ -17,8 +17,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use jangada_actors::ReplicaHandle;
-use jangada_actors::internal::Gate;
+use jangada_engine::ReplicaHandle;
+use jangada_engine::internal::Gate;
 use jangada_machine::internal::Controls;
 use jangada_net::internal::lock;
 use jangada_raft::{Configuration, Index, ServerId};

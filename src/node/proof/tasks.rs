@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::internal::Gate;
-use jangada_actors::{Observation, ReplicaHandle};
+use jangada_engine::internal::Gate;
+use jangada_engine::{Observation, ReplicaHandle};
 use jangada_net::internal::lock;
 use jangada_raft::{RoleKind, ServerId};
 use tokio::task::spawn_local;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::{Consistency, ReplicaHandle};
+use jangada_engine::{Consistency, ReplicaHandle};
 use jangada_machine::internal::Skip;
 use jangada_machine::internal::wire::{FOR_THE_NODE, Outcome};
 use jangada_raft::{Index, ServerId};

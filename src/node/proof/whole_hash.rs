@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use jangada_actors::internal::OpenMachine;
+use jangada_engine::internal::OpenMachine;
 use tokio::time::Instant;
 
 use super::journal::Mark;

@@ -15,7 +15,7 @@ use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use jangada_actors::{ClockKind, Connection, run};
+use jangada_engine::{ClockKind, Connection, run};
 use jangada_net::{PeersConfig, Role, Security};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;

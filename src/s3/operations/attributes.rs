@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use jangada_actors::ClientError;
+use jangada_engine::ClientError;
 use jangada_files::Attributes;
 use s3s::S3Result;
 

@@ -1,7 +1,7 @@
 //! Evaluates conditional headers such as `If-Match` (RFC 9110, section 13). A read checks them
 //! here. For a write they become tests, which the store makes in the same step as the change.
 
-use jangada_actors::Client;
+use jangada_engine::Client;
 use jangada_files::{Test, Timestamp};
 use s3s::{S3Result, s3_error};
 

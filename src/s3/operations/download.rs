@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_core::Stream;
-use jangada_actors::Client;
+use jangada_engine::Client;
 use jangada_files::CHUNK_BYTES;
 use s3s::{S3Result, s3_error};
 use tokio::task::JoinHandle;

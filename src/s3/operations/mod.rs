@@ -14,7 +14,7 @@ mod once;
 mod put;
 mod settings;
 
-use jangada_actors::Client;
+use jangada_engine::Client;
 use jangada_files::{Access, FileName, NameError, Timestamp};
 use s3s::{S3ErrorCode, S3Result, s3_error};
 

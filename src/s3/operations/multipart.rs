@@ -2,7 +2,7 @@
 //! abort it. The store keeps the parts; this module adds S3's rules for ETags, checksums and sizes.
 
 use http::StatusCode;
-use jangada_actors::Client;
+use jangada_engine::Client;
 use jangada_files::{
     Access, Answer, Command, Completion, MAX_LISTING, MAX_PARTS, Multipart, MultipartInfo,
     PartLabel, PartListing,

@@ -6,7 +6,7 @@
 //! only if the key has no other answer.
 
 use http::StatusCode;
-use jangada_actors::{Client, ClientError, ClientResponse, Source, Staged};
+use jangada_engine::{Client, ClientError, ClientResponse, Source, Staged};
 use jangada_files::{Answer, CHUNK_BYTES, Command, IdempotencyKey, KEY_WINDOW, Refusal};
 use s3s::{S3Error, S3ErrorCode, S3Result};
 

@@ -1,7 +1,7 @@
 //! The S3 operation `PutObject`, which writes an object or, with an offset, appends to one.
 
 use http::StatusCode;
-use jangada_actors::{Client, Staged};
+use jangada_engine::{Client, Staged};
 use jangada_files::{Access, Answer, Attributes, Command, Test};
 use s3s::{S3Result, s3_error};
 

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use http::StatusCode;
-use jangada_actors::Source;
+use jangada_engine::Source;
 use jangada_files::CHUNK_BYTES;
 use s3s::{S3Error, S3Result, s3_error};
 

@@ -1,6 +1,6 @@
 //! Tests that a request needs a valid signature, and an access key with the right for its bucket.
 
-use jangada_actors::{Order, Servers};
+use jangada_engine::{Order, Servers};
 
 use super::multipart::{begin, completion};
 use super::*;

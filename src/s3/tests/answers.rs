@@ -1,7 +1,7 @@
 //! Tests that a retried write gets its first answer, for every kind of write and every kind of
 //! change between the attempts.
 
-use jangada_actors::{ClientError, Order, Servers};
+use jangada_engine::{ClientError, Order, Servers};
 use jangada_files::{CHUNK_BYTES, Selection};
 use jangada_storage::{DiskFault, DiskKind};
 

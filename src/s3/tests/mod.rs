@@ -24,7 +24,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use http::HeaderMap;
-use jangada_actors::{Client, ClockKind, Consistency, Sandbox, SandboxOptions, run};
+use jangada_engine::{Client, ClockKind, Consistency, Sandbox, SandboxOptions, run};
 use jangada_files::{Access, AccessKey};
 use s3s::crypto::{Checksum, Md5};
 

@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use jangada_actors::{Order, Servers};
+use jangada_engine::{Order, Servers};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::{sleep, timeout};

@@ -1,8 +1,8 @@
 //! This part of the table of keywords has the orders, which act on servers, members, disks, links
 //! and single messages.
 
-use jangada_actors::Order;
-use jangada_actors::internal::MessageAction;
+use jangada_engine::Order;
+use jangada_engine::internal::MessageAction;
 use jangada_storage::DiskFault;
 
 use super::{Grammar, Keyword};

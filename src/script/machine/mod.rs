@@ -5,7 +5,7 @@
 #[cfg(test)]
 mod tests;
 
-use jangada_actors::Servers;
+use jangada_engine::Servers;
 
 use super::cursor::{Cursor, Result};
 use super::error::quoted;

@@ -14,8 +14,8 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use jangada_actors::{ClusterStatus, Condition, ServerStatus, TraceEvent, TraceKind};
 use jangada_console::internal::{LineKind, Transcript};
+use jangada_engine::{ClusterStatus, Condition, ServerStatus, TraceEvent, TraceKind};
 use jangada_invariants::blackbox::{Recording, Report};
 use jangada_invariants::internal::replay_watched;
 use jangada_lab::run::{Screen, Table};

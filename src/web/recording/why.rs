@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use jangada_actors::{ClusterStatus, TraceEvent, TraceKind};
+use jangada_engine::{ClusterStatus, TraceEvent, TraceKind};
 use jangada_raft::{ServerId, Time};
 use jangada_script::internal::{AnyInquiry, AnyQuestion};
 use jangada_why::Answer;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use jangada_actors::internal::Intervention;
-use jangada_actors::{ClusterStatus, InFlight, ServerStatus};
+use jangada_engine::internal::Intervention;
+use jangada_engine::{ClusterStatus, InFlight, ServerStatus};
 use jangada_files::{Answer, FileInfo, Query};
 use jangada_invariants::Violation;
 use jangada_lab::internal::{Debugger, ShownCall, Watcher, lesson};

@@ -9,7 +9,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
-use jangada_actors::Clock;
+use jangada_engine::Clock;
 use jangada_invariants::Property;
 use serde::{Deserialize, Serialize};
 

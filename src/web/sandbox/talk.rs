@@ -25,7 +25,7 @@ pub struct Talk {
     stops: Vec<Stop>,
 }
 
-jangada_actors::impl_debug!(Talk);
+jangada_engine::impl_debug!(Talk);
 
 #[derive(Clone, Default)]
 struct Stop {

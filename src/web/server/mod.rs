@@ -42,7 +42,7 @@ struct Site {
     tabs: Tabs,
 }
 
-jangada_actors::impl_debug!(Server, Subject);
+jangada_engine::impl_debug!(Server, Subject);
 
 impl Server {
     /// Listens on this port, or on a free one if it is 0.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use jangada_actors::ServerStatus;
+use jangada_engine::ServerStatus;
 use jangada_raft::{Message, RoleChangeReason, RoleKind, ServerId, Term, Time};
 
 use super::{ChainBuilder, Rank, list};

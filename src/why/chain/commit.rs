@@ -1,7 +1,7 @@
 //! These rules of the chain explain why an entry is not committed: which servers have it, and what
 //! has kept it from the others.
 
-use jangada_actors::ServerStatus;
+use jangada_engine::ServerStatus;
 use jangada_raft::{AppendOutcome, Index, Message, ServerId, Time};
 use jangada_script::internal::pluralize;
 

@@ -8,7 +8,7 @@ mod overwrite;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jangada_actors::{ClusterStatus, Order, Servers};
+use jangada_engine::{ClusterStatus, Order, Servers};
 use jangada_raft::internal::majority;
 use jangada_raft::{
     Configuration, HandoverReason, Message, Position, RoleChangeReason, RoleKind, ServerId, Term,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use jangada_actors::Order;
+use jangada_engine::Order;
 use jangada_raft::{Message, Position, RoleKind, ServerId, Term};
 
 use super::{ChainBuilder, Rank, list};

@@ -4,8 +4,8 @@
 use actix_web::dev::Payload;
 use actix_web::http::header::CACHE_CONTROL;
 use actix_web::{HttpRequest, HttpResponse};
-use jangada_actors::{ClientError, Consistency};
 use jangada_client::internal::api::{AccessKey, AccessKeys, KeyRequest};
+use jangada_engine::{ClientError, Consistency};
 use jangada_files::Command;
 use jangada_host::internal::{AuthContext, Code, Problem, json, parse_json};
 use uuid::Uuid;

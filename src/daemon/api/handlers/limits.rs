@@ -3,8 +3,8 @@
 
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
-use jangada_actors::{Client, ClientError, Consistency};
 use jangada_client::internal::api::{NewLimits, StoreLimits};
+use jangada_engine::{Client, ClientError, Consistency};
 use jangada_files::{Answer, ByteSize, CHUNK_BYTES, Command, FeatureLevel, Query, Refusal, Usage};
 use jangada_host::internal::{AuthContext, Code, Problem, json, parse_json};
 use jangada_raft::Refusal::DiskFull;

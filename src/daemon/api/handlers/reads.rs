@@ -12,10 +12,10 @@ use actix_web::http::header::{
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
-use jangada_actors::{Client, ClientError, ClientResponse, Consistency};
 use jangada_client::internal::api::attributes::PARTS;
 use jangada_client::internal::api::blocks::{self, Blocks};
 use jangada_client::internal::api::{File, FilePart, Page, Stat};
+use jangada_engine::{Client, ClientError, ClientResponse, Consistency};
 use jangada_files::{
     Answer, Attributes, FileName, LockInfo, MAX_PAGE, Query, Refusal, Selection, Span, VersionInfo,
 };

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use actix_web::dev::Payload;
 use actix_web::http::header::LOCATION;
 use actix_web::{HttpRequest, HttpResponse};
-use jangada_actors::Consistency;
 use jangada_client::internal::api::{self, Mark, Part, Parts, UPLOAD, UploadPage, encode_path};
+use jangada_engine::Consistency;
 use jangada_files::{
     Answer, Command, Completion, FileName, MAX_PARTS, Multipart, PartLabel, Selection,
 };

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use actix_web::HttpRequest;
-use jangada_actors::Client;
+use jangada_engine::Client;
 
 /// Returns the same client, which retries refusals no longer than the request prefers to wait.
 pub(crate) fn with_wait(client: Client, request: &HttpRequest) -> Client {
@@ -41,7 +41,7 @@ mod tests {
 
     use super::*;
     use crate::api::testing;
-    use jangada_actors::{ClockKind, Order, Sandbox, SandboxOptions, Servers, run};
+    use jangada_engine::{ClockKind, Order, Sandbox, SandboxOptions, Servers, run};
     use jangada_raft::ServerId;
 
     #[test]

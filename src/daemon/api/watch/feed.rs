@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::{ClientError, Consistency};
+use jangada_engine::{ClientError, Consistency};
 use jangada_files::{Answer, Change, MAX_PAGE, Query, Refusal};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

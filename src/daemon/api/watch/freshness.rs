@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use jangada_files::Query;
 use jangada_host::internal::{Code, Problem};
 use tokio::time::{Instant, sleep, timeout};

@@ -27,8 +27,8 @@ use actix_web::http::{ConnectionType, Method, Version};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use feed::{ChangePage, Feed, Head, POLL_INTERVAL};
-use jangada_actors::{ClientError, Consistency};
 use jangada_client::internal::api::ChangeEvent;
+use jangada_engine::{ClientError, Consistency};
 use jangada_files::{Answer, Change, ChangeKind, Query, Refusal};
 use jangada_host::internal::{AuthContext, Code, Problem, RequestTracker, WatchPermits, query};
 use serde::Deserialize;
@@ -347,7 +347,7 @@ mod tests {
 
     use super::*;
     use crate::api::testing;
-    use jangada_actors::{Client, ClockKind, Order, Sandbox, SandboxOptions, run};
+    use jangada_engine::{Client, ClockKind, Order, Sandbox, SandboxOptions, run};
     use jangada_files::{Command, MAX_PAGE};
     use jangada_raft::ServerId;
 

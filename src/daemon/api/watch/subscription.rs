@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use jangada_actors::Consistency;
+use jangada_engine::Consistency;
 use jangada_files::{Change, ChangeKind, FileName};
 use jangada_host::internal::{Code, Problem};
 use tokio::sync::watch;

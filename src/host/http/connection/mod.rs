@@ -527,7 +527,7 @@ mod tests {
     use crate::config::limits::Limits;
     use crate::http::message::body::Body;
     use crate::http::testing;
-    use jangada_actors::{ClockKind, run};
+    use jangada_engine::{ClockKind, run};
 
     /// A connection, and its other end, which has sent these bytes.
     async fn connected(sent: &[u8]) -> (Connection, std::net::TcpStream) {

@@ -97,7 +97,7 @@ pub fn percent_decode(encoded: &str) -> Result<String, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use jangada_actors::Consistency;
+    use jangada_engine::Consistency;
 
     use super::*;
     use crate::http::routes::cluster::Why;

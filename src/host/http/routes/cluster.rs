@@ -267,7 +267,7 @@ mod tests {
 
     use super::*;
     use crate::http::testing;
-    use jangada_actors::{ClockKind, run};
+    use jangada_engine::{ClockKind, run};
 
     /// A client that is told that nothing was changed would retry, and could have it done twice.
     #[test]

@@ -10,8 +10,8 @@ use actix_web::dev::Payload;
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
-use jangada_actors::{Consistency, ReplicaHandle};
 use jangada_client::internal::api::NewVersion;
+use jangada_engine::{Consistency, ReplicaHandle};
 use serde::Deserialize;
 use tokio::sync::{mpsc, oneshot};
 

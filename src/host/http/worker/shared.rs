@@ -229,7 +229,7 @@ fn max_waits(limits: &Limits) -> usize {
 #[cfg(test)]
 mod tests {
     use actix_web::body::to_bytes;
-    use jangada_actors::{ClockKind, run};
+    use jangada_engine::{ClockKind, run};
 
     use super::*;
     use crate::http::access::tokens::{Tokens, hash_token};

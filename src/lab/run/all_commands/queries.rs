@@ -1,7 +1,7 @@
 //! The clients that use all commands draw their queries here: about the present files, about
 //! earlier versions, and for pages of changes.
 
-use jangada_actors::{ClientError, ClientResponse};
+use jangada_engine::{ClientError, ClientResponse};
 use jangada_files::{Answer, Multipart, Query, Refusal, Selection, Span};
 use uuid::Uuid;
 

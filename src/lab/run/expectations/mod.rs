@@ -5,8 +5,8 @@ mod past;
 
 use std::time::Duration;
 
-use jangada_actors::internal::Chronicle;
-use jangada_actors::{
+use jangada_engine::internal::Chronicle;
+use jangada_engine::{
     ClientError, ClusterStatus, Consistency, LogLine, Membership, OrderError, ServerStatus,
     Servers, Source,
 };

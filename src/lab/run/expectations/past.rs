@@ -1,8 +1,8 @@
 //! Some expectations are about single log entries, or about what has happened earlier in the run.
 //! This module checks them against the logs and the monitor's records.
 
-use jangada_actors::ClusterStatus;
-use jangada_actors::internal::Chronicle;
+use jangada_engine::ClusterStatus;
+use jangada_engine::internal::Chronicle;
 use jangada_invariants::Property;
 use jangada_raft::{Position, ServerId};
 

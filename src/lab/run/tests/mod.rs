@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::{ClockKind, Consistency, Sandbox, SandboxOptions, StateMachine, run};
+use jangada_engine::{ClockKind, Consistency, Sandbox, SandboxOptions, StateMachine, run};
 use jangada_files::FileStore;
 use jangada_raft::Index;
 use tempfile::TempDir;

@@ -6,7 +6,7 @@ use std::fmt::{self, Formatter};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use jangada_actors::{Order, Servers};
+use jangada_engine::{Order, Servers};
 use jangada_files::escape_control;
 use jangada_script::Scenario;
 use jangada_script::internal::{Program, Statement, pluralize};

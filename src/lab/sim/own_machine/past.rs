@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use jangada_actors::internal::catch_panics;
+use jangada_engine::internal::catch_panics;
 use jangada_machine::AnyMachine;
 use jangada_machine::internal::Shapes;
 use jangada_machine::internal::specimen::decode;

@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_actors::internal::panic_text;
+use jangada_engine::internal::panic_text;
 use jangada_machine::internal::specimen::{Input, Specimen, decode};
 use jangada_machine::{AnyMachine, DiskResult};
 

@@ -6,8 +6,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use jangada_actors::EventKind;
-use jangada_actors::internal::{Panic, catch_panics};
+use jangada_engine::EventKind;
+use jangada_engine::internal::{Panic, catch_panics};
 use jangada_machine::DiskResult;
 use jangada_machine::internal::Blueprint;
 use jangada_machine::internal::specimen::{self, Input};

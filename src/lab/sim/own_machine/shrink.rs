@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use jangada_actors::{Consistency, Order, Servers};
+use jangada_engine::{Consistency, Order, Servers};
 use jangada_machine::internal::Blueprint;
 use jangada_machine::internal::specimen::{self, Input};
 use jangada_raft::{Index, ServerId};

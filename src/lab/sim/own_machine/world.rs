@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_actors::{Order, Servers};
+use jangada_engine::{Order, Servers};
 use jangada_machine::internal::Blueprint;
 use jangada_raft::ServerId;
 use jangada_script::Snapshots;

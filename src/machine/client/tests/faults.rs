@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use jangada_actors::SnapshotPolicy;
+use jangada_engine::SnapshotPolicy;
 use jangada_files::internal::checksum::mix;
 use jangada_storage::DiskKind;
 

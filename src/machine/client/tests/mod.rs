@@ -13,8 +13,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::Consistency::{Lease, Linearizable, Stale};
-use jangada_actors::{
+use jangada_engine::Consistency::{Lease, Linearizable, Stale};
+use jangada_engine::{
     ClockKind, NotDone, Order, Sandbox, SandboxOptions, Servers, StateMachine, run,
 };
 use jangada_raft::{Index, ServerId};

@@ -12,8 +12,8 @@ use std::time::Duration;
 use std::{fs, iter};
 
 use bytes::Bytes;
-use jangada_actors::internal::{Checkpoint, MachineOpener, OpenMachine};
-use jangada_actors::{Consistency, Proposer};
+use jangada_engine::internal::{Checkpoint, MachineOpener, OpenMachine};
+use jangada_engine::{Consistency, Proposer};
 use jangada_raft::Index;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use jangada_actors::{
+use jangada_engine::{
     CallError, ClockKind, EventKind, PeerTransport, Replica, ReplicaHandle, ReplicaOptions, run,
 };
 use jangada_net::{Attachment, Audit, Delivery, Request};
@@ -208,7 +208,7 @@ fn snapshots_go_from_thread_to_thread_and_are_repaired() {
             work_with(server, 4).await;
             server.handle().take_snapshot();
             let is_taken =
-                |it: &jangada_actors::Event| matches!(it.kind, EventKind::Snapshotted { .. });
+                |it: &jangada_engine::Event| matches!(it.kind, EventKind::Snapshotted { .. });
             until(async || server.events().latest(1000).into_iter().find(is_taken)).await;
         }
         // A leader keeps its log for a follower that it has heard from lately.

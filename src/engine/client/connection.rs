@@ -39,7 +39,7 @@ struct RemoteTransport {
 /// ```no_run
 /// use std::collections::BTreeMap;
 ///
-/// use jangada_actors::Connection;
+/// use jangada_engine::Connection;
 /// use jangada_net::{PeersConfig, Role, Security};
 /// use jangada_raft::ServerId;
 /// use uuid::Uuid;

@@ -63,7 +63,7 @@ fn with_paused_clock() -> io::Result<tokio::runtime::Builder> {
 
 #[cfg(not(feature = "virtual-time"))]
 fn with_paused_clock() -> io::Result<tokio::runtime::Builder> {
-    Err(io::Error::other("virtual time needs jangada-actors with its default features"))
+    Err(io::Error::other("virtual time needs the feature `virtual-time` of jangada-engine"))
 }
 
 impl VirtualTime {

@@ -21,7 +21,7 @@ use crate::state_machine::{MachineControls, MachineOpener};
 ///
 /// ```
 /// use bytes::Bytes;
-/// use jangada_actors::{ClockKind, Sandbox, SandboxOptions, StateMachine, run};
+/// use jangada_engine::{ClockKind, Sandbox, SandboxOptions, StateMachine, run};
 /// use jangada_raft::Index;
 ///
 /// #[derive(Default)]

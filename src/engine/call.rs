@@ -32,7 +32,7 @@ pub(crate) struct Call {
 /// use std::time::Duration;
 ///
 /// use bytes::Bytes;
-/// use jangada_actors::{CallError, ReplicaHandle, Response};
+/// use jangada_engine::{CallError, ReplicaHandle, Response};
 /// use jangada_raft::Refusal::{ElectionRunning, HandingOver, NotLeader};
 ///
 /// async fn apply(handle: &ReplicaHandle, command: Bytes) -> Result<Response, CallError> {

@@ -1,4 +1,4 @@
-//! The other crates of the workspace need these items of `jangada-actors`. They are not promised to
+//! The other crates of the workspace need these items of `jangada-engine`. They are not promised to
 //! programs, and may change in any release.
 
 pub use crate::background::Background;

@@ -30,12 +30,12 @@ use crate::{Event, EventKind};
 /// that no text can begin a line of its own.
 ///
 /// ```
-/// use jangada_actors::{TraceEvent, TraceKind};
+/// use jangada_engine::{TraceEvent, TraceKind};
 ///
 /// let event: TraceEvent = "0.253000 S5 commit_index 7".parse()?;
 /// assert!(matches!(event.kind, TraceKind::Committed { index, .. } if index.0 == 7));
 /// assert_eq!(event.to_string(), "0.253000 S5 commit_index 7");
-/// # Ok::<(), jangada_actors::ParseTraceError>(())
+/// # Ok::<(), jangada_engine::ParseTraceError>(())
 /// ```
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -37,7 +37,7 @@ impl Client {
     ///
     /// ```
     /// # use std::time::Duration;
-    /// # use jangada_actors::{Client, ClientError};
+    /// # use jangada_engine::{Client, ClientError};
     /// # async fn print(client: &Client) -> Result<(), ClientError> {
     /// let lock = client.lock("printer", "ada", Duration::from_secs(10), Duration::MAX).await?;
     /// let fenced = client.if_lock(lock.token());

@@ -265,7 +265,7 @@ impl Client {
     /// content that the command adds, and empty for most commands.
     ///
     /// ```
-    /// # use jangada_actors::{Client, ClientError};
+    /// # use jangada_engine::{Client, ClientError};
     /// use jangada_files::{Answer, Command, Query};
     ///
     /// # async fn tidy_up(client: &Client) -> Result<(), ClientError> {
