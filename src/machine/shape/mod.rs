@@ -15,9 +15,10 @@
 //!
 //! The comparison has limits. Two elements of a tuple that have the same type have no names to tell
 //! them apart. With `panic = "abort"`, only derived and standard types are given values, so a type
-//! behind any other in a tuple is not compared, and a `Deserialize` that unwraps the errors of its
-//! deserializer aborts the program at its start. The backup of a `DiskMachine` has only the real
-//! values that were known when the backup began; a snapshot before the first backup collects them.
+//! behind any other in a tuple is not compared. Nor is, in such a program, a type with a
+//! `Deserialize` that unwraps the errors of its deserializer; a warning says so. The backup of a
+//! `DiskMachine` has only the real values that were known when the backup began; a snapshot before
+//! the first backup collects them.
 
 mod compare;
 mod examples;

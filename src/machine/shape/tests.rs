@@ -164,6 +164,28 @@ fn where_a_panic_aborts_only_derived_code_gets_samples() {
 }
 
 #[test]
+fn where_a_panic_aborts_a_type_that_unwraps_its_errors_has_no_shape() {
+    /// Makes a panic end the process, as it does with `panic = "abort"`.
+    struct Abort;
+    impl Drop for Abort {
+        fn drop(&mut self) {
+            assert!(!std::thread::panicking());
+        }
+    }
+    struct Careless;
+    impl<'de> Deserialize<'de> for Careless {
+        fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+            let _abort = Abort;
+            String::deserialize(deserializer).unwrap();
+            Ok(Self)
+        }
+    }
+    for _ in 0..2 {
+        assert_eq!(Shape::traced::<Vec<Careless>>(&[], true), Shape::default());
+    }
+}
+
+#[test]
 fn a_newtype_can_gain_a_declared_field() {
     versions! {
         old { pub(super) struct Store(first::Job); }
