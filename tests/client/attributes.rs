@@ -122,8 +122,10 @@ fn below_level_3_old_commands_work_and_new_ones_say_what_to_do() {
     let mut place = Place::new(Cluster::with_options(ClusterOptions::default()));
     place.cluster.make("init", 1, &["--voters", "1"]);
     let identity = place.cluster.data(1).join("identity");
-    let older =
-        fs::read_to_string(&identity).unwrap().replace("founding-level 3", "founding-level 2");
+    let older = fs::read_to_string(&identity).unwrap().replace(
+        &format!("founding-level {}", jangada_raft::internal::NEWEST_LEVEL),
+        "founding-level 2",
+    );
     fs::write(&identity, older).unwrap();
     place.cluster.serve(1, &[]);
     place.sh("mkdir d; echo x > d/a.html; seq 300000 > d/b; jangada put -r d --part-size 1MiB

@@ -179,7 +179,10 @@ fn a_restore_names_what_it_does_not_bring_back() {
     let mut older = Cluster::with_options(ClusterOptions::default());
     older.make("init", 1, &["--voters", "1"]);
     let identity = fs::read_to_string(older.data(1).join("identity")).unwrap();
-    let identity = identity.replace("founding-level 3", "founding-level 2");
+    let identity = identity.replace(
+        &format!("founding-level {}", jangada_raft::internal::NEWEST_LEVEL),
+        "founding-level 2",
+    );
     fs::write(older.data(1).join("identity"), identity).unwrap();
     older.serve(1, &[]);
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use jangada::actors::{ClientError, Consistency};
 use jangada::files::{self, Answer, FeatureLevel, Query, Refusal};
 use jangada::raft::ServerId;
+use jangada_raft::internal::NEWEST_LEVEL;
 use serde_json::json;
 
 use crate::load::{connect, patient, with_runtime};
@@ -53,13 +54,13 @@ fn await_outlook(cluster: &Cluster, outlook: &str) {
 
 /// Checks that the level cannot be raised because of exactly these `obstacles`.
 pub(crate) fn assert_stays(cluster: &Cluster, obstacles: &str) {
-    await_outlook(cluster, &format!("cannot rise to 3 yet: {obstacles}\n"));
+    await_outlook(cluster, &format!("cannot rise to {NEWEST_LEVEL} yet: {obstacles}\n"));
     let (code, _, error) = upgrade(cluster, &["--raise"]);
     assert!(code == 5 && error.contains(&format!("level 1: {obstacles}. ")), "{code}: {error}");
 }
 
 pub(crate) fn await_readiness_to_rise(cluster: &Cluster) {
-    await_outlook(cluster, "`jangada upgrade --raise` takes it to 3");
+    await_outlook(cluster, &format!("`jangada upgrade --raise` takes it to {NEWEST_LEVEL}"));
 }
 
 /// Takes a lock, unless the cluster refuses that for its level.
@@ -141,8 +142,10 @@ fn identity(cluster: &Cluster, id: u64) -> String {
 }
 
 fn await_newest_level(cluster: &Cluster, id: u64) {
-    until("it has the level", || cluster.metric(id, "jangada_feature_level").filter(|it| *it == 3));
-    assert!(identity(cluster, id).starts_with("format 3\n"));
+    until("it has the level", || {
+        cluster.metric(id, "jangada_feature_level").filter(|it| *it == u64::from(NEWEST_LEVEL))
+    });
+    assert!(identity(cluster, id).starts_with(&format!("format {NEWEST_LEVEL}\n")));
 }
 
 /// Starts a server that joins as a learner.
@@ -166,19 +169,24 @@ fn a_new_cluster_has_locks_at_once_and_so_have_latecomers() {
     (1..=4).for_each(|id| await_newest_level(&cluster, id));
     let (_, table, _) = run(&["status", "--endpoints", &endpoints(&cluster)]);
     let levels: Vec<_> = table.lines().filter_map(|row| row.split_whitespace().nth(7)).collect();
-    assert_eq!(levels, ["LEVEL", "3", "3", "3", "3"], "{table}");
+    let newest = NEWEST_LEVEL.to_string();
+    assert_eq!(levels, ["LEVEL", &newest, &newest, &newest, &newest], "{table}");
     assert_eq!(replicated_level(&cluster, 4), Ok(Answer::Level(FeatureLevel::NEWEST)));
     let (code, _, error) = upgrade(&cluster, &["--raise", "--to", "1"]);
     assert!(code == 5 && error.contains("cannot be lowered"), "{error}");
-    let (code, _, error) = upgrade(&cluster, &["--raise", "--to", "4"]);
-    assert!(code == 5 && error.contains("S1 understands only level 3, S2 "), "{error}");
+    let (code, _, error) = upgrade(&cluster, &["--raise", "--to", &(NEWEST_LEVEL + 1).to_string()]);
+    assert!(
+        code == 5 && error.contains(&format!("S1 understands only level {newest}, S2 ")),
+        "{error}"
+    );
 }
 
 #[test]
 fn only_the_operator_raises_the_level_when_every_member_is_there() {
     let mut cluster = founders(&[], &[]);
     for id in 1..=3 {
-        let as_released = identity(&cluster, id).replace("founding-level 3\n", "");
+        let as_released =
+            identity(&cluster, id).replace(&format!("founding-level {NEWEST_LEVEL}\n"), "");
         fs::write(cluster.data(id).join("identity"), as_released).unwrap();
         cluster.serve(id, &[]);
     }
@@ -201,7 +209,7 @@ fn only_the_operator_raises_the_level_when_every_member_is_there() {
     await_readiness_to_rise(&cluster);
     for _ in 0..2 {
         let (code, _, said) = upgrade(&cluster, &["--raise"]);
-        assert_eq!((code, said.as_str()), (0, "the cluster is at feature level 3\n"));
+        assert_eq!((code, said), (0, format!("the cluster is at feature level {NEWEST_LEVEL}\n")));
     }
     // Before a new session would bring it.
     assert_eq!(replicated_level(&cluster, 4), Ok(Answer::Level(FeatureLevel::NEWEST)));
@@ -260,8 +268,18 @@ fn an_old_server_is_refused_in_its_own_words() {
     assert!(has_locks(&cluster));
     cluster.serve(3, &[]);
     for (id, says) in [
-        (3, "it refuses: it speaks wire versions 3 to 3, but the other end speaks none of these"),
-        (1, "S3 was refused: it understands feature level 1, but the cluster is at 3: upgrade it"),
+        (
+            3,
+            &format!(
+                "it refuses: it speaks wire versions {NEWEST_LEVEL} to {NEWEST_LEVEL}, but the other end"
+            ),
+        ),
+        (
+            1,
+            &format!(
+                "it understands feature level 1, but the cluster is at {NEWEST_LEVEL}: upgrade it"
+            ),
+        ),
     ] {
         until(says, || cluster.log(id).contains(says).then_some(()));
     }
@@ -277,6 +295,6 @@ fn an_old_server_is_refused_in_its_own_words() {
     cluster.spawn(3, &[]);
     let (ended, _) = cluster.wait(3);
     let log = cluster.log(3);
-    let says = "has format 3; this version of jangada reads format 1\n";
+    let says = &format!("has format {NEWEST_LEVEL}; this version of jangada reads format 1\n");
     assert!(ended.code() == Some(3) && log.ends_with(says), "{ended}: {log}");
 }

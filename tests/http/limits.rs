@@ -222,6 +222,16 @@ fn client_that_does_not_read_is_disconnected() {
 }
 
 #[test]
+fn the_chunks_of_an_upload_that_breaks_off_count_as_received() {
+    let cluster = Cluster::alone(&[]);
+    let mut wire = RawClient::connect(&cluster, 1);
+    wire.send("PUT /v1/files/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9000000\r\n\r\n");
+    wire.send("x".repeat(2 << 20).as_str());
+    let received = || cluster.metric(1, "jangada_http_received_bytes_total");
+    until("the chunks are counted", || received().filter(|it| *it == 2 << 20));
+}
+
+#[test]
 fn open_connections_are_limited() {
     let cluster = Cluster::alone(&["--http-connections", "4", "--http-workers", "1"]);
     let mut wires: Vec<_> = (0..4).map(|_| RawClient::connect(&cluster, 1)).collect();

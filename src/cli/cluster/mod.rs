@@ -39,6 +39,8 @@ const DEFAULT_PORT: u16 = 3000;
 const PEER_PORT_OFFSET: u16 = 1000;
 /// How far a server's port for S3 is above its port for HTTP.
 const S3_PORT_OFFSET: u16 = 500;
+/// The heading of the options that every verb accepts, but only some need.
+const NEW: &str = "Options for creating a cluster";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
@@ -50,18 +52,19 @@ pub(crate) struct Arguments {
     dir: PathBuf,
     /// The number of servers of a new cluster on this machine, up to 9 [default: 5]
     // Under the name `servers`, clap would take it for the option of the prompt.
-    #[arg(long = "servers", global = true, value_name = "N")]
+    #[arg(long = "servers", global = true, help_heading = NEW, value_name = "N")]
     #[arg(value_parser = value_parser!(u16).range(1..=9))]
     count: Option<u16>,
     /// Server N of a new cluster serves HTTP on PORT + N, and other servers on PORT + 1000 + N
     /// [default: 3000]
-    #[arg(long, global = true, value_parser = value_parser!(u16).range(1000..=64_000))]
+    #[arg(long, global = true, help_heading = NEW)]
+    #[arg(value_parser = value_parser!(u16).range(1000..=64_000))]
     port: Option<u16>,
     /// Give a new cluster no certificates and no tokens
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = NEW)]
     insecure: bool,
     /// Serve S3, too, 500 above the port for HTTP; the cluster keeps that for later starts
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = NEW)]
     s3: bool,
     /// The name of the script that wraps this command, for messages
     #[arg(long, global = true, hide = true)]

@@ -117,12 +117,11 @@ impl ClientCommand for Status {
                 Err(_) => {}
             }
         }
-        // Members that were added later may be missing from the endpoints.
-        let scheme = if all.iter().any(|(it, _)| it.is_secure()) { "https" } else { "http" };
+        // Members that were added later may be missing from the endpoints. Only a request
+        // would show whether they speak HTTPS, so their addresses have no scheme.
         for member in current.iter().filter(|it| answers.iter().all(|status| status.id != it.id)) {
             let was_asked = all.iter().any(|(endpoint, _)| is_at(member, &endpoint.to_string()));
-            if let Some(http) = member.http.as_ref().filter(|_| !was_asked) {
-                let address = format!("{scheme}://{http}");
+            if let Some(address) = member.http.clone().filter(|_| !was_asked) {
                 rows.push(row_without_status(format!("S{}", member.id), "not asked", address));
             }
         }

@@ -88,6 +88,10 @@ pub(crate) const IF_UNMODIFIED: Parameter = in_header(
 );
 pub(crate) const KEY_ID: Parameter =
     Parameter { description: "The id of the access key.", kind: Kind::Short(128), ..NAME };
+pub(crate) const NOT_VERBATIM: Parameter = Parameter {
+    description: "It must be false here; otherwise the end of the path is part of the name.",
+    ..VERBATIM
+};
 pub(crate) const VERBATIM: Parameter = in_query(
     "verbatim",
     "Whether `/append`, `/rename` or `/stat` at the end of the path is part of the name.",

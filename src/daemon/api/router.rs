@@ -200,8 +200,9 @@ mod tests {
             let id = uuid::Uuid::nil().to_string();
             let path = operation.path.replace("{name}", "a").replace("{id}", &id);
             assert_eq!(parse(operation.method, &path).unwrap().0, operation.name);
-            let role = file_operation(operation.method, &path).map(|it| it.role);
-            assert_eq!(role, Some(operation.role), "add {path} to `file_paths.rs` of the host");
+            let known = file_operation(operation.method, &path).map(|it| (it.name, it.role));
+            let expected = Some((operation.name, operation.role));
+            assert_eq!(known, expected, "add {path} to `file_paths.rs` of the host");
         }
     }
 

@@ -128,7 +128,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             summary: "Appends the body to a file, atomically",
             parameters: &[
                 NAME, BY, REDIRECT, KEY, IF_MATCH, IF_NONE_MATCH, PREFER, IF_LOCK, FENCED,
-                IF_UNMODIFIED, VERBATIM.unlisted(),
+                IF_UNMODIFIED, NOT_VERBATIM,
             ],
             body: Some(Media::Bytes),
             answers: &[("200", "The body was appended", Some(Media::Json("Appended")))],
@@ -147,7 +147,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             summary: "Renames a file or a folder",
             parameters: &[
                 NAME, BY, REDIRECT, KEY, IF_MATCH, IF_NONE_MATCH, PREFER, IF_LOCK, FENCED,
-                IF_UNMODIFIED, VERBATIM.unlisted(),
+                IF_UNMODIFIED, NOT_VERBATIM,
             ],
             body: Some(Media::Json("NewName")),
             answers: &[
@@ -170,7 +170,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             summary: "Returns the metadata of a file",
             parameters: &[
                 NAME, AT, CONSISTENCY, BY, LAYOUT, REDIRECT, IF_MATCH, IF_NONE_MATCH, PREFER,
-                IF_UNMODIFIED, IF_MODIFIED, VERBATIM.unlisted(),
+                IF_UNMODIFIED, IF_MODIFIED, NOT_VERBATIM,
             ],
             answers: &[
                 ("200", "The file exists", Some(Media::Json("FileMetadata"))),

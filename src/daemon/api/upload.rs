@@ -6,7 +6,8 @@ use std::io;
 use bytes::Bytes;
 use jangada_engine::Source;
 use jangada_files::CHUNK_BYTES;
-use jangada_host::internal::{Body, Problem};
+use jangada_host::internal::{Body, Problem, Shared};
+use prometheus_client::metrics::counter::Counter;
 
 /// A body as the source of an upload.
 pub(crate) struct Upload {
@@ -15,12 +16,15 @@ pub(crate) struct Upload {
     pub(crate) body: Body,
     /// Hashes the content on its way, if the hash is needed.
     hasher: Option<Box<blake3::Hasher>>,
+    /// The metric of received bytes.
+    received: Counter,
 }
 
 impl Upload {
     /// A source of all of a body, which computes its hash if that `is_needed`.
-    pub(crate) fn new(body: Body, is_needed: bool) -> Self {
-        Self { first: None, body, hasher: is_needed.then(Box::default) }
+    pub(crate) fn new(body: Body, is_needed: bool, shared: &Shared) -> Self {
+        let received = shared.metrics.received.clone();
+        Self { first: None, body, hasher: is_needed.then(Box::default), received }
     }
 
     /// Returns the hash of the content, if it is needed. What has not been read yet is read and
@@ -36,6 +40,7 @@ impl Upload {
             Some(first) => first,
             None => self.body.chunk(CHUNK_BYTES).await?,
         };
+        self.received.inc_by(chunk.len() as u64);
         if let Some(hasher) = &mut self.hasher {
             hasher.update(&chunk);
         }

@@ -127,7 +127,7 @@ impl FileApi {
             let key_for = |hash: blake3::Hash| {
                 sender.request_id.map(|id| id.key_for_request(&request, hash.as_bytes()))
             };
-            let mut content = &mut Upload::new(body, true);
+            let mut content = &mut Upload::new(body, true, &shared);
             let staged = async {
                 let memory = admitted?;
                 Ok((client.upload_part(at, length, &mut content).await?, memory))
@@ -138,7 +138,6 @@ impl FileApi {
                     return refuse_content_or_replay(&client, key_for, content, problem).await;
                 }
             };
-            shared.metrics.received.inc_by(staged.size());
             let hash = content.hash().await?.ok_or_else(unexpected)?;
             let client = key_for(hash).map_or(client.clone(), |key| client.with_key(key));
             let mut label = PartLabel::new(number, hash.to_string());

@@ -2,8 +2,6 @@
 //! attributes. Each builds one command, and wraps it in the conditions and the lock that the
 //! request names, so that the store checks these when it applies the change.
 
-use std::sync::Arc;
-
 use actix_web::dev::Payload;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{ETAG, HeaderName, HeaderValue, LOCATION};
@@ -19,8 +17,7 @@ use jangada_files::{
     MAX_BATCH, MAX_DELETIONS, Removal, Test,
 };
 use jangada_host::internal::{
-    AuthContext, Body, Code, MemoryPermits, Problem, Shared, Token, json, parse_json,
-    parse_version, query,
+    AuthContext, Body, Code, MemoryPermits, Problem, Token, json, parse_json, parse_version, query,
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -240,7 +237,6 @@ impl ContentChange {
         client: Client,
         mut content: Upload,
         onto: Option<Uuid>,
-        shared: &Shared,
     ) -> Result<ClientResponse, Problem> {
         let length = content.body.length();
         let staged = match client.upload_after(onto, length, &mut &mut content).await {
@@ -255,7 +251,6 @@ impl ContentChange {
                 .await;
             }
         };
-        shared.metrics.received.inc_by(staged.size());
         let client = self.client(client, content.hash().await?);
         let command = |size, upload| self.command(client.new_uuid(), size, upload);
         let done = client.commit(staged, command).await;
@@ -392,8 +387,8 @@ impl FileApi {
         let (memory, first) = match admitted.await {
             Ok(admitted) => admitted,
             Err(problem) if change.is_keyed() => {
-                let (client, mut content) =
-                    (with_wait(self.store.writer()?, request), Upload::new(body, true));
+                let client = with_wait(self.store.writer()?, request);
+                let mut content = Upload::new(body, true, &self.shared);
                 return refuse_content_or_replay(
                     &client,
                     |it| change.key(it),
@@ -408,10 +403,10 @@ impl FileApi {
         // hold all writers.
         let client = with_wait(self.store.writer()?, request);
         let is_small = first.len() < CHUNK_BYTES || body.is_complete();
-        let mut content = Upload::new(body, change.is_keyed());
+        let mut content = Upload::new(body, change.is_keyed(), &self.shared);
         content.first = Some(first);
         if is_small {
-            return change.stage_and_commit(client, content, None, &self.shared).await;
+            return change.stage_and_commit(client, content, None).await;
         }
         let onto = match change.create {
             Some(_) => None,
@@ -419,10 +414,9 @@ impl FileApi {
         };
         // A large upload runs in a task of its own, which outlives a client that disconnects, and
         // then discards the staged chunks.
-        let shared = Arc::clone(&self.shared);
         let task = actix_web::rt::spawn(async move {
             let _memory = memory;
-            change.stage_and_commit(client, content, onto, &shared).await
+            change.stage_and_commit(client, content, onto).await
         });
         task.await.unwrap_or_else(|_| Err(unexpected()))
     }

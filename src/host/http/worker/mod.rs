@@ -56,7 +56,10 @@ impl Worker {
         if let Some(machine) = self.shared.config.machine
             && let Some(operation) = file_operation(method, path)
         {
-            let refuse = async |_: &AuthContext| Err(Problem::other_machine(machine.as_str()));
+            let refuse = async |auth: &AuthContext| {
+                auth.check_rate(&self.shared)?;
+                Err(Problem::other_machine(machine.as_str()))
+            };
             return self.respond(request, Some(&operation), refuse).await;
         }
         let route = find_cluster_route(method, path);
