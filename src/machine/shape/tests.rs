@@ -180,9 +180,14 @@ fn where_a_panic_aborts_a_type_that_unwraps_its_errors_has_no_shape() {
             Ok(Self)
         }
     }
-    for _ in 0..2 {
-        assert_eq!(Shape::traced::<Vec<Careless>>(&[], true), Shape::default());
+    // The test harness could not restore its panic hook afterwards, so this runs in a child.
+    if std::env::var_os("IS_CHILD").is_some() {
+        let shapes = [(); 2].map(|()| Shape::traced::<Vec<Careless>>(&[], true));
+        std::process::exit(if shapes == <[Shape; 2]>::default() { 42 } else { 1 });
     }
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    let output = child.arg("unwraps_its_errors").env("IS_CHILD", "1").output().unwrap();
+    assert_eq!(output.status.code(), Some(42), "{output:?}");
 }
 
 #[test]

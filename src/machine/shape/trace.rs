@@ -93,7 +93,10 @@ fn panics_at_probes(name: &'static str, deserialize: fn(Probe<'_>)) -> bool {
     if !untraceable.contains(&name)
         && let Some(Panic { location, message }) = trial(trace)
     {
-        log::warn!("changes of `{name}` cannot be checked; it panics at {location}: {message}");
+        log::warn!(
+            "changes of `{name}` cannot be checked, and the panic hook can no longer be replaced, \
+             because of a panic at {location}: {message}"
+        );
         untraceable.push(name);
     }
     untraceable.contains(&name)
