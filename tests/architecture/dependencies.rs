@@ -57,7 +57,8 @@ fn fault(package: &Value) -> Option<String> {
         return Some(format!("its licence is {licence}"));
     }
     let mut dependencies = package["dependencies"].as_array().into_iter().flatten();
-    if let Some(any) = dependencies.find(|it| it["req"] == "*") {
+    // A crate depends on itself, without a version, to give its tests a feature.
+    if let Some(any) = dependencies.find(|it| it["req"] == "*" && it["name"] != package["name"]) {
         return Some(format!("it takes any version of {}", any["name"]));
     }
     let ours = text("name").starts_with("jangada") && package["source"].is_null();
