@@ -139,3 +139,10 @@ fn a_server_reaches_nothing_outside_and_hands_out_no_rights() {
     assert_eq!(place.sh("stat -c %a tool copy/tool"), "755\n755\n");
     assert!(fs::symlink_metadata(place.folder.path().join("copy/link")).unwrap().is_symlink());
 }
+
+#[test]
+fn equal_files_are_not_sent_again_when_a_file_with_the_name_of_their_folder_is_deleted() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh("mkdir -p d/sub; date > d/sub/a; jangada sync d d; date | jangada put - d/sub");
+    assert_eq!(place.sh("jangada sync d d --delete"), "delete  sub\n");
+}

@@ -7,10 +7,11 @@ use clap::Args;
 use jangada::actors::Consistency;
 use jangada::client::{Client, Error, FileInfo, Precondition};
 use jangada::files::Attributes;
+use jangada_sync::internal::{Route, Settings, StoredFolder, nothing_below, transfer};
 
 use super::attributes::AttributeArguments;
-use super::folder::{self, Report, Route, Settings, StoredFolder};
-use super::{ClientCommand, Failure, Names, Screen};
+use super::report::Report;
+use super::{ClientCommand, Failure, Names, Screen, folder};
 
 #[derive(Args)]
 pub(crate) struct Cp {
@@ -61,7 +62,7 @@ impl Cp {
             .map(|prefix| StoredFolder::new(client, prefix, Consistency::Linearizable));
         let source = from.list(true, |_| false).await?;
         if source.entries.is_empty() {
-            return Err(folder::nothing_below(&self.from).into());
+            return Err(nothing_below(&self.from).into());
         }
         let dest = to.list(true, |_| false).await?;
         let settings = Settings {
@@ -72,7 +73,7 @@ impl Cp {
         };
         let report = Report::of_count(screen, "copied", &self.from);
         let route = Route::Within(&from, &to, &|own| self.attributes_of_copy(own));
-        folder::transfer(route, &source, dest, settings, &report).await;
+        transfer(route, &source, dest, settings, &report).await;
         report.finish()
     }
 }

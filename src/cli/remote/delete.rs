@@ -1,19 +1,22 @@
 //! `jangada rm` deletes files and folders, with one request for many files where the cluster allows
-//! that. `sync --delete` uses the same functions.
+//! that.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 use clap::Args;
 use jangada::actors::Consistency;
-use jangada::client::{Client, Error, FileDetails, FileInfo, Precondition, for_each};
-use jangada::files::{FileName, MAX_BATCH, MAX_DELETIONS};
+use jangada::client::{Client, Error, Precondition};
+use jangada::files::{FileName, MAX_DELETIONS};
+use jangada_sync::internal::{
+    Reason, Reporter, absent, affects_all_files, delete_listed, is_only_refused_for_many,
+    nothing_below,
+};
 use serde_json::json;
 
 use super::failure::{Failure, NOT_FOUND, code_of};
-use super::folder::{self, Action, Reason, Report};
 use super::options::PreconditionArguments;
-use super::{ClientCommand, Names, Screen, print_error};
+use super::report::Report;
+use super::{ClientCommand, Names, Screen, folder, print_error};
 
 #[derive(Args)]
 pub(crate) struct Rm {
@@ -39,7 +42,7 @@ impl Rm {
                 is_empty = false;
             }
             if is_empty {
-                print_error(&format!("jangada: {}", folder::nothing_below(&prefix)));
+                print_error(&format!("jangada: {}", nothing_below(&prefix)));
                 failed = Some(NOT_FOUND);
             }
         }
@@ -47,8 +50,8 @@ impl Rm {
         // The marker of a folder, which has its mode, goes after what is in it.
         let (locks, files): (Vec<_>, Vec<_>) =
             found.values().rev().partition(|it| it.ttl_ms.is_some());
-        locks.iter().for_each(|lock| report.skip(&lock.file.name, &Reason::TimeToLive));
-        listed(client, &files, "", &report).await;
+        locks.iter().for_each(|lock| report.skip(lock.file.name.as_bytes(), &Reason::TimeToLive));
+        delete_listed(client, &files, "", &report).await;
         let deleted = report.finish();
         failed.map_or(deleted, |code| Err(Failure::AlreadyReported(code)))
     }
@@ -111,77 +114,6 @@ impl ClientCommand for Rm {
     }
 }
 
-/// Deletes the files of a listing, except those that have changed since. The report gets their
-/// names without the `prefix`.
-pub(super) async fn listed(
-    client: &Client,
-    files: &[&FileDetails],
-    prefix: &str,
-    report: &Report<'_>,
-) {
-    report.bar.inc_length(files.len() as u64);
-    let delete = async |listed: &&FileDetails| {
-        let FileInfo { name, uuid, revision, .. } = &listed.file;
-        let path = &name[prefix.len()..];
-        if report.is_stopped() {
-            report.skip(path, &Reason::NotTried);
-            return Ok::<_, Infallible>(());
-        }
-        let deleted = match client.delete(name, Precondition::Version(*uuid, *revision)).await {
-            // A file that somebody else has deleted gets the same refusal as one that has changed.
-            Err(error) if matches!(error.code(), "precondition_failed" | "no_such_file") => {
-                match client.stat(name, None, Consistency::Linearizable).await {
-                    Ok(_) => Err(folder::changed_meanwhile()),
-                    Err(error) if error.code() == "no_such_file" => Ok(()),
-                    Err(error) => Err(error),
-                }
-            }
-            deleted => deleted.map(drop),
-        };
-        report.bar.inc(1);
-        match deleted {
-            Ok(()) => report.done(Action::Delete, path, 0),
-            Err(error) => report.fail(path, &error),
-        }
-        Ok(())
-    };
-    // Older servers and some proxies refuse the request for many files.
-    let mut takes_many = true;
-    for files in steps(files) {
-        let mut deleted = vec![false; files.len()];
-        if takes_many && !report.is_stopped() {
-            match client.delete_unchanged(files).await {
-                Ok(done) => deleted = done.deleted,
-                Err(error) if error.code() == "precondition_failed" => {}
-                Err(error) if is_only_refused_for_many(&error) => takes_many = false,
-                Err(error) => {
-                    report.fail_all(files.iter().map(|it| &it.file.name[prefix.len()..]), &error);
-                    continue;
-                }
-            }
-        }
-        let mut rest = Vec::new();
-        for (listed, is_deleted) in files.iter().zip(deleted) {
-            if is_deleted {
-                report.bar.inc(1);
-                report.done(Action::Delete, &listed.file.name[prefix.len()..], 0);
-            } else {
-                rest.push(*listed);
-            }
-        }
-        let Ok(()) = for_each(&rest, &delete).await;
-    }
-}
-
-/// Cuts a listing into the longest pieces that [`Client::delete_unchanged`] takes.
-fn steps<'a>(mut files: &'a [&'a FileDetails]) -> impl Iterator<Item = &'a [&'a FileDetails]> {
-    std::iter::from_fn(move || {
-        let plain = files.iter().take(MAX_DELETIONS).take_while(|it| it.attributes.etag.is_none());
-        let count = plain.count().max(MAX_BATCH).min(files.len());
-        files.split_off(..count).filter(|step| !step.is_empty())
-    })
-}
-
 /// The outcome for each name, or one error for all. `None` if they must be deleted one by one,
 /// because the cluster is too old, or only this request was refused, perhaps for its size.
 async fn in_one_step(client: &Client, names: &[String]) -> Option<Vec<Result<u64, Error>>> {
@@ -192,15 +124,11 @@ async fn in_one_step(client: &Client, names: &[String]) -> Option<Vec<Result<u64
     };
     let outcome = |(name, deleted): (&String, &bool)| match deleted {
         true => Ok(done.index),
-        false => Err(folder::absent(format!("no file is named `{}`", name.escape_debug()))),
+        false => Err(absent(format!("no file is named `{}`", name.escape_debug()))),
     };
     Some(names.iter().zip(&done.deleted).map(outcome).collect())
 }
 
-fn is_only_refused_for_many(error: &Error) -> bool {
-    error.code() == "needs_upgrade" || !folder::affects_all_files(error)
-}
-
 fn ends_all(outcome: &Result<u64, Error>) -> bool {
-    outcome.as_ref().is_err_and(folder::affects_all_files)
+    outcome.as_ref().is_err_and(affects_all_files)
 }

@@ -7,9 +7,13 @@ use std::path::{Path, PathBuf};
 
 use jangada::actors::Consistency;
 use jangada::client::{Client, Precondition, PutOptions};
+use jangada_sync::internal::{
+    LocalFolder, RealFileSystem, Reason, Reporter, Route, Settings, Side, StoredFolder,
+    nothing_below, transfer, walk, walk_along,
+};
 
-use super::folder::{self, LocalFolder, Reason, Report, Route, Settings, Side, StoredFolder};
-use super::{Failure, Screen};
+use super::report::Report;
+use super::{Failure, Screen, folder};
 
 /// The files below a local folder, which are to be stored.
 pub(super) struct Tree {
@@ -32,7 +36,7 @@ impl Tree {
         links: bool,
     ) -> Result<Self, Failure> {
         let prefix = folder::prefix(name)?;
-        let found = folder::walk(dir, &prefix, links, |_| false)?;
+        let found = walk(&RealFileSystem, dir, &prefix, links, |_| false)?;
         let mut wrong = String::new();
         for (path, reason) in &found.left_out {
             if let Reason::BadName(why) = reason {
@@ -60,7 +64,7 @@ impl Tree {
         screen: &Screen,
         options: &PutOptions,
     ) -> Result<(), Failure> {
-        let local = LocalFolder::new(&self.dir);
+        let local = LocalFolder::new(&RealFileSystem, &self.dir);
         let mut stored = StoredFolder::new(client, &self.prefix, Consistency::Linearizable);
         let settings = Settings {
             preserve: self.preserve,
@@ -80,12 +84,14 @@ impl Tree {
         match dest {
             Ok(dest) => {
                 let route = Route::Up(&local, &stored, options);
-                folder::transfer(route, &self.found, dest, settings, &report).await;
+                transfer(route, &self.found, dest, settings, &report).await;
             }
             Err(error) => {
                 report.fail("", &error);
                 let paths = self.names.iter().map(|name| &name[self.prefix.len()..]);
-                paths.filter(|it| !it.is_empty()).for_each(|it| report.skip(it, &Reason::NotTried));
+                paths
+                    .filter(|it| !it.is_empty())
+                    .for_each(|it| report.skip(it.as_bytes(), &Reason::NotTried));
             }
         }
         report.finish()
@@ -105,14 +111,15 @@ pub(super) async fn get(
     let last = name.trim_end_matches('/').rsplit('/').next().unwrap_or(name);
     let dir = dest.unwrap_or(Path::new(last));
     let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-    let (stored, local) = (StoredFolder::new(client, &prefix, consistency), LocalFolder::new(dir));
+    let (stored, local) =
+        (StoredFolder::new(client, &prefix, consistency), LocalFolder::new(&RealFileSystem, dir));
     let source = stored.list(links, |_| false).await?;
     if source.entries.is_empty() {
-        return Err(folder::nothing_below(&prefix).into());
+        return Err(nothing_below(&prefix).into());
     }
-    let dest = folder::walk_along(&source, dir, &prefix, links)?;
+    let dest = walk_along(&RealFileSystem, &source, dir, &prefix, links)?;
     let settings = Settings { preserve, folders: true, ..Settings::default() };
     let report = Report::of_count(screen, "fetched", &prefix);
-    folder::transfer(Route::Down(&stored, &local), &source, dest, settings, &report).await;
+    transfer(Route::Down(&stored, &local), &source, dest, settings, &report).await;
     report.finish()
 }

@@ -10,13 +10,14 @@ use std::slice;
 
 use clap::Args;
 use jangada::client::{Client, Content, Download, Error, Precondition, PutOptions, ReadOptions};
+use jangada_sync::internal::{
+    Destination, TimeAndMode, copy, local_error, nothing_below, with_guessed_type,
+};
 
-use super::attributes::{AttributeArguments, TimeAndMode, with_guessed_type};
-use super::destination::Destination;
-use super::folder::{self, local_error};
+use super::attributes::AttributeArguments;
 use super::options::{ConsistencyArguments, PreconditionArguments, parse_put_precondition};
 use super::recursive::{self, Tree};
-use super::{ClientCommand, Failure, Names, Screen};
+use super::{ClientCommand, Failure, Names, Screen, folder};
 
 /// What is sent: a file, or standard input.
 #[derive(Args)]
@@ -179,8 +180,8 @@ impl ClientCommand for Put {
             return Ok(());
         }
         if self.preserve {
-            self.time_and_mode =
-                TimeAndMode::of_local(&path.metadata().map_err(|error| local_error(path, error))?);
+            let found = path.metadata().map_err(|error| local_error(path, error))?;
+            self.time_and_mode = TimeAndMode::of_local(&found.into());
         }
         self.source.prepare()
     }
@@ -284,7 +285,7 @@ impl ClientCommand for Get {
         }
         if self.name.ends_with('/') && !self.only_prints() {
             // The folder's marker may exist as a file, but is not what the user means.
-            let absent = folder::nothing_below(&self.name);
+            let absent = nothing_below(&self.name);
             return Err(folder::explain_not_found(
                 client,
                 &self.name,
@@ -381,24 +382,8 @@ async fn save(
         TimeAndMode::default()
     };
     let mut destination = Destination::open(dest, time_and_mode).map_err(failed)?;
-    copy(download, destination.file(), progress).await?.map_err(failed)?;
+    copy(download, &mut destination, progress).await?.map_err(failed)?;
     destination.commit(time_and_mode).map_err(failed)
-}
-
-/// Copies a download. Calls `progress` with the size of each piece. The inner result is that of
-/// writing.
-pub(super) async fn copy(
-    download: &mut Download<'_>,
-    to: &mut impl Write,
-    progress: impl Fn(u64),
-) -> Result<io::Result<()>, Error> {
-    while let Some(bytes) = download.next().await? {
-        if let Err(error) = to.write_all(&bytes) {
-            return Ok(Err(error));
-        }
-        progress(bytes.len() as u64);
-    }
-    Ok(Ok(()))
 }
 
 /// Whether a download to this path goes to standard output. If that is redirected to a file,

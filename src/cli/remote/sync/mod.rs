@@ -1,18 +1,17 @@
-//! `jangada sync` makes a stored folder like a local one, or the reverse. This module lists both
-//! folders, and leaves comparing and copying to [`super::folder`].
+//! `jangada sync` makes a stored folder like a local one, or the reverse. This module checks the
+//! arguments, and leaves the work to [`jangada_sync`].
 
-mod exclude;
-mod wildcard;
+mod rules;
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use jangada::actors::Consistency;
-use jangada::client::{Client, PutOptions};
+use jangada::client::Client;
+use jangada_sync::internal::{RealFileSystem, Side, Synchronization};
 
-use self::exclude::{RuleArguments, Rules};
-use super::folder::{self, Compare, LocalFolder, Report, Route, Settings, Side, StoredFolder};
-use super::{ClientCommand, Failure, Screen};
+use self::rules::RuleArguments;
+use super::report::Report;
+use super::{ClientCommand, Failure, Screen, folder};
 
 #[derive(Args)]
 pub(crate) struct Synchronize {
@@ -43,11 +42,8 @@ pub(crate) struct Synchronize {
     /// Keep only files, and not the times, modes and existence of folders
     #[arg(long)]
     files_only: bool,
-    /// The prefix of the stored names.
     #[arg(skip)]
-    prefix: String,
-    #[arg(skip)]
-    rules: Rules,
+    job: Synchronization,
     #[arg(skip)]
     local: Side,
 }
@@ -55,18 +51,6 @@ pub(crate) struct Synchronize {
 impl Synchronize {
     fn dir(&self) -> &Path {
         if self.down { &self.dest } else { &self.source }
-    }
-
-    fn settings(&self) -> Settings {
-        Settings {
-            compare: if self.checksum { Compare::Hashes } else { Compare::Times },
-            preserve: true,
-            folders: !self.files_only,
-            delete: self.delete,
-            max_delete: self.max_delete,
-            dry_run: self.dry_run,
-            ..Settings::default()
-        }
     }
 }
 
@@ -88,28 +72,26 @@ impl ClientCommand for Synchronize {
         }
         let name = if self.down { &self.source } else { &self.dest };
         let not_utf8 = || Failure::Usage(format!("{} is not UTF-8", name.display()));
-        self.prefix = folder::prefix(name.to_str().ok_or_else(not_utf8)?)?;
-        self.rules = self.exclusions.read().map_err(Failure::Usage)?;
-        if !self.down || self.dest.exists() {
-            let excludes = |path: &[u8]| self.rules.excludes(path);
-            self.local = folder::walk(self.dir(), &self.prefix, self.links, excludes)?;
-        }
+        self.job = Synchronization {
+            dir: self.dir().to_owned(),
+            prefix: folder::prefix(name.to_str().ok_or_else(not_utf8)?)?,
+            rules: self.exclusions.read().map_err(Failure::Usage)?,
+            down: self.down,
+            delete: self.delete,
+            max_delete: self.max_delete,
+            links: self.links,
+            dry_run: self.dry_run,
+            checksum: self.checksum,
+            files_only: self.files_only,
+        };
+        self.local = self.job.list_local(&RealFileSystem)?;
         Ok(())
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let stored = StoredFolder::new(client, &self.prefix, Consistency::Linearizable);
-        let listed = stored.list(self.links, |path| self.rules.excludes(path)).await?;
-        let (local, options) = (LocalFolder::new(self.dir()), PutOptions::default());
-        let (route, source, dest) = match self.down {
-            true if listed.entries.is_empty() => {
-                return Err(folder::nothing_below(&self.prefix).into());
-            }
-            true => (Route::Down(&stored, &local), &listed, self.local.clone()),
-            false => (Route::Up(&local, &stored, &options), &self.local, listed),
-        };
+        let stored = self.job.list_stored(client).await?;
         let report = Report::of_changes(screen, self.dry_run);
-        folder::transfer(route, source, dest, self.settings(), &report).await;
+        self.job.run((&RealFileSystem, &self.local), (client, stored), &report).await;
         report.finish()
     }
 }

@@ -4,21 +4,24 @@
 //! Every change depends on the version that the listing has shown, or on the name being free. So
 //! none hits a file that somebody has written since, or a lock that somebody has taken.
 
-use jangada::actors::Consistency;
-use jangada::client::{
+use jangada_client::{
     Client, Content, Download, Error, FileDetails, Precondition, PutOptions, ReadOptions,
 };
-use jangada::files::Attributes;
+use jangada_engine::Consistency;
+use jangada_files::Attributes;
 
-use super::side::{Entry, Kind, Origin, Reason, Side, downwards, is_folder};
-use crate::cli::remote::attributes::{TimeAndMode, with_guessed_type};
+use crate::attributes::{TimeAndMode, with_guessed_type};
+use crate::error::changed_meanwhile;
+use crate::file_system::Kind;
+use crate::side::{Entry, Origin, Reason, Side, downwards, is_folder};
 
-pub(crate) struct StoredFolder<'a> {
-    pub(super) client: &'a Client,
-    pub(super) prefix: &'a str,
+/// The cluster's side of a transfer.
+pub struct StoredFolder<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) prefix: &'a str,
     consistency: Consistency,
     /// Whether a file is stored whatever has its name, because the folder could not be listed.
-    pub(crate) replaces_unseen: bool,
+    pub replaces_unseen: bool,
 }
 
 /// A link is stored as s3fs stores it: its content is the target, and this metadata has the
@@ -32,12 +35,13 @@ const FILE_BITS: u16 = 0o100_000;
 const FOLDER_BITS: u16 = 0o040_000;
 
 impl<'a> StoredFolder<'a> {
-    pub(crate) fn new(client: &'a Client, prefix: &'a str, consistency: Consistency) -> Self {
+    /// Refers to the files whose names begin with `prefix`, which ends in `/`.
+    pub fn new(client: &'a Client, prefix: &'a str, consistency: Consistency) -> Self {
         Self { client, prefix, consistency, replaces_unseen: false }
     }
 
     /// Lists the folder. `excludes` is asked about each path, which ends in `/` for a folder.
-    pub(crate) async fn list(
+    pub async fn list(
         &self,
         with_links: bool,
         excludes: impl Fn(&[u8]) -> bool,
@@ -75,12 +79,12 @@ impl<'a> StoredFolder<'a> {
         Ok(side)
     }
 
-    pub(super) fn name(&self, path: &str) -> String {
+    pub(crate) fn name(&self, path: &str) -> String {
         format!("{}{path}", self.prefix)
     }
 
     /// Stores a file, a link or the marker of a folder in the place of what was `there`.
-    pub(super) async fn put(
+    pub(crate) async fn put(
         &self,
         path: &str,
         (kind, content): (Kind, &Content),
@@ -99,7 +103,7 @@ impl<'a> StoredFolder<'a> {
     }
 
     /// Copies a stored file to a path, in the place of what was `there`.
-    pub(super) async fn copy(
+    pub(crate) async fn copy(
         &self,
         from: &str,
         path: &str,
@@ -112,7 +116,7 @@ impl<'a> StoredFolder<'a> {
     }
 
     /// Gives a listed file another time and mode.
-    pub(super) async fn set_time_and_mode(
+    pub(crate) async fn set_time_and_mode(
         &self,
         there: &FileDetails,
         time_and_mode: TimeAndMode,
@@ -127,14 +131,14 @@ impl<'a> StoredFolder<'a> {
     }
 
     /// Returns a listed file as it is now; `None` if a file with a time to live has its name.
-    pub(super) async fn current(&self, path: &str) -> Result<Option<FileDetails>, Error> {
+    pub(crate) async fn current(&self, path: &str) -> Result<Option<FileDetails>, Error> {
         let details = self.client.details(&self.name(path), None, self.consistency).await?;
         Ok(details.ttl_ms.is_none().then_some(details))
     }
 
     /// Begins to read a listed file, or a later version of the same kind. Returns `None` if a file
     /// with a time to live has its name by now.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         path: &str,
         listed: &Entry,
@@ -199,7 +203,7 @@ fn version_of(details: &FileDetails) -> Precondition {
 /// Rewords the refusal of a condition that the user has not written.
 fn explain(error: Error) -> Error {
     match error.code() {
-        "name_exists" | "precondition_failed" => super::changed_meanwhile(),
+        "name_exists" | "precondition_failed" => changed_meanwhile(),
         _ => error,
     }
 }

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use jangada::client::Error;
+use jangada_client::Error;
 
 use super::{Route, Run, Step};
-use crate::cli::remote::attributes::TimeAndMode;
-use crate::cli::remote::folder::plan::Difference;
-use crate::cli::remote::folder::side::{Entry, downwards, is_folder, split};
-use crate::cli::remote::folder::{Action, Compare, LocalFolder};
+use crate::attributes::TimeAndMode;
+use crate::local::LocalFolder;
+use crate::plan::{Compare, Difference};
+use crate::reporter::Action;
+use crate::side::{Entry, downwards, is_folder, split};
 
 impl<'a> Run<'a> {
     /// The destination, if it is local and is to be changed.

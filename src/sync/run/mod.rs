@@ -11,23 +11,24 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
-use jangada::client::{Error, PutOptions, for_each};
-use jangada::files::Attributes;
+use jangada_client::{Error, PutOptions, for_each};
+use jangada_files::Attributes;
 
-use super::local::LocalFolder;
-use super::plan::{self, Compare, Difference};
-use super::report::{Action, Report};
-use super::side::{Entry, Kind, Reason, Side, is_folder};
-use super::spelling;
-use super::stored::StoredFolder;
-use crate::cli::remote::delete;
-use crate::cli::remote::failure::{FAILED, USAGE};
+use crate::delete::delete_listed;
+use crate::file_system::Kind;
+use crate::local::LocalFolder;
+use crate::plan::{self, Compare, Difference};
+use crate::reporter::{Action, Reporter};
+use crate::side::{Entry, Reason, Side, is_folder};
+use crate::spelling;
+use crate::stored::StoredFolder;
 
 /// From where to where files are copied.
 #[derive(Clone, Copy)]
-pub(crate) enum Route<'a> {
+pub enum Route<'a> {
     /// Each file is stored with these options.
     Up(&'a LocalFolder<'a>, &'a StoredFolder<'a>, &'a PutOptions),
+    /// Each file is fetched.
     Down(&'a StoredFolder<'a>, &'a LocalFolder<'a>),
     /// The function returns the attributes of a copy, if they are not those of its original.
     Within(
@@ -37,17 +38,23 @@ pub(crate) enum Route<'a> {
     ),
 }
 
+/// What a transfer copies and deletes.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Settings {
-    pub(crate) compare: Compare,
+pub struct Settings {
+    /// How files are found to be equal.
+    pub compare: Compare,
     /// Whether times and modes are copied.
-    pub(crate) preserve: bool,
+    pub preserve: bool,
     /// Whether folders are copied for their own sake, and not only made for the files in them.
-    pub(crate) folders: bool,
-    pub(crate) no_replace: bool,
-    pub(crate) delete: bool,
-    pub(crate) max_delete: Option<usize>,
-    pub(crate) dry_run: bool,
+    pub folders: bool,
+    /// Whether a file fails if the destination has its name already.
+    pub no_replace: bool,
+    /// Whether what only the destination has is deleted.
+    pub delete: bool,
+    /// If more than this would be deleted, nothing is.
+    pub max_delete: Option<usize>,
+    /// Whether changes are only reported.
+    pub dry_run: bool,
 }
 
 struct Run<'a> {
@@ -55,7 +62,7 @@ struct Run<'a> {
     source: &'a Side,
     dest: Side,
     settings: Settings,
-    report: &'a Report<'a>,
+    report: &'a dyn Reporter,
     /// The entries that the destination has in another case, with their names there.
     respelled: BTreeMap<String, String>,
     /// The local folders that nothing may be written to.
@@ -66,12 +73,12 @@ struct Run<'a> {
 type Step<'a> = (&'a str, Difference);
 
 /// Makes the destination like the source, as far as the settings say. All errors go to the report.
-pub(crate) async fn transfer(
+pub async fn transfer(
     route: Route<'_>,
     source: &Side,
     mut dest: Side,
     settings: Settings,
-    report: &Report<'_>,
+    report: &dyn Reporter,
 ) {
     let respelled = match route {
         Route::Down(_, local) => {
@@ -98,7 +105,7 @@ impl<'a> Run<'a> {
                 self.respelled.remove(*path);
             }
         }
-        self.report.bar.set_length(steps.len() as u64);
+        self.report.set_steps(steps.len());
         let (folders, files): (Vec<Step<'_>>, _) = steps.iter().partition(|it| is_folder(it.0));
         // The top folder is copied first and alone, which shows whether the destination accepts
         // anything.
@@ -119,15 +126,16 @@ impl<'a> Run<'a> {
     fn report_left_out(&self) {
         for (path, reason) in &self.source.left_out {
             match reason {
-                Reason::Unreadable(_) => self.report.skip_and_fail(path, reason, FAILED),
-                Reason::BadName(_) => self.report.skip_and_fail(path, reason, USAGE),
+                Reason::Unreadable(_) | Reason::BadName(_) => {
+                    self.report.skip_and_fail(path, reason)
+                }
                 _ => self.report.skip(path, reason),
             }
         }
         for (path, reason) in self.dest.left_out.iter().filter(|_| self.settings.delete) {
             let is_wanted = |path| self.source.entries.contains_key(path);
             match reason {
-                Reason::Unreadable(_) => self.report.skip_and_fail(path, reason, FAILED),
+                Reason::Unreadable(_) => self.report.skip_and_fail(path, reason),
                 _ if self.source.left_out.contains_key(path) => {}
                 _ if str::from_utf8(path).is_ok_and(is_wanted) => {}
                 _ => self.report.skip(path, reason),
@@ -141,11 +149,12 @@ impl<'a> Run<'a> {
             |entry: &Entry| entry.kind != Kind::Folder || folders && !entry.is_implied();
         let entries = self.source.entries.iter().filter(|(_, entry)| is_copied(entry));
         let step = |(path, entry): (&'a String, _)| {
+            // An equal entry behind an obstacle gets a step, which fails unless that is deleted.
             let is_blocked = || plan::obstacle(path, self.source, &self.dest).is_some();
             let difference = compare.difference(entry, self.dest.entries.get(path));
             Some((
                 path.as_str(),
-                difference.or_else(|| is_blocked().then_some(Difference::Content))?,
+                difference.or_else(|| is_blocked().then_some(Difference::TimeAndMode))?,
             ))
         };
         entries.filter_map(step).collect()
@@ -170,7 +179,7 @@ impl<'a> Run<'a> {
         };
         let reason = format!("{count} would be deleted, but --max-delete is {most}, so none is");
         self.report.fail("", &Error::Conflict(reason));
-        doomed().for_each(|path| self.report.skip(path, &Reason::MaxDelete));
+        doomed().for_each(|path| self.report.skip(path.as_bytes(), &Reason::MaxDelete));
         BTreeSet::new()
     }
 
@@ -190,7 +199,9 @@ impl<'a> Run<'a> {
             };
             match self.route {
                 _ if self.report.has_failures() => {
-                    entries.iter().for_each(|it| self.report.skip(it.0, &Reason::AfterFailure));
+                    entries
+                        .iter()
+                        .for_each(|it| self.report.skip(it.0.as_bytes(), &Reason::AfterFailure));
                 }
                 _ if self.settings.dry_run => entries.iter().for_each(|it| record(it.0, Ok(()))),
                 Route::Down(_, local) => {
@@ -198,7 +209,7 @@ impl<'a> Run<'a> {
                 }
                 Route::Up(_, stored, _) | Route::Within(_, stored, _) => {
                     let files: Vec<_> = entries.iter().filter_map(|it| it.1.stored()).collect();
-                    delete::listed(stored.client, &files, stored.prefix, self.report).await;
+                    delete_listed(stored.client, &files, stored.prefix, self.report).await;
                 }
             }
         }

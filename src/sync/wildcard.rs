@@ -6,7 +6,7 @@
 
 /// A pattern that must match all of a text.
 #[derive(Clone, Debug)]
-pub(super) struct Wildcard(Vec<Token>);
+pub(crate) struct Wildcard(Vec<Token>);
 
 #[derive(Clone, Debug)]
 enum Token {
@@ -26,7 +26,7 @@ impl Wildcard {
     ///
     /// # Errors
     /// If rsync would take the pattern, and then match nothing with it.
-    pub(super) fn parse(pattern: &[u8]) -> Result<Self, String> {
+    pub(crate) fn parse(pattern: &[u8]) -> Result<Self, String> {
         let has_wildcards = pattern.iter().any(|byte| b"*?[".contains(byte));
         let (mut tokens, mut rest) = (Vec::new(), pattern);
         while let Some(&byte) = rest.split_off_first() {
@@ -50,7 +50,7 @@ impl Wildcard {
     }
 
     /// Whether it matches the text. The time is at most the product of the two lengths.
-    pub(super) fn matches(&self, text: &[u8]) -> bool {
+    pub(crate) fn matches(&self, text: &[u8]) -> bool {
         // Most patterns end in an extension or a name, and most texts in another.
         if matches!(self.0.last(), Some(Token::Byte(last)) if text.last() != Some(last)) {
             return false;

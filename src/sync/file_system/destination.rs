@@ -1,16 +1,19 @@
 //! Writes a download to a local file, which gets its name only when it is complete. So a download
 //! that fails or is interrupted leaves an existing file as it was.
 
-use std::fs::{self, File, Metadata, OpenOptions, Permissions};
-use std::io;
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, linkat};
+use jangada_files::Timestamp;
+use rustix::fs::{AtFlags, CWD, futimens, linkat};
 use tempfile::TempPath;
 
-use super::attributes::TimeAndMode;
+use super::real::{MODE_BITS, timestamps};
+use super::{Metadata, NewFile};
+use crate::attributes::TimeAndMode;
 
 /// The temporary names of downloads begin with this.
 pub(super) const TEMPORARY_PREFIX: &str = ".jangada-";
@@ -23,19 +26,27 @@ const WITHOUT_NAME: i32 = rustix::fs::OFlags::TMPFILE.bits() as i32;
 #[cfg(not(target_os = "linux"))]
 const WITHOUT_NAME: i32 = 0;
 
-pub(super) enum Destination {
+/// Where on this machine a download is written.
+pub enum Destination {
     /// A file that replaces `dest` when it is complete. Until then it has no name, so that nothing
     /// is left of it if the program is killed; or a temporary one, if the file system requires one.
-    File { file: File, name: Option<TempPath>, dest: PathBuf },
+    File {
+        /// The open file.
+        file: File,
+        /// Its temporary name.
+        name: Option<TempPath>,
+        /// Its final name.
+        dest: PathBuf,
+    },
     /// A device or a pipe, which is written to directly, and never replaced.
     Stream(File),
 }
 
 impl Destination {
     /// Opens the destination. Follows links: their target is written, and they stay.
-    pub(super) fn open(dest: &Path, time_and_mode: TimeAndMode) -> io::Result<Self> {
+    pub fn open(dest: &Path, time_and_mode: TimeAndMode) -> io::Result<Self> {
         let there = match fs::metadata(dest) {
-            Ok(there) => Some(there),
+            Ok(there) => Some(Metadata::from(there)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
@@ -45,13 +56,11 @@ impl Destination {
         let dest = if there.is_some() { dest.canonicalize()? } else { end_of_links(dest) };
         let mut destination =
             Self::create(dest, there.as_ref(), time_and_mode.mode().is_none().then_some(0o666))?;
-        time_and_mode.set_mode_of(destination.file())?;
+        time_and_mode.set_mode_of(&mut destination)?;
         Ok(destination)
     }
 
-    /// Creates the file that is to get the name `dest`, in the place of the regular file `old`, if
-    /// there is one. It gets the permissions of that, or else `default_mode` less the umask. Without
-    /// a default it is private, and the caller sets its mode.
+    /// Implements [`create_file`](super::FileSystem::create_file).
     pub(super) fn create(
         dest: PathBuf,
         old: Option<&Metadata>,
@@ -62,34 +71,56 @@ impl Destination {
         if let Some(old) = old {
             // Take over the owner and the permissions of the old file, as far as this process may.
             // The owner changes last, because only the owner can set permissions.
-            let _ = fchown(&file, None, Some(old.gid()));
-            if default_mode.is_some() && file.metadata()?.permissions() != old.permissions() {
-                file.set_permissions(old.permissions())?;
+            let _ = fchown(&file, None, Some(old.group));
+            if default_mode.is_some() && file.metadata()?.mode() & MODE_BITS != old.mode {
+                file.set_permissions(Permissions::from_mode(old.mode))?;
             }
-            let _ = fchown(&file, Some(old.uid()), None);
+            let _ = fchown(&file, Some(old.user), None);
         }
         Ok(Self::File { file, name, dest })
     }
 
-    pub(super) fn file(&mut self) -> &mut File {
+    fn file(&mut self) -> &mut File {
         match self {
             Self::File { file, .. } | Self::Stream(file) => file,
         }
     }
 
     /// Completes the download: the file gets the given time, and appears under its name.
-    pub(super) fn commit(self, time_and_mode: TimeAndMode) -> io::Result<()> {
-        if let Self::File { file, .. } = &self {
-            time_and_mode.set_time_of(file)?;
-            file.sync_all()?;
+    pub fn commit(mut self, time_and_mode: TimeAndMode) -> io::Result<()> {
+        if let Self::File { .. } = self {
+            time_and_mode.set_time_of(&mut self)?;
+            self.sync()?;
         }
-        self.rename(true)
+        Box::new(self).rename(true)
+    }
+}
+
+impl Write for Destination {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file().write(bytes)
     }
 
-    /// Gives the file its name. Unless it is to `replace` another, it fails if the name is taken, on
-    /// the file systems that can tell that in the same step.
-    pub(super) fn rename(self, replace: bool) -> io::Result<()> {
-        let Self::File { file, name, dest } = self else { return Ok(()) };
+    fn flush(&mut self) -> io::Result<()> {
+        self.file().flush()
+    }
+}
+
+impl NewFile for Destination {
+    fn set_mode(&mut self, mode: u32) -> io::Result<()> {
+        self.file().set_permissions(Permissions::from_mode(mode))
+    }
+
+    fn set_time(&mut self, time: Timestamp) -> io::Result<()> {
+        Ok(futimens(self.file(), &timestamps(time))?)
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        self.file().sync_all()
+    }
+
+    fn rename(self: Box<Self>, replace: bool) -> io::Result<()> {
+        let Self::File { file, name, dest } = *self else { return Ok(()) };
         // Only a file that has a name can replace another one.
         let mut name = name.map_or_else(|| name_in(folder_of(&dest), &file), Ok)?;
         if !replace {

@@ -3,13 +3,15 @@
 
 use std::io;
 
-use jangada::client::Error;
+use jangada_client::Error;
 
 use super::{Route, Run, Step};
-use crate::cli::remote::attributes::TimeAndMode;
-use crate::cli::remote::folder::plan::{self, Difference, Obstacle};
-use crate::cli::remote::folder::side::{Entry, Kind, downwards, is_folder};
-use crate::cli::remote::folder::{Action, LocalFolder, Reason};
+use crate::attributes::TimeAndMode;
+use crate::file_system::Kind;
+use crate::local::LocalFolder;
+use crate::plan::{self, Difference, Obstacle};
+use crate::reporter::Action;
+use crate::side::{Entry, Reason, downwards, is_folder};
 
 /// What has become of a step that has not failed.
 enum Outcome {
@@ -24,10 +26,10 @@ impl Run<'_> {
             true => Ok(Outcome::Skipped(Reason::NotTried)),
             false => self.copy_or_update(path, difference).await,
         };
-        self.report.bar.inc(1);
+        self.report.finish_step();
         match outcome {
             Ok(Outcome::Done(action)) => self.done(action, path),
-            Ok(Outcome::Skipped(reason)) => self.report.skip(path, &reason),
+            Ok(Outcome::Skipped(reason)) => self.report.skip(path.as_bytes(), &reason),
             Ok(Outcome::Nothing) => {}
             Err(error) => self.report.fail(path, &error),
         }
@@ -187,7 +189,7 @@ impl Run<'_> {
                     }
                 };
                 if !is_kept {
-                    self.report.skip(path, &Reason::AttributesNotKept);
+                    self.report.skip(path.as_bytes(), &Reason::AttributesNotKept);
                 }
             }
         }
@@ -226,7 +228,7 @@ impl Run<'_> {
     ) -> Result<bool, Error> {
         let (now, is_kept) = local.set_time_and_mode(path, time_and_mode, there)?;
         if !is_kept {
-            self.report.skip(path, &Reason::AttributesNotKept);
+            self.report.skip(path.as_bytes(), &Reason::AttributesNotKept);
         }
         Ok(now != there.time_and_mode)
     }

@@ -2,44 +2,36 @@
 //! folders are listed in the same form, a [`Side`], so that any two can be compared.
 
 use std::collections::BTreeMap;
-use std::fs::Metadata;
 use std::ops::Bound;
-use std::os::unix::fs::MetadataExt;
 
-use jangada::client::FileDetails;
+use jangada_client::FileDetails;
 
-use crate::cli::remote::attributes::TimeAndMode;
+use crate::attributes::TimeAndMode;
+use crate::file_system::{Kind, Metadata};
 
 /// The source or the destination of a transfer. Paths are relative to its top.
 #[derive(Clone, Default)]
-pub(crate) struct Side {
+pub struct Side {
     /// The path of a folder ends in `/`, and that of the top is empty. Every folder that holds
     /// something has an entry, so there is none only if the top does not exist.
-    pub(crate) entries: BTreeMap<String, Entry>,
+    pub entries: BTreeMap<String, Entry>,
     /// What is there, but is left alone with all below it. These paths never end in `/`, and need
     /// not be UTF-8.
-    pub(crate) left_out: BTreeMap<Vec<u8>, Reason>,
+    pub left_out: BTreeMap<Vec<u8>, Reason>,
 }
 
 /// A file, a folder or a symbolic link.
 #[derive(Clone)]
-pub(crate) struct Entry {
-    pub(super) kind: Kind,
+pub struct Entry {
+    pub(crate) kind: Kind,
     /// The size of a file, or of the target of a link.
-    pub(super) size: u64,
-    pub(super) time_and_mode: TimeAndMode,
-    pub(super) origin: Origin,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
-    File,
-    Folder,
-    Link,
+    pub(crate) size: u64,
+    pub(crate) time_and_mode: TimeAndMode,
+    pub(crate) origin: Origin,
 }
 
 #[derive(Clone)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     Local(Status),
     Stored(Box<FileDetails>),
     /// A stored folder that has no marker, and exists only because something is in it.
@@ -48,7 +40,7 @@ pub(super) enum Origin {
 
 /// What tells whether a local file has been touched, besides its size, time and mode.
 #[derive(Clone, Copy)]
-pub(super) struct Status {
+pub(crate) struct Status {
     changed: (i64, i64),
     /// The inode of a file that has several names.
     shared: Option<u64>,
@@ -56,7 +48,8 @@ pub(super) struct Status {
 
 /// Why something is skipped.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Reason {
+pub enum Reason {
+    /// A pattern of `--exclude` matches it.
     Excluded,
     /// It is a symbolic link, and `--links` is not given.
     Link,
@@ -82,12 +75,12 @@ pub(crate) enum Reason {
 
 impl Side {
     /// Why the file or the folder with this path is left out.
-    pub(super) fn reason(&self, path: &str) -> Option<&Reason> {
+    pub(crate) fn reason(&self, path: &str) -> Option<&Reason> {
         self.left_out.get(path.trim_end_matches('/').as_bytes())
     }
 
     /// Whether something in this folder is left out.
-    pub(super) fn spares_below(&self, folder: &str) -> bool {
+    pub(crate) fn spares_below(&self, folder: &str) -> bool {
         let from = (Bound::Included(folder.as_bytes()), Bound::Unbounded);
         let next = self.left_out.range::<[u8], _>(from).next();
         next.is_some_and(|(path, _)| path.starts_with(folder.as_bytes()))
@@ -95,7 +88,7 @@ impl Side {
 }
 
 impl Entry {
-    pub(super) const IMPLIED: Self = Self {
+    pub(crate) const IMPLIED: Self = Self {
         kind: Kind::Folder,
         size: 0,
         time_and_mode: TimeAndMode::NONE,
@@ -103,16 +96,11 @@ impl Entry {
     };
 
     /// The entry of a local file; `None` for a device, a pipe or a socket.
-    pub(super) fn of_local(found: &Metadata) -> Option<Self> {
-        let (kind, size) = match found.file_type() {
-            kind if kind.is_dir() => (Kind::Folder, 0),
-            kind if kind.is_file() => (Kind::File, found.len()),
-            kind if kind.is_symlink() => (Kind::Link, found.len()),
-            _ => return None,
-        };
-        let changed = (found.ctime(), found.ctime_nsec());
-        let shared = (kind != Kind::Folder && found.nlink() > 1).then(|| found.ino());
-        let origin = Origin::Local(Status { changed, shared });
+    pub(crate) fn of_local(found: &Metadata) -> Option<Self> {
+        let kind = found.kind?;
+        let size = if found.is_dir() { 0 } else { found.size };
+        let shared = (!found.is_dir() && found.links > 1).then_some(found.inode);
+        let origin = Origin::Local(Status { changed: found.changed, shared });
         Some(Self { kind, size, time_and_mode: TimeAndMode::of_local(found), origin })
     }
 
@@ -121,13 +109,13 @@ impl Entry {
     /// Inodes alone cannot tell: those of FAT and of many FUSE file systems change by themselves.
     /// The time of the last status change can, except for a file with several names, where it also
     /// changes if the same command replaces one of the others.
-    pub(super) fn is_still(&self, found: &Metadata) -> bool {
+    pub(crate) fn is_still(&self, found: &Metadata) -> bool {
         let (Origin::Local(status), Some(now)) = (&self.origin, Self::of_local(found)) else {
             return false;
         };
         let is_untouched = match status.shared {
-            Some(inode) => inode == found.ino(),
-            None => status.changed == (found.ctime(), found.ctime_nsec()),
+            Some(inode) => inode == found.inode,
+            None => status.changed == found.changed,
         };
         is_untouched
             && (self.kind, self.size, self.time_and_mode) == (now.kind, now.size, now.time_and_mode)
@@ -142,18 +130,18 @@ impl Entry {
     }
 
     /// Whether it is a local file that has other names, too.
-    pub(super) fn is_shared(&self) -> bool {
+    pub(crate) fn is_shared(&self) -> bool {
         matches!(self.origin, Origin::Local(Status { shared: Some(_), .. }))
     }
 
-    pub(super) fn is_implied(&self) -> bool {
+    pub(crate) fn is_implied(&self) -> bool {
         matches!(self.origin, Origin::Implied)
     }
 }
 
 impl Reason {
     /// Its name in the JSON result.
-    pub(super) fn code(&self) -> &'static str {
+    pub fn code(&self) -> &'static str {
         match self {
             Self::Excluded => "excluded",
             Self::Link => "link",
@@ -169,7 +157,7 @@ impl Reason {
     }
 
     /// What follows "because" in a message.
-    pub(super) fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
             Self::Excluded => "it is excluded",
             Self::Link => "it is a symbolic link, and --links is not given",
@@ -188,18 +176,18 @@ impl Reason {
 }
 
 /// Whether this is the path of a folder, which may be the top.
-pub(super) fn is_folder(path: &str) -> bool {
+pub(crate) fn is_folder(path: &str) -> bool {
     path.is_empty() || path.ends_with('/')
 }
 
 /// The folder that a path is in, and the name in it, without the `/` of a folder.
-pub(super) fn split(path: &str) -> (&str, &str) {
+pub(crate) fn split(path: &str) -> (&str, &str) {
     let path = path.trim_end_matches('/');
     path.split_at(path.rfind('/').map_or(0, |slash| slash + 1))
 }
 
 /// The top, the folders that lead from there to a path, and the path itself.
-pub(super) fn downwards(path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn downwards(path: &str) -> impl Iterator<Item = &str> {
     let folders = path.match_indices('/').map(|(slash, _)| &path[..=slash]);
     [""].into_iter().chain(folders).chain((!is_folder(path)).then_some(path))
 }

@@ -4,37 +4,15 @@
 //! A rule means what it means in rsync. One that can match nothing there, or that hardly means what
 //! its author wanted, is refused, because `--delete` would take what it was to spare.
 
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use clap::{ArgMatches, Args, Command, FromArgMatches};
 use jangada_text::{Limits, Line, Lines};
 
-use super::wildcard::Wildcard;
-
-#[derive(Args)]
-struct Flags {
-    /// Leave alone what matches, on both sides, as in rsync: `*.o`, `target/`, `/at/the/top`; may
-    /// be repeated
-    #[arg(long, value_name = "PATTERN")]
-    exclude: Vec<OsString>,
-    /// A file with one such pattern in each line; may be repeated
-    #[arg(long, value_name = "FILE")]
-    exclude_from: Vec<PathBuf>,
-}
-
-/// The values of the [`Flags`] in the order of the command line, on which their meaning depends.
-pub(super) struct RuleArguments(Vec<Argument>);
-
-enum Argument {
-    Rule(OsString),
-    File(PathBuf),
-}
+use crate::wildcard::Wildcard;
 
 /// Rules for the paths below a folder. The first one that matches a path decides.
 #[derive(Default)]
-pub(super) struct Rules(Vec<Rule>);
+pub struct Rules(Vec<Rule>);
 
 struct Rule {
     /// Whether it begins with `+ `, and so exempts what it matches from later rules.
@@ -59,62 +37,15 @@ enum Start {
 /// The limits of a file of patterns. rsync drops longer lines.
 const LIMITS: Limits = Limits { bytes: 1 << 20, line: 4095 };
 
-impl RuleArguments {
-    pub(super) fn reads_standard_input(&self) -> bool {
-        self.0
-            .iter()
-            .any(|it| matches!(it, Argument::File(path) if jangada_text::is_standard(path)))
-    }
-
-    /// Reads the files, and parses all rules.
-    pub(super) fn read(&self) -> Result<Rules, String> {
-        let mut rules = Rules::default();
-        for argument in &self.0 {
-            match argument {
-                Argument::Rule(text) => rules.add(text.as_bytes())?,
-                Argument::File(path) => rules
-                    .add_file(path)
-                    .map_err(|why| format!("{}: {why}", jangada_text::name(path)))?,
-            }
-        }
-        Ok(rules)
-    }
-}
-
-impl FromArgMatches for RuleArguments {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let Flags { exclude, exclude_from } = Flags::from_arg_matches(matches)?;
-        let places = |flag| matches.indices_of(flag).into_iter().flatten();
-        let rules = places("exclude").zip(exclude.into_iter().map(Argument::Rule));
-        let files = places("exclude_from").zip(exclude_from.into_iter().map(Argument::File));
-        let mut all: Vec<_> = rules.chain(files).collect();
-        all.sort_by_key(|(place, _)| *place);
-        Ok(Self(all.into_iter().map(|(_, argument)| argument).collect()))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|more| self.0.extend(more.0))
-    }
-}
-
-impl Args for RuleArguments {
-    fn augment_args(command: Command) -> Command {
-        Flags::augment_args(command)
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        Flags::augment_args_for_update(command)
-    }
-}
-
 impl Rules {
     /// Whether a path is excluded, if the folders that it is in are not. The path of a folder ends
     /// in `/`.
-    pub(super) fn excludes(&self, path: &[u8]) -> bool {
+    pub fn excludes(&self, path: &[u8]) -> bool {
         self.0.iter().find(|rule| rule.matches(path)).is_some_and(|rule| !rule.includes)
     }
 
-    fn add(&mut self, text: &[u8]) -> Result<(), String> {
+    /// Adds a rule, or says why it is none.
+    pub fn add(&mut self, text: &[u8]) -> Result<(), String> {
         if text == b"!" {
             self.0.clear();
             return Ok(());
@@ -124,7 +55,8 @@ impl Rules {
         Ok(())
     }
 
-    fn add_file(&mut self, path: &Path) -> Result<(), String> {
+    /// Adds the rule in each line of a file.
+    pub fn add_file(&mut self, path: &Path) -> Result<(), String> {
         for line in Lines::open(path, LIMITS).map_err(|error| error.to_string())? {
             let line = line.map_err(|error| error.to_string())?;
             self.add_line(&line).map_err(|why| format!("line {}: {why}", line.number))?;

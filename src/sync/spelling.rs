@@ -8,11 +8,11 @@
 //! the destination has `IMG.JPG` and the source `img.jpg`, `sync --delete` renames the file.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::Metadata;
 
 use jangada_text::twins::composed;
 
-use super::side::{Side, is_folder, split};
+use crate::file_system::Metadata;
+use crate::side::{Side, is_folder, split};
 
 /// Moves each entry of `dest` that `find` returns under a path of `source` to that path, so that
 /// the two are compared, and the entry is not taken for surplus. Returns the paths that differ in
@@ -20,7 +20,7 @@ use super::side::{Side, is_folder, split};
 ///
 /// An entry is not moved if the source has its own spelling, too. The other path then collides with
 /// it, and fails when it is to be created.
-pub(super) fn match_spellings(
+pub(crate) fn match_spellings(
     source: &Side,
     dest: &mut Side,
     find: impl Fn(&str) -> Option<Metadata>,
@@ -89,7 +89,7 @@ fn normalized(name: &str) -> String {
 }
 
 /// What all paths have in common that some file system takes for the same one.
-pub(super) fn folded(path: &str) -> String {
+pub(crate) fn folded(path: &str) -> String {
     let names = path.split_terminator('/').map(|it| normalized(it).to_lowercase().to_uppercase());
     names.collect::<Vec<_>>().join("/")
 }
@@ -99,7 +99,8 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::cli::remote::folder::walk;
+    use crate::file_system::{FileSystem, RealFileSystem};
+    use crate::walk::walk;
 
     /// `tests/client/mirrors.rs` has a real file system that ignores case. Linux has none at hand
     /// that decomposes names, so here `find` does.
@@ -110,14 +111,16 @@ mod tests {
             let top = folder.path().join(side);
             fs::create_dir_all(top.join(name)).unwrap();
             fs::write(top.join(name).join(name), "").unwrap();
-            walk(&top, "d/", false, |_| false).unwrap()
+            walk(&RealFileSystem, &top, "d/", false, |_| false).unwrap()
         });
         let mut exact = dest.clone();
         match_spellings(&source, &mut exact, |_| None);
         assert!(exact.entries.keys().eq(dest.entries.keys()));
 
         let (top, mut decomposing) = (folder.path().join("dest"), dest);
-        let find = |path: &str| top.join(path.replace('\u{e9}', "e\u{301}")).metadata().ok();
+        let find = |path: &str| {
+            RealFileSystem.metadata(&top.join(path.replace('\u{e9}', "e\u{301}"))).ok()
+        };
         assert!(
             match_spellings(&source, &mut decomposing, find).is_empty(),
             "nothing is to be renamed"

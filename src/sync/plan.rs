@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use super::side::{Entry, Kind, Reason, Side, downwards, is_folder};
+use crate::file_system::Kind;
+use crate::side::{Entry, Reason, Side, downwards, is_folder};
 
 /// How to tell that a file of the destination need not be copied.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Compare {
+pub enum Compare {
     /// Every file is copied.
     #[default]
     Nothing,
@@ -18,7 +19,7 @@ pub(crate) enum Compare {
 
 /// How an entry of the source differs from that of the destination.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Difference {
+pub(crate) enum Difference {
     /// The destination lacks the entry, or has one of another kind or size.
     Content,
     /// Only the hashes can tell whether the contents differ.
@@ -28,7 +29,7 @@ pub(super) enum Difference {
 
 /// What keeps a path from being created in the destination.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) enum Obstacle<'a> {
+pub(crate) enum Obstacle<'a> {
     /// A file where the source has a folder, or the reverse. This is its path.
     OtherKind(String),
     /// Something that is left alone.
@@ -37,7 +38,7 @@ pub(super) enum Obstacle<'a> {
 
 impl Compare {
     /// How an entry differs from the one that has its path in the destination, if it does.
-    pub(super) fn difference(self, source: &Entry, dest: Option<&Entry>) -> Option<Difference> {
+    pub(crate) fn difference(self, source: &Entry, dest: Option<&Entry>) -> Option<Difference> {
         let Some(dest) = dest.filter(|dest| !dest.is_implied() && self != Self::Nothing) else {
             return Some(Difference::Content);
         };
@@ -58,7 +59,7 @@ impl Compare {
 ///
 /// What the source has skipped still exists there, so its counterpart stays. That does not go for
 /// exclusions, which the destination has applied by itself.
-pub(super) fn surplus(source: &Side, dest: &Side) -> BTreeSet<String> {
+pub(crate) fn surplus(source: &Side, dest: &Side) -> BTreeSet<String> {
     let is_skipped = |path| source.reason(path).is_some_and(|it| *it != Reason::Excluded);
     let paths = dest.entries.keys().filter(|path| {
         let holds_something = is_folder(path) && dest.spares_below(path);
@@ -68,12 +69,12 @@ pub(super) fn surplus(source: &Side, dest: &Side) -> BTreeSet<String> {
 }
 
 /// Whether a surplus entry must go before something of the source can take its place.
-pub(super) fn is_in_the_way(path: &str, source: &Side, surplus: &BTreeSet<String>) -> bool {
+pub(crate) fn is_in_the_way(path: &str, source: &Side, surplus: &BTreeSet<String>) -> bool {
     downwards(path).any(|it| surplus.contains(it) && source.entries.contains_key(&other_kind(it)))
 }
 
 /// What is in the place of a path of the source, or of a folder that leads to it.
-pub(super) fn obstacle<'a>(path: &'a str, source: &Side, dest: &'a Side) -> Option<Obstacle<'a>> {
+pub(crate) fn obstacle<'a>(path: &'a str, source: &Side, dest: &'a Side) -> Option<Obstacle<'a>> {
     downwards(path).skip(1).find_map(|step| {
         // A stored folder can have both `a` and `a/b`, and so may its copy.
         let other = other_kind(step);

@@ -7,29 +7,18 @@ use std::fmt::Write;
 use indicatif::ProgressBar;
 use jangada::client::Error;
 use jangada::files::escape_control;
+use jangada_sync::internal::{Action, Reason, Reporter, affects_all_files};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::affects_all_files;
-use super::side::Reason;
-use crate::cli::remote::backup::files;
-use crate::cli::remote::failure::code_of;
-use crate::cli::remote::{Failure, Screen, print_error, print_result};
+use super::backup::files;
+use super::failure::{FAILED, USAGE, code_of};
+use super::{Failure, Screen, print_error, print_result};
 
-/// What is done to a file or a folder of the destination.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Action {
-    Copy,
-    /// It gets another time, mode or spelling, and keeps its content.
-    Update,
-    Delete,
-}
-
-pub(crate) struct Report<'a> {
+pub(super) struct Report<'a> {
     screen: &'a Screen,
     style: Style<'a>,
-    pub(crate) bar: ProgressBar,
+    bar: ProgressBar,
     changes: RefCell<Vec<Change>>,
     bytes: Cell<u64>,
     skipped: RefCell<Vec<(String, Reason)>>,
@@ -74,13 +63,13 @@ const COUNTED: [(Reason, &str); 4] = [
 
 impl<'a> Report<'a> {
     /// A report that lists each change.
-    pub(crate) fn of_changes(screen: &'a Screen, dry_run: bool) -> Self {
+    pub(super) fn of_changes(screen: &'a Screen, dry_run: bool) -> Self {
         Self::new(screen, "sync", Style::Changes { dry_run })
     }
 
     /// A report that counts the files, and says with `verb` what is done to them. Its messages have
     /// `prefix` before each path.
-    pub(crate) fn of_count(screen: &'a Screen, verb: &'a str, prefix: &'a str) -> Self {
+    pub(super) fn of_count(screen: &'a Screen, verb: &'a str, prefix: &'a str) -> Self {
         Self::new(screen, verb, Style::Count { verb, prefix })
     }
 
@@ -90,76 +79,13 @@ impl<'a> Report<'a> {
         Self { screen, style, bar, changes, bytes, skipped, failures, warnings, is_stopped }
     }
 
-    /// Records a change, for which so many `bytes` were copied.
-    pub(crate) fn done(&self, action: Action, path: &str, bytes: u64) {
-        let path = shown(path.as_bytes());
-        let is_listed = matches!(self.style, Style::Changes { .. });
-        if is_listed && !self.screen.is_json() && !self.screen.is_quiet() {
-            let word = match action {
-                Action::Copy => "copy",
-                Action::Update => "update",
-                Action::Delete => "delete",
-            };
-            let line = format!("{word:<6}  {}\n", escape_control(&path));
-            // The work goes on even if nobody reads this.
-            let _ = self.bar.suspend(|| print_result(line.as_bytes()));
-        }
-        self.bytes.set(self.bytes.get() + bytes);
-        self.changes.borrow_mut().push(Change { action, path });
-    }
-
-    /// Records that something is skipped. That alone is no failure.
-    pub(crate) fn skip(&self, path: impl AsRef<[u8]>, reason: &Reason) {
-        let path = path.as_ref();
-        if *reason != Reason::Excluded && COUNTED.iter().all(|(counted, _)| counted != reason) {
-            let message = format!("skipped {}, because {}", self.name(path), reason.describe());
-            self.bar.suspend(|| self.screen.say(message));
-        }
-        self.skipped.borrow_mut().push((shown(path), reason.clone()));
-    }
-
-    /// Records that something is skipped, and that the command fails for it.
-    pub(super) fn skip_and_fail(&self, path: &[u8], reason: &Reason, exit_code: u8) {
-        self.skipped.borrow_mut().push((shown(path), reason.clone()));
-        self.fail_with(path, reason.describe(), exit_code);
-    }
-
-    pub(crate) fn fail(&self, path: &str, error: &Error) {
-        self.is_stopped.set(self.is_stopped.get() || affects_all_files(error));
-        self.fail_with(path.as_bytes(), error.to_string(), code_of(error));
-    }
-
-    /// Records the error of one request for many files, and prints it for the first.
-    pub(crate) fn fail_all<'p>(&self, mut paths: impl Iterator<Item = &'p str>, error: &Error) {
-        paths.next().into_iter().for_each(|first| self.fail(first, error));
-        let (error, exit_code) = (error.to_string(), code_of(error));
-        let others =
-            paths.map(|it| Failed { path: it.to_owned(), error: error.clone(), exit_code });
-        self.failures.borrow_mut().extend(others);
-    }
-
     fn fail_with(&self, path: &[u8], error: String, exit_code: u8) {
         self.bar.suspend(|| print_error(&format!("jangada: {}: {error}", self.name(path))));
         self.failures.borrow_mut().push(Failed { path: shown(path), error, exit_code });
     }
 
-    /// Prints a warning, also with `--quiet`.
-    pub(super) fn warn(&self, warning: String) {
-        self.bar.suspend(|| print_error(&format!("jangada: warning: {warning}")));
-        self.warnings.borrow_mut().push(warning);
-    }
-
-    pub(super) fn has_failures(&self) -> bool {
-        !self.failures.borrow().is_empty()
-    }
-
-    /// Whether there has been an error that all other files would have, too.
-    pub(crate) fn is_stopped(&self) -> bool {
-        self.is_stopped.get()
-    }
-
     /// Prints the result. The exit code is that of the first failure.
-    pub(crate) fn finish(self) -> Result<(), Failure> {
+    pub(super) fn finish(self) -> Result<(), Failure> {
         self.bar.finish_and_clear();
         for (reason, what) in &COUNTED {
             if let count @ 1.. = self.skipped_for(reason) {
@@ -223,6 +149,76 @@ impl<'a> Report<'a> {
     fn name(&self, path: &[u8]) -> String {
         let prefix = if let Style::Count { prefix, .. } = self.style { prefix } else { "" };
         escape_control(&shown(&[prefix.as_bytes(), path].concat())).replace('\n', "\\n")
+    }
+}
+
+impl Reporter for Report<'_> {
+    fn done(&self, action: Action, path: &str, bytes: u64) {
+        let path = shown(path.as_bytes());
+        let is_listed = matches!(self.style, Style::Changes { .. });
+        if is_listed && !self.screen.is_json() && !self.screen.is_quiet() {
+            let word = match action {
+                Action::Copy => "copy",
+                Action::Update => "update",
+                Action::Delete => "delete",
+            };
+            let line = format!("{word:<6}  {}\n", escape_control(&path));
+            // The work goes on even if nobody reads this.
+            let _ = self.bar.suspend(|| print_result(line.as_bytes()));
+        }
+        self.bytes.set(self.bytes.get() + bytes);
+        self.changes.borrow_mut().push(Change { action, path });
+    }
+
+    fn skip(&self, path: &[u8], reason: &Reason) {
+        if *reason != Reason::Excluded && COUNTED.iter().all(|(counted, _)| counted != reason) {
+            let message = format!("skipped {}, because {}", self.name(path), reason.describe());
+            self.bar.suspend(|| self.screen.say(message));
+        }
+        self.skipped.borrow_mut().push((shown(path), reason.clone()));
+    }
+
+    fn skip_and_fail(&self, path: &[u8], reason: &Reason) {
+        let exit_code = if matches!(reason, Reason::BadName(_)) { USAGE } else { FAILED };
+        self.skipped.borrow_mut().push((shown(path), reason.clone()));
+        self.fail_with(path, reason.describe(), exit_code);
+    }
+
+    fn fail_all(&self, paths: &[&str], error: &Error) {
+        let Some((first, others)) = paths.split_first() else { return };
+        self.is_stopped.set(self.is_stopped.get() || affects_all_files(error));
+        let (error, exit_code) = (error.to_string(), code_of(error));
+        // The error is printed only for the first path.
+        self.fail_with(first.as_bytes(), error.clone(), exit_code);
+        let failed =
+            |path: &&str| Failed { path: path.to_string(), error: error.clone(), exit_code };
+        self.failures.borrow_mut().extend(others.iter().map(failed));
+    }
+
+    /// Prints a warning, also with `--quiet`.
+    fn warn(&self, warning: String) {
+        self.bar.suspend(|| print_error(&format!("jangada: warning: {warning}")));
+        self.warnings.borrow_mut().push(warning);
+    }
+
+    fn has_failures(&self) -> bool {
+        !self.failures.borrow().is_empty()
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.is_stopped.get()
+    }
+
+    fn set_steps(&self, count: usize) {
+        self.bar.set_length(count as u64);
+    }
+
+    fn add_steps(&self, count: usize) {
+        self.bar.inc_length(count as u64);
+    }
+
+    fn finish_step(&self) {
+        self.bar.inc(1);
     }
 }
 

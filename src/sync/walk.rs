@@ -1,34 +1,35 @@
 //! Lists everything below a local folder as one [`Side`] of a transfer. It follows no links.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::{fs, io};
 
-use jangada::client::Error;
-use jangada::files::FileName;
+use jangada_client::Error;
+use jangada_files::FileName;
 
-use super::local_error;
-use super::side::{Entry, Kind, Reason, Side, is_folder};
-use super::spelling::folded;
+use crate::error::local_error;
+use crate::file_system::{Child, FileSystem, Kind, Metadata};
+use crate::side::{Entry, Reason, Side, is_folder};
+use crate::spelling::folded;
 
 /// Reads all below `dir`, whose files correspond to the stored names that begin with `prefix`.
 /// `excludes` is asked about each path, which ends in `/` for a folder.
 ///
 /// # Errors
 /// If `dir` itself cannot be read.
-pub(crate) fn walk(
+pub fn walk(
+    files: &dyn FileSystem,
     dir: &Path,
     prefix: &str,
     with_links: bool,
     excludes: impl Fn(&[u8]) -> bool,
 ) -> Result<Side, Error> {
-    let top = fs::metadata(dir).map_err(|error| local_error(dir, error))?;
+    let top = files.metadata(dir).map_err(|error| local_error(dir, error))?;
     let (mut side, mut folders) = (Side::default(), vec![String::new()]);
     side.entries.extend(Entry::of_local(&top).map(|entry| (String::new(), entry)));
     while let Some(folder) = folders.pop() {
-        let children = fs::read_dir(dir.join(&folder)).and_then(Iterator::collect);
-        let children: Vec<fs::DirEntry> = match children {
+        let children = match files.children(&dir.join(&folder)) {
             Ok(children) => children,
             Err(error) if folder.is_empty() => return Err(local_error(dir, error)),
             Err(error) => {
@@ -41,10 +42,9 @@ pub(crate) fn walk(
                 continue;
             }
         };
-        for child in children {
-            let path = [folder.as_bytes(), child.file_name().as_bytes()].concat();
-            let is_dir = child.file_type().is_ok_and(|kind| kind.is_dir());
-            let examined = match child.metadata() {
+        for Child { name, is_dir, metadata } in children {
+            let path = [folder.as_bytes(), name.as_bytes()].concat();
+            let examined = match metadata {
                 _ if excludes(&with_end(&path, is_dir)) => Err(Reason::Excluded),
                 Ok(found) => examine(&found, prefix, &path, with_links),
                 // The entry was deleted after its folder was listed.
@@ -67,21 +67,24 @@ pub(crate) fn walk(
 ///
 /// # Errors
 /// If `dir` exists, and cannot be read.
-pub(crate) fn walk_along(
+pub fn walk_along(
+    files: &dyn FileSystem,
     source: &Side,
     dir: &Path,
     prefix: &str,
     with_links: bool,
 ) -> Result<Side, Error> {
-    if !dir.exists() {
+    if files.metadata(dir).is_err() {
         return Ok(Side::default());
     }
     let paths: BTreeSet<_> = source.entries.keys().map(|path| folded(path)).collect();
-    walk(dir, prefix, with_links, |path| !paths.contains(&folded(&String::from_utf8_lossy(path))))
+    walk(files, dir, prefix, with_links, |path| {
+        !paths.contains(&folded(&String::from_utf8_lossy(path)))
+    })
 }
 
 fn examine(
-    found: &fs::Metadata,
+    found: &Metadata,
     prefix: &str,
     path: &[u8],
     with_links: bool,

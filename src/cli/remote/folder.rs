@@ -1,0 +1,42 @@
+//! Checks the names of stored folders, and explains when a user has named one in place of a file.
+
+use jangada::actors::Consistency;
+use jangada::client::{Client, Error};
+use jangada::files::FileName;
+use jangada_sync::internal::absent;
+
+use super::Failure;
+
+/// What to do if the name of a directory was given to a command that has `-r`.
+pub(super) const USE_RECURSIVE: &str = "use -r for the files in it";
+
+/// Explains why a file was not found, and what to do, if its name is that of a directory. Otherwise
+/// returns the same error.
+pub(super) async fn explain_not_found(
+    client: &Client,
+    name: &str,
+    error: Error,
+    advice: &str,
+) -> Error {
+    if !["no_such_file", "bad_name"].contains(&error.code()) {
+        return error;
+    }
+    let prefix = format!("{}/", name.trim_end_matches('/'));
+    // A stale read is enough, and works without a leader.
+    match client.list(&prefix, Consistency::Stale).next().await {
+        Ok(files) if !files.is_empty() => absent(format!("`{name}` is a folder: {advice}")),
+        _ => error,
+    }
+}
+
+/// The prefix of the names of all files in a directory.
+pub(super) fn prefix(name: &str) -> Result<String, Failure> {
+    let name = name.trim_end_matches('/');
+    FileName::extended(name).map_err(|reason| {
+        Failure::Usage(format!(
+            "`{}` cannot be the name of a folder: {reason}",
+            name.escape_debug()
+        ))
+    })?;
+    Ok(format!("{name}/"))
+}

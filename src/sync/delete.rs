@@ -1,0 +1,88 @@
+//! Deletes listed files from a cluster, with one request for many where the cluster allows that.
+
+use std::convert::Infallible;
+
+use jangada_client::{Client, Error, FileDetails, FileInfo, Precondition, for_each};
+use jangada_engine::Consistency;
+use jangada_files::{MAX_BATCH, MAX_DELETIONS};
+
+use crate::error::{affects_all_files, changed_meanwhile};
+use crate::reporter::{Action, Reporter};
+use crate::side::Reason;
+
+/// Deletes the files of a listing, except those that have changed since. The report gets their
+/// names without the `prefix`.
+pub async fn delete_listed(
+    client: &Client,
+    files: &[&FileDetails],
+    prefix: &str,
+    report: &dyn Reporter,
+) {
+    report.add_steps(files.len());
+    let delete = async |listed: &&FileDetails| {
+        let FileInfo { name, uuid, revision, .. } = &listed.file;
+        let path = &name[prefix.len()..];
+        if report.is_stopped() {
+            report.skip(path.as_bytes(), &Reason::NotTried);
+            return Ok::<_, Infallible>(());
+        }
+        let deleted = match client.delete(name, Precondition::Version(*uuid, *revision)).await {
+            // A file that somebody else has deleted gets the same refusal as one that has changed.
+            Err(error) if matches!(error.code(), "precondition_failed" | "no_such_file") => {
+                match client.stat(name, None, Consistency::Linearizable).await {
+                    Ok(_) => Err(changed_meanwhile()),
+                    Err(error) if error.code() == "no_such_file" => Ok(()),
+                    Err(error) => Err(error),
+                }
+            }
+            deleted => deleted.map(drop),
+        };
+        report.finish_step();
+        match deleted {
+            Ok(()) => report.done(Action::Delete, path, 0),
+            Err(error) => report.fail(path, &error),
+        }
+        Ok(())
+    };
+    // Older servers and some proxies refuse the request for many files.
+    let mut takes_many = true;
+    for files in steps(files) {
+        let mut deleted = vec![false; files.len()];
+        if takes_many && !report.is_stopped() {
+            match client.delete_unchanged(files).await {
+                Ok(done) => deleted = done.deleted,
+                Err(error) if error.code() == "precondition_failed" => {}
+                Err(error) if is_only_refused_for_many(&error) => takes_many = false,
+                Err(error) => {
+                    let paths = files.iter().map(|it| &it.file.name[prefix.len()..]);
+                    report.fail_all(&paths.collect::<Vec<_>>(), &error);
+                    continue;
+                }
+            }
+        }
+        let mut rest = Vec::new();
+        for (listed, is_deleted) in files.iter().zip(deleted) {
+            if is_deleted {
+                report.finish_step();
+                report.done(Action::Delete, &listed.file.name[prefix.len()..], 0);
+            } else {
+                rest.push(*listed);
+            }
+        }
+        let Ok(()) = for_each(&rest, &delete).await;
+    }
+}
+
+/// Cuts a listing into the longest pieces that [`Client::delete_unchanged`] takes.
+fn steps<'a>(mut files: &'a [&'a FileDetails]) -> impl Iterator<Item = &'a [&'a FileDetails]> {
+    std::iter::from_fn(move || {
+        let plain = files.iter().take(MAX_DELETIONS).take_while(|it| it.attributes.etag.is_none());
+        let count = plain.count().max(MAX_BATCH).min(files.len());
+        files.split_off(..count).filter(|step| !step.is_empty())
+    })
+}
+
+/// Whether files can be deleted one by one, although the request for many has failed.
+pub fn is_only_refused_for_many(error: &Error) -> bool {
+    error.code() == "needs_upgrade" || !affects_all_files(error)
+}

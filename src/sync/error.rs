@@ -1,0 +1,43 @@
+//! Makes the errors of a folder transfer, and tells which of them end it.
+
+use std::io;
+use std::path::Path;
+
+use jangada_client::{Error, Refusal};
+
+/// The error about a local file.
+pub fn local_error(path: &Path, error: io::Error) -> Error {
+    Error::Local { what: path.display().to_string(), error }
+}
+
+/// Whether other files would fail for the same reason: no server answers, accepts the client or has
+/// space, the address is wrong, the lock is lost, or the cluster is too old.
+pub fn affects_all_files(error: &Error) -> bool {
+    match error {
+        // This refusal is not from a jangada server. A proxy may refuse just the files that are too
+        // large for it.
+        Error::Refused(refusal) if refusal.code.starts_with("http_") => refusal.status != 413,
+        Error::Refused(refusal) if matches!(&*refusal.code, "lock_lost" | "needs_upgrade") => true,
+        Error::Refused(refusal) => [401, 403, 421, 507].contains(&refusal.status),
+        Error::Local { .. } | Error::Damaged(_) | Error::Conflict(_) => false,
+        _ => true,
+    }
+}
+
+/// The error if a stored folder does not exist.
+pub fn nothing_below(prefix: &str) -> Error {
+    absent(format!("no file's name begins with `{prefix}`"))
+}
+
+/// The refusal that a server would give for a missing file.
+pub fn absent(detail: String) -> Error {
+    let code = "no_such_file".to_owned();
+    Error::Refused(Refusal { status: 404, code, detail, retry_after: None })
+}
+
+/// The error if the destination no longer has what the plan has seen there.
+pub(crate) fn changed_meanwhile() -> Error {
+    let reason = "somebody has changed it in the destination since the command began, so it is left \
+                  as it is";
+    Error::Conflict(reason.to_owned())
+}

@@ -1,0 +1,17 @@
+//! The other crates of the workspace need these items of `jangada-sync`. They are not promised to
+//! programs, and may change in any release.
+
+pub use crate::attributes::{TimeAndMode, with_guessed_type};
+pub use crate::delete::{delete_listed, is_only_refused_for_many};
+pub use crate::error::{absent, affects_all_files, local_error, nothing_below};
+pub use crate::exclude::Rules;
+pub use crate::file_system::{
+    Child, Destination, FileSystem, Kind, Metadata, NewFile, RealFileSystem,
+};
+pub use crate::local::{LocalFolder, copy};
+pub use crate::reporter::{Action, Reporter};
+pub use crate::run::{Route, Settings, transfer};
+pub use crate::side::{Reason, Side};
+pub use crate::stored::StoredFolder;
+pub use crate::synchronization::Synchronization;
+pub use crate::walk::{walk, walk_along};

@@ -1,0 +1,94 @@
+//! Makes a stored folder like a local one, or the reverse. The caller lists the local folder, which
+//! blocks, then lists the stored one, and then runs the transfer.
+
+use std::path::PathBuf;
+
+use jangada_client::{Client, Error, PutOptions};
+use jangada_engine::Consistency;
+
+use crate::error::nothing_below;
+use crate::exclude::Rules;
+use crate::file_system::FileSystem;
+use crate::local::LocalFolder;
+use crate::plan::Compare;
+use crate::reporter::Reporter;
+use crate::run::{Route, Settings, transfer};
+use crate::side::Side;
+use crate::stored::StoredFolder;
+use crate::walk::walk;
+
+/// What `jangada sync` is to do.
+#[derive(Default)]
+pub struct Synchronization {
+    /// The local folder.
+    pub dir: PathBuf,
+    /// The prefix of the stored names, which ends in `/`.
+    pub prefix: String,
+    /// What is left alone on both sides.
+    pub rules: Rules,
+    /// Whether the stored folder is the source.
+    pub down: bool,
+    /// Whether what only the destination has is deleted.
+    pub delete: bool,
+    /// If more than this would be deleted, nothing is.
+    pub max_delete: Option<usize>,
+    /// Whether symbolic links are copied.
+    pub links: bool,
+    /// Whether changes are only reported.
+    pub dry_run: bool,
+    /// Whether hashes are compared even if sizes and times are equal.
+    pub checksum: bool,
+    /// Whether folders are only made for the files in them.
+    pub files_only: bool,
+}
+
+impl Synchronization {
+    /// Lists the local folder, which need not exist if it is the destination.
+    pub fn list_local(&self, files: &dyn FileSystem) -> Result<Side, Error> {
+        if self.down && files.metadata(&self.dir).is_err() {
+            return Ok(Side::default());
+        }
+        walk(files, &self.dir, &self.prefix, self.links, |path| self.rules.excludes(path))
+    }
+
+    /// Lists the stored folder, which need not exist if it is the destination.
+    pub async fn list_stored(&self, client: &Client) -> Result<Side, Error> {
+        let listed = self.stored(client).list(self.links, |path| self.rules.excludes(path)).await?;
+        if self.down && listed.entries.is_empty() {
+            return Err(nothing_below(&self.prefix));
+        }
+        Ok(listed)
+    }
+
+    /// Makes the destination like the source, by their listings. All errors go to the report.
+    pub async fn run(
+        &self,
+        (files, walked): (&dyn FileSystem, &Side),
+        (client, listed): (&Client, Side),
+        report: &dyn Reporter,
+    ) {
+        let (local, stored) = (LocalFolder::new(files, &self.dir), self.stored(client));
+        let options = PutOptions::default();
+        let (route, source, dest) = match self.down {
+            true => (Route::Down(&stored, &local), &listed, walked.clone()),
+            false => (Route::Up(&local, &stored, &options), walked, listed),
+        };
+        transfer(route, source, dest, self.settings(), report).await;
+    }
+
+    fn stored<'a>(&'a self, client: &'a Client) -> StoredFolder<'a> {
+        StoredFolder::new(client, &self.prefix, Consistency::Linearizable)
+    }
+
+    fn settings(&self) -> Settings {
+        Settings {
+            compare: if self.checksum { Compare::Hashes } else { Compare::Times },
+            preserve: true,
+            folders: !self.files_only,
+            delete: self.delete,
+            max_delete: self.max_delete,
+            dry_run: self.dry_run,
+            ..Settings::default()
+        }
+    }
+}
