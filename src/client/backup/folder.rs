@@ -1,33 +1,87 @@
-//! Writes and reads a backup in a local directory.
+//! Writes and reads a backup in a folder. An interrupted backup continues with the contents that
+//! are there.
 //!
-//! Until it is finished, it has a `manifest.new`, which says that another attempt may continue with
-//! the contents that are there. Like a data directory, it is for its owner alone.
+//! The folder is reached through two traits, which a [`Directory`] implements, and the simulation.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, Permissions};
+use std::ffi::{OsStr, OsString};
+use std::fmt::Debug;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::panic::RefUnwindSafe;
 use std::path::Path;
+use std::sync::Arc;
 
 use jangada_engine::Consistency;
-use tempfile::NamedTempFile;
 use tokio::task::yield_now;
 
+use super::directory::Directory;
 use super::source::Place;
-use super::{
-    Backup, BackupSource, CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, Manifest, Target, Verification,
-};
+use super::{Backup, BackupSource, CONTENTS, MANIFEST, Manifest, Target, Verification};
 use crate::call::Client;
+use crate::content::Content;
 use crate::download::Download;
 use crate::error::Error;
 
-/// The directory with the contents.
-struct Contents<'a>(&'a Path);
+/// A folder from which a backup is read.
+pub trait ReadFolder: Debug + Send + Sync + RefUnwindSafe {
+    /// Its path, for messages.
+    fn path(&self) -> &Path;
 
-/// The manifest until the backup is finished. It is locked by the process that writes the backup.
-pub(super) const UNFINISHED_MANIFEST: &str = "manifest.new";
-/// A new volume of ext4, NetApp or ZFS has these, and is empty all the same.
-const OF_A_VOLUME: [&str; 3] = ["lost+found", ".snapshot", ".zfs"];
+    /// Reads the manifest of a finished backup.
+    fn manifest(&self) -> io::Result<String>;
+
+    /// Whether a backup has been begun in it, and not finished.
+    fn is_unfinished(&self) -> bool;
+
+    /// Opens a file among the contents.
+    fn open(&self, name: &OsStr) -> io::Result<Box<dyn Read + Send + Sync>>;
+
+    /// Opens a content for an upload.
+    fn content(&self, hash: &str) -> Result<Content, Error>;
+}
+
+/// A folder to which a backup is written.
+pub trait WriteFolder: ReadFolder {
+    /// Keeps other processes from writing a backup to the folder.
+    type Lock;
+    /// A content that is being written.
+    type Draft: Write + Send;
+
+    /// Begins a backup, or continues an unfinished one.
+    fn begin(&self) -> Result<Self::Lock, Error>;
+
+    /// Lists the files among the contents, with all that an interrupted backup has left.
+    fn names(&self) -> io::Result<Names>;
+
+    /// Whether a content has this name.
+    fn has(&self, hash: &str) -> bool;
+
+    /// Creates a content that has no name yet.
+    fn create(&self) -> io::Result<Self::Draft>;
+
+    /// Gives a content its name. That does not make it durable.
+    fn keep(&self, draft: Self::Draft, hash: &str) -> io::Result<()>;
+
+    /// Removes a file among the contents.
+    fn remove(&self, name: &OsStr) -> io::Result<()>;
+
+    /// Makes all contents durable.
+    fn sync(&self) -> impl Future<Output = io::Result<()>> + Send;
+
+    /// Finishes the backup, atomically and durably, with the manifest that `write` produces.
+    fn finish(
+        &self,
+        lock: Self::Lock,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<()>;
+}
+
+/// The names of the files in a folder.
+pub type Names = Box<dyn Iterator<Item = io::Result<OsString>> + Send + Sync>;
+
+/// The contents in a folder.
+struct Contents<'a, F>(&'a F);
+
 /// How much of a local file is hashed before anything else may run, such as the handling of Ctrl+C.
 const HASHED_AT_ONCE: usize = 64 << 10;
 
@@ -47,43 +101,40 @@ impl Client {
         consistency: Consistency,
         progress: impl Fn(usize, usize),
     ) -> Result<Backup, Error> {
-        let local = |error: io::Error| Error::local(folder, error);
-        let manifest = open_manifest(folder)?;
-        let contents = folder.join(CONTENTS);
-        create_private(&contents).map_err(local)?;
-        // An earlier version may have begun the backup. Some file systems have fixed modes.
-        let _ = fs::set_permissions(&contents, Permissions::from_mode(0o700));
-        let _ = manifest.set_permissions(Permissions::from_mode(0o600));
-        remove_damaged(&contents).await.map_err(local)?;
-        let gathered = self.gather(&Contents(&contents), consistency, progress).await?;
-        remove_others(&contents, &gathered.backup).map_err(local)?;
-        sync_contents(&contents).await.map_err(local)?;
-        let write = || {
-            manifest.set_len(0)?;
-            gathered.write(&manifest)?;
-            manifest.sync_all()?;
-            fs::rename(folder.join(UNFINISHED_MANIFEST), folder.join(MANIFEST))?;
-            fs::File::open(folder)?.sync_all()
-        };
-        write().map_err(local)?;
+        self.backup_to(&Directory(folder.to_owned()), consistency, progress).await
+    }
+
+    /// Does what [`backup`](Self::backup) does, with any kind of folder.
+    #[doc(hidden)]
+    pub async fn backup_to(
+        &self,
+        folder: &impl WriteFolder,
+        consistency: Consistency,
+        progress: impl Fn(usize, usize),
+    ) -> Result<Backup, Error> {
+        let local = |error: io::Error| Error::local(folder.path(), error);
+        let lock = folder.begin()?;
+        remove_damaged(folder).await.map_err(local)?;
+        let gathered = self.gather(&Contents(folder), consistency, progress).await?;
+        remove_others(folder, &gathered.backup).map_err(local)?;
+        folder.sync().await.map_err(local)?;
+        folder.finish(lock, |manifest| gathered.write(manifest)).map_err(local)?;
         Ok(gathered.backup)
     }
 }
 
-impl Target for Contents<'_> {
+impl<F: WriteFolder> Target for Contents<'_, F> {
     fn has(&self, hash: &str) -> bool {
-        self.0.join(hash).exists()
+        self.0.has(hash)
     }
 
     async fn keep(&self, download: &mut Download<'_>) -> Result<(), Error> {
-        let local = |error: io::Error| Error::local(self.0, error);
-        // A temporary file has the mode 0600, so only its owner can read the content.
-        let mut kept = NamedTempFile::new_in(self.0).map_err(local)?;
+        let local = |error: io::Error| Error::local(&self.0.path().join(CONTENTS), error);
+        let mut draft = self.0.create().map_err(local)?;
         while let Some(bytes) = download.next().await? {
-            kept.write_all(&bytes).map_err(local)?;
+            draft.write_all(&bytes).map_err(local)?;
         }
-        let path = self.0.join(download.hash().to_string());
-        kept.persist(path).map(drop).map_err(|error| local(error.error))
+        self.0.keep(draft, &download.hash().to_string()).map_err(local)
     }
 }
 
@@ -103,10 +154,13 @@ impl BackupSource {
     /// # Errors
     /// If there is no valid manifest, or the backup may not be read.
     pub async fn folder(folder: &Path) -> Result<Self, Error> {
-        Ok(Self {
-            manifest: Manifest::open(folder).await?,
-            place: Place::Folder(folder.to_owned()),
-        })
+        Self::read(Arc::new(Directory(folder.to_owned()))).await
+    }
+
+    /// Does what [`folder`](Self::folder) does, with any kind of folder.
+    #[doc(hidden)]
+    pub async fn read(folder: Arc<impl ReadFolder + 'static>) -> Result<Self, Error> {
+        Ok(Self { manifest: Manifest::open(&*folder).await?, place: Place::Folder(folder) })
     }
 }
 
@@ -116,19 +170,24 @@ impl Verification {
     /// # Errors
     /// Fails for the same reasons as [`BackupSource::folder`].
     pub async fn of_folder(folder: &Path) -> Result<Self, Error> {
+        Self::read(&Directory(folder.to_owned())).await
+    }
+
+    /// Does what [`of_folder`](Self::of_folder) does, with any kind of folder.
+    #[doc(hidden)]
+    pub async fn read(folder: &impl ReadFolder) -> Result<Self, Error> {
         Manifest::open(folder).await.map(Self::of)
     }
 }
 
 impl Manifest {
-    async fn open(folder: &Path) -> Result<Self, Error> {
-        let path = folder.join(MANIFEST);
+    async fn open(folder: &impl ReadFolder) -> Result<Self, Error> {
+        let path = folder.path().join(MANIFEST);
         let wrong = |reason: String| Error::local(&path, io::Error::other(reason));
-        let read = || Ok(jangada_text::read(&path, MAX_MANIFEST_BYTES)?);
-        let text = open_regular(&path).and_then(|_| read()).map_err(|error| {
+        let text = folder.manifest().map_err(|error| {
             let what = match error.kind() {
                 io::ErrorKind::PermissionDenied => "a backup is for the user who made it",
-                _ if folder.join(UNFINISHED_MANIFEST).exists() => {
+                _ if folder.is_unfinished() => {
                     "the backup was interrupted: as long as the cluster has the files, run `jangada \
                      backup` again"
                 }
@@ -138,11 +197,11 @@ impl Manifest {
         })?;
         let mut manifest = Self::parse(&text).map_err(wrong)?;
         drop(text);
-        let path_of = |hash: &str| folder.join(CONTENTS).join(hash);
+        let path_of = |hash: &str| folder.path().join(CONTENTS).join(hash);
         let hashes: BTreeSet<_> = manifest.sound_files().map(|entry| entry.hash.clone()).collect();
         let mut sizes = BTreeMap::new();
         for hash in hashes {
-            match hash_file(&path_of(&hash)).await {
+            match hash_file(folder, hash.as_ref()).await {
                 Ok((size, found)) if *found.to_hex() == *hash => drop(sizes.insert(hash, size)),
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                     return Err(Error::local(&path_of(&hash), error));
@@ -156,61 +215,8 @@ impl Manifest {
     }
 }
 
-fn create_private(directory: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(directory)
-}
-
-/// Opens and locks the manifest of a new backup, or of an unfinished one.
-pub(super) fn open_manifest(folder: &Path) -> Result<fs::File, Error> {
-    let local = |error: io::Error| Error::local(folder, error);
-    let shown = folder.display();
-    let not_empty = || {
-        Error::Conflict(format!(
-            "{shown} is neither empty nor an unfinished backup: name a folder that is new or empty"
-        ))
-    };
-    create_private(folder).map_err(local)?;
-    let is_of_volume = |entry: fs::DirEntry| OF_A_VOLUME.iter().any(|it| entry.file_name() == *it);
-    let is_new = fs::read_dir(folder).map_err(local)?.all(|entry| entry.is_ok_and(is_of_volume));
-    // Another user may have prepared the folder. What the links lead to would be overwritten, or
-    // deleted as damaged contents.
-    let is_link = |name: &str| folder.join(name).is_symlink();
-    if is_link(UNFINISHED_MANIFEST) || is_link(CONTENTS) {
-        return Err(not_empty());
-    }
-    let mut options = fs::OpenOptions::new();
-    options.write(true).create(is_new).truncate(false).mode(0o600);
-    let manifest = match options.open(folder.join(UNFINISHED_MANIFEST)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(not_empty()),
-        manifest => manifest.map_err(local)?,
-    };
-    match manifest.try_lock() {
-        Ok(()) => {}
-        // Some network file systems have no locks. On those, an unfinished backup may still be
-        // written to.
-        Err(fs::TryLockError::Error(_)) if is_new => {}
-        Err(_) => {
-            return Err(Error::Conflict(format!(
-                "another process may be writing a backup to {shown}: wait for it, or name another \
-                 folder"
-            )));
-        }
-    }
-    // Another process may have finished the backup since the manifest was opened.
-    if folder.join(MANIFEST).exists() { Err(not_empty()) } else { Ok(manifest) }
-}
-
-/// Opens a regular file. To open a pipe would block this thread, which could then not be
-/// interrupted, and a device may have no end.
-fn open_regular(path: &Path) -> io::Result<fs::File> {
-    match fs::metadata(path)?.is_file() {
-        true => fs::File::open(path),
-        false => Err(io::Error::other("it is not a regular file")),
-    }
-}
-
-async fn hash_file(path: &Path) -> io::Result<(u64, blake3::Hash)> {
-    let (mut file, mut hasher) = (open_regular(path)?, blake3::Hasher::new());
+async fn hash_file(folder: &impl ReadFolder, name: &OsStr) -> io::Result<(u64, blake3::Hash)> {
+    let (mut file, mut hasher) = (folder.open(name)?, blake3::Hasher::new());
     let mut piece = vec![0; HASHED_AT_ONCE];
     loop {
         let count = file.read(&mut piece)?;
@@ -224,38 +230,24 @@ async fn hash_file(path: &Path) -> io::Result<(u64, blake3::Hash)> {
 
 /// Removes contents that do not match the hash in their name. An interrupted backup may have left
 /// some, because contents are synced only at its end.
-async fn remove_damaged(contents: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(contents)? {
-        let entry = entry?;
-        let (_, hash) = hash_file(&entry.path()).await?;
-        if entry.file_name() != *hash.to_string() {
-            fs::remove_file(entry.path())?;
+async fn remove_damaged(folder: &impl WriteFolder) -> io::Result<()> {
+    for name in folder.names()? {
+        let name = name?;
+        let (_, hash) = hash_file(folder, &name).await?;
+        if name != *hash.to_string() {
+            folder.remove(&name)?;
         }
     }
     Ok(())
 }
 
-async fn sync_contents(contents: &Path) -> io::Result<()> {
-    let directory = fs::File::open(contents)?;
-    // Syncing the whole file system is ten times as fast as syncing each file. Only Linux can do
-    // it.
-    #[cfg(target_os = "linux")]
-    rustix::fs::syncfs(&directory)?;
-    for entry in fs::read_dir(contents)? {
-        // On Linux, nothing is left to write, but this returns the error if that failed.
-        fs::File::open(entry?.path())?.sync_all()?;
-        yield_now().await;
-    }
-    directory.sync_all()
-}
-
 /// Removes contents that the manifest does not list.
-fn remove_others(contents: &Path, backup: &Backup) -> io::Result<()> {
+fn remove_others(folder: &impl WriteFolder, backup: &Backup) -> io::Result<()> {
     let named: BTreeSet<_> = backup.files.iter().map(|file| file.hash.as_str()).collect();
-    for entry in fs::read_dir(contents)? {
-        let entry = entry?;
-        if entry.file_name().to_str().is_none_or(|name| !named.contains(name)) {
-            fs::remove_file(entry.path())?;
+    for name in folder.names()? {
+        let name = name?;
+        if name.to_str().is_none_or(|name| !named.contains(name)) {
+            folder.remove(&name)?;
         }
     }
     Ok(())

@@ -7,7 +7,7 @@ use std::{fs, iter, thread};
 use jangada_engine::Consistency;
 use tokio::sync::{mpsc, oneshot};
 
-use super::folder::{UNFINISHED_MANIFEST, open_manifest};
+use super::directory::{UNFINISHED_MANIFEST, open_manifest};
 use super::machine_file::FILE;
 use super::{CONTENTS, MachineBackup, MachineSource};
 use crate::api::{MACHINE_BACKUP, MACHINE_RESTORE, Restored};

@@ -12,6 +12,7 @@
 //! [writes and reads](machine).
 
 mod archive;
+mod directory;
 mod folder;
 mod gather;
 mod left_out;
@@ -24,6 +25,7 @@ mod restore;
 mod source;
 
 pub use archive::Archive;
+pub use folder::{Names, ReadFolder, WriteFolder};
 pub use left_out::LeftOut;
 pub use machine_file::{FrameReader, FrameWriter, MachineBackup, MachineSource};
 use manifest::Manifest;

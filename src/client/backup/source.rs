@@ -3,12 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::{Serialize, Serializer};
 
-use super::{Backup, BackupEntry, CONTENTS, Manifest};
+use super::{Backup, BackupEntry, Manifest, ReadFolder};
 use crate::content::Content;
 use crate::error::Error;
 
@@ -23,7 +22,7 @@ pub struct BackupSource {
 /// Where the contents of a backup are.
 #[derive(Debug)]
 pub(super) enum Place {
-    Folder(PathBuf),
+    Folder(Arc<dyn ReadFolder>),
     Archive { file: Arc<File>, what: String, contents: Offsets },
 }
 
@@ -62,7 +61,7 @@ impl BackupSource {
     /// Opens the content of a file that is not damaged.
     pub(super) fn content(&self, entry: &BackupEntry) -> Result<Content, Error> {
         match &self.place {
-            Place::Folder(folder) => Content::from_file(&folder.join(CONTENTS).join(&entry.hash)),
+            Place::Folder(folder) => folder.content(&entry.hash),
             Place::Archive { file, what, contents } => {
                 let (at, size) = find(contents, &entry.hash).expect("invariant: it was checked");
                 Ok(Content::from_part(Arc::clone(file), at, size, what.clone()))

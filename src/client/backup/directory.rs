@@ -1,0 +1,171 @@
+//! Keeps the folder of a backup in a directory of this machine.
+//!
+//! Until the backup is finished, it has a `manifest.new`, which says that another attempt may
+//! continue with the contents that are there. Like a data directory, it is for its owner alone.
+
+use std::ffi::OsStr;
+use std::fs::{self, DirBuilder, Permissions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use tempfile::NamedTempFile;
+use tokio::task::yield_now;
+
+use super::folder::{Names, ReadFolder, WriteFolder};
+use super::{CONTENTS, MANIFEST, MAX_MANIFEST_BYTES};
+use crate::content::Content;
+use crate::error::Error;
+
+/// The directory with this path.
+#[derive(Debug)]
+pub(super) struct Directory(pub(super) PathBuf);
+
+/// The manifest until the backup is finished. It is locked by the process that writes the backup.
+pub(super) const UNFINISHED_MANIFEST: &str = "manifest.new";
+/// A new volume of ext4, NetApp or ZFS has these, and is empty all the same.
+const OF_A_VOLUME: [&str; 3] = ["lost+found", ".snapshot", ".zfs"];
+
+impl Directory {
+    fn contents(&self) -> PathBuf {
+        self.0.join(CONTENTS)
+    }
+}
+
+impl ReadFolder for Directory {
+    fn path(&self) -> &Path {
+        &self.0
+    }
+
+    fn manifest(&self) -> io::Result<String> {
+        let path = self.0.join(MANIFEST);
+        open_regular(&path)?;
+        Ok(jangada_text::read(&path, MAX_MANIFEST_BYTES)?)
+    }
+
+    fn is_unfinished(&self) -> bool {
+        self.0.join(UNFINISHED_MANIFEST).exists()
+    }
+
+    fn open(&self, name: &OsStr) -> io::Result<Box<dyn Read + Send + Sync>> {
+        Ok(Box::new(open_regular(&self.contents().join(name))?))
+    }
+
+    fn content(&self, hash: &str) -> Result<Content, Error> {
+        Content::from_file(&self.contents().join(hash))
+    }
+}
+
+impl WriteFolder for Directory {
+    type Lock = fs::File;
+    type Draft = NamedTempFile;
+
+    fn begin(&self) -> Result<fs::File, Error> {
+        let manifest = open_manifest(&self.0)?;
+        create_private(&self.contents()).map_err(|error| Error::local(&self.0, error))?;
+        // An earlier version may have begun the backup. Some file systems have fixed modes.
+        let _ = fs::set_permissions(self.contents(), Permissions::from_mode(0o700));
+        let _ = manifest.set_permissions(Permissions::from_mode(0o600));
+        Ok(manifest)
+    }
+
+    fn names(&self) -> io::Result<Names> {
+        Ok(Box::new(fs::read_dir(self.contents())?.map(|entry| Ok(entry?.file_name()))))
+    }
+
+    fn has(&self, hash: &str) -> bool {
+        self.contents().join(hash).exists()
+    }
+
+    fn create(&self) -> io::Result<NamedTempFile> {
+        // A temporary file has the mode 0600, so only its owner can read the content.
+        NamedTempFile::new_in(self.contents())
+    }
+
+    fn keep(&self, draft: NamedTempFile, hash: &str) -> io::Result<()> {
+        draft.persist(self.contents().join(hash)).map(drop).map_err(|failed| failed.error)
+    }
+
+    fn remove(&self, name: &OsStr) -> io::Result<()> {
+        fs::remove_file(self.contents().join(name))
+    }
+
+    async fn sync(&self) -> io::Result<()> {
+        let directory = fs::File::open(self.contents())?;
+        // Syncing the whole file system is ten times as fast as syncing each file. Only Linux can
+        // do it.
+        #[cfg(target_os = "linux")]
+        rustix::fs::syncfs(&directory)?;
+        for entry in fs::read_dir(self.contents())? {
+            // On Linux, nothing is left to write, but this returns the error if that failed.
+            fs::File::open(entry?.path())?.sync_all()?;
+            yield_now().await;
+        }
+        directory.sync_all()
+    }
+
+    fn finish(
+        &self,
+        mut manifest: fs::File,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<()> {
+        manifest.set_len(0)?;
+        write(&mut manifest)?;
+        manifest.sync_all()?;
+        fs::rename(self.0.join(UNFINISHED_MANIFEST), self.0.join(MANIFEST))?;
+        fs::File::open(&self.0)?.sync_all()
+    }
+}
+
+fn create_private(directory: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)
+}
+
+/// Opens and locks the manifest of a new backup, or of an unfinished one.
+pub(super) fn open_manifest(folder: &Path) -> Result<fs::File, Error> {
+    let local = |error: io::Error| Error::local(folder, error);
+    let shown = folder.display();
+    let not_empty = || {
+        Error::Conflict(format!(
+            "{shown} is neither empty nor an unfinished backup: name a folder that is new or empty"
+        ))
+    };
+    create_private(folder).map_err(local)?;
+    let is_of_volume = |entry: fs::DirEntry| OF_A_VOLUME.iter().any(|it| entry.file_name() == *it);
+    let is_new = fs::read_dir(folder).map_err(local)?.all(|entry| entry.is_ok_and(is_of_volume));
+    // Another user may have prepared the folder. What the links lead to would be overwritten, or
+    // deleted as damaged contents.
+    let is_link = |name: &str| folder.join(name).is_symlink();
+    if is_link(UNFINISHED_MANIFEST) || is_link(CONTENTS) {
+        return Err(not_empty());
+    }
+    let mut options = fs::OpenOptions::new();
+    options.write(true).create(is_new).truncate(false).mode(0o600);
+    let manifest = match options.open(folder.join(UNFINISHED_MANIFEST)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(not_empty()),
+        manifest => manifest.map_err(local)?,
+    };
+    match manifest.try_lock() {
+        Ok(()) => {}
+        // Some network file systems have no locks. On those, an unfinished backup may still be
+        // written to.
+        Err(fs::TryLockError::Error(_)) if is_new => {}
+        Err(_) => {
+            return Err(Error::Conflict(format!(
+                "another process may be writing a backup to {shown}: wait for it, or name another \
+                 folder"
+            )));
+        }
+    }
+    // Another process may have finished the backup since the manifest was opened.
+    if folder.join(MANIFEST).exists() { Err(not_empty()) } else { Ok(manifest) }
+}
+
+/// Opens a regular file. To open a pipe would block this thread, which could then not be
+/// interrupted, and a device may have no end.
+fn open_regular(path: &Path) -> io::Result<fs::File> {
+    match fs::metadata(path)?.is_file() {
+        true => fs::File::open(path),
+        false => Err(io::Error::other("it is not a regular file")),
+    }
+}
