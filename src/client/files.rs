@@ -8,6 +8,8 @@ use http::Method;
 use http::header::IF_NONE_MATCH;
 use jangada_engine::Consistency;
 use jangada_files::{Attributes, FileName};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -71,8 +73,22 @@ impl Client {
         attributes: Option<&Attributes>,
         precondition: Precondition,
     ) -> Result<FileInfo, Error> {
+        self.copy_version(from, None, to, attributes, precondition).await
+    }
+
+    /// Does what [`copy`](Self::copy) does, provided that the file has this `version`, if one is
+    /// given. An older server refuses a version with `needs_upgrade`.
+    pub(super) async fn copy_version(
+        &self,
+        from: &str,
+        version: Option<String>,
+        to: &str,
+        attributes: Option<&Attributes>,
+        precondition: Precondition,
+    ) -> Result<FileInfo, Error> {
         let parameters = [
             ("from", Some(valid_name(from)?.to_owned())),
+            ("from_version", version),
             ("attributes", attributes.map(|_| "given".to_owned())),
         ];
         let target = with_query(&format!("{COPY}{}", encode_path(valid_name(to)?)), &parameters);
@@ -190,10 +206,16 @@ impl Client {
     /// cfe76432 refuse it. `precondition_failed` if all files stay because one has changed.
     pub async fn delete_unchanged(&self, files: &[&FileDetails]) -> Result<Deleted, Error> {
         let each = |text: fn(&FileInfo) -> String| files.iter().map(|it| text(&it.file)).collect();
-        let (s3_etags, versions) = match files.iter().any(|it| it.attributes.etag.is_some()) {
+        let (mut s3_etags, mut versions) = match files.iter().any(|it| it.attributes.etag.is_some())
+        {
             true => (None, Some(each(FileInfo::version))),
             false => (Some(each(|it| format!("{}-{}", it.uuid.simple(), it.revision))), None),
         };
+        if is_on(Bug::DeletesByS3Etag)
+            && let Some(own) = files.iter().map(|it| it.attributes.etag.clone()).collect()
+        {
+            (s3_etags, versions) = (Some(own), None);
+        }
         self.send_deletions(Names { names: each(|it| it.name.clone()), s3_etags, versions }).await
     }
 

@@ -98,6 +98,19 @@ fn a_restore_neither_replaces_nor_copies_a_file_that_changes_meanwhile() {
 }
 
 #[test]
+fn a_restore_never_gives_a_name_the_new_content_of_another_file() {
+    for trigger in ["PUT /v1/files/a", "GET /v1/files/a/stat"] {
+        let place = Place::new(Cluster::alone(&[]));
+        place.sh("echo saved | jangada put - a; jangada cp a b; jangada backup saved");
+        place.sh("jangada rm a b");
+        race(&place, "restore saved", trigger, "echo theirs | jangada put - a").good();
+        let all = place.sh("for index in {1..40}; do jangada cat b --at $index || true; done");
+        assert!(all.contains("saved") && !all.contains("theirs"), "{trigger}: {all}");
+        assert_eq!(place.sh("jangada cat a b"), "theirs\nsaved\n");
+    }
+}
+
+#[test]
 fn a_lock_that_is_taken_after_the_listing_is_not_copied() {
     let place = Place::new(Cluster::alone(&[]));
     for command in ["get -r d got -o json", "cp -r d copy -o json"] {

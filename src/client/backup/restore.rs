@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use jangada_engine::Consistency;
 use jangada_files::{Attributes, FeatureLevel, FileName};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use serde::Serialize;
 use tokio::sync::Mutex as AsyncMutex;
 
@@ -274,7 +276,7 @@ impl<'a> Restoring<'a> {
         };
         let Step::Store(mut precondition) = *step else { return self.take(entry, step).await };
         if let Some(copy) = self.copy(original, entry, precondition).await? {
-            // Somebody may have changed the original since it was restored.
+            // An older server copies whatever has the name of the original by then.
             if copy.hash.as_ref() == Some(&entry.hash) {
                 // If this fails, the uploads expire.
                 let _ = self.abort_own_uploads(entry).await;
@@ -328,9 +330,27 @@ impl<'a> Restoring<'a> {
         if from.inherited() != to.inherited() || self.keeps_only_contents.load(Relaxed) {
             return Ok(None);
         }
-        let mut attributes = to.attributes;
+        // Somebody may have changed the original since it was restored. Its new content must not
+        // get another name even for a moment, because the restore may be interrupted then.
+        let found = match self.client.details(&original.name, None, Consistency::Linearizable).await
+        {
+            Err(Error::Refused(_)) => return Ok(None),
+            found => found?,
+        };
+        if found.file.hash.as_ref() != Some(&entry.hash)
+            || !differences(&from.attributes, &found.attributes).is_empty()
+        {
+            return Ok(None);
+        }
+        let (mut attributes, from, to) = (to.attributes, &original.name, &entry.name);
         (attributes.etag, attributes.checksum) = (None, None);
-        match self.client.copy(&original.name, &entry.name, Some(&attributes), precondition).await {
+        let copy =
+            |version| self.client.copy_version(from, version, to, Some(&attributes), precondition);
+        let copied = match copy(Some(found.file.version())).await {
+            Err(error) if error.code() == "needs_upgrade" => copy(None).await,
+            copied => copied,
+        };
+        match copied {
             Err(Error::Refused(_)) => Ok(None),
             copied => copied.map(Some),
         }
@@ -347,6 +367,9 @@ impl<'a> Restoring<'a> {
             (Shape::of(&self.source.manifest, entry), self.source.content(entry)?);
         let (store, bare) =
             (|shape| self.store(entry, &content, shape, precondition), Shape::default());
+        if is_on(Bug::RestoreNeedsAttributes) {
+            return store(&saved).await.map(|()| Some(Vec::new()));
+        }
         let has_old_name = FileName::new(&entry.name).is_ok();
         let mut shapes = vec![saved.clone(), saved.for_older_server()];
         shapes.dedup();

@@ -38,6 +38,11 @@ pub(crate) const S3_HEADERS: Parameter =
     in_query("s3_header.*", "A header that the S3 port returns.", Kind::Text).unlisted();
 pub(crate) const SOURCE: Parameter =
     in_query("from", "The name of the file to be copied.", Kind::Text);
+pub(crate) const SOURCE_VERSION: Parameter = in_query(
+    "from_version",
+    "The version, as UUID.REVISION, that the file to be copied must have.",
+    Kind::Text,
+);
 pub(crate) const WHOSE: Parameter = in_query(
     "attributes",
     "Whether a copy for which none are given has those of its source, or none.",

@@ -203,9 +203,9 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             role: Some(Role::Write),
             summary: "Copies a file to this name, without moving its bytes",
             parameters: &[
-                NAME, SOURCE.required(), WHOSE, REPLACE, MODIFIED, MODE, TYPE, METADATA, RAW_TYPE,
-                PACKED, S3_ETAG, S3_CHECKSUM, S3_HEADERS, KEY, IF_MATCH, IF_NONE_MATCH, PREFER,
-                IF_LOCK, FENCED, IF_UNMODIFIED,
+                NAME, SOURCE.required(), SOURCE_VERSION, WHOSE, REPLACE, MODIFIED, MODE, TYPE,
+                METADATA, RAW_TYPE, PACKED, S3_ETAG, S3_CHECKSUM, S3_HEADERS, KEY, IF_MATCH,
+                IF_NONE_MATCH, PREFER, IF_LOCK, FENCED, IF_UNMODIFIED,
             ],
             answers: CREATED,
             codes: &[Code::NoSuchFile, Code::NameExists, Code::TooLarge],

@@ -19,6 +19,8 @@ use jangada_files::{
 use jangada_host::internal::{
     AuthContext, Body, Code, MemoryPermits, Problem, Token, json, parse_json, parse_version, query,
 };
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -127,6 +129,7 @@ pub(crate) struct Fenced {
 #[derive(Debug, Deserialize)]
 pub(crate) struct CopyFrom {
     from: String,
+    from_version: Option<String>,
     #[serde(default)]
     attributes: AttributeSource,
     replace: Option<bool>,
@@ -307,19 +310,31 @@ impl FileApi {
         auth: &AuthContext,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let (given, CopyFrom { from, attributes, replace, fenced }) =
+        let (given, CopyFrom { from, from_version, attributes, replace, fenced }) =
             attributes::from_request(request)?;
         let ChangeHeaders { conditions, sender } =
             self.change_headers(request, auth, fenced).await?;
         let is_given = attributes == AttributeSource::Given || given != Attributes::default();
-        let copy = Command::Copy {
-            file: file_reference(&checked_name(&from)?, By::Name),
+        let source = file_reference(&checked_name(&from)?, By::Name);
+        let mut copy = Command::Copy {
+            file: source.clone(),
             uuid: self.store.writer()?.new_uuid(),
             name: name.to_string(),
             replace: replace.unwrap_or(true),
             attributes: is_given.then(|| Box::new(given)),
         };
-        let command = conditions.guard(&file_reference(name, By::Name), copy);
+        if let Some(text) = from_version {
+            let detail = "`from_version` must be a version as an ETag names it: UUID.REVISION";
+            let invalid = || Problem::new(Code::BadParameter, detail);
+            copy = copy.if_version(&source, vec![parse_version(&text).ok_or_else(invalid)?], true);
+        }
+        let (target, has_date) =
+            (file_reference(name, By::Name), conditions.if_unmodified_since.is_some());
+        let mut command = conditions.guard(&target, copy);
+        if has_date {
+            // A missing target fails the condition, as for a put. Only the source is "not found".
+            command = command.if_version(target, Vec::new(), true);
+        }
         written(self.change_as_requested(request, sender, command, &[]).await?, None)
     }
 
@@ -408,9 +423,13 @@ impl FileApi {
         if is_small {
             return change.stage_and_commit(client, content, None).await;
         }
+        let mut may_be_gone = change.is_keyed();
+        if is_on(Bug::LargeAppendNeedsFile) {
+            may_be_gone = false;
+        }
         let onto = match change.create {
             Some(_) => None,
-            None => client.append_target(&change.file, change.is_keyed()).await?,
+            None => client.append_target(&change.file, may_be_gone).await?,
         };
         // A large upload runs in a task of its own, which outlives a client that disconnects, and
         // then discards the staged chunks.
