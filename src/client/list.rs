@@ -37,7 +37,7 @@ pub struct ListPage {
     pub folders: Vec<String>,
 }
 
-const PAGE: usize = 500;
+pub(super) const PAGE: usize = 500;
 
 impl Client {
     /// Lists the files whose names begin with `prefix`, by name.
@@ -93,7 +93,7 @@ impl FileList<'_> {
     async fn request_page(&self) -> Result<Page, Error> {
         let parameters = [
             ("after", self.after.clone()),
-            ("limit", Some(PAGE.to_string())),
+            ("limit", Some(self.client.page_size.to_string())),
             consistency_parameter(self.consistency),
             ("prefix", self.is_one_level.then(|| self.prefix.clone())),
             ("delimiter", self.is_one_level.then(|| "/".to_owned())),

@@ -1,0 +1,154 @@
+//! Takes backups while the store is in use. Each must be the store at the index that it names, with
+//! all attributes and layouts, and that must be a moment at which the backup ran.
+
+mod folder;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use jangada_client::internal::ReadFolder;
+use jangada_client::internal::api::{FilePart, attributes};
+use jangada_client::{Backup, BackupEntry, Verification};
+use jangada_engine::Consistency;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use self::folder::Folder;
+use super::{Run, wait_for_files};
+use crate::cluster::Cluster;
+use crate::history::{File, State};
+use crate::random::Rng;
+use crate::violation::{Check, Violation, ensure};
+
+const IS_ONE_MOMENT: &str = "backup_is_one_moment";
+
+/// A finished backup, and the files that it has been found to have.
+pub(crate) struct Saved {
+    pub(super) folder: Arc<Folder>,
+    pub(super) files: BTreeMap<String, Rc<File>>,
+}
+
+/// Takes a backup, now and then from the state of a single server.
+pub(crate) async fn backup(cluster: &Cluster, rng: &mut Rng) -> Check {
+    wait_for_files(cluster, rng).await;
+    let consistency = if rng.chance(0.2) { Consistency::Stale } else { Consistency::Linearizable };
+    try_backup(cluster, rng, consistency).await.map(drop)
+}
+
+/// Takes a backup of a healed cluster.
+pub(crate) async fn take_backup(cluster: &Cluster, rng: &mut Rng) -> Check<Saved> {
+    let saved = try_backup(cluster, rng, Consistency::Linearizable).await?;
+    saved.ok_or_else(|| Violation::new("tool_ends", "a healthy cluster cannot be backed up"))
+}
+
+/// Runs `backup` until it succeeds, at most three times. Each run goes on with the contents that
+/// the earlier ones have left. Returns `None` if faults have made the last one fail.
+pub(super) async fn try_backup(
+    cluster: &Cluster,
+    rng: &mut Rng,
+    consistency: Consistency,
+) -> Check<Option<Saved>> {
+    let (folder, is_stale) = (Arc::new(Folder::default()), consistency == Consistency::Stale);
+    for runs_left in (0..=rng.below(3)).rev() {
+        let run = Run::new(cluster, rng, format!("backup ({consistency:?})"), runs_left > 0);
+        let oldest = if is_stale { 0 } else { cluster.history.latest().index };
+        if !folder.contents().is_empty() {
+            cluster.count("backups continued");
+        }
+        let outcome = run.wait_for(run.client.backup_to(&*folder, consistency, |_, _| {})).await?;
+        if rng.chance(0.5) {
+            folder.cut_power(rng);
+        }
+        match outcome {
+            Some(Ok(backup)) => return check(&run, oldest, &backup, folder).await.map(Some),
+            Some(Err(error)) if run.is_healed => return Err(run.unexplained(error)),
+            // The server belonged to no founding when it gave its first answer, and has joined one.
+            Some(Err(error)) if is_stale && error.code() == "other_cluster" => run.note(error),
+            Some(Err(error)) => run.excuse(&error)?,
+            None => {}
+        }
+        let is_refused = Verification::read(&*folder).await.is_err();
+        ensure!(is_refused, "backup_verifies", "an unfinished backup passes for a finished one");
+        sleep(rng.millis(0..1000)).await;
+    }
+    Ok(None)
+}
+
+/// Checks a finished backup, whose index must not be below `oldest`.
+async fn check(run: &Run<'_>, oldest: u64, backup: &Backup, folder: Arc<Folder>) -> Check<Saved> {
+    let (history, index) = (&run.cluster.history, backup.index);
+    run.note(format_args!("{} files as of index {index}", backup.files.len()));
+    run.cluster.count("backups");
+    let window = oldest..=history.committed();
+    ensure!(window.contains(&index), IS_ONE_MOMENT, "its index {index} is not in {window:?}");
+
+    let verified = Verification::read(&*folder).await;
+    let is_sound = verified.as_ref().is_ok_and(|it| it.is_sound() && it.backup == *backup);
+    ensure!(is_sound, "backup_verifies", "`backup --verify` finds {verified:?}");
+
+    let state = history.state_at(index);
+    if !Rc::ptr_eq(&state.files, &history.latest().files) {
+        run.cluster.count("backups under writes");
+    }
+    let mut files = (*state.files).clone();
+    files.retain(|_, file| file.lock.is_none());
+    let saved = Saved { folder, files };
+    saved.check_folder(backup, &state)?;
+    Ok(saved)
+}
+
+impl Saved {
+    /// Checks that the folder has exactly the files, and names the locks of their state.
+    fn check_folder(&self, backup: &Backup, state: &State) -> Check {
+        let compare = |what: &str, found: &Value, expected: Value| {
+            let index = backup.index;
+            ensure!(
+                *found == expected,
+                IS_ONE_MOMENT,
+                "the backup has {found} as {what}, but index {index} had {expected}"
+            );
+            Ok(())
+        };
+        let manifest: Value = self
+            .folder
+            .manifest()
+            .ok()
+            .and_then(|it| it.parse().ok())
+            .expect("invariant: the backup was verified");
+        let names = Value::from_iter(backup.files.iter().map(|entry| &*entry.name));
+        compare("its names", &names, self.files.keys().cloned().collect())?;
+        let locks = state.files.keys().filter(|name| !self.files.contains_key(*name));
+        compare("its locks", &manifest["left_out"]["locks"], locks.cloned().collect())?;
+
+        let mut contents = BTreeMap::new();
+        for (found, (name, file)) in backup.files.iter().zip(&self.files) {
+            let (hash, (uuid, revision)) = (hash_of(file), file.version());
+            contents.insert(hash.clone().into(), file.content.clone());
+            let entry = BackupEntry { name: name.clone(), size: file.size(), hash, uuid, revision };
+            let attributes = attributes::serialize(&file.attributes, serde_json::value::Serializer);
+            let attributes = attributes.ok().filter(|_| file.attributes != Default::default());
+            let layout = Some(layout_of(file)).filter(|parts| !parts.is_empty());
+            let found = json!([found, manifest["attributes"][name], manifest["layouts"][name]]);
+            compare("a file", &found, json!([entry, attributes, layout]))?;
+        }
+        ensure!(
+            self.folder.contents() == contents,
+            IS_ONE_MOMENT,
+            "the backup has other contents than its files"
+        );
+        Ok(())
+    }
+}
+
+pub(super) fn hash_of(file: &File) -> String {
+    blake3::hash(&file.content).to_string()
+}
+
+/// Returns what a backup keeps of the parts of a file.
+pub(super) fn layout_of(file: &File) -> Vec<FilePart> {
+    file.parts
+        .iter()
+        .map(|part| FilePart { size: part.size, s3_checksum: part.checksum.clone() })
+        .collect()
+}

@@ -1,0 +1,112 @@
+//! Runs the operator's tools `backup`, `restore` and `sync` as they are shipped, on folders in
+//! memory, and on the same names as all other users. Any run of a tool may be killed and repeated.
+
+mod backup;
+mod restore;
+mod sync;
+
+use std::time::Duration;
+
+use jangada_client::{Client, Error};
+use tokio::time::{sleep, timeout};
+
+pub(crate) use self::backup::{backup, take_backup};
+pub(crate) use self::restore::{restore, restore_into};
+pub(crate) use self::sync::sync;
+use crate::cluster::Cluster;
+use crate::random::Rng;
+use crate::violation::{Check, Violation, ensure};
+
+/// How long the operator waits for one run of a tool.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// The refusals that faults, low limits, a low feature level or other users explain.
+const EXPECTED_REFUSALS: [&str; 12] = [
+    "changed",
+    "history_gone",
+    "key_forgotten",
+    "name_exists",
+    "needs_upgrade",
+    "no_such_file",
+    "no_such_part",
+    "no_such_upload",
+    "not_yet",
+    "precondition_failed",
+    "store_full",
+    "too_large",
+];
+
+/// One run of a tool.
+struct Run<'a> {
+    cluster: &'a Cluster,
+    /// The command line, for the trace.
+    command: String,
+    client: Client,
+    /// How long it runs before each stall of its machine, and how long the stall lasts. Without
+    /// stalls, it would be through its few files before anybody could change one.
+    stalls: Vec<(Duration, Duration)>,
+    /// How long after the last stall the operator kills it, unless it has ended.
+    killed_after: Duration,
+    /// Whether it has begun in a healed cluster.
+    is_healed: bool,
+}
+
+impl<'a> Run<'a> {
+    /// Prepares a run. One that is `interrupted` is killed early, at a random moment.
+    fn new(cluster: &'a Cluster, rng: &mut Rng, command: String, interrupted: bool) -> Self {
+        // With short pages, files change amid a list, as they do in a large store.
+        let client = cluster.client(rng).with_page_size(*rng.pick(&[1, 3, 500, 500]));
+        let longest = *rng.pick(&[10, 25, 100]);
+        let killed_after = if interrupted { rng.millis(1..longest) } else { PATIENCE };
+        let stalls = rng.below(if interrupted { 1 } else { 4 });
+        let stalls = (0..stalls).map(|_| (rng.millis(1..12), rng.millis(0..800))).collect();
+        cluster.note(&command);
+        Self { cluster, command, client, stalls, killed_after, is_healed: cluster.is_healed() }
+    }
+
+    /// Returns the outcome of the work, or `None` if it was killed.
+    async fn wait_for<T>(&self, work: impl Future<Output = T>) -> Check<Option<T>> {
+        let (Self { command, killed_after, .. }, mut work) = (self, Box::pin(work));
+        for &(running, stalled) in &self.stalls {
+            match timeout(running, &mut work).await {
+                Ok(outcome) => return Ok(Some(outcome)),
+                Err(_) => sleep(stalled).await,
+            }
+        }
+        let outcome = timeout(*killed_after, work).await.ok();
+        if outcome.is_none() {
+            self.note("killed");
+            self.cluster.count("tools killed");
+            let is_stuck = self.is_healed && *killed_after == PATIENCE;
+            ensure!(!is_stuck, "tool_ends", "`{command}` has not ended in a healthy cluster");
+        }
+        Ok(outcome)
+    }
+
+    fn note(&self, text: impl std::fmt::Display) {
+        self.cluster.note(format_args!("{}: {text}", self.command));
+    }
+
+    /// Checks that the state of the cluster can explain an error.
+    fn excuse(&self, error: &Error) -> Check {
+        self.note(error);
+        let is_explained = match error {
+            Error::Refused(it) if EXPECTED_REFUSALS.contains(&&*it.code) => true,
+            Error::Refused(it) => !self.is_healed && matches!(it.status, 408 | 429 | 502..),
+            _ => !self.is_healed && error.is_outage(),
+        };
+        if is_explained { Ok(()) } else { Err(self.unexplained(error)) }
+    }
+
+    fn unexplained(&self, failure: impl std::fmt::Debug) -> Violation {
+        Violation::new("tool_fails_for_a_reason", format!("`{}` fails: {failure:?}", self.command))
+    }
+}
+
+/// Gives the other users up to eight seconds to store a few files, so that there is work to do.
+async fn wait_for_files(cluster: &Cluster, rng: &mut Rng) {
+    let wanted = rng.below(6) as usize;
+    for _ in (0..80).take_while(|_| cluster.history.latest().files.len() < wanted) {
+        sleep(Duration::from_millis(100)).await;
+    }
+}

@@ -1,0 +1,194 @@
+//! Restores backups, into the cluster that they are of and into a new one.
+//!
+//! A restore may write only saved files, and replace others only with `--replace`. Whatever it has
+//! not brought back, its report must name.
+
+use std::rc::Rc;
+
+use jangada_client::{BackupSource, Error, FailedFile, RestoreReport};
+use jangada_engine::Consistency;
+use jangada_files::{FeatureLevel, FileName};
+use tokio::time::sleep;
+
+use super::backup::{Saved, hash_of, layout_of, try_backup};
+use super::{Run, wait_for_files};
+use crate::cluster::Cluster;
+use crate::history::{File, State};
+use crate::random::Rng;
+use crate::violation::{Check, Violation, ensure};
+
+const BRINGS_ALL_BACK: &str = "restore_brings_all_back";
+
+/// A restore, which may take several runs.
+struct Restore<'a> {
+    cluster: &'a Cluster,
+    saved: &'a Saved,
+    replace: bool,
+    /// The hash of the content that has been damaged in the backup.
+    damaged: Option<String>,
+}
+
+/// Takes a backup, and a little later restores it into the same cluster, which stays in use.
+pub(crate) async fn restore(cluster: &Cluster, rng: &mut Rng) -> Check {
+    wait_for_files(cluster, rng).await;
+    let Some(saved) = try_backup(cluster, rng, Consistency::Linearizable).await? else {
+        return Ok(());
+    };
+    let damaged = saved.files.values().find(|_| rng.chance(0.02)).map(|file| hash_of(file));
+    if let Some(hash) = &damaged {
+        saved.folder.damage(hash);
+    }
+    sleep(rng.millis(0..4000)).await;
+    Restore { cluster, saved: &saved, replace: rng.chance(0.7), damaged }
+        .finish(rng)
+        .await
+        .map(drop)
+}
+
+/// Restores a backup into a cluster that is healthy and empty. That must then have all of the
+/// backup that its feature level can hold, and nothing else.
+pub(crate) async fn restore_into(cluster: &Cluster, rng: &mut Rng, saved: &Saved) -> Check {
+    let report = Restore { cluster, saved, replace: false, damaged: None }.finish(rng).await?;
+    let report =
+        report.ok_or_else(|| Violation::new("tool_ends", "a new cluster takes no restore"))?;
+    let state = cluster.history.latest();
+    let keeps_all = keeps_attributes(&state);
+    let names = saved.files.keys().filter(|name| keeps_all || FileName::new(name).is_ok());
+    let has_all = state.files.keys().eq(names)
+        && state.files.iter().all(|(name, file)| is_restored(&saved.files[name], file, keeps_all));
+    ensure!(
+        has_all,
+        BRINGS_ALL_BACK,
+        "{:?} is restored as {:?}: {report:?}",
+        saved.files,
+        state.files
+    );
+    cluster.count(if keeps_all {
+        "restores into a new cluster"
+    } else {
+        "restores at a low level"
+    });
+    Ok(())
+}
+
+impl Restore<'_> {
+    /// Runs `restore` to its end, after up to two interrupted runs. Returns the last report.
+    async fn finish(&self, rng: &mut Rng) -> Check<Option<RestoreReport>> {
+        for _ in 0..rng.below(3) {
+            self.run(rng, true).await?;
+            sleep(rng.millis(0..1000)).await;
+        }
+        self.run(rng, false).await
+    }
+
+    async fn run(&self, rng: &mut Rng, interrupted: bool) -> Check<Option<RestoreReport>> {
+        let Self { cluster, saved, replace, .. } = *self;
+        let command = if replace { "restore --replace" } else { "restore" };
+        let run = Run::new(cluster, rng, command.to_owned(), interrupted);
+        let source = BackupSource::read(saved.folder.clone()).await;
+        let source = source.map_err(|error| run.unexplained(error))?;
+        let call = cluster.history.begin(run.command.clone());
+        let outcome = run.wait_for(run.client.restore_from(&source, replace, |_, _| {})).await?;
+        let states = call.states();
+        let report = match outcome.transpose() {
+            Ok(report) => report,
+            // A restore that ends with an error has stored nothing.
+            Err(error @ Error::Conflict(_)) if !replace => {
+                run.note(&error);
+                return call.saw(error, |state| self.conflicts_with(state)).map(|()| None);
+            }
+            Err(error) => return run.excuse(&error).map(|()| None),
+        };
+        let (files, keeps_all) = (saved.files.clone(), keeps_attributes(&states[0]));
+        let is_done = report.as_ref().is_some_and(|report| report.failed.is_empty());
+        call.may_change_many(is_done, move |name, before, after| {
+            before.is_none_or(|before| replace && before.lock.is_none())
+                && files
+                    .get(name)
+                    .zip(after)
+                    .is_some_and(|(saved, file)| is_restored(saved, file, keeps_all))
+        });
+        if let Some(report) = &report {
+            self.check(&run, report, &states)?;
+        }
+        Ok(report)
+    }
+
+    /// Whether a state has another content under one of the saved names.
+    fn conflicts_with(&self, state: &State) -> bool {
+        let mut files = self.saved.files.iter();
+        files.any(|(name, saved)| state.file(name).is_some_and(|it| it.content != saved.content))
+    }
+
+    /// Checks a report against the states that the store had during the run.
+    fn check(&self, run: &Run<'_>, report: &RestoreReport, states: &[Rc<State>]) -> Check {
+        let RestoreReport { stored, present, failed, not_tried, skipped_markers, losses, .. } =
+            report;
+        run.note(format_args!("{stored} stored, {present} present, {} failed", failed.len()));
+        (0..*stored).for_each(|_| self.cluster.count("files restored"));
+        let (counted, all) = (
+            stored + present + failed.len() + not_tried + skipped_markers.len(),
+            self.saved.files.len(),
+        );
+        ensure!(counted == all, BRINGS_ALL_BACK, "{all} files were saved: {report:?}");
+
+        for (name, saved) in &self.saved.files {
+            let mut versions = states.iter().filter_map(|state| state.file(name));
+            let is_damaged = self.damaged.as_ref().is_some_and(|hash| *hash == hash_of(saved));
+            let is_too_new = !keeps_attributes(&states[0]) && FileName::new(name).is_err();
+            match failed.iter().find(|it| it.name == *name).map(|FailedFile { error, .. }| error) {
+                Some(Error::Damaged(_)) if is_damaged => {}
+                _ if is_damaged => {
+                    return Err(Violation::new(
+                        "backup_verifies",
+                        format!("the damage to `{name}` is not reported"),
+                    ));
+                }
+                Some(Error::Conflict(_)) if versions.any(|file| file.lock.is_some()) => {}
+                Some(error) => run.excuse(error)?,
+                None if *not_tried > 0 || (is_too_new && skipped_markers.contains(name)) => {}
+                None => {
+                    let is_admitted =
+                        |what| losses.iter().any(|it| it.name == *name && it.lacks.contains(&what));
+                    let was_there = versions.any(|file| {
+                        file.content == saved.content && lacks(saved, file).all(is_admitted)
+                    });
+                    ensure!(was_there, BRINGS_ALL_BACK, "`{name}` was never as saved: {report:?}");
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn keeps_attributes(state: &State) -> bool {
+    state.level >= FeatureLevel::ATTRIBUTES
+}
+
+/// Whether a file has the saved content and, if the cluster `keeps_all`, everything else. A file
+/// that was saved without a time gets one.
+fn is_restored(saved: &File, file: &File, keeps_all: bool) -> bool {
+    let mut attributes = saved.attributes.clone();
+    attributes.modified = attributes.modified.or(file.attributes.modified);
+    let has_all = file.attributes == attributes && layout_of(file) == layout_of(saved);
+    file.content == saved.content && (has_all || !keeps_all)
+}
+
+/// Names what was saved of a file and is missing now, as a report does.
+fn lacks(saved: &File, file: &File) -> impl Iterator<Item = &'static str> {
+    fn is_lost<T: Default + PartialEq>(saved: &T, found: &T) -> bool {
+        *saved != T::default() && saved != found
+    }
+    let (old, new) = (&saved.attributes, &file.attributes);
+    let all = [
+        ("modified", is_lost(&old.modified, &new.modified)),
+        ("mode", is_lost(&old.mode, &new.mode)),
+        ("content_type", is_lost(&old.content_type, &new.content_type)),
+        ("metadata", is_lost(&old.metadata, &new.metadata)),
+        ("s3_headers", is_lost(&old.headers, &new.headers)),
+        ("s3_etag", is_lost(&old.etag, &new.etag)),
+        ("s3_checksum", is_lost(&old.checksum, &new.checksum)),
+        ("layout", is_lost(&saved.parts.len(), &file.parts.len())),
+    ];
+    all.into_iter().filter_map(|(name, is_lost)| is_lost.then_some(name))
+}

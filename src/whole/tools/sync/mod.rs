@@ -1,0 +1,201 @@
+//! A user edits a local folder, and syncs it with a stored one in both directions, with any flags.
+//! The [`rules`] judge each run.
+
+mod disk;
+mod report;
+mod rules;
+mod tree;
+
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use jangada_client::Error;
+use jangada_files::Timestamp;
+use jangada_sync::internal::{FileSystem, Reporter};
+use tokio::time::sleep;
+
+use self::disk::Disk;
+use self::report::Report;
+use self::rules::{Command, Rules};
+use self::tree::{Item, Tree, is_within};
+use super::Run;
+use crate::cluster::Cluster;
+use crate::history::{Call, File, State};
+use crate::random::Rng;
+use crate::users::names;
+use crate::violation::{Check, Violation, ensure};
+
+/// The local folder.
+const DIR: &str = "/home/mirror";
+/// The user begins no run after this time.
+const WORKING_TIME: Duration = Duration::from_secs(10);
+
+struct User<'a> {
+    cluster: &'a Cluster,
+    disk: Disk,
+    /// The stored folder, with a `/` at its end.
+    prefix: String,
+}
+
+/// Syncs a few times. After an interrupted run, the same command is repeated.
+pub(crate) async fn sync(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let folder = if rng.chance(0.6) { names::BUCKET.to_owned() } else { names::folder(rng) };
+    let disk = Disk::new(Timestamp::from_nanos(cluster.wall_clock().as_nanos() as i64));
+    let (user, end) = (User { cluster, disk, prefix: folder + "/" }, cluster.now() + WORKING_TIME);
+    for _ in (0..rng.range(2..7)).take_while(|_| cluster.now() < end) {
+        for _ in 0..rng.below(5) {
+            // An edit fails if it meets a file in place of a folder, or the reverse.
+            let _ = user.edit(rng);
+        }
+        let command = Rc::new(Command::draw(rng, DIR, &user.prefix));
+        if !command.job.down {
+            user.disk.create_dir_all(DIR.as_ref()).expect("invariant: no edit replaces the top");
+        }
+        if rng.chance(0.3) {
+            user.run(rng, command.clone(), true).await?;
+        }
+        user.run(rng, command, false).await?;
+        sleep(rng.millis(0..1000)).await;
+    }
+    Ok(())
+}
+
+impl User<'_> {
+    fn local(&self) -> Tree {
+        self.disk.tree(DIR.as_ref())
+    }
+
+    /// Draws a short path, which often exists already.
+    fn path(&self, rng: &mut Rng) -> String {
+        let existing = self.local().into_keys().find(|_| rng.chance(0.15));
+        let path = existing.or_else(|| Some(names::name(rng).strip_prefix(&self.prefix)?.into()));
+        path.filter(|path| (1..100).contains(&path.len())).unwrap_or_else(|| "a".to_owned())
+    }
+
+    /// Makes one change to the local folder.
+    fn edit(&self, rng: &mut Rng) -> io::Result<()> {
+        let (disk, path) = (&self.disk, &Path::new(DIR).join(self.path(rng)));
+        path.parent().map_or(Ok(()), |folder| disk.create_dir_all(folder))?;
+        match rng.below(16) {
+            0..3 => disk.remove_all(path),
+            3 => disk.create_dir(path, 0o777),
+            4 => disk.create_link(path, rng.pick(&["a", "..", "/etc"]).as_bytes(), true),
+            5 => disk.set_mode(path, *rng.pick(&[0o500, 0o700, 0o775, 0o4755])),
+            6 => disk.set_time(path, Timestamp::from_nanos(*rng.pick(&[-1, 0, 1 << 62]))),
+            // The content changes, but its size does not, and perhaps not even its time.
+            7..9 => {
+                let old = disk.metadata(path)?;
+                disk.write(path, rng.bytes(old.size as usize))?;
+                if rng.chance(0.5) { disk.set_time(path, old.modified) } else { Ok(()) }
+            }
+            _ => disk.write(path, names::content(rng)),
+        }
+    }
+
+    /// Writes a local file that a sync has listed already. Returns its path, if that has worked.
+    fn interfere(&self, rng: &mut Rng) -> Option<String> {
+        let path = self.path(rng).trim_end_matches('/').to_owned();
+        self.disk.write(&Path::new(DIR).join(&path), names::content(rng)).ok().map(|()| path)
+    }
+
+    /// Runs a command once, and judges what it has done.
+    async fn run(&self, rng: &mut Rng, command: Rc<Command>, interrupted: bool) -> Check {
+        let (Self { cluster, disk, prefix }, job) = (self, &command.job);
+        let run = Run::new(cluster, rng, command.to_string(), interrupted);
+        let call = cluster.history.begin(run.command.clone());
+        let walked = job.list_local(disk).map_err(|error| run.unexplained(error))?;
+        let listed = match run.wait_for(job.list_stored(&run.client)).await? {
+            Some(Ok(listed)) => listed,
+            Some(Err(error)) => return self.check_failed_list(&run, &call, &error),
+            None => return Ok(()),
+        };
+        let (while_listed, mut local) = (call.states(), vec![self.local()]);
+        // In a large folder, a long time passes between the listing of a file and its turn.
+        if rng.chance(0.4) {
+            sleep(rng.millis(0..2000)).await;
+        }
+        let edited = (job.down && rng.chance(0.2)).then(|| self.interfere(rng)).flatten();
+        local.push(self.local());
+
+        let report = Report::new(&run);
+        let ended = run.wait_for(job.run((disk, &walked), (&run.client, listed), &report)).await?;
+        let has_succeeded = ended.is_some() && !report.has_failures();
+        local.push(self.local());
+        let mut stored = Vec::from_iter(call.states().iter().map(|it| tree::stored(it, prefix)));
+        stored.dedup();
+        let (sources, dests) = if job.down { (stored, local) } else { (local, stored) };
+        let rules = Rules { command: command.clone(), sources, dests };
+
+        for (path, error) in report.conflicts.take() {
+            let is_edited = edited.as_ref().is_some_and(|edited| is_within(edited, &path));
+            let is_over_limit = path.is_empty() && job.max_delete.is_some();
+            if !(is_edited
+                || is_over_limit
+                || self.has_changed(&call, &path)
+                || rules.is_blocked(&path))
+            {
+                return Err(run.unexplained((error, rules.describe(&path))));
+            }
+        }
+        if has_succeeded && !job.dry_run && edited.is_none() {
+            cluster.count(if job.down { "syncs down" } else { "syncs up" });
+            if let Some(path) = rules.unfinished_path() {
+                return Err(Violation::new("sync_makes_both_sides_equal", rules.describe(path)));
+            }
+        }
+        if job.down {
+            return check_local_changes(&rules, edited.as_deref());
+        }
+        claim_stored_changes(&call, rules, while_listed, has_succeeded);
+        Ok(())
+    }
+
+    /// A stored folder may be called missing only if none of its files was there all the time.
+    fn check_failed_list(&self, run: &Run<'_>, call: &Call<'_>, error: &Error) -> Check {
+        let mut paths = tree::stored(&self.cluster.history.latest(), &self.prefix).into_keys();
+        if error.code() == "no_such_file" && paths.any(|path| !self.has_changed(call, &path)) {
+            return Err(run.unexplained(error));
+        }
+        run.excuse(error)
+    }
+
+    /// Whether a stored file has changed since the call began.
+    fn has_changed(&self, call: &Call<'_>, path: &str) -> bool {
+        let name = format!("{}{path}", self.prefix);
+        self.cluster.history.transitions_since(call.began).iter().any(|it| it.names.contains(&name))
+    }
+}
+
+/// Checks each change that a sync has made to the local folder. A file that the user has `edited`
+/// meanwhile must stay.
+fn check_local_changes(rules: &Rules, edited: Option<&str>) -> Check {
+    let [.., before, after] = &rules.dests[..] else {
+        unreachable!("invariant: a run records the folder before and after it")
+    };
+    for path in before.keys().chain(after.keys()) {
+        let (before, after) = (before.get(path), after.get(path));
+        let is_allowed =
+            before == after || (edited != Some(path) && rules.allows(path, before, after));
+        ensure!(is_allowed, "sync_changes_only_what_it_should", "{}", rules.describe(path));
+    }
+    Ok(())
+}
+
+/// Claims the changes that a sync may make to the store. Each must be to a version that its listing
+/// can have shown. The history reports any other change, because nobody claims it.
+fn claim_stored_changes(
+    call: &Call<'_>,
+    rules: Rules,
+    while_listed: Vec<Rc<State>>,
+    is_done: bool,
+) {
+    call.may_change_many(is_done, move |name, before, after| {
+        let Some(path) = name.strip_prefix(&rules.command.job.prefix) else { return false };
+        let version = before.map(File::version);
+        let [before, after] = [before, after].map(|file| file.map(|it| Item::stored(name, it)));
+        while_listed.iter().any(|state| state.file(name).map(File::version) == version)
+            && rules.allows(path, before.as_ref(), after.as_ref())
+    });
+}

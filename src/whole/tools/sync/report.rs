@@ -1,0 +1,71 @@
+//! Takes the report of a `sync`, and writes it to the trace.
+
+use std::cell::{Cell, RefCell};
+
+use jangada_client::Error;
+use jangada_sync::internal::{Action, Reason, Reporter, affects_all_files};
+
+use crate::tools::Run;
+
+pub(super) struct Report<'a> {
+    run: &'a Run<'a>,
+    /// The paths that have failed for something in the two folders, each with its error.
+    pub(super) conflicts: RefCell<Vec<(String, String)>>,
+    has_failures: Cell<bool>,
+    is_stopped: Cell<bool>,
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn new(run: &'a Run<'a>) -> Self {
+        let (conflicts, has_failures, is_stopped) = Default::default();
+        Self { run, conflicts, has_failures, is_stopped }
+    }
+}
+
+impl Reporter for Report<'_> {
+    fn done(&self, action: Action, path: &str, _bytes: u64) {
+        self.run.note(format_args!("{action:?} {path:.60}"));
+        self.run.cluster.count(match action {
+            Action::Copy => "sync copies",
+            Action::Update => "sync updates",
+            Action::Delete => "sync deletions",
+        });
+    }
+
+    fn skip(&self, path: &[u8], reason: &Reason) {
+        self.run.note(format_args!(
+            "skipped {:.60}: {}",
+            String::from_utf8_lossy(path),
+            reason.code()
+        ));
+    }
+
+    /// The local folder is readable, and has only names that the store takes.
+    fn skip_and_fail(&self, path: &[u8], reason: &Reason) {
+        self.run.cluster.report(Err(self.run.unexplained((String::from_utf8_lossy(path), reason))));
+    }
+
+    fn fail_all(&self, paths: &[&str], error: &Error) {
+        self.has_failures.set(true);
+        self.is_stopped.set(self.is_stopped.get() || affects_all_files(error));
+        if matches!(error, Error::Conflict(_) | Error::Local { .. }) {
+            self.run.note(format_args!("{paths:?}: {error}"));
+            let conflicts = paths.iter().map(|path| (path.to_string(), error.to_string()));
+            self.conflicts.borrow_mut().extend(conflicts);
+        } else {
+            self.run.cluster.report(self.run.excuse(error));
+        }
+    }
+
+    fn warn(&self, warning: String) {
+        self.run.note(warning);
+    }
+
+    fn has_failures(&self) -> bool {
+        self.has_failures.get()
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.is_stopped.get()
+    }
+}
