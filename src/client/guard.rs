@@ -10,7 +10,8 @@ use http::Method;
 use jangada_engine::Loss;
 use jangada_engine::internal::{Renewal, Tenure};
 use jangada_files::LockToken;
-use tokio::sync::{oneshot, watch};
+use jangada_net::internal::watch;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -140,7 +141,7 @@ impl Keeper {
         let mut states = self.state.subscribe();
         loop {
             let deadline = {
-                let state = states.borrow_and_update();
+                let state = states.borrow();
                 state.loss().map_or(Ok(state.deadline), Err)?
             };
             if deadline > known {

@@ -44,6 +44,7 @@ mod peers;
 mod room;
 #[cfg(feature = "tcp")]
 pub mod tls;
+mod watch;
 
 pub use attachment::{Attachment, Audit};
 pub use call::{CallError, Consistency, Request, Response};

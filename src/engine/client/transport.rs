@@ -3,8 +3,8 @@
 
 use std::rc::Rc;
 
+use jangada_net::internal::watch;
 use jangada_raft::{MachineName, ServerId};
-use tokio::sync::watch;
 
 use super::{NotDone, UploadWindow};
 use crate::call::Call;

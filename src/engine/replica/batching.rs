@@ -9,10 +9,10 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use jangada_net::internal::watch;
 use jangada_net::{CallError, Response};
 use jangada_raft::{MachineName, ServerId};
 use tokio::sync::mpsc::{self, UnboundedSender};
-use tokio::sync::watch;
 
 use super::ReplicaHandle;
 use crate::call::{Call, Reply, ReplySender};

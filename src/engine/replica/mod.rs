@@ -23,10 +23,11 @@ use actix::Addr;
 use jangada_files::{FeatureLevel, FileStore};
 use jangada_invariants::blackbox::BlackBox;
 use jangada_net::internal::lock;
+use jangada_net::internal::watch;
 use jangada_net::{CallError, Delivery};
 use jangada_raft::{ChangeRequest, MachineName, ServerId, Timing};
 use jangada_storage::{Identity, Storage};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use batching::BatchingTransport;
@@ -485,7 +486,7 @@ impl ReplicaHandle {
         recorder.watch(move |event| {
             let Some(handle) = weak.upgrade().map(ReplicaHandle) else { return };
             match &event.kind {
-                EventKind::Became { leader, .. } => _ = handle.0.leader.send_replace(*leader),
+                EventKind::Became { leader, .. } => handle.0.leader.send_replace(*leader),
                 EventKind::Configured { configuration, .. } => {
                     *lock(&handle.0.members) = configuration.members();
                 }

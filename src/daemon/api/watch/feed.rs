@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use jangada_engine::{ClientError, Consistency};
 use jangada_files::{Answer, Change, MAX_PAGE, Query, Refusal};
-use tokio::sync::watch;
+use jangada_net::internal::watch;
 use tokio::time::{sleep, timeout};
 
 use super::freshness;
@@ -25,7 +25,7 @@ pub(crate) struct Feed {
 }
 
 /// How far a feed has come.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Head {
     /// The index up to which changes are known.
     pub(super) index: u64,

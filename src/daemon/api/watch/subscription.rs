@@ -8,7 +8,7 @@ use std::rc::Rc;
 use jangada_engine::Consistency;
 use jangada_files::{Change, ChangeKind, FileName};
 use jangada_host::internal::{Code, Problem};
-use tokio::sync::watch;
+use jangada_net::internal::watch;
 
 use super::feed::{Feed, Head};
 use super::freshness::NOTHING;
