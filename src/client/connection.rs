@@ -6,7 +6,6 @@
 use std::error::Error as _;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
-use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -17,9 +16,7 @@ use http_body::Body;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::runtime::{self, Handle};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
@@ -29,11 +26,12 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_util::either::Either;
 
 use super::body::{PIECE, RequestBody};
+use super::environment::Socket;
 use super::pool::Lease;
 
 /// A connection to an HTTP server.
 pub struct Connection {
-    stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
+    stream: Stream,
     /// The runtime that watches its socket.
     runtime: runtime::Id,
     pub(super) opened: Instant,
@@ -53,6 +51,7 @@ pub struct ResponseBody {
 /// What hyper has of a connection, until that is closed.
 struct Driver(Option<Box<(http1::SendRequest<RequestBody>, Protocol)>>);
 
+type Stream = Either<Box<dyn Socket>, Box<TlsStream<Box<dyn Socket>>>>;
 type Protocol = http1::Connection<TokioIo<Connection>, RequestBody>;
 
 /// The most bytes that are read at a time, and in the head of a response.
@@ -60,38 +59,41 @@ const BUFFER: usize = 128 << 10;
 
 impl Connection {
     /// A connection without TLS.
-    pub fn plain(socket: TcpStream) -> Self {
+    pub fn plain(socket: Box<dyn Socket>) -> Self {
         Self::new(Either::Left(socket))
     }
 
     /// Makes a TLS handshake with the server that has this name or address.
-    pub async fn secure(socket: TcpStream, name: &str, tls: Arc<ClientConfig>) -> io::Result<Self> {
+    pub async fn secure(
+        socket: Box<dyn Socket>,
+        name: &str,
+        tls: Arc<ClientConfig>,
+    ) -> io::Result<Self> {
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
         let stream = TlsConnector::from(tls).connect(name, socket).await?;
         Ok(Self::new(Either::Right(Box::new(stream))))
     }
 
-    fn new(stream: Either<TcpStream, Box<TlsStream<TcpStream>>>) -> Self {
+    fn new(stream: Stream) -> Self {
         Self { stream, runtime: Handle::current().id(), opened: Instant::now(), has_written: false }
     }
 
     /// Prepares a connection that was idle for a request on the current runtime.
     ///
     /// # Errors
-    /// If the server has closed it. The system is asked: a runtime may not have noticed it yet.
+    /// If the server has closed it.
     pub(super) fn resume(&mut self) -> io::Result<()> {
         let socket = match &mut self.stream {
             Either::Left(socket) => socket,
             Either::Right(stream) => stream.get_mut().0,
         };
-        let peeked = SockRef::from(&*socket).peek(&mut [MaybeUninit::uninit()]);
-        if !peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+        if !socket.is_idle() {
             return Err(io::ErrorKind::NotConnected.into());
         }
         // Another runtime may have ended, or be waiting for its next `block_on`.
         let current = Handle::current().id();
         if self.runtime != current {
-            *socket = TcpStream::from_std(SockRef::from(&*socket).try_clone()?.into())?;
+            socket.change_runtime()?;
             self.runtime = current;
         }
         Ok(())

@@ -9,7 +9,6 @@ use std::time::Duration;
 use std::{env, io};
 
 use http::HeaderValue;
-use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -18,8 +17,9 @@ use tokio_rustls::rustls::{self, CertificateError, ClientConfig, InvalidMessage,
 
 use super::connection::Connection;
 use super::endpoint::Endpoint;
+use super::environment::{Environment, Socket};
 use super::error::Error;
-use super::probe;
+use super::probe::{self, Prober};
 
 /// How long connecting may take, and then again the TLS handshake. Connecting is given up earlier
 /// if the machine is off and another server answers.
@@ -36,6 +36,7 @@ const INVALID_TOKEN: &str = "the token must be visible ASCII characters on one l
 /// Opens connections.
 #[derive(Clone)]
 pub(super) struct Connector {
+    environment: Arc<dyn Environment>,
     /// The TLS configuration, if any endpoint uses `https`.
     tls: Option<Arc<ClientConfig>>,
     /// [`CONNECT`] and [`REACH`], or less for a client with a short timeout.
@@ -48,12 +49,14 @@ pub(super) struct Connector {
 impl Connector {
     /// A connector for requests to these servers with the timeout `within`.
     pub(super) fn new(
+        environment: Arc<dyn Environment>,
         authority: Option<&Path>,
         endpoints: Arc<[Endpoint]>,
         within: Duration,
     ) -> Result<Self, Error> {
         let is_secure = endpoints.iter().any(Endpoint::is_secure);
         Ok(Self {
+            environment,
             tls: is_secure.then(|| tls_config(authority)).transpose()?,
             // An unreachable machine must leave time to try others.
             connect_timeout: CONNECT.min(within / 4),
@@ -63,10 +66,9 @@ impl Connector {
     }
 
     pub(super) async fn connect(&self, to: &Endpoint) -> io::Result<Connection> {
-        let socket = timeout(self.reach_timeout, self.reach(to, resolve(to))).await;
+        let addresses = self.environment.resolve(to.host(), to.port());
+        let socket = timeout(self.reach_timeout, self.reach(to, addresses)).await;
         let socket = socket.map_err(|_| too_late())??;
-        socket.set_nodelay(true)?;
-        keep_little_unsent(&socket);
         if !to.is_secure() {
             return Ok(Connection::plain(socket));
         }
@@ -83,24 +85,20 @@ impl Connector {
         &self,
         to: &Endpoint,
         addresses: impl Future<Output = io::Result<Vec<SocketAddr>>>,
-    ) -> io::Result<TcpStream> {
+    ) -> io::Result<Box<dyn Socket>> {
         let addresses = addresses.await?;
         let until_off = async {
             sleep(probe::PROMPT).await;
-            if !probe::is_off(&to.authority(), &self.endpoints).await {
+            if !Prober(self.environment.clone()).is_off(to, &self.endpoints).await {
                 pending::<()>().await;
             }
         };
         tokio::select! {
             biased;
-            socket = TcpStream::connect(&addresses[..]) => socket,
+            socket = self.environment.connect(addresses) => socket,
             _ = timeout(self.connect_timeout, until_off) => Err(too_late()),
         }
     }
-}
-
-async fn resolve(endpoint: &Endpoint) -> io::Result<Vec<SocketAddr>> {
-    Ok(lookup_host((endpoint.host(), endpoint.port())).await?.collect())
 }
 
 fn too_late() -> io::Error {
@@ -128,17 +126,6 @@ pub(super) fn explain(error: &io::Error) -> String {
         _ => error.to_string(),
     }
 }
-
-/// Keeps the system from taking megabytes of an upload at once: on a slow link, it would seem to
-/// make no progress while they are sent.
-#[cfg(target_os = "linux")]
-fn keep_little_unsent(socket: &TcpStream) {
-    // If the option cannot be set, probes still show that the server is alive.
-    let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(128 << 10);
-}
-
-#[cfg(not(target_os = "linux"))]
-fn keep_little_unsent(_: &TcpStream) {}
 
 /// Reads the client's token: the first line of `file`, or the variable `JANGADA_TOKEN` if there is
 /// no file.
@@ -222,6 +209,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::environment::OperatingSystem;
 
     /// Whoever has several files with secrets mixes them up.
     #[test]
@@ -245,7 +233,9 @@ mod tests {
             Ok(vec![listener.local_addr()?])
         };
         let to = listener.local_addr().unwrap().to_string().parse().unwrap();
-        let connector = Connector::new(None, Arc::new([]), Duration::from_secs(30)).unwrap();
+        let connector =
+            Connector::new(Arc::new(OperatingSystem), None, Arc::new([]), Duration::from_secs(30))
+                .unwrap();
         connector.reach(&to, slow).await.unwrap();
     }
 

@@ -62,6 +62,7 @@ mod connector;
 mod content;
 mod download;
 mod endpoint;
+mod environment;
 mod error;
 mod files;
 mod guard;

@@ -50,7 +50,7 @@ impl Network for OperatingSystem {
         tls: Option<(String, Arc<ClientConfig>)>,
     ) -> BoxFuture<'a, io::Result<HttpConnection>> {
         Box::pin(async move {
-            let socket = TcpStream::connect(address).await?;
+            let socket = Box::new(TcpStream::connect(address).await?);
             match tls {
                 Some((name, config)) => HttpConnection::secure(socket, &name, config).await,
                 None => Ok(HttpConnection::plain(socket)),

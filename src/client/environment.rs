@@ -1,0 +1,75 @@
+//! A client gets its sockets and its random numbers from an [`Environment`], which a simulation can
+//! replace. [`OperatingSystem`] is the real one.
+
+use std::io;
+use std::mem::MaybeUninit;
+use std::net::SocketAddr;
+use std::pin::Pin;
+
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+use uuid::Uuid;
+
+type Pending<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
+
+/// What a client needs from outside, besides the timers of its runtime.
+pub trait Environment: Send + Sync {
+    /// Returns the addresses of a name.
+    fn resolve<'a>(&'a self, host: &'a str, port: u16) -> Pending<'a, Vec<SocketAddr>>;
+
+    /// Connects to the first of these addresses that accepts.
+    fn connect(&self, to: Vec<SocketAddr>) -> Pending<'_, Box<dyn Socket>>;
+
+    /// Draws a random uuid.
+    fn new_uuid(&self) -> Uuid;
+}
+
+/// A connection to a server, below TLS.
+pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send + Sync {
+    /// Whether the server has neither closed the connection, nor sent something that is unread.
+    fn is_idle(&self) -> bool;
+
+    /// Has the current runtime watch the socket, in place of the one that opened it.
+    fn change_runtime(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+pub(crate) struct OperatingSystem;
+
+impl Environment for OperatingSystem {
+    fn resolve<'a>(&'a self, host: &'a str, port: u16) -> Pending<'a, Vec<SocketAddr>> {
+        Box::pin(async move { Ok(lookup_host((host, port)).await?.collect()) })
+    }
+
+    fn connect(&self, to: Vec<SocketAddr>) -> Pending<'_, Box<dyn Socket>> {
+        Box::pin(async move {
+            let socket = TcpStream::connect(&to[..]).await?;
+            socket.set_nodelay(true)?;
+            // The system must not take megabytes of an upload at once: on a slow link, it would
+            // seem to make no progress while they are sent. If the option cannot be set, probes
+            // still show that the server is alive.
+            #[cfg(target_os = "linux")]
+            let _ = SockRef::from(&socket).set_tcp_notsent_lowat(128 << 10);
+            Ok(Box::new(socket) as _)
+        })
+    }
+
+    fn new_uuid(&self) -> Uuid {
+        Uuid::new_v4()
+    }
+}
+
+impl Socket for TcpStream {
+    /// Asks the system, because the runtime may not have noticed the end yet.
+    fn is_idle(&self) -> bool {
+        let peeked = SockRef::from(self).peek(&mut [MaybeUninit::uninit()]);
+        peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    fn change_runtime(&mut self) -> io::Result<()> {
+        *self = Self::from_std(SockRef::from(&*self).try_clone()?.into())?;
+        Ok(())
+    }
+}
