@@ -11,6 +11,7 @@ pub use crate::run::machine::check_scenario;
 pub use crate::run::scenario_file::read_scenario_for;
 pub use crate::run::screen::show_remarks;
 pub use crate::run::shown_calls::ShownCall;
+pub use crate::sim::parallel::run_seeds;
 pub use crate::why::explanation::explain_unless;
 pub use crate::why::failure::explain_failure;
 pub use crate::why::live::{LiveRun, explain_live};

@@ -1,14 +1,12 @@
 //! A [`Batch`] runs the worlds of a range of seeds on several threads, and adds up their results in
 //! a [`Report`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use super::parallel::run_seeds;
 use super::run::run_counting_calls;
 use super::tally::CallCounts;
 use super::{Fault, Outcome, Tally, Violation, World, WorldOptions, tally};
@@ -148,53 +146,15 @@ impl Batch {
         patience: Duration,
         mut progress: impl FnMut(&Report),
     ) -> io::Result<Report> {
-        let (end, options) = (self.seeds.end, self.options);
-        let next = Arc::new(AtomicU64::new(self.seeds.start));
-        // Few results are queued, so that a slow receiver holds the threads up.
-        let (sender, news) = mpsc::sync_channel(2 * self.jobs);
-        let mut threads = Vec::new();
-        for _ in 0..self.jobs {
-            let (sender, next) = (sender.clone(), next.clone());
-            let (expand, run) = (expand.clone(), run.clone());
-            let work = move || {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= end || sender.send((seed, None)).is_err() {
-                        return;
-                    }
-                    let outcome = run(&expand(seed, options));
-                    if sender.send((seed, Some(outcome))).is_err() {
-                        return;
-                    }
-                }
-            };
-            threads.push(std::thread::Builder::new().name("world".to_owned()).spawn(work)?);
-        }
-        drop(sender);
-        let (mut report, mut running) = (Report::new(), BTreeSet::new());
-        loop {
-            match news.recv_timeout(patience) {
-                Ok((seed, None)) => drop(running.insert(seed)),
-                Ok((seed, Some(outcome))) => {
-                    running.remove(&seed);
-                    let (outcome, calls) = outcome?;
-                    report.add(seed, outcome, &calls, || expand(seed, options));
-                    if report.violations > 0 && !self.keep_going {
-                        next.store(end, Ordering::Relaxed);
-                    }
-                    progress(&report);
-                }
-                Err(RecvTimeoutError::Timeout) if running.is_empty() => {}
-                Err(RecvTimeoutError::Timeout) => break,
-                Err(RecvTimeoutError::Disconnected) => {
-                    for thread in threads {
-                        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-                    }
-                    break;
-                }
-            }
-        }
-        for seed in running {
+        let (options, mut report, expand_there) = (self.options, Report::new(), expand.clone());
+        let run = move |seed| run(&expand_there(seed, options));
+        let take = |seed, (outcome, calls)| {
+            report.add(seed, outcome, &calls, || expand(seed, options));
+            progress(&report);
+            report.violations == 0 || self.keep_going
+        };
+        let endless = run_seeds(self.seeds.clone(), self.jobs, patience, run, take)?;
+        for seed in endless {
             let tally = Tally { seeds: 1, ..Tally::default() };
             let outcome = Outcome { tally, violation: Some(Violation::endless(patience)) };
             report.add(seed, outcome, &CallCounts::default(), || expand(seed, options));

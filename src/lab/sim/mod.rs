@@ -31,6 +31,7 @@ mod liveness;
 mod locks;
 mod operator;
 mod own_machine;
+pub(crate) mod parallel;
 mod profile;
 mod run;
 mod shrink;

@@ -1,0 +1,70 @@
+//! Runs the seeds of a simulation on several threads, and notices runs that never end.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+/// The stack of a thread is as large as that of the main thread, on which a failure is shrunk.
+const STACK_BYTES: usize = 8 << 20;
+
+/// Calls `run` for each seed, on `jobs` threads, and `take` with each result on this thread. No
+/// further seed is begun once `take` has returned `false`.
+///
+/// A run that loops cannot be stopped. If nothing has happened for as long as `patience`, the
+/// threads are left behind, and their seeds are returned.
+///
+/// # Errors
+/// If a thread cannot be created, or a run fails.
+pub fn run_seeds<T: Send + 'static>(
+    seeds: Range<u64>,
+    jobs: usize,
+    patience: Duration,
+    run: impl Fn(u64) -> io::Result<T> + Clone + Send + 'static,
+    mut take: impl FnMut(u64, T) -> bool,
+) -> io::Result<BTreeSet<u64>> {
+    let (next, end) = (Arc::new(AtomicU64::new(seeds.start)), seeds.end);
+    // Few results are queued, so that a slow receiver holds the threads up.
+    let (sender, news) = mpsc::sync_channel(2 * jobs);
+    let mut threads = Vec::new();
+    for _ in 0..jobs {
+        let (sender, next, run) = (sender.clone(), next.clone(), run.clone());
+        let work = move || {
+            loop {
+                let seed = next.fetch_add(1, Ordering::Relaxed);
+                if seed >= end || sender.send((seed, None)).is_err() {
+                    return;
+                }
+                if sender.send((seed, Some(run(seed)))).is_err() {
+                    return;
+                }
+            }
+        };
+        let thread = std::thread::Builder::new().name("world".to_owned()).stack_size(STACK_BYTES);
+        threads.push(thread.spawn(work)?);
+    }
+    drop(sender);
+    let mut running = BTreeSet::new();
+    loop {
+        match news.recv_timeout(patience) {
+            Ok((seed, None)) => drop(running.insert(seed)),
+            Ok((seed, Some(result))) => {
+                running.remove(&seed);
+                if !take(seed, result?) {
+                    next.store(end, Ordering::Relaxed);
+                }
+            }
+            Err(RecvTimeoutError::Timeout) if running.is_empty() => {}
+            Err(RecvTimeoutError::Timeout) => return Ok(running),
+            Err(RecvTimeoutError::Disconnected) => {
+                for thread in threads {
+                    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+                }
+                return Ok(running);
+            }
+        }
+    }
+}
