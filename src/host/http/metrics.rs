@@ -29,6 +29,8 @@ pub struct HttpMetrics {
     pub in_flight: Gauge,
     /// Watches that are open.
     pub watches: Gauge,
+    /// The memory that is reserved for bodies. It is set when the metrics are asked for.
+    pub(crate) reserved: Gauge,
     /// Bytes of received contents.
     pub received: Counter,
     /// Bytes of requested contents.
@@ -47,6 +49,7 @@ impl HttpMetrics {
             connections: Gauge::default(),
             in_flight: Gauge::default(),
             watches: Gauge::default(),
+            reserved: Gauge::default(),
             received: Counter::default(),
             sent: Counter::default(),
         }
@@ -78,6 +81,8 @@ impl HttpMetrics {
         registry.register("connections", "Connections that are open", self.connections.clone());
         registry.register("requests_in_flight", "Requests being answered", self.in_flight.clone());
         registry.register("watches", "Watches that are open", self.watches.clone());
+        let help = "Memory reserved for the bodies in transit";
+        registry.register("reserved_bytes", help, self.reserved.clone());
         let help = "Bytes of file contents received";
         registry.register("received_bytes", help, self.received.clone());
         registry.register("sent_bytes", "Bytes of file contents sent", self.sent.clone());

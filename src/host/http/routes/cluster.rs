@@ -138,6 +138,7 @@ impl Worker {
     }
 
     pub(super) async fn metrics(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
+        self.shared.metrics.reserved.set(self.shared.reserved_bytes());
         Ok(self.shared.metrics.answer(request, self.shared.admin.metrics()))
     }
 

@@ -146,6 +146,12 @@ impl Shared {
         Ok((take(&self.memory, limit, "")?, part, own))
     }
 
+    /// Returns how much memory is reserved for bodies.
+    pub(crate) fn reserved_bytes(&self) -> u64 {
+        let units = self.config.limits.body_memory / MEMORY_UNIT - self.memory.available_permits();
+        (units * MEMORY_UNIT) as u64
+    }
+
     /// The most content that a request may fetch before it reserves memory, which it can do only
     /// when it knows the size.
     pub fn first_page_bytes(&self) -> u64 {
