@@ -1,0 +1,147 @@
+//! Specifies the S3 operations on buckets, and on the settings of buckets and objects.
+
+use std::collections::BTreeSet;
+
+use http::Method;
+use jangada_client::AccessKey;
+use jangada_files::Access;
+
+use super::object::{Object, SMALL_BUCKET, has_bucket, record};
+use super::operation::{ACCESS_DENIED, NOT_IMPLEMENTED, Operation};
+use super::reply::{Expected, Refusal};
+use crate::history::{State, Transition};
+use crate::random::Rng;
+use crate::users::names::BUCKET;
+
+/// The method, the subresource and the body of a request, and its status or refusal.
+type Setting = (Method, &'static str, &'static str, Result<u16, Refusal>);
+
+const NO_TAGS: &str = "<Tagging><TagSet></TagSet></Tagging>";
+const A_TAG: &str = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
+const OWN_ACL: &str = "<AccessControlPolicy><Owner><ID>jangada</ID></Owner></AccessControlPolicy>";
+const SUSPEND: &str =
+    "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>";
+const IN_REGION: &str = "<CreateBucketConfiguration><LocationConstraint>sa-east-1\
+    </LocationConstraint></CreateBucketConfiguration>";
+
+static OF_BUCKETS: [Setting; 10] = [
+    (Method::GET, "acl", "", Ok(200)),
+    (Method::GET, "location", "", Ok(200)),
+    (Method::GET, "metrics", "", Ok(200)),
+    (Method::GET, "cors", "", Err((404, "NoSuchCORSConfiguration"))),
+    (Method::PUT, "acl", OWN_ACL, Ok(200)),
+    (Method::PUT, "acl", "", Err((400, "MissingSecurityHeader"))),
+    (Method::PUT, "tagging", NO_TAGS, Ok(204)),
+    (Method::PUT, "policy", "{}", Err(NOT_IMPLEMENTED)),
+    (Method::DELETE, "lifecycle", "", Ok(204)),
+    (Method::DELETE, "logging", "", Err(NOT_IMPLEMENTED)),
+];
+
+static OF_OBJECTS: [Setting; 7] = [
+    (Method::GET, "tagging", "", Ok(200)),
+    (Method::GET, "retention", "", Err((400, "InvalidRequest"))),
+    (Method::PUT, "acl", OWN_ACL, Ok(200)),
+    (Method::PUT, "tagging", NO_TAGS, Ok(200)),
+    (Method::PUT, "tagging", A_TAG, Err(NOT_IMPLEMENTED)),
+    (Method::PUT, "legal-hold", "", Err(NOT_IMPLEMENTED)),
+    (Method::DELETE, "tagging", "", Ok(204)),
+];
+
+pub(super) fn any(rng: &mut Rng, key: &AccessKey) -> Operation {
+    let bucket = *rng.pick(&[BUCKET, SMALL_BUCKET]);
+    match rng.below(12) {
+        0..3 => create(bucket, key),
+        3..5 => delete(bucket),
+        5 => {
+            Operation::within(bucket, Method::HEAD, bucket).answers(|_| Some(Expected::status(200)))
+        }
+        6 => list(rng, key),
+        7 => suspend_versioning(bucket),
+        8 => get_versioning(bucket),
+        _ => setting(rng, bucket),
+    }
+}
+
+/// Creating a bucket that exists succeeds, even for a key that may only write to it.
+pub(super) fn create(bucket: &'static str, key: &AccessKey) -> Operation {
+    let mut create = Operation::new(Method::PUT, bucket);
+    create.needs_right(bucket, Access::Write);
+    if bucket == SMALL_BUCKET {
+        create.request.body = IN_REGION.into();
+    }
+    if !covers(&key.admin, bucket) {
+        create.refuses_if(ACCESS_DENIED, move |state| !has_bucket(state, bucket));
+        return create.answers(|_| Some(Expected::status(200)));
+    }
+    create
+        .answers(move |state| state.file(&record(bucket)).map(|_| Expected::status(200)))
+        .makes(move |it| creates_record(it, bucket).then(|| Expected::status(200)))
+}
+
+pub(super) fn creates_record(transition: &Transition, bucket: &str) -> bool {
+    let record = record(bucket);
+    transition.before.file(&record).is_none() && transition.writes(&record, b"").is_some()
+}
+
+fn delete(bucket: &'static str) -> Operation {
+    let (mut delete, prefix) = (Operation::new(Method::DELETE, bucket), record(bucket));
+    delete.needs_bucket(bucket, Access::Admin);
+    let has_objects = move |state: &State| state.files_in(&prefix).any(|(name, _)| name != prefix);
+    delete.refuses_if((409, "BucketNotEmpty"), has_objects);
+    delete.makes(move |it| it.deletes(&record(bucket)).map(|_| Expected::status(204)))
+}
+
+fn list(rng: &mut Rng, key: &AccessKey) -> Operation {
+    let (limit, after) = (rng.range(1..4) as usize, *rng.pick(&["", "", BUCKET]));
+    let readable = [&*key.read, &key.write, &key.admin].concat();
+    let mut list = Operation::new(Method::GET, "");
+    list.request.parameter("prefix", BUCKET).parameter("max-buckets", limit);
+    list.request.parameter("continuation-token", after);
+    list.answers(move |state| {
+        let folders = state.files_in(BUCKET).filter_map(|(name, _)| Some(name.split_once('/')?.0));
+        let all: BTreeSet<_> = folders.filter(|it| *it > after && covers(&readable, it)).collect();
+        let token = all.iter().nth(limit - 1).filter(|_| all.len() > limit);
+        let expected = Expected::status(200).with_all("ContinuationToken", token);
+        Some(expected.with_all("Buckets/Bucket/Name", all.iter().take(limit)))
+    })
+}
+
+/// Whether a list of a key's rights applies to a bucket.
+fn covers(rights: &[String], bucket: &str) -> bool {
+    rights.iter().any(|it| it == bucket || it == "*")
+}
+
+/// Each attempt may create the record of the bucket, and note the setting in it.
+fn suspend_versioning(bucket: &'static str) -> Operation {
+    let mut put = Operation::new(Method::PUT, bucket);
+    put.request.parameter("versioning", "").body = SUSPEND.into();
+    put.needs_bucket(bucket, Access::Admin);
+    put.may_also(move |it| creates_record(it, bucket));
+    put.may_also(move |it| {
+        it.changes_exactly([record(bucket)]) && versioning(&it.after, bucket).is_some()
+    });
+    put.answers(move |state| versioning(state, bucket).map(|_| Expected::status(200)))
+}
+
+fn get_versioning(bucket: &'static str) -> Operation {
+    let mut get = Operation::within(bucket, Method::GET, bucket);
+    get.request.parameter("versioning", "");
+    get.answers(move |it| Some(Expected::status(200).with_all("Status", versioning(it, bucket))))
+}
+
+fn versioning<'a>(state: &'a State, bucket: &str) -> Option<&'a String> {
+    state.file(&record(bucket))?.attributes.metadata.get("versioning")
+}
+
+/// Reads a setting that always has its default, or tries to change it. No file may change.
+fn setting(rng: &mut Rng, bucket: &'static str) -> Operation {
+    let object = rng.chance(0.5).then(|| Object::draw_in(rng, bucket));
+    let (path, all) =
+        object.as_ref().map_or((bucket, &OF_BUCKETS[..]), |it| (&it.name, &OF_OBJECTS));
+    let (method, subresource, body, outcome) = rng.pick(all).clone();
+    let mut operation = Operation::within(bucket, method, path);
+    operation.request.parameter(subresource, "").body = body.into();
+    object.inspect(|it| operation.needs_object(it));
+    operation.refuses(move |_| outcome.err());
+    operation.answers(move |_| outcome.ok().map(Expected::status))
+}

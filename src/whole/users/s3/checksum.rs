@@ -1,0 +1,96 @@
+//! Computes the ETags and checksums that an S3 client expects, always from whole contents.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use jangada_s3::internal::signer::hex;
+use s3s::crypto::{Checksum as _, Crc32, Crc32c, Crc64Nvme, Md5, Sha1, Sha256};
+
+use super::reply::Expected;
+use crate::random::Rng;
+
+const ALGORITHMS: [Algorithm; 5] = [
+    Algorithm { name: "CRC32", digest: |bytes| Crc32::checksum(bytes).into() },
+    Algorithm { name: "CRC32C", digest: |bytes| Crc32c::checksum(bytes).into() },
+    Algorithm { name: "CRC64NVME", digest: |bytes| Crc64Nvme::checksum(bytes).into() },
+    Algorithm { name: "SHA1", digest: |bytes| Sha1::checksum(bytes).into() },
+    Algorithm { name: "SHA256", digest: |bytes| Sha256::checksum(bytes).into() },
+];
+
+#[derive(Clone, Copy)]
+pub(super) struct Algorithm {
+    pub(super) name: &'static str,
+    digest: fn(&[u8]) -> Vec<u8>,
+}
+
+#[derive(Clone)]
+pub(super) struct Checksum {
+    pub(super) algorithm: Algorithm,
+    pub(super) value: String,
+}
+
+impl Algorithm {
+    /// Draws an algorithm, or as often none.
+    pub(super) fn draw(rng: &mut Rng) -> Option<Self> {
+        rng.chance(0.5).then(|| *rng.pick(&ALGORITHMS))
+    }
+
+    pub(super) fn header(self) -> String {
+        format!("x-amz-checksum-{}", self.name.to_lowercase())
+    }
+
+    pub(super) fn element(self) -> String {
+        format!("Checksum{}", self.name)
+    }
+
+    pub(super) fn checksum(self, content: &[u8]) -> Checksum {
+        Checksum { algorithm: self, value: BASE64.encode((self.digest)(content)) }
+    }
+
+    /// Returns the checksum of the checksums of these parts.
+    pub(super) fn composite(self, parts: &[&[u8]]) -> Checksum {
+        let digests: Vec<_> = parts.iter().flat_map(|part| (self.digest)(part)).collect();
+        let value = format!("{}-{}", self.checksum(&digests).value, parts.len());
+        Checksum { algorithm: self, value }
+    }
+}
+
+impl Checksum {
+    pub(super) fn from_stored(stored: &Option<String>) -> Option<Self> {
+        let (name, value) = stored.as_ref()?.split_once(':')?;
+        let algorithm = ALGORITHMS.into_iter().find(|it| it.name.eq_ignore_ascii_case(name))?;
+        Some(Self { algorithm, value: value.to_owned() })
+    }
+
+    pub(super) fn to_stored(&self) -> String {
+        format!("{}:{}", self.algorithm.name, self.value)
+    }
+}
+
+impl Expected {
+    /// Expects this checksum and no other. `field` says where each algorithm has its value.
+    pub(super) fn with_checksum(
+        self,
+        field: impl Fn(Algorithm) -> String,
+        checksum: Option<&Checksum>,
+    ) -> Self {
+        ALGORITHMS.into_iter().fold(self, |expected, algorithm| {
+            let own = checksum.filter(|it| it.algorithm.name == algorithm.name);
+            expected.with_all(&field(algorithm), own.map(|it| &it.value))
+        })
+    }
+}
+
+pub(super) fn content_md5(content: &[u8]) -> String {
+    BASE64.encode(Md5::checksum(content))
+}
+
+/// Returns the ETag of a content that was written in one piece.
+pub(super) fn plain_etag(content: &[u8]) -> String {
+    hex(&Md5::checksum(content))
+}
+
+/// Returns the ETag of a content that was joined from these parts.
+pub(super) fn joined_etag(parts: &[&[u8]]) -> String {
+    let digests: Vec<_> = parts.iter().flat_map(|part| Md5::checksum(part)).collect();
+    format!("{}-{}", plain_etag(&digests), parts.len())
+}

@@ -1,0 +1,102 @@
+//! Draws the conditional headers of S3 requests, and evaluates them (RFC 9110, section 13).
+
+use jangada_s3::internal::signer::http_date;
+
+use super::object::{Object, etag, modified, quoted};
+use super::operation::{NO_SUCH_KEY, Operation};
+use super::reply::Refusal;
+use super::request::Request;
+use crate::history::{File, State};
+use crate::random::Rng;
+
+pub(super) const PRECONDITION_FAILED: Refusal = (412, "PreconditionFailed");
+
+/// The latest time that a condition names, in seconds since 1970.
+const LATEST: u64 = 1 << 32;
+
+/// The versions that an object must be, and must not be.
+#[derive(Clone, Default)]
+pub(super) struct Conditions {
+    pub(super) is: Option<Version>,
+    pub(super) is_not: Option<Version>,
+}
+
+#[derive(Clone)]
+pub(super) enum Version {
+    Any,
+    Etag(String),
+    /// Any version that was written up to this second.
+    Until(u64),
+}
+
+impl Conditions {
+    /// Draws conditions, mostly none, for an object that is now this file. Adds their headers to a
+    /// request, with a prefix for those on a source.
+    pub(super) fn draw(rng: &mut Rng, now: Option<&File>, prefix: &str, to: &mut Request) -> Self {
+        let mut draw = |chance, by_etag, by_time| {
+            let version = rng.chance(chance).then(|| Version::draw(rng, now))?;
+            let (name, value) = match &version {
+                Version::Any => (by_etag, "*".to_owned()),
+                Version::Etag(etag) if rng.chance(0.2) => (by_etag, format!("\"0\", {etag}")),
+                Version::Etag(etag) => (by_etag, etag.clone()),
+                Version::Until(time) => (by_time, http_date(*time)),
+            };
+            to.header(&format!("{prefix}{name}"), value);
+            Some(version)
+        };
+        let is = draw(0.2, "if-match", "if-unmodified-since");
+        Self { is, is_not: draw(0.1, "if-none-match", "if-modified-since") }
+    }
+
+    /// Returns why a write is refused if its object is this file, or is missing.
+    pub(super) fn refusal(&self, file: Option<&File>) -> Option<Refusal> {
+        let Some(file) = file else {
+            let needs_file = self.is.is_some() || matches!(self.is_not, Some(Version::Until(_)));
+            return needs_file.then_some(NO_SUCH_KEY);
+        };
+        // A file from a feature level without times passes every test of its time.
+        let applies =
+            |it: &&Version| file.attributes.modified.is_some() || !matches!(it, Version::Until(_));
+        let holds = self.is.iter().all(|it| it.includes(file))
+            && !self.is_not.iter().filter(applies).any(|it| it.includes(file));
+        (!holds).then_some(PRECONDITION_FAILED)
+    }
+}
+
+impl Version {
+    fn draw(rng: &mut Rng, now: Option<&File>) -> Self {
+        match rng.below(4) {
+            0 => Self::Any,
+            1 => Self::Until(now.map_or(1, modified).clamp(1, LATEST) - rng.below(2)),
+            _ => Self::Etag(draw_etag(rng, now)),
+        }
+    }
+
+    pub(super) fn includes(&self, file: &File) -> bool {
+        match self {
+            Self::Any => true,
+            Self::Etag(known) => *known == etag(file),
+            Self::Until(time) => modified(file) <= *time,
+        }
+    }
+}
+
+/// Draws an ETag, which is mostly that of this file.
+pub(super) fn draw_etag(rng: &mut Rng, now: Option<&File>) -> String {
+    now.filter(|_| rng.chance(0.8)).map_or_else(|| quoted("outdated"), etag)
+}
+
+impl Operation {
+    /// Sometimes makes a write depend on the version of an object.
+    pub(super) fn draw_conditions(
+        &mut self,
+        rng: &mut Rng,
+        now: &State,
+        prefix: &str,
+        on: &Object,
+    ) {
+        let name = on.name.clone();
+        let conditions = Conditions::draw(rng, now.file(&name), prefix, &mut self.request);
+        self.refuses(move |state| conditions.refusal(state.file(&name)));
+    }
+}

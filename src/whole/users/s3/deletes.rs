@@ -1,0 +1,136 @@
+//! Specifies the S3 operations that delete one object or many.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use http::Method;
+
+use super::User;
+use super::buckets::creates_record;
+use super::conditions::{Conditions, PRECONDITION_FAILED, Version, draw_etag};
+use super::object::{Object, draw_bucket, has_bucket, record};
+use super::operation::{NO_SUCH_KEY, Operation};
+use super::reply::{Expected, Refusal};
+use crate::history::{File, State};
+use crate::random::Rng;
+use crate::violation::{Check, ensure};
+
+#[derive(Clone)]
+struct Deletion {
+    object: Object,
+    conditions: Conditions,
+    size: Option<u64>,
+}
+
+impl Deletion {
+    fn draw(rng: &mut Rng, now: &State, object: Object, conditions: Conditions) -> Self {
+        let size = now.file(&object.name).map_or(0, File::size) + rng.below(2);
+        Self { object, conditions, size: rng.chance(0.1).then_some(size) }
+    }
+
+    /// A missing object counts as deleted, unless `If-Match` demands it.
+    fn refusal(&self, state: &State) -> Option<Refusal> {
+        match (state.file(&self.object.name), &self.conditions.is) {
+            (None, Some(Version::Any | Version::Etag(_))) => Some(NO_SUCH_KEY),
+            (None, _) => None,
+            (Some(file), _) if self.size.is_some_and(|it| it != file.size()) => {
+                Some(PRECONDITION_FAILED)
+            }
+            (file, _) => self.conditions.refusal(file),
+        }
+    }
+
+    fn has_effect(&self, state: &State) -> bool {
+        state.file(&self.object.name).is_some() && self.refusal(state).is_none()
+    }
+
+    fn to_xml(&self) -> String {
+        let key = self.object.key().replace('&', "&amp;").replace('<', "&lt;");
+        let size = self.size.map(|size| format!("<Size>{size}</Size>")).unwrap_or_default();
+        let etag = match &self.conditions.is {
+            Some(Version::Etag(etag)) => format!("<ETag>{etag}</ETag>"),
+            _ => String::new(),
+        };
+        format!("<Object><Key>{key}</Key>{etag}{size}</Object>")
+    }
+}
+
+impl User<'_> {
+    /// Deletes objects, and checks that their bucket outlasts them, even if another API made it.
+    pub(super) async fn delete(&mut self) -> Check {
+        let (history, bucket) = (&self.cluster.history, draw_bucket(self.rng));
+        let (now, draw) = (history.latest(), if self.rng.chance(0.7) { one } else { many });
+        let operation = draw(self.rng, &now, bucket);
+        if self.call(operation).await?.is_none() || self.cluster.has_happened("fill-disk") {
+            return Ok(());
+        }
+        let has_room = |state: &Rc<State>| state.usage.files < state.usage.capacity.files;
+        let window = history.states_since(now.index);
+        let appears = !window.iter().map(|it| has_bucket(it, bucket)).rev().is_sorted();
+        // A server that is behind may rely on a record that somebody has deleted since.
+        let had_record =
+            history.states_since(0).iter().any(|it| it.file(&record(bucket)).is_some());
+        ensure!(
+            had_record || appears || !window.iter().all(has_room),
+            "bucket_outlasts_its_objects",
+            "S3 has deleted from `{bucket}`, which has no record, and so ends with its last object"
+        );
+        Ok(())
+    }
+}
+
+fn one(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
+    let object = Object::draw_in(rng, bucket);
+    let mut delete = Operation::on(Method::DELETE, &object);
+    let conditions = Conditions::draw(rng, now.file(&object.name), "", &mut delete.request);
+    let deletion = Deletion::draw(rng, now, object, conditions);
+    if let Some(size) = deletion.size {
+        delete.request.header("x-amz-if-match-size", size);
+    }
+    let deletions = vec![deletion.clone()];
+    delete.refuses(move |state| deletion.refusal(state));
+    deleting(delete, deletions, |_, _| Expected::status(204))
+}
+
+fn many(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
+    let (is_quiet, mut by_name) = (rng.chance(0.3), BTreeMap::new());
+    for _ in 0..rng.range(1..6) {
+        let object = Object::draw_in(rng, bucket);
+        let is = rng.chance(0.3).then(|| Version::Etag(draw_etag(rng, now.file(&object.name))));
+        let conditions = Conditions { is, is_not: None };
+        by_name.insert(object.name.clone(), Deletion::draw(rng, now, object, conditions));
+    }
+    let objects: String = by_name.values().map(Deletion::to_xml).collect();
+    let document = format!("<Delete><Quiet>{is_quiet}</Quiet>{objects}</Delete>");
+    let mut delete = Operation::within(bucket, Method::POST, bucket);
+    delete.request.parameter("delete", "").content(rng, document.into(), None);
+    deleting(delete, by_name.into_values().collect(), move |deletions, state| {
+        let outcomes = || deletions.iter().map(|it| (it.object.key(), it.refusal(state)));
+        let deleted = outcomes().filter(|(_, refusal)| refusal.is_none() && !is_quiet);
+        let failed = || outcomes().filter_map(|(key, refusal)| Some((key, refusal?.1)));
+        Expected::status(200)
+            .with_all("Deleted/Key", deleted.map(|(key, _)| key))
+            .with_all("Error/Key", failed().map(|(key, _)| key))
+            .with_all("Error/Code", failed().map(|(_, code)| code))
+    })
+}
+
+/// Completes an operation that carries out these deletions in one step.
+fn deleting(
+    mut operation: Operation,
+    deletions: Vec<Deletion>,
+    reply: impl Fn(&[Deletion], &State) -> Expected + Copy + 'static,
+) -> Operation {
+    let (bucket, all) = (deletions[0].object.bucket, deletions.clone());
+    operation.may_also(move |it| creates_record(it, bucket));
+    let is_idle = move |state: &State| {
+        (!all.iter().any(|it| it.has_effect(state))).then(|| reply(&all, state))
+    };
+    operation.answers(is_idle).makes(move |it| {
+        let effective = deletions.iter().filter(|deletion| deletion.has_effect(&it.before));
+        let is_meant = !it.names.is_empty()
+            && it.changes_exactly(effective.map(|it| &it.object.name))
+            && it.names.iter().all(|name| it.after.file(name).is_none());
+        is_meant.then(|| reply(&deletions, &it.before))
+    })
+}

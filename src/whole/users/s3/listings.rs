@@ -1,0 +1,166 @@
+//! Pages through the four S3 listings of a bucket. Each page must be that of one state.
+
+use std::collections::BTreeMap;
+
+use http::Method;
+use jangada_s3::internal::signer::{encode, xml_date};
+use percent_encoding::percent_decode_str;
+use uuid::Uuid;
+
+use super::User;
+use super::object::{draw_bucket, etag, modified, record};
+use super::operation::Operation;
+use super::reply::{Expected, Reply};
+use crate::history::State;
+use crate::users::names;
+use crate::violation::Check;
+
+const MAX_PAGES: usize = 5;
+const FOLDERS: &str = "CommonPrefixes/Prefix";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Version1,
+    Version2,
+    Versions,
+    Uploads,
+}
+
+/// A request for one page.
+#[derive(Clone)]
+struct Page {
+    kind: Kind,
+    bucket: &'static str,
+    prefix: &'static str,
+    delimiter: &'static str,
+    limit: usize,
+    is_encoded: bool,
+    /// The last key that was listed, and the id of its upload. Anything else has the highest id.
+    after: (String, Uuid),
+    /// The parameters that say so to the server, as it has given them.
+    markers: Vec<(&'static str, String)>,
+}
+
+impl User<'_> {
+    pub(super) async fn list(&mut self) -> Check {
+        let rng = &mut *self.rng;
+        let kind = *rng.pick(&[Kind::Version1, Kind::Version2, Kind::Versions, Kind::Uploads]);
+        let start = if rng.chance(0.2) { names::key(rng) } else { String::new() };
+        let parameter = if kind == Kind::Version2 { "start-after" } else { kind.marker().0 };
+        let mut page = Page {
+            kind,
+            bucket: draw_bucket(rng),
+            prefix: *rng.pick(&["", "", "", "a", "dir", "dir/", "ação/"]),
+            delimiter: *rng.pick(&["", "", "/", "/", "ir", "+"]),
+            limit: *rng.pick(&[1, 2, 3, 1000]),
+            is_encoded: rng.chance(0.5),
+            markers: vec![(parameter, start.clone())],
+            after: (start, Uuid::max()),
+        };
+        for _ in 0..MAX_PAGES {
+            match self.call(page.clone().operation()).await? {
+                Some(reply) if reply.last("IsTruncated") == "true" => page.turn(&reply),
+                _ => break,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Kind {
+    /// Returns the parameter that continues a listing, and the field that has its value.
+    fn marker(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Version1 => ("marker", "NextMarker"),
+            Self::Version2 => ("continuation-token", "NextContinuationToken"),
+            Self::Versions | Self::Uploads => ("key-marker", "NextKeyMarker"),
+        }
+    }
+
+    /// Returns the path of a field of the listed items.
+    fn field(self, name: &str) -> String {
+        match self {
+            Self::Version1 | Self::Version2 => format!("Contents/{name}"),
+            Self::Versions => format!("Version/{name}"),
+            Self::Uploads => format!("Upload/{name}"),
+        }
+    }
+}
+
+impl Page {
+    fn operation(self) -> Operation {
+        let mut list = Operation::within(self.bucket, Method::GET, self.bucket);
+        let request = list.request.parameter("prefix", self.prefix);
+        request.parameter("delimiter", self.delimiter);
+        match self.kind {
+            Kind::Version1 => request.parameter("max-keys", self.limit),
+            Kind::Version2 => request.parameter("list-type", 2).parameter("max-keys", self.limit),
+            Kind::Versions => request.parameter("versions", "").parameter("max-keys", self.limit),
+            Kind::Uploads => request.parameter("uploads", "").parameter("max-uploads", self.limit),
+        };
+        if self.is_encoded {
+            request.parameter("encoding-type", "url");
+        }
+        for (name, value) in self.markers.iter().filter(|(_, value)| !value.is_empty()) {
+            request.parameter(name, value);
+        }
+        list.answers(move |state| Some(self.expected(state)))
+    }
+
+    /// Returns all that is left to list, each with the name of its file unless it is a folder.
+    fn remaining<'a>(&self, state: &'a State) -> BTreeMap<(&'a str, Uuid), Option<&'a str>> {
+        let all: Vec<_> = match self.kind {
+            Kind::Uploads => {
+                state.uploads.iter().map(|(id, it)| (&it.upload.upload.name, *id)).collect()
+            }
+            _ => state.files.keys().map(|name| (name, Uuid::max())).collect(),
+        };
+        let listed = all.into_iter().filter_map(|(name, id)| {
+            let key = name.strip_prefix(&record(self.bucket))?;
+            Some(match key.strip_prefix(self.prefix)?.split_once(self.delimiter) {
+                Some((_, rest)) if !self.delimiter.is_empty() => {
+                    ((key.strip_suffix(rest)?, Uuid::max()), None)
+                }
+                _ => ((key, id), Some(name.as_str())),
+            })
+        });
+        listed.filter(|(place, _)| *place > (&self.after.0, self.after.1)).collect()
+    }
+
+    fn expected(&self, state: &State) -> Expected {
+        let remaining = self.remaining(state);
+        let (items, folders): (Vec<_>, Vec<_>) =
+            remaining.iter().take(self.limit).partition(|(_, name)| name.is_some());
+        let spell = |key: &str| if self.is_encoded { encode(key) } else { key.to_owned() };
+        let field = |name| self.kind.field(name);
+        let expected = Expected::status(200)
+            .with("IsTruncated", remaining.len() > self.limit)
+            .with_all(FOLDERS, folders.iter().map(|((key, _), _)| spell(key)))
+            .with_all(&field("Key"), items.iter().map(|((key, _), _)| spell(key)));
+        if self.kind == Kind::Uploads {
+            let ids = items.iter().map(|((_, id), _)| id.simple());
+            return expected.with_all(&field("UploadId"), ids);
+        }
+        let files = || items.iter().filter_map(|(_, name)| state.file((**name)?));
+        expected
+            .with_all(&field("ETag"), files().map(etag))
+            .with_all(&field("Size"), files().map(|it| it.content.len()))
+            .with_all(&field("LastModified"), files().map(modified).map(xml_date))
+    }
+
+    /// Goes on after the last item of a reply, by the markers of that reply.
+    fn turn(&mut self, reply: &Reply) {
+        let decoded = |field: &str| match self.is_encoded {
+            true => percent_decode_str(reply.last(field)).decode_utf8_lossy().into_owned(),
+            false => reply.last(field).to_owned(),
+        };
+        let id = reply.last("Upload/UploadId").parse().unwrap_or(Uuid::max());
+        self.after = (decoded(&self.kind.field("Key")), id).max((decoded(FOLDERS), Uuid::max()));
+        let markers = [
+            self.kind.marker(),
+            ("upload-id-marker", "NextUploadIdMarker"),
+            ("version-id-marker", "NextVersionIdMarker"),
+        ];
+        self.markers = markers.map(|(parameter, field)| (parameter, decoded(field))).into();
+    }
+}

@@ -1,0 +1,142 @@
+//! Users of the S3 API, who work on the same files as all other users.
+//!
+//! A user draws an [`Operation`]: a request, together with what S3 must do with it in any state of
+//! the store. It [sends](request) the request as an SDK does, and has the history judge the reply.
+//! Some writes are sent once more much later, like an attempt that was held up on its way.
+
+mod buckets;
+mod checksum;
+mod conditions;
+mod deletes;
+mod keys;
+mod listings;
+mod object;
+mod operation;
+mod reads;
+mod reply;
+mod request;
+mod uploads;
+mod writes;
+
+use jangada_client::AccessKey;
+use tokio::time::sleep;
+
+use self::operation::Operation;
+use self::reply::Reply;
+use self::request::Invocation;
+use super::names;
+use crate::cluster::Cluster;
+use crate::history::Call;
+use crate::random::Rng;
+use crate::violation::{Check, ensure};
+
+struct User<'a> {
+    cluster: &'a Cluster,
+    rng: &'a mut Rng,
+    key: AccessKey,
+    /// The writes that are to be sent once more.
+    repeats: Vec<Repeat<'a>>,
+}
+
+struct Repeat<'a> {
+    call: Call<'a>,
+    operation: Operation,
+    invocation: Invocation,
+    first: Reply,
+}
+
+/// Gets an access key, and makes requests of all kinds for some seconds.
+pub(crate) async fn user(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let end = cluster.now() + rng.millis(2000..10_000);
+    let Some(key) = keys::obtain(cluster, rng).await? else { return Ok(()) };
+    let longest_pause = *rng.pick(&[5, 100, 500]);
+    let mut user = User { cluster, rng, key, repeats: Vec::new() };
+    if user.rng.chance(0.7) {
+        user.call(buckets::create(names::BUCKET, &user.key)).await?;
+    }
+    for _ in 0..user.rng.range(10..40) {
+        user.act().await?;
+        if cluster.now() > end {
+            break;
+        }
+        sleep(user.rng.millis(0..longest_pause)).await;
+    }
+    if user.rng.chance(0.2) {
+        keys::revoke(cluster, user.rng, &user.key).await?;
+        user.act().await?;
+    }
+    while !user.repeats.is_empty() && cluster.now() < end {
+        user.repeat().await?;
+    }
+    Ok(())
+}
+
+impl User<'_> {
+    async fn act(&mut self) -> Check {
+        // A look at the store lets conditions, offsets and ranges be nearly right.
+        let (rng, state) = (&mut *self.rng, &*self.cluster.history.latest());
+        let mut operation = match rng.below(100) {
+            0..16 => writes::put(rng, state),
+            16..22 => writes::append(rng, state),
+            22..31 => writes::copy(rng, state),
+            31..36 => writes::rename(rng, state),
+            36..46 => return self.delete().await,
+            46..61 => reads::get(rng, state),
+            61..64 => reads::attributes(rng, state),
+            64..73 => buckets::any(rng, &self.key),
+            73..81 => return self.list().await,
+            81..88 => return self.upload_in_parts().await,
+            _ => return self.repeat().await,
+        };
+        if rng.chance(0.03) {
+            operation.spoil(rng);
+        }
+        self.call(operation).await.map(drop)
+    }
+
+    /// Carries out an operation, and checks its outcome. Returns the reply if it has succeeded.
+    async fn call(&mut self, operation: Operation) -> Check<Option<Reply>> {
+        let (cluster, request) = (self.cluster, &operation.request);
+        let mut invocation = Invocation::new(self.rng, request, &self.key);
+        let (call, was_healed) = (cluster.history.begin(request.to_string()), cluster.is_healed());
+        let reply = invocation.send(cluster, self.rng, request).await;
+        operation.allow_side_effects(&call, invocation.attempts);
+        let Some(reply) = reply else {
+            // A single attempt may fail because of another write.
+            ensure!(
+                !was_healed || invocation.attempts == 1,
+                "healed_cluster_answers",
+                "{request} keeps failing"
+            );
+            cluster.count("S3 calls without an answer");
+            operation.allow_effect(&call, &self.key.id, u64::MAX);
+            return Ok(None);
+        };
+        cluster.count(if reply.is_success() { "S3 calls answered" } else { "S3 calls refused" });
+        operation.judge(&call, &self.key.id, &reply)?;
+        if operation.is_remembered && invocation.has_id() && self.rng.chance(0.4) {
+            self.repeats.push(Repeat { call, operation, invocation, first: reply.clone() });
+        }
+        Ok(Some(reply).filter(Reply::is_success))
+    }
+
+    /// Sends an earlier write again. It claims no transition, because it must change nothing.
+    async fn repeat(&mut self) -> Check {
+        if self.repeats.is_empty() {
+            return Ok(());
+        }
+        let place = self.rng.below(self.repeats.len() as u64) as usize;
+        let Repeat { call, operation, mut invocation, first } = self.repeats.swap_remove(place);
+        let (request, earlier) = (&operation.request, invocation.attempts);
+        let reply = invocation.send(self.cluster, self.rng, request).await;
+        operation.allow_side_effects(&call, invocation.attempts - earlier);
+        let Some(reply) = reply else { return Ok(()) };
+        self.cluster.count("S3 writes repeated");
+        ensure!(
+            reply.repeats(&first),
+            "retry_gets_first_answer",
+            "{request} got {first:?}, and its retry {reply:?}"
+        );
+        operation.check_applied_once(&self.cluster.history.transitions_since(call.began), &first)
+    }
+}

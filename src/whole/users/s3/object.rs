@@ -1,0 +1,115 @@
+//! Says how files appear to S3, and draws the buckets, keys and attributes of requests.
+
+use jangada_files::Attributes;
+use jangada_s3::internal::signer::encode;
+
+use super::reply::METADATA;
+use super::request::Request;
+use crate::history::{File, State};
+use crate::random::Rng;
+use crate::users::names::{self, BUCKET};
+
+/// A top folder that has at most a few files, so that it comes and goes.
+pub(super) const SMALL_BUCKET: &str = "shared.old";
+
+/// The place of an object, which need not exist.
+#[derive(Clone)]
+pub(super) struct Object {
+    pub(super) bucket: &'static str,
+    /// The name of its file.
+    pub(super) name: String,
+}
+
+impl Object {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        let bucket = draw_bucket(rng);
+        Self::draw_in(rng, bucket)
+    }
+
+    pub(super) fn draw_in(rng: &mut Rng, bucket: &'static str) -> Self {
+        let key = if bucket == BUCKET { names::key(rng) } else { "a".to_owned() };
+        Self { bucket, name: format!("{bucket}/{key}") }
+    }
+
+    /// Draws an object that is likely to exist.
+    pub(super) fn draw_from(rng: &mut Rng, state: &State) -> Self {
+        let mut object = Self::draw(rng);
+        let prefix = format!("{}/", object.bucket);
+        let is_object = |name: &&str| (1..=1024).contains(&(name.len() - prefix.len()));
+        let all: Vec<_> = state.files_in(&prefix).map(|(name, _)| name).filter(is_object).collect();
+        if !all.is_empty() && rng.chance(0.7) {
+            object.name = names::one_of(rng, &all);
+        }
+        object
+    }
+
+    pub(super) fn key(&self) -> &str {
+        &self.name[self.bucket.len() + 1..]
+    }
+}
+
+pub(super) fn draw_bucket(rng: &mut Rng) -> &'static str {
+    if rng.chance(0.1) { SMALL_BUCKET } else { BUCKET }
+}
+
+pub(super) fn has_bucket(state: &State, bucket: &str) -> bool {
+    state.files_in(&record(bucket)).next().is_some()
+}
+
+/// Returns the name of the file that keeps a bucket in existence while it has no objects.
+pub(super) fn record(bucket: &str) -> String {
+    format!("{bucket}/")
+}
+
+/// Encodes the source of a copy or a rename in one of the ways that clients do.
+pub(super) fn encode_source(rng: &mut Rng, source: &str) -> String {
+    encode(source).replace("%20", if rng.chance(0.5) { "+" } else { "%20" })
+}
+
+/// Draws attributes, and adds their headers to a request.
+pub(super) fn draw_attributes(rng: &mut Rng, request: &mut Request) -> Attributes {
+    let mut attributes = Attributes::default();
+    if rng.chance(0.5) {
+        let content_type = attributes.content_type.insert(names::odd_content_type(rng));
+        request.header("content-type", content_type);
+        attributes.metadata = names::metadata(rng);
+    }
+    if rng.chance(0.05) {
+        attributes.metadata.insert("place".to_owned(), "São Luís".to_owned());
+    }
+    for (name, value) in &attributes.metadata {
+        request.header(&format!("{METADATA}{name}"), value);
+    }
+    if rng.chance(0.2) {
+        let (name, value) = *rng.pick(&[
+            ("cache-control", "no-cache, max-age=0"),
+            ("content-disposition", "attachment; filename=\"a b\""),
+            ("content-language", "pt"),
+            ("expires", "0"),
+        ]);
+        request.header(name, value);
+        attributes.headers.insert(name.to_owned(), value.to_owned());
+    }
+    attributes
+}
+
+/// Whether a file has these attributes, apart from its time, which the leader chooses.
+pub(super) fn has_attributes(file: &File, mut attributes: Attributes) -> bool {
+    attributes.modified = file.attributes.modified;
+    file.attributes == attributes
+}
+
+/// Returns the ETag of a file, in quotes.
+pub(super) fn etag(file: &File) -> String {
+    let of_version = || format!("{}-{}", file.uuid.simple(), file.revision);
+    quoted(&file.attributes.etag.clone().unwrap_or_else(of_version))
+}
+
+pub(super) fn quoted(etag: &str) -> String {
+    format!("\"{etag}\"")
+}
+
+/// Returns the time of a file, in seconds since 1970.
+pub(super) fn modified(file: &File) -> u64 {
+    file.attributes.modified.map_or(0, |time| time.seconds().max(0).unsigned_abs())
+}

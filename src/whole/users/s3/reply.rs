@@ -1,0 +1,151 @@
+//! Reads an S3 response as named fields, and compares it with what is [`Expected`].
+//!
+//! A field is a header, such as `etag`, or the path of an XML element below the root, such as
+//! `Contents/Key`. It has as many values as it has occurrences.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use bytes::Bytes;
+
+/// The field that has all user metadata, each entry as `NAME=VALUE`.
+pub(super) const METADATA: &str = "x-amz-meta-";
+
+/// The fields that describe the exchange, and not what became of the request.
+const INCIDENTAL: [&str; 7] =
+    ["connection", "date", "x-amz-request-id", "HostId", "Location", "Message", "RequestId"];
+
+/// The status and the code of an error.
+pub(super) type Refusal = (u16, &'static str);
+
+type Fields = BTreeMap<String, Vec<String>>;
+
+#[derive(Clone)]
+pub(super) struct Reply {
+    status: u16,
+    fields: Fields,
+    body: Bytes,
+    is_to_retry: bool,
+}
+
+/// What a successful reply must have. It may have further fields.
+#[derive(Clone, Default)]
+pub(super) struct Expected {
+    status: u16,
+    fields: Fields,
+    body: Option<Bytes>,
+}
+
+impl Reply {
+    pub(super) fn new(response: &http::Response<Bytes>, is_to_retry: bool) -> Self {
+        let (mut fields, body) = (Fields::new(), response.body().clone());
+        let headers = response.headers().iter().map(|(name, value)| (name.as_str(), value));
+        for (name, value) in BTreeMap::from_iter(headers) {
+            let value = String::from_utf8_lossy(value.as_bytes());
+            let (name, value) = match name.strip_prefix(METADATA) {
+                Some(name) => (METADATA, format!("{name}={value}")),
+                None => (name, value.into_owned()),
+            };
+            fields.entry(name.to_owned()).or_default().push(value);
+        }
+        if body.starts_with(b"<?xml") {
+            read_elements(&String::from_utf8_lossy(&body), &mut fields);
+        }
+        fields.retain(|name, _| !INCIDENTAL.contains(&name.as_str()));
+        Self { status: response.status().as_u16(), fields, body, is_to_retry }
+    }
+
+    pub(super) fn all(&self, field: &str) -> &[String] {
+        self.fields.get(field).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the last value of a field, which is empty if there is none.
+    pub(super) fn last(&self, field: &str) -> &str {
+        self.all(field).last().map_or("", String::as_str)
+    }
+
+    pub(super) fn summary(&self) -> (u16, &str) {
+        (self.status, self.last("Code"))
+    }
+
+    pub(super) fn is_success(&self) -> bool {
+        self.status < 400
+    }
+
+    /// Whether it says what became of the request. Otherwise, an SDK tries again. A `HEAD` is told
+    /// of a timeout without the code.
+    pub(super) fn is_final(&self) -> bool {
+        !matches!(self.summary(), (500 | 502.., _) | (400, "RequestTimeout" | ""))
+    }
+
+    /// The reply to a `HEAD` has no body, and so no code.
+    pub(super) fn is(&self, (status, code): Refusal) -> bool {
+        self.status == status && (self.body.is_empty() || self.last("Code") == code)
+    }
+
+    pub(super) fn matches(&self, expected: &Expected) -> bool {
+        let has = |(name, values): (&String, &Vec<_>)| self.all(name) == values || self.omits(name);
+        self.status == expected.status
+            && expected.fields.iter().all(has)
+            && expected.body.as_ref().is_none_or(|body| *body == self.body)
+    }
+
+    /// Whether it says the same as the reply to an earlier attempt.
+    pub(super) fn repeats(&self, first: &Self) -> bool {
+        let mut names = self.fields.keys().chain(first.fields.keys());
+        let is_alike =
+            |name: &str| self.all(name) == first.all(name) || self.omits(name) || first.omits(name);
+        self.status == first.status && names.all(|it| it == "content-length" || is_alike(it))
+    }
+
+    /// Whether it lacks a field that it may lack. The store does not remember the checksum of a
+    /// copied or joined object, so a retry is told it only while the object is still there.
+    fn omits(&self, field: &str) -> bool {
+        self.is_to_retry && field.starts_with("Checksum") && self.all(field).is_empty()
+    }
+}
+
+impl fmt::Debug for Reply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {:?}", self.status, self.fields)
+    }
+}
+
+impl Expected {
+    pub(super) fn status(status: u16) -> Self {
+        Self { status, ..Self::default() }
+    }
+
+    pub(super) fn with(self, field: &str, value: impl ToString) -> Self {
+        self.with_all(field, [value])
+    }
+
+    /// Expects exactly these values of a field, in this order.
+    pub(super) fn with_all(mut self, field: &str, all: impl IntoIterator<Item: ToString>) -> Self {
+        self.fields.insert(field.to_owned(), all.into_iter().map(|it| it.to_string()).collect());
+        self
+    }
+
+    pub(super) fn with_body(self, body: Bytes) -> Self {
+        Self { body: Some(body), ..self }
+    }
+}
+
+/// Adds the text of each element that has no children.
+fn read_elements(document: &str, fields: &mut Fields) {
+    let (mut path, mut leaf) = (Vec::new(), None::<&str>);
+    let tags = document.split('<').filter_map(|it| it.split_once('>'));
+    // The first two tags are the declaration and the root.
+    for (tag, text) in tags.skip(2) {
+        if !tag.starts_with('/') {
+            path.extend(tag.split(' ').next());
+            leaf = Some(text);
+            continue;
+        }
+        if let Some(text) = leaf.take() {
+            let text = text.replace("&lt;", "<").replace("&gt;", ">").replace("&amp;", "&");
+            fields.entry(path.join("/")).or_default().push(text);
+        }
+        path.pop();
+    }
+}

@@ -1,0 +1,179 @@
+//! Signs S3 requests in the ways that clients do, and retries them as the AWS SDKs do.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Method;
+use jangada_client::AccessKey;
+use jangada_s3::internal::signer::{self, encode};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use super::checksum::{Algorithm, Checksum, content_md5};
+use super::reply::Reply;
+use crate::cluster::{Cluster, NoAnswer, Port};
+use crate::random::Rng;
+use crate::users::names::BUCKET;
+
+const MAX_ATTEMPTS: u32 = 6;
+/// No further attempt begins after this time.
+const PATIENCE: Duration = Duration::from_secs(8);
+
+/// What all attempts at a request have in common.
+#[derive(Default)]
+pub(super) struct Request {
+    pub(super) method: Method,
+    target: String,
+    headers: BTreeMap<String, String>,
+    pub(super) body: Bytes,
+    /// The checksum of the body, which is sent as a header or as a trailer.
+    pub(super) checksum: Option<Checksum>,
+    /// By how many seconds the clock of the client is behind.
+    pub(super) clock_lag: u64,
+}
+
+/// One call of an SDK, which may take several attempts.
+pub(super) struct Invocation {
+    /// Lets the servers recognize a retry. Without it, a write is sent only once.
+    id: Option<Uuid>,
+    key: AccessKey,
+    signing: Signing,
+    /// Whether the bucket is named by the host, and not by the path.
+    is_host_style: bool,
+    /// How many attempts may have reached a server.
+    pub(super) attempts: u32,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Signing {
+    Header,
+    UnsignedPayload,
+    Presigned,
+    SignedChunks,
+    UnsignedChunks,
+    Version2,
+    PresignedVersion2,
+}
+
+impl Request {
+    /// `path` is empty, a bucket, or a bucket and a key.
+    pub(super) fn new(method: Method, path: &str) -> Self {
+        Self { method, target: format!("/{}", encode(path)), ..Self::default() }
+    }
+
+    pub(super) fn parameter(&mut self, name: &str, value: impl fmt::Display) -> &mut Self {
+        let separator = if self.target.contains('?') { '&' } else { '?' };
+        self.target += &format!("{separator}{name}={}", encode(&value.to_string()));
+        self
+    }
+
+    pub(super) fn header(&mut self, name: &str, value: impl fmt::Display) -> &mut Self {
+        self.headers.insert(name.to_owned(), value.to_string());
+        self
+    }
+
+    /// Sets the body, with its checksum by this algorithm, and sometimes with its MD5.
+    pub(super) fn content(&mut self, rng: &mut Rng, body: Bytes, algorithm: Option<Algorithm>) {
+        if rng.chance(0.2) {
+            self.header("content-md5", content_md5(&body));
+        }
+        (self.checksum, self.body) = (algorithm.map(|it| it.checksum(&body)), body);
+    }
+}
+
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "S3 {} {:.200}", self.method, self.target)?;
+        self.headers.iter().try_for_each(|(name, value)| write!(f, ", {name}: {value:.80}"))?;
+        if self.body.is_empty() { Ok(()) } else { write!(f, ", {} B", self.body.len()) }
+    }
+}
+
+impl Invocation {
+    pub(super) fn new(rng: &mut Rng, request: &Request, key: &AccessKey) -> Self {
+        let is_bare = request.headers.is_empty() && !request.target.contains('?');
+        let fits_version_2 = is_bare && request.target.matches('/').count() > 1;
+        let signing = match rng.below(12) {
+            0 => Signing::UnsignedPayload,
+            1 => Signing::Presigned,
+            2 if fits_version_2 => Signing::Version2,
+            3 if fits_version_2 => Signing::PresignedVersion2,
+            4..7 if !request.body.is_empty() => Signing::SignedChunks,
+            7..10 if request.checksum.is_some() => Signing::UnsignedChunks,
+            _ => Signing::Header,
+        };
+        let is_url = matches!(signing, Signing::Presigned | Signing::PresignedVersion2);
+        let (id, is_host_style) = ((!is_url).then(|| rng.uuid()), !is_bare && rng.chance(0.2));
+        Self { id, key: key.clone(), signing, is_host_style, attempts: 0 }
+    }
+
+    pub(super) fn has_id(&self) -> bool {
+        self.id.is_some()
+    }
+
+    /// Makes attempts at any servers, with exponential backoff and full jitter, until a reply is
+    /// final. Returns `None` if it gives up.
+    pub(super) async fn send(
+        &mut self,
+        cluster: &Cluster,
+        rng: &mut Rng,
+        request: &Request,
+    ) -> Option<Reply> {
+        let deadline = cluster.now() + PATIENCE;
+        for failures in 0..MAX_ATTEMPTS {
+            let time = cluster.wall_clock().as_secs() - request.clock_lag;
+            let response = cluster.send(rng, Port::S3, |host| self.sign(request, host, time)).await;
+            let outcome = response.map(|it| Reply::new(&it, self.attempts > 0));
+            let (summary, signing) = (outcome.as_ref().map(Reply::summary), self.signing);
+            cluster.note(format_args!("{request} ({signing:?} #{}): {summary:?}", self.attempts));
+            self.attempts += u32::from(!matches!(outcome, Err(NoAnswer::NotSent)));
+            if let Some(reply) = outcome.ok().filter(Reply::is_final) {
+                return Some(reply);
+            }
+            let may_retry = self.has_id() || request.method.is_safe() || self.attempts == 0;
+            if !may_retry || cluster.now() > deadline {
+                break;
+            }
+            sleep(rng.millis(0..100 << failures)).await;
+        }
+        None
+    }
+
+    fn sign(&self, request: &Request, host: &str, time: u64) -> http::Request<Bytes> {
+        let key = (&*self.key.id, self.key.secret.as_deref().unwrap_or_default());
+        let (host, target) = match request.target.strip_prefix(&format!("/{BUCKET}/")) {
+            Some(rest) if self.is_host_style => {
+                (format!("{BUCKET}.s3.example.org"), format!("/{rest}"))
+            }
+            _ => (host.to_owned(), request.target.clone()),
+        };
+        let mut it = signer::Request::with_key(request.method.as_str(), &target, key, time);
+        it = it.header("host", host).body(&request.body);
+        it = request.headers.iter().fold(it, |it, (name, value)| it.header(name, value));
+        if let Some(id) = self.id {
+            let attempt = format!("attempt={}; max={MAX_ATTEMPTS}", self.attempts + 1);
+            it = it.header("amz-sdk-invocation-id", id.to_string());
+            it = it.header("amz-sdk-request", attempt);
+        }
+        let checksum = request.checksum.as_ref().map(|it| (it.algorithm.header(), &it.value));
+        if matches!(self.signing, Signing::SignedChunks | Signing::UnsignedChunks) {
+            it = it.header("content-encoding", "aws-chunked");
+        } else if let Some((name, value)) = &checksum {
+            it = it.header(name, value);
+        }
+        let trailer = checksum.map(|(name, value)| format!("{name}:{value}"));
+        let chunk = (request.body.len() / 3).clamp(16, 64 << 10);
+        let signed = match self.signing {
+            Signing::Header => it,
+            Signing::UnsignedPayload => it.header("x-amz-content-sha256", "UNSIGNED-PAYLOAD"),
+            Signing::Presigned => it.presigned(600),
+            Signing::SignedChunks => it.in_signed_chunks(chunk, trailer.as_deref()),
+            Signing::UnsignedChunks => it.in_chunks(chunk, &trailer.unwrap_or_default()),
+            Signing::Version2 => it.signed_v2(),
+            Signing::PresignedVersion2 => it.presigned_v2(600),
+        };
+        signed.finish().expect("invariant: the target and the headers are encoded").map(Bytes::from)
+    }
+}

@@ -1,0 +1,307 @@
+//! Specifies S3's uploads in parts. A user sends, copies, replaces and lists parts, and then
+//! completes the upload, aborts it, or leaves it behind.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use http::Method;
+use jangada_files::{Attributes, PartInfo};
+use uuid::Uuid;
+
+use super::User;
+use super::checksum::{Algorithm, Checksum, joined_etag, plain_etag};
+use super::conditions::Conditions;
+use super::object::{Object, draw_attributes, has_attributes, quoted};
+use super::operation::Operation;
+use super::reply::{Expected, Refusal};
+use crate::history::{File, State};
+use crate::random::Rng;
+use crate::users::names;
+use crate::violation::Check;
+
+/// The smallest part other than the last, in bytes. So few uploads can afford to join two.
+const MIN_PART: usize = 5 << 20;
+/// No random content of so many bytes is drawn twice.
+const UNIQUE_BYTES: usize = 16;
+const NO_SUCH_UPLOAD: Refusal = (404, "NoSuchUpload");
+
+struct Upload {
+    id: Uuid,
+    object: Object,
+    attributes: Attributes,
+    algorithm: Option<Algorithm>,
+    /// Whether the checksum of the object is computed from those of its parts.
+    is_composite: bool,
+    has_tried_to_complete: Cell<bool>,
+}
+
+/// The bytes that a part is copied from.
+#[derive(Clone)]
+struct Source {
+    name: String,
+    range: Option<Range<usize>>,
+}
+
+impl User<'_> {
+    pub(super) async fn upload_in_parts(&mut self) -> Check {
+        let Some(upload) = self.begin_upload().await? else { return Ok(()) };
+        let (history, mut parts) = (&self.cluster.history, BTreeMap::new());
+        let is_large = self.rng.chance(0.01);
+        if is_large {
+            let size = MIN_PART + *self.rng.pick(&[0, 1, 1000]);
+            let content = self.rng.bytes(size);
+            parts.extend(self.put_part(&upload, 1, content).await?.map(|it| (1, it)));
+        }
+        for _ in 0..self.rng.range(1..4) {
+            let number = *self.rng.pick(&[1, 1, 2, 9999]) + u32::from(is_large);
+            // A snapshot keeps only larger parts on the disk, where they can rot.
+            let size = names::size(self.rng) + *self.rng.pick(&[0, 0, 0, 16 << 10]);
+            let content = self.rng.bytes(size);
+            let stored = match self.rng.chance(0.6) {
+                true => self.put_part(&upload, number, content).await?,
+                false => self.copy_part(&upload, number).await?,
+            };
+            let Some(content) = stored else { break };
+            parts.insert(number, content);
+        }
+        while parts.len() > 1 + usize::from(is_large) && self.rng.chance(0.9) {
+            parts.pop_last();
+        }
+        // The upload may have ended before the last of these steps.
+        for _ in 0..self.rng.below(4) {
+            let operation = match self.rng.below(8) {
+                0 => upload.abort(),
+                1 => {
+                    self.repeat().await?;
+                    continue;
+                }
+                2..7 if !parts.is_empty() => upload.complete(self.rng, &history.latest(), &parts),
+                _ => upload.list_parts(self.rng),
+            };
+            self.call(operation).await?;
+        }
+        Ok(())
+    }
+
+    async fn begin_upload(&mut self) -> Check<Option<Rc<Upload>>> {
+        let (object, algorithm) = (Object::draw(self.rng), Algorithm::draw(self.rng));
+        let mut begin = Operation::on(Method::POST, &object);
+        let attributes = draw_attributes(self.rng, begin.request.parameter("uploads", ""));
+        let is_composite = match algorithm.map(|it| it.name) {
+            Some("CRC32" | "CRC32C") => self.rng.chance(0.5),
+            name => name != Some("CRC64NVME"),
+        };
+        if let Some(algorithm) = algorithm {
+            let kind = if is_composite { "COMPOSITE" } else { "FULL_OBJECT" };
+            begin.request.header("x-amz-checksum-algorithm", algorithm.name);
+            begin.request.header("x-amz-checksum-type", kind);
+        }
+        let name = object.name.clone();
+        let begin = begin.makes(move |it| {
+            let mut uploads = it.after.uploads.values().map(|it| &it.upload.upload);
+            let new = uploads.find(|new| !it.before.uploads.contains_key(&new.id))?;
+            (new.name == name).then(|| Expected::status(200).with("UploadId", new.id.simple()))
+        });
+        let id = self.call(begin).await?.and_then(|reply| reply.last("UploadId").parse().ok());
+        Ok(id.map(|id| {
+            Rc::new(Upload {
+                id,
+                object,
+                attributes,
+                algorithm,
+                is_composite,
+                has_tried_to_complete: false.into(),
+            })
+        }))
+    }
+
+    /// Sends a part, and returns its content if it was stored.
+    async fn put_part(
+        &mut self,
+        upload: &Rc<Upload>,
+        number: u32,
+        content: Bytes,
+    ) -> Check<Option<Bytes>> {
+        let (mut put, sent) = (upload.operation(Method::PUT), content.clone());
+        let algorithm = upload.algorithm.filter(|_| self.rng.chance(0.8));
+        put.request.content(self.rng, content.clone(), algorithm);
+        put.is_unique = content.len() >= UNIQUE_BYTES;
+        let put =
+            upload.storing(put, number, ("etag", Algorithm::header), move |_| Some(sent.clone()));
+        Ok(self.call(put).await?.map(|_| content))
+    }
+
+    /// Copies a part, and returns its content if it was stored.
+    async fn copy_part(&mut self, upload: &Rc<Upload>, number: u32) -> Check<Option<Bytes>> {
+        let (mut copy, now) = (upload.operation(Method::PUT), self.cluster.history.latest());
+        let mut source = Source { name: copy.draw_source(self.rng, &now).name, range: None };
+        if self.rng.chance(0.6) {
+            let last = self.rng.below(now.file(&source.name).map_or(0, File::size) + 1);
+            let first = self.rng.below(last + 1);
+            copy.request.header("x-amz-copy-source-range", format!("bytes={first}-{last}"));
+            source.range = Some(first as usize..last as usize + 1);
+            let name = source.name.clone();
+            let is_short = move |it: &State| it.file(&name).is_some_and(|it| it.size() <= last);
+            copy.refuses_if((400, "InvalidRange"), is_short);
+        }
+        let read = move |state: &State| source.read(state);
+        let copy = upload.storing(copy, number, ("ETag", Algorithm::element), read.clone());
+        let Some(reply) = self.call(copy).await? else { return Ok(None) };
+        let states = self.cluster.history.states_since(now.index);
+        let mut versions = states.iter().filter_map(|it| read(it));
+        Ok(versions.find(|it| quoted(&plain_etag(it)) == reply.last("ETag")))
+    }
+}
+
+impl Source {
+    fn read(&self, state: &State) -> Option<Bytes> {
+        let content = &state.file(&self.name)?.content;
+        let range = self.range.clone().unwrap_or(0..content.len());
+        (range.end <= content.len()).then(|| content.slice(range))
+    }
+}
+
+impl Upload {
+    fn part<'a>(&self, state: &'a State, number: u32) -> Option<&'a PartInfo> {
+        state.uploads.get(&self.id)?.parts.iter().find(|it| it.label.number == number)
+    }
+
+    /// Begins an operation that needs the upload to be open.
+    fn operation(&self, method: Method) -> Operation {
+        let (mut operation, id) = (Operation::on(method, &self.object), self.id);
+        operation.request.parameter("uploadId", id.simple());
+        operation.refuses_if(NO_SUCH_UPLOAD, move |state| !state.uploads.contains_key(&id));
+        operation
+    }
+
+    /// Completes an operation that stores a content as a part. `fields` says where its reply has
+    /// the ETag and the checksum.
+    fn storing(
+        self: &Rc<Self>,
+        mut operation: Operation,
+        number: u32,
+        fields: (&'static str, fn(Algorithm) -> String),
+        content: impl Fn(&State) -> Option<Bytes> + Clone + 'static,
+    ) -> Operation {
+        let (id, this, new) = (self.id, Rc::clone(self), content.clone());
+        operation.request.parameter("partNumber", number);
+        operation.needs_size(move |state| {
+            let parts = state.uploads.get(&id).into_iter().flat_map(|it| &it.parts);
+            let others: u64 = parts.filter(|it| it.label.number != number).map(|it| it.size).sum();
+            Some(others + new(state)?.len() as u64)
+        });
+        let stored = move |state: &State| {
+            let (part, content) = (this.part(state, number)?, content(state)?);
+            let (etag, checksum) =
+                (plain_etag(&content), this.algorithm.map(|it| it.checksum(&content)));
+            let expected = Expected::status(200).with(fields.0, quoted(&etag));
+            (part.label.etag == etag).then(|| expected.with_checksum(fields.1, checksum.as_ref()))
+        };
+        // A part that replaces its equal within the same instant leaves the state as it was.
+        let this = Rc::clone(self);
+        operation.answers(stored.clone()).makes(move |it| {
+            let is_new = this.part(&it.before, number) != this.part(&it.after, number);
+            is_new.then(|| stored(&it.after))?
+        })
+    }
+
+    fn list_parts(&self, rng: &mut Rng) -> Operation {
+        let (id, after, limit) = (self.id, rng.below(3) as u32, rng.range(1..4) as usize);
+        let mut list = self.operation(Method::GET);
+        list.request.parameter("part-number-marker", after).parameter("max-parts", limit);
+        list.answers(move |state| {
+            let all = state.uploads.get(&id)?.parts.iter().filter(|it| it.label.number > after);
+            let page = || all.clone().take(limit);
+            let expected = Expected::status(200)
+                .with_all("Part/PartNumber", page().map(|it| it.label.number))
+                .with_all("Part/ETag", page().map(|it| quoted(&it.label.etag)))
+                .with_all("Part/Size", page().map(|it| it.size));
+            Some(expected.with("IsTruncated", all.count() > limit))
+        })
+    }
+
+    fn abort(&self) -> Operation {
+        let id = self.id;
+        self.operation(Method::DELETE).makes(move |it| {
+            let is_aborted = !it.after.uploads.contains_key(&id) && it.names.is_empty();
+            is_aborted.then(|| Expected::status(204))
+        })
+    }
+
+    /// Completing an upload again succeeds, whatever its conditions, while its object is there.
+    fn complete(
+        self: &Rc<Self>,
+        rng: &mut Rng,
+        now: &State,
+        parts: &BTreeMap<u32, Bytes>,
+    ) -> Operation {
+        let contents: Vec<&[u8]> = parts.values().map(|it| &it[..]).collect();
+        let (whole, etag) = (contents.concat(), joined_etag(&contents));
+        let checksum = self.algorithm.map(|it| match self.is_composite {
+            true => it.composite(&contents),
+            false => it.checksum(&whole),
+        });
+        let mut complete = Operation::on(Method::POST, &self.object);
+        let request = complete.request.parameter("uploadId", self.id.simple());
+        let listed: String = parts.iter().map(|(number, it)| self.to_xml(*number, it)).collect();
+        request.body =
+            format!("<CompleteMultipartUpload>{listed}</CompleteMultipartUpload>").into();
+        if let Some(checksum) = checksum.as_ref().filter(|_| rng.chance(0.5)) {
+            request.header(&checksum.algorithm.header(), &checksum.value);
+            request.header("x-amz-mp-object-size", whole.len());
+        }
+        let conditions = Conditions::draw(rng, now.file(&self.object.name), "", request);
+        self.add_rules_of_completion(&mut complete, parts, conditions);
+
+        let mut attributes = self.attributes.clone();
+        attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
+        let reply = Expected::status(200).with("ETag", quoted(attributes.etag.insert(etag)));
+        if self.has_tried_to_complete.replace(true) {
+            let (this, reply) = (Rc::clone(self), reply.clone());
+            complete = complete.answers(move |it| this.is_completed(it).then(|| reply.clone()));
+        }
+        let reply = reply.with_checksum(Algorithm::element, checksum.as_ref());
+        let name = self.object.name.clone();
+        complete.makes(move |it| {
+            has_attributes(it.writes(&name, &whole)?, attributes.clone()).then(|| reply.clone())
+        })
+    }
+
+    fn add_rules_of_completion(
+        self: &Rc<Self>,
+        complete: &mut Operation,
+        parts: &BTreeMap<u32, Bytes>,
+        conditions: Conditions,
+    ) {
+        let has_small_part = parts.values().rev().skip(1).any(|it| it.len() < MIN_PART);
+        complete.refuses_if((400, "EntityTooSmall"), move |_| has_small_part);
+        let (id, size) = (self.id, parts.values().map(|it| it.len() as u64).sum());
+        complete.needs_size(move |state| state.uploads.get(&id).map(|_| size));
+        let this = Rc::clone(self);
+        complete.refuses(move |state| {
+            conditions.refusal(state.file(&this.object.name)).filter(|_| !this.is_completed(state))
+        });
+        for (&number, content) in parts {
+            let (this, etag) = (Rc::clone(self), plain_etag(content));
+            complete.refuses(move |state| match this.part(state, number) {
+                Some(part) => (part.label.etag != etag).then_some((400, "InvalidPart")),
+                None => (!this.is_completed(state)).then_some(NO_SUCH_UPLOAD),
+            });
+        }
+    }
+
+    fn is_completed(&self, state: &State) -> bool {
+        state.file(&self.object.name).is_some_and(|it| it.uuid == self.id && !it.parts.is_empty())
+    }
+
+    fn to_xml(&self, number: u32, content: &[u8]) -> String {
+        let checksum = self.algorithm.map_or_else(String::new, |it| {
+            format!("<{0}>{1}</{0}>", it.element(), it.checksum(content).value)
+        });
+        let etag = quoted(&plain_etag(content));
+        format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag>{checksum}</Part>")
+    }
+}

@@ -1,0 +1,139 @@
+//! Specifies the S3 operations that put, append to, copy and rename an object.
+
+use http::Method;
+use jangada_files::Access;
+use jangada_s3::internal::signer::xml_date;
+
+use super::checksum::{Algorithm, Checksum, plain_etag};
+use super::object::{Object, draw_attributes, encode_source, etag, has_attributes, modified};
+use super::operation::{NO_SUCH_KEY, Operation};
+use super::reply::Expected;
+use crate::history::{File, State};
+use crate::random::Rng;
+use crate::users::names;
+
+pub(super) fn put(rng: &mut Rng, now: &State) -> Operation {
+    let object = Object::draw(rng);
+    let mut put = with_content(rng, now, &object, 0);
+    let (content, checksum) = (put.request.body.clone(), put.request.checksum.clone());
+    let mut attributes = draw_attributes(rng, &mut put.request);
+    attributes.etag = Some(plain_etag(&content));
+    attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
+    put.makes(move |it| {
+        let file = it.writes(&object.name, &content)?;
+        has_attributes(file, attributes.clone()).then(|| stored(file, checksum.as_ref()))
+    })
+}
+
+/// Appends at an offset, which must be the size of the object. One at 0 may also create it.
+pub(super) fn append(rng: &mut Rng, now: &State) -> Operation {
+    let object = Object::draw_from(rng, now);
+    let offset = now.file(&object.name).map_or(0, File::size) + u64::from(rng.chance(0.1));
+    let mut append = with_content(rng, now, &object, offset);
+    append.request.header("x-amz-write-offset-bytes", offset);
+    let (content, checksum) = (append.request.body.clone(), append.request.checksum.clone());
+    let name = object.name.clone();
+    append.refuses(move |state| match state.file(&name) {
+        Some(file) => (file.size() != offset).then_some((400, "InvalidWriteOffset")),
+        None => (offset > 0).then_some(NO_SUCH_KEY),
+    });
+    append.makes(move |it| {
+        let new = it.after.file(&object.name).filter(|_| it.changes_exactly([&object.name]))?;
+        let is_meant = match it.before.file(&object.name) {
+            None => new.content == content && new.attributes.etag == Some(plain_etag(&content)),
+            Some(old) => {
+                let mut kept = old.attributes.clone();
+                (kept.etag, kept.checksum) = (None, None);
+                new.version() == (old.uuid, old.revision + 1)
+                    && new.content.strip_suffix(&*content) == Some(&old.content)
+                    && has_attributes(new, kept)
+            }
+        };
+        is_meant.then(|| stored(new, checksum.as_ref()).with("x-amz-object-size", new.size()))
+    })
+}
+
+/// Begins a `PutObject`, whose content is to go to this offset.
+fn with_content(rng: &mut Rng, now: &State, object: &Object, offset: u64) -> Operation {
+    let (content, algorithm) = (names::content(rng), Algorithm::draw(rng));
+    let (mut put, size) = (Operation::on(Method::PUT, object), offset + content.len() as u64);
+    put.request.content(rng, content, algorithm);
+    put.draw_conditions(rng, now, "", object);
+    put.needs_size(move |_| Some(size));
+    put
+}
+
+fn stored(file: &File, checksum: Option<&Checksum>) -> Expected {
+    Expected::status(200).with("etag", etag(file)).with_checksum(Algorithm::header, checksum)
+}
+
+pub(super) fn copy(rng: &mut Rng, now: &State) -> Operation {
+    let (target, algorithm) = (Object::draw(rng), Algorithm::draw(rng));
+    let mut copy = Operation::on(Method::PUT, &target);
+    let source = copy.draw_source(rng, now);
+    copy.draw_conditions(rng, now, "", &target);
+    let replacement = rng
+        .chance(0.4)
+        .then(|| draw_attributes(rng, copy.request.header("x-amz-metadata-directive", "REPLACE")));
+    if let Some(algorithm) = algorithm {
+        copy.request.header("x-amz-checksum-algorithm", algorithm.name);
+    } else if replacement.is_none() && source.name == target.name {
+        copy.refuses_if((400, "InvalidRequest"), |_| true);
+    }
+    let name = source.name.clone();
+    copy.needs_size(move |state| state.file(&name).map(File::size));
+    copy.makes(move |it| {
+        let old = it.before.file(&source.name)?;
+        let new = it.writes(&target.name, &old.content)?;
+        let checksum = algorithm.map(|it| it.checksum(&old.content));
+        let mut attributes = replacement.as_ref().unwrap_or(&old.attributes).clone();
+        (attributes.etag, attributes.checksum) = match &checksum {
+            Some(checksum) => (Some(plain_etag(&old.content)), Some(checksum.to_stored())),
+            None => (old.attributes.etag.clone(), old.attributes.checksum.clone()),
+        };
+        let expected = Expected::status(200)
+            .with("ETag", etag(new))
+            .with("LastModified", xml_date(modified(new)))
+            .with_checksum(Algorithm::element, checksum.as_ref());
+        has_attributes(new, attributes).then_some(expected)
+    })
+}
+
+pub(super) fn rename(rng: &mut Rng, now: &State) -> Operation {
+    let source = Object::draw_from(rng, now);
+    let target = Object::draw_in(rng, source.bucket);
+    let mut rename = Operation::on(Method::PUT, &target);
+    let key = source.key();
+    let spelling = names::one_of(rng, &[key, &format!("/{key}"), &format!("/{}", source.name)]);
+    rename.request.parameter("renameObject", "");
+    rename.request.header("x-amz-rename-source", encode_source(rng, &spelling));
+    if rng.chance(0.5) {
+        rename.request.header("x-amz-client-token", rng.uuid());
+    }
+    rename.needs_object(&source);
+    rename.draw_conditions(rng, now, "x-amz-rename-source-", &source);
+    rename.draw_conditions(rng, now, "", &target);
+    let stays = source.name == target.name;
+    rename.answers(move |_| stays.then(|| Expected::status(200))).makes(move |it| {
+        let (old, new) = (it.before.file(&source.name)?, it.after.file(&target.name)?);
+        let is_moved = it.changes_exactly([&source.name, &target.name])
+            && it.after.file(&source.name).is_none()
+            && (new.uuid, &new.content, &new.attributes)
+                == (old.uuid, &old.content, &old.attributes);
+        is_moved.then(|| Expected::status(200))
+    })
+}
+
+impl Operation {
+    /// Draws the object that a request copies from, and sometimes conditions on it.
+    pub(super) fn draw_source(&mut self, rng: &mut Rng, now: &State) -> Object {
+        let source = Object::draw_from(rng, now);
+        let (start, end) = *rng.pick(&[("", ""), ("/", ""), ("", "?versionId=null")]);
+        let path = encode_source(rng, &source.name);
+        self.request.header("x-amz-copy-source", format!("{start}{path}{end}"));
+        self.needs_bucket(source.bucket, Access::Read);
+        self.needs_object(&source);
+        self.draw_conditions(rng, now, "x-amz-copy-source-", &source);
+        source
+    }
+}

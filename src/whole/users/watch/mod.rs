@@ -1,0 +1,112 @@
+//! Users who watch the store: programs with the real client, and pages that read
+//! server-sent events. Either must see exactly the changes of the history, in their order.
+
+mod page;
+mod program;
+
+use jangada_client::Change;
+
+pub(crate) use self::page::page;
+pub(crate) use self::program::program;
+use super::names;
+use crate::cluster::Cluster;
+use crate::random::Rng;
+use crate::violation::{Check, ensure};
+
+/// Compares what a watch reports with the history.
+struct Audit<'a> {
+    cluster: &'a Cluster,
+    prefix: String,
+    /// The indexes after which the watch may have begun, in ascending order. A watch "from now"
+    /// has several, until its changes tell them apart.
+    starts: Vec<u64>,
+    /// How many changes it has reported.
+    seen: usize,
+    /// Whether it began after the last fault, and so has no reason to fail.
+    began_healed: bool,
+}
+
+impl<'a> Audit<'a> {
+    fn new(cluster: &'a Cluster, prefix: &str, starts: impl IntoIterator<Item = u64>) -> Self {
+        Self {
+            cluster,
+            prefix: prefix.to_owned(),
+            starts: starts.into_iter().collect(),
+            seen: 0,
+            began_healed: cluster.is_healed(),
+        }
+    }
+
+    /// Returns the next change of a watch that began after `start`, if that has happened yet.
+    fn due_after(&self, start: u64) -> Option<Change> {
+        let transitions = self.cluster.history.transitions_since(start);
+        let changes = transitions.iter().flat_map(|it| &it.after.changes).map(Change::from);
+        let is_watched = |name: &String| name.starts_with(&self.prefix);
+        changes.filter(|it| is_watched(&it.name) || it.from.iter().any(is_watched)).nth(self.seen)
+    }
+
+    /// Returns the change that the watch owes, even if it began as late as it can have.
+    fn due(&self) -> Option<Change> {
+        self.due_after(*self.starts.last()?)
+    }
+
+    /// Whether the watch has reported all changes up to this index.
+    fn has_reached(&self, index: u64) -> bool {
+        self.due().is_none_or(|due| due.index > index)
+    }
+
+    fn report(&mut self, change: &Change) -> Check {
+        let (prefix, Change { index, kind, name, .. }) = (&self.prefix, change);
+        self.cluster.note(format_args!("a watch of `{prefix}`: {index} {kind} `{name:.60}`"));
+        self.cluster.count("changes watched");
+        let fits = |start: &u64| self.due_after(*start).as_ref() == Some(change);
+        let starts: Vec<_> = self.starts.iter().copied().filter(fits).collect();
+        ensure!(
+            !starts.is_empty(),
+            "watch_misses_nothing",
+            "a watch of `{prefix}` reports {change:?}, but the next change is {:?}",
+            self.due()
+        );
+        (self.starts, self.seen) = (starts, self.seen + 1);
+        Ok(())
+    }
+
+    /// Checks a server's claim that it knows no changes up to `first`, or up to some index after
+    /// the start. A run has so few changes that only starting from a snapshot can explain that.
+    fn check_gone(&self, first: Option<u64>) -> Check {
+        let (history, start) = (&self.cluster.history, self.starts[0]);
+        self.cluster.count("watches whose changes were gone");
+        let mut later =
+            (start + 1..=history.committed()).filter(|it| first.is_none_or(|first| first == *it));
+        ensure!(
+            later.any(|index| history.was_skipped(index)),
+            "changes_are_kept",
+            "the changes after {start} are said to be gone, but no server has skipped any"
+        );
+        Ok(())
+    }
+
+    fn check_refusal(&self, status: u16) -> Check {
+        if status == 410 {
+            return self.check_gone(None);
+        }
+        let is_outage = matches!(status, 408 | 429 | 503 | 504);
+        ensure!(is_outage, "watch_is_accepted", "a watch is refused with {status}");
+        Ok(())
+    }
+}
+
+fn draw_prefix(rng: &mut Rng) -> String {
+    match rng.below(6) {
+        0 => names::name(rng),
+        1 => names::folder(rng),
+        2 => names::one_of(rng, &["locks/", names::BUCKET]),
+        _ => String::new(),
+    }
+}
+
+/// Draws an index of this era to watch from, or `None` for now.
+fn draw_start(cluster: &Cluster, rng: &mut Rng) -> Option<u64> {
+    let history = &cluster.history;
+    rng.chance(0.5).then(|| rng.range(history.state_at(0).index..history.committed() + 1))
+}

@@ -1,0 +1,98 @@
+//! A program that follows the store with the real client's `Watch`, which resumes by itself.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use jangada_client::{Client, Error, Watch};
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
+
+use super::{Audit, draw_prefix, draw_start};
+use crate::cluster::Cluster;
+use crate::random::Rng;
+use crate::violation::{Check, Violation, ensure};
+
+/// How long a watch may take to report a change or to fail. It outlasts the silence after which
+/// the client leaves a server, and then the client's timeout.
+const PATIENCE: Duration = Duration::from_secs(45);
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The founding that a program has last watched: in this era if it is shared, else in any.
+#[derive(Default)]
+struct Watched(Cell<Option<Uuid>>);
+
+/// Watches for some seconds, perhaps slowly, and then catches up.
+pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let (history, client) = (&cluster.history, cluster.client(rng).with_timeout(TIMEOUT));
+    let (ever, in_era) = (cluster.lasting::<Watched>(), cluster.shared::<Watched>());
+    if let (Some(old), None) = (ever.0.get(), in_era.0.get()) {
+        watch_in_vain(cluster, &client.of_founding(old), history.committed()).await?;
+    } else if rng.chance(0.1) {
+        watch_in_vain(cluster, &client, history.committed() + 1_000_000).await?;
+    }
+
+    let (prefix, from, began) = (draw_prefix(rng), draw_start(cluster, rng), history.committed());
+    let Ok(mut watch) = client.watch(from, &prefix).await else { return Ok(()) };
+    let starts = from.map_or(began..=history.committed(), |from| from..=from);
+    cluster.note(format_args!("a program watches `{prefix}` from {starts:?}"));
+    let mut audit = Audit::new(cluster, &prefix, starts);
+    let (end, slowness) = (cluster.now() + rng.millis(2000..12_000), *rng.pick(&[1, 1, 100, 3000]));
+    while cluster.now() < end {
+        // A wait that is given up must lose no change.
+        let waited = timeout(rng.millis(1..3000), advance(&mut watch, &mut audit)).await;
+        if let Some(founding) = watch.founding() {
+            [&ever, &in_era].iter().for_each(|it| it.0.set(Some(founding)));
+        }
+        if !waited.unwrap_or(Ok(true))? {
+            return Ok(());
+        }
+        sleep(rng.millis(0..slowness)).await;
+    }
+
+    let last = history.committed();
+    while !audit.has_reached(last) {
+        let Ok(goes_on) = timeout(PATIENCE, advance(&mut watch, &mut audit)).await else {
+            let text = format!("a watch neither fails nor reports {:?}", audit.due());
+            return Err(Violation::new("watch_catches_up", text));
+        };
+        if !goes_on? {
+            return Ok(());
+        }
+    }
+    cluster.count("watches that caught up");
+    Ok(())
+}
+
+/// Waits for the next change, and checks it. Returns whether the watch goes on.
+async fn advance(watch: &mut Watch<'_>, audit: &mut Audit<'_>) -> Check<bool> {
+    let error = match watch.next().await {
+        Ok(change) => return audit.report(&change).map(|()| true),
+        Err(error) => error,
+    };
+    audit.cluster.note(format_args!("a watch of `{}` ends: {error}", audit.prefix));
+    match error {
+        Error::Gone { first } => audit.check_gone(Some(first))?,
+        Error::Refused(refusal) => audit.check_refusal(refusal.status)?,
+        _ => {
+            ensure!(
+                error.is_outage() && !audit.began_healed,
+                "watch_catches_up",
+                "a watch fails: {error}"
+            )
+        }
+    }
+    Ok(false)
+}
+
+/// Watches from a position that is not in this cluster's log. Accepting that would hide changes.
+async fn watch_in_vain(cluster: &Cluster, client: &Client, from: u64) -> Check {
+    let outcome =
+        timeout(PATIENCE, async { client.watch(Some(from), "").await?.next().await }).await;
+    cluster.note(format_args!("a watch from index {from} of another log: {outcome:?}"));
+    ensure!(
+        matches!(outcome, Ok(Err(_))),
+        "foreign_position_is_refused",
+        "a watch from index {from} of another log is accepted, and gets {outcome:?}"
+    );
+    Ok(())
+}
