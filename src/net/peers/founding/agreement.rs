@@ -92,7 +92,12 @@ impl Agreement {
             _ if self.own.stage == Stage::Unannounced => true,
             // Pre-votes and refusals bind nobody. By them, Raft finds out whether the cluster
             // exists.
-            Message::RequestVote(request) if request.pre_vote => true,
+            Message::RequestVote(request) if request.pre_vote => {
+                // A full disk may have kept this server from signing, and no status need ever
+                // change again. That failure has been reported already.
+                _ = self.sign_next_charter();
+                true
+            }
             Message::RequestVoteReply(reply) if reply.vote.is_err() => true,
             // With enough granted pre-votes, a server votes for itself, so it needs a charter
             // first.

@@ -309,3 +309,17 @@ fn founding_again_gives_another_id() {
     };
     assert!((0..400).filter(founds_again).count() > 40);
 }
+
+#[test]
+fn a_founder_whose_disk_was_full_signs_at_the_next_pre_vote() {
+    let empty = |disk| FoundingStatus { disk: Some(Uuid::from_u128(disk)), ..Default::default() };
+    let mut writes = [Err("the disk is full".to_owned()), Ok(())].into_iter();
+    let mut agreement = Agreement::new(empty(1), Box::new(move |_| writes.next().unwrap()));
+    let [own, other] = [1, 2].map(ServerId);
+    agreement.become_founder(own, vec![own, other], false).unwrap();
+    assert!(agreement.observe(other, Some(Arc::new(empty(2)))).is_err());
+    let (term, last_log) = (Term(1), Position::default());
+    let request = RequestVote { term, last_log, pre_vote: true, forced: None };
+    assert_eq!(agreement.may_deliver((other, &empty(2)), &request.into()), Ok(true));
+    assert!(agreement.own().charter.is_some());
+}
