@@ -166,9 +166,15 @@ impl Answer {
     }
 
     /// Reads an error response.
-    pub(super) async fn refusal(mut self) -> Refusal {
-        // What has arrived is better than nothing.
-        let _ = self.receive().await;
+    ///
+    /// # Errors
+    /// If a server's refusal breaks off, so that its code is lost. The page of a proxy has no code,
+    /// and any part of it will do.
+    pub(super) async fn refusal(mut self) -> Result<Refusal, String> {
+        let received = self.receive().await;
+        if self.header("content-type") == Some("application/problem+json") {
+            received?;
+        }
         let mut refusal =
             Refusal::with_headers(self.status.as_u16(), self.response.headers(), &self.body);
         let path = self.endpoint.path();
@@ -181,7 +187,7 @@ impl Answer {
         if refusal.code == "bad_parameter" && refusal.detail.contains("unknown field `fenced`") {
             refusal.detail = "the server is from before locks, and cannot fence: upgrade it".into();
         }
-        refusal
+        Ok(refusal)
     }
 }
 
@@ -205,7 +211,7 @@ mod tests {
         server.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n").await.unwrap();
         socket.readable().await.unwrap();
         let request = http::Request::new(Bytes::new());
-        let response = Connection::plain(socket).send(request).await.unwrap();
+        let response = Connection::plain(Box::new(socket)).send(request).await.unwrap();
         pause();
         let mut answer = Answer::new("a:1".parse().unwrap(), response, blake3::hash(b""), SILENCE);
         let mut waits = 0;

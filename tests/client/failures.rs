@@ -112,6 +112,21 @@ fn only_a_final_refusal_settles_an_unknown_outcome() {
     assert_eq!(output.code, 3, "{}", output.error);
 }
 
+/// Without its code, the refusal would be taken for the page of a proxy.
+#[test]
+fn a_refusal_that_breaks_off_is_asked_for_again() {
+    let mut is_first = true;
+    let endpoint = server(move |client, _| {
+        if !std::mem::take(&mut is_first) {
+            return refuse(client, 404, "no_such_file");
+        }
+        let head = "HTTP/1.1 404 Not Found\r\nContent-Type: application/problem+json";
+        write!(client, "{head}\r\nContent-Length: 99\r\n\r\n{{").unwrap();
+    });
+    let output = run_anywhere(&endpoint, &["cat", "a"], b"");
+    assert_eq!(output.code, 3, "{}", output.error);
+}
+
 /// A server never applies a partial body, so the outcome is known.
 #[test]
 fn an_upload_that_breaks_off_changed_nothing() {

@@ -17,6 +17,8 @@ use bytes::Bytes;
 use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_LENGTH, EXPECT, HOST, USER_AGENT};
 use http::{HeaderName, HeaderValue, Method, Response};
 use jangada_files::LockToken;
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::Semaphore;
@@ -30,9 +32,10 @@ use super::concurrent::locked;
 use super::connection::ResponseBody;
 use super::connector::{self, Connector};
 use super::endpoint::Endpoint;
+use super::environment::{Environment, OperatingSystem};
 use super::error::{Error, FailureKind};
 use super::pool::Pool;
-use super::probe;
+use super::probe::{self, Prober};
 use super::request::Body;
 pub(super) use super::request::{Idempotency, Media, Request};
 use super::retry::{AttemptError, RetryState};
@@ -77,6 +80,8 @@ pub struct Client {
     /// The index of the server for the next request: the one that answered last.
     next_server: Arc<AtomicUsize>,
     pub(super) timeout: Duration,
+    /// How many files a list asks for at a time.
+    pub(super) page_size: usize,
     /// The lock that its changes depend on.
     pub(super) fence: Option<LockToken>,
     /// The founding of the cluster that its answers must come from, if that matters.
@@ -87,6 +92,7 @@ pub struct Client {
 
 /// What a client shares with those that are made from it.
 struct Shared {
+    environment: Arc<dyn Environment>,
     authorization: Option<HeaderValue>,
     /// Separate connections for locks, because a renewal must not queue behind uploads.
     lock_pool: Arc<Pool>,
@@ -143,30 +149,55 @@ const WATCHED_LOCKS: usize = 256;
 const CONNECTIONS: usize = 100;
 const LOCK_CONNECTIONS: usize = 1 << 16;
 
+/// Creates a client as [`Client::new`] does, in another environment than the operating system.
+pub fn client_in(environment: Arc<dyn Environment>, options: Options) -> Result<Client, Error> {
+    Client::new_in(environment, options)
+}
+
 impl Client {
     /// Creates a client. It connects with the first request.
     ///
     /// # Errors
     /// If there are no endpoints, or the authority or the token cannot be used.
     pub fn new(options: Options) -> Result<Self, Error> {
+        Self::new_in(Arc::new(OperatingSystem), options)
+    }
+
+    fn new_in(environment: Arc<dyn Environment>, options: Options) -> Result<Self, Error> {
         let Options { endpoints, authority, token, timeout } = options;
         if endpoints.is_empty() {
             let reason = "no servers are given: use --endpoints or JANGADA_ENDPOINTS";
             return Err(Error::InvalidRequest(reason.to_owned()));
         }
         let endpoints = Arc::<[Endpoint]>::from(endpoints);
-        let connector = Connector::new(authority.as_deref(), Arc::clone(&endpoints), timeout)?;
+        let connector = Connector::new(
+            environment.clone(),
+            authority.as_deref(),
+            Arc::clone(&endpoints),
+            timeout,
+        )?;
         let pool = Pool::new(connector.clone(), CONNECTIONS);
         let shared = Arc::new(Shared {
             authorization: token.as_deref().map(connector::bearer).transpose()?,
             lock_pool: Pool::new(connector, LOCK_CONNECTIONS),
             watched_locks: Semaphore::new(WATCHED_LOCKS),
             keys: Mutex::default(),
-            rng: Mutex::new(ChaCha8Rng::seed_from_u64(Uuid::new_v4().as_u64_pair().1)),
+            rng: Mutex::new(ChaCha8Rng::seed_from_u64(environment.new_uuid().as_u64_pair().1)),
+            environment,
         });
         let (next_server, activity) = (Arc::default(), Arc::default());
-        let (fence, founding) = (None, None);
-        Ok(Self { pool, endpoints, next_server, timeout, fence, founding, shared, activity })
+        let (page_size, fence, founding) = (super::list::PAGE, None, None);
+        Ok(Self {
+            pool,
+            endpoints,
+            next_server,
+            timeout,
+            page_size,
+            fence,
+            founding,
+            shared,
+            activity,
+        })
     }
 
     /// Returns a clone whose requests are retried for this long, in place of [`Options::timeout`].
@@ -174,6 +205,13 @@ impl Client {
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
+    }
+
+    /// Returns a client whose lists ask for this many files at a time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_page_size(&self, page_size: usize) -> Self {
+        Self { page_size, ..self.clone() }
     }
 
     /// Returns the same client, which changes files only while the lock with this token is held.
@@ -223,6 +261,10 @@ impl Client {
         pending_requests.last()?.waiting_for(long)
     }
 
+    fn prober(&self) -> Prober {
+        Prober(self.shared.environment.clone())
+    }
+
     /// How long a server may be silent.
     pub(super) fn silence(&self) -> Duration {
         SILENCE.min(self.timeout)
@@ -232,7 +274,10 @@ impl Client {
     pub(super) async fn call(&self, mut request: Request) -> Result<Answer, Error> {
         let key = (request.idempotency == Idempotency::Keyed).then(|| {
             let free = locked(&self.shared.keys).pop();
-            free.map_or_else(|| (Uuid::new_v4(), 1), |(uuid, last)| (uuid, last + 1))
+            free.map_or_else(
+                || (self.shared.environment.new_uuid(), 1),
+                |(uuid, last)| (uuid, last + 1),
+            )
         });
         if let Some((uuid, number)) = key {
             let key = format!("{uuid}:{number}");
@@ -319,7 +364,7 @@ impl Client {
     async fn choose_server(&self, request: &Request, mut server: usize) -> usize {
         if request.idempotency == Idempotency::Unkeyed && self.endpoints.len() > 1 {
             for _ in self.endpoints() {
-                if probe::answers(&self.endpoints[server], probe::PROMPT).await {
+                if self.prober().answers(&self.endpoints[server], probe::PROMPT).await {
                     break;
                 }
                 server = self.server_after(server);
@@ -348,7 +393,15 @@ impl Client {
         let mut answer = Answer::new(endpoint.clone(), response?, state.hash(), self.silence());
         self.check_founding(&answer).map_err(|it| AttemptError::new(FailureKind::Permanent, it))?;
         if !answer.status.is_success() {
-            let refusal = answer.refusal().await;
+            let status = answer.status.as_u16();
+            let refusal = answer.refusal().await.map_err(|reason| {
+                let kind = match status {
+                    500 | 504 => FailureKind::MaybeApplied,
+                    _ => FailureKind::NotApplied,
+                };
+                let reason = format!("its refusal ({status}) cannot be read: {reason}");
+                AttemptError::new(kind, Error::Unavailable(reason))
+            })?;
             return Err(AttemptError::new(refusal.kind(), Error::Refused(refusal)));
         }
         answer.check_media(request.wanted).map_err(|error| match request.idempotency {
@@ -357,6 +410,9 @@ impl Client {
         })?;
         if matches!(request.wanted, Media::Json | Media::Text) {
             answer.receive().await.map_err(|reason| {
+                if is_on(Bug::BrokenAnswerIsFailure) {
+                    return AttemptError::new(FailureKind::Permanent, answer.invalid(reason));
+                }
                 let error = Error::Unavailable(format!("its answer cannot be read: {reason}"));
                 AttemptError::new(FailureKind::MaybeApplied, error)
             })?;
@@ -411,7 +467,7 @@ impl Client {
                 }
                 // Some proxies never say `100 Continue` (RFC 9110, section 10.1.1).
                 let is_unasked = request.asks_first() && state.sent() == 0;
-                if is_unasked && probe::answers(endpoint, probe::PROMPT).await {
+                if is_unasked && self.prober().answers(endpoint, probe::PROMPT).await {
                     request.stop_asking();
                 }
                 (FailureKind::MaybeApplied, "it stopped reading".to_owned())
@@ -434,7 +490,7 @@ impl Client {
         if request.is_taken(state) || !can_go_on {
             return pending().await;
         }
-        while !probe::hangs(endpoint, &self.endpoints).await {
+        while !self.prober().hangs(endpoint, &self.endpoints).await {
             match request.waits_until {
                 Some(_) => sleep(PROBE_INTERVAL).await,
                 None => pending().await,
@@ -464,7 +520,7 @@ impl Client {
             let is_busy = activity.elapsed().as_secs() < state.sent() / SLOWEST_CLUSTER
                 || (request.is_slow && state.sent() > 0)
                 || ((request.wants_hash || request.is_slow) && Instant::now() < deadline);
-            let answers = is_busy && probe::answers(endpoint, silence).await;
+            let answers = is_busy && self.prober().answers(endpoint, silence).await;
             // On a slow link, the probe waits behind the content.
             if !answers && state.last_activity() == activity {
                 return;
@@ -561,6 +617,9 @@ impl PendingRequest {
 
     /// Whether a server may have applied it. None applies a change with an incomplete content.
     fn is_in_doubt(&self) -> bool {
+        if is_on(Bug::DroppedChangeNotInDoubt) {
+            return self.maybe_applied.load(Relaxed);
+        }
         let is_sent = |state: &Arc<AttemptState>| !self.request.is_cut_short(state);
         let changes = self.request.idempotency != Idempotency::ReadOnly;
         changes
