@@ -28,7 +28,12 @@ struct FileServices {
 
 /// Returns the machine and the services that make a process a file server.
 pub(crate) fn file_store() -> Hosted {
-    Hosted::new(MachineName::FILES, || Box::new(FileStore::default().with_history(HISTORY)))
+    file_store_from(FileStore::default)
+}
+
+/// Returns a file server's machine and services, with a store that begins as `empty` makes it.
+pub fn file_store_from(empty: fn() -> FileStore) -> Hosted {
+    Hosted::new(MachineName::FILES, move || Box::new(empty().with_history(HISTORY)))
         .with_services(load_services)
 }
 

@@ -3,5 +3,6 @@
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::api::fuzzing::{http_body, http_path};
+pub use crate::hosting::file_store_from;
 pub use crate::salvage::{damage_remedy, damage_report, inspect_damage, salvage_damaged};
 pub use jangada_host::internal::{bootstrap_if_missing, cluster_uuid, is_stream, toml_string};

@@ -46,6 +46,8 @@ pub(crate) struct Files {
     pub(crate) hashing: Option<UploadKey>,
     /// The parts that are being joined for the next entry.
     pub(crate) joining: Option<Joining>,
+    /// What a simulation has set in place of [`MAX_REHASH`](crate::MAX_REHASH).
+    pub(crate) max_rehash: Option<u64>,
 }
 
 #[derive(Clone, Copy)]

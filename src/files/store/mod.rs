@@ -95,6 +95,14 @@ impl FileStore {
         Self { history: History::since(self.applied, limits), ..self }
     }
 
+    /// Lowers [`MAX_REHASH`](crate::MAX_REHASH), so that the small files of a simulation can lack
+    /// a hash, too. It must be the same on all servers.
+    #[doc(hidden)]
+    pub fn with_max_rehash(mut self, bytes: u64) -> Self {
+        self.files.max_rehash = Some(bytes);
+        self
+    }
+
     /// Sets where content is read from once its snapshot is durable, so that it need not stay in
     /// memory; see [`mark_durable`](crate::FrozenStore::mark_durable). Stores that this one
     /// restores use the same chunk store.

@@ -29,7 +29,10 @@ pub(crate) struct Joining {
 }
 
 impl Joining {
-    pub(crate) fn new(index: u64, parts: Vec<Rc<Part>>) -> Self {
+    pub(crate) fn new(index: u64, parts: Vec<Rc<Part>>, max_rehash: Option<u64>) -> Self {
+        // A snapshot takes the hash of a sole piece for that of its file, so that must be known.
+        let pieces = || parts.iter().map(|part| part.content.frozen().0).sum::<u64>();
+        let max_rehash = max_rehash.filter(|_| pieces() > 1);
         let (mut offset, mut to_hash) = (0, 0);
         let place = |part: Rc<Part>| {
             let fits = part.content.hash_of_pieces().offset() == Some(offset);
@@ -39,7 +42,8 @@ impl Joining {
         };
         let parts = parts.into_iter().map(place).collect();
         // No later entry is applied meanwhile.
-        let hash = if to_hash <= MAX_REHASH { TreeHash::default() } else { TreeHash::unknown() };
+        let is_quick = to_hash <= max_rehash.unwrap_or(MAX_REHASH);
+        let hash = if is_quick { TreeHash::default() } else { TreeHash::unknown() };
         Self { index, parts, added: 0, content: Content::default(), hash }
     }
 

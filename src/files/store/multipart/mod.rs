@@ -163,7 +163,7 @@ impl Files {
         attributes.check()?;
         self.check_new_file(upload.id, &name, size, completion.replace)?;
         if self.uploads.is_dry_run {
-            self.joining = Some(Joining::new(entry.index, parts));
+            self.joining = Some(Joining::new(entry.index, parts, self.max_rehash));
             return Ok(Answer::Done);
         }
         let joined = |PartInfo { label, size, .. }: &PartInfo| JoinedPart {
@@ -172,7 +172,7 @@ impl Files {
         };
         let layout: Vec<_> = parts.iter().map(|part| joined(&part.info)).collect();
         let attributes = PackedAttributes::joined(attributes, entry.time, &layout);
-        let joining = prepared.unwrap_or_else(|| Joining::new(entry.index, parts));
+        let joining = prepared.unwrap_or_else(|| Joining::new(entry.index, parts, self.max_rehash));
         let content = joining.finish(&self.cache);
         let unused = self.multiparts.remove(upload.id).map_or(0, |open| open.bytes() - size);
         self.multiparts.add_freed(unused);
