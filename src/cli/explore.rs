@@ -66,6 +66,9 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     };
     #[cfg(feature = "museum")]
     if let Some(bug) = arguments.bug {
+        if bug.needs_whole_server() {
+            return Err(super::invalid(jangada_museum::internal::ONLY_IN_WHOLE_SERVER));
+        }
         jangada::museum::switch_on(bug);
     }
     let clock = stopwatch();

@@ -13,6 +13,8 @@ use http::StatusCode;
 use http::header::{ACCEPT, IF_MATCH, RANGE};
 use jangada_engine::Consistency;
 use jangada_files::Timestamp;
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use uuid::Uuid;
 
 use super::answer::Answer;
@@ -144,6 +146,9 @@ impl Client {
         answer: &Answer,
         consistency: Consistency,
     ) -> Result<bool, Error> {
+        if is_on(Bug::AppendHidesMissingHash) {
+            return Ok(answer.number(PARTS).is_some_and(|parts| parts > 0));
+        }
         // An older server leaves that header out once the file has been appended to.
         Ok(answer.header(PARTS).is_some()
             || self.stat(name, None, consistency).await?.hash.is_none())
@@ -273,6 +278,9 @@ impl Download<'_> {
     async fn resume(&mut self) -> Result<Answer, Error> {
         let has_changed = |it: &Error| ["precondition_failed", "no_such_file"].contains(&it.code());
         let mut rest = self.request_rest(self.options.at, Some(&self.tag)).await;
+        if is_on(Bug::DownloadNeedsSameFile) {
+            return rest;
+        }
         if self.options.at.is_none() && rest.as_ref().is_err_and(has_changed) {
             // The old version may still be in the history.
             self.options.at = Some(self.index);

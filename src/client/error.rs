@@ -5,6 +5,8 @@ use std::io;
 use std::time::Duration;
 
 use http::header::HeaderMap;
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use serde::Deserialize;
 
 use super::connector::MISTAKES;
@@ -185,6 +187,9 @@ impl Refusal {
     /// an older server says before it looks for an earlier attempt.
     pub(super) fn is_final(&self) -> bool {
         let code = self.code.as_str();
+        if is_on(Bug::RefusalSettlesDoubt) && code == "store_full" {
+            return true;
+        }
         [
             "no_such_file",
             "name_exists",

@@ -1,13 +1,14 @@
 //! The catalogue defines every [`Bug`] of the museum, ordered by topic. Each entry says what goes
 //! wrong, in which crate, where the bug was seen, and which property it violates.
 
-use super::BugInfo;
+use super::{BugInfo, FOUND_BY_TEST};
 
 /// Defines `Bug` from entries of the form `/// what goes wrong` `Name: module, source, property;`.
+/// An entry has no property if only the simulation of the whole server can show its bug.
 macro_rules! catalogue {
     ($(
         $(#[doc = $what:literal])+
-        $bug:ident: $module:literal, $source:literal, $breaks:literal;
+        $bug:ident: $module:literal, $source:literal $(, $breaks:literal)?;
     )+) => {
         /// A known bug.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -27,8 +28,18 @@ macro_rules! catalogue {
                         what: concat!($($what),+).trim_ascii_start(),
                         module: $module,
                         source: $source,
-                        breaks: $breaks,
+                        breaks: [$($breaks,)? FOUND_BY_TEST][0],
                     },)+
+                }
+            }
+
+            /// Whether the bug is in code that no sandbox runs, so that only `jangada sim --whole`
+            /// can show it.
+            #[doc(hidden)]
+            #[inline(always)]
+            pub const fn needs_whole_server(self) -> bool {
+                match self {
+                    $(Bug::$bug => const { concat!($($breaks)?).is_empty() },)+
                 }
             }
         }
@@ -258,4 +269,73 @@ catalogue! {
     KeyEndsWithSession: "files", "thesis 6.3; TRAPS 64", "linearizable";
     /// A page of changes ends amid those of one entry, so a watcher misses the others.
     WatchSplitsEntry: "files", "a watch has no gaps", "linearizable";
+
+    // Founding, salvage and restore. From here on, each source is the commit that mended the bug.
+
+    /// The servers of a cluster that is founded again mix their log with that of the old ones.
+    FoundingsMerge: "net", "jangada 7a4c8ca5";
+    /// A cluster that is founded again gives out the fencing tokens of the old one again.
+    TokensIgnoreFounding: "actors", "jangada 7a4c8ca5";
+    /// A salvage does not name a damaged upload, which then keeps other servers from joining.
+    SalvageHidesUpload: "files", "jangada 340e0d81";
+    /// A file cannot be restored if S3 has given it a type that is not well-formed.
+    RestoreRefusesOddType: "client", "jangada 1960f776";
+    /// A backup cannot be restored into a cluster whose feature level has no attributes.
+    RestoreNeedsAttributes: "client", "jangada c6830446";
+
+    // The HTTP API.
+
+    /// Limits are checked before the idempotency key, so the retry of a success is refused.
+    HttpRefusesOwnRetry: "daemon", "jangada 8ae774db";
+    /// The retry of a large append is refused if the file has been renamed or deleted since.
+    LargeAppendNeedsFile: "daemon", "jangada 25f5d5da";
+    /// After an append, the client takes a file without a hash for one that a proxy has spoilt.
+    AppendHidesMissingHash: "client", "jangada 1960f776";
+    /// A request for the last bytes of an empty file is refused with 416.
+    EmptyFileHasNoSuffix: "daemon", "jangada 1960f776";
+    /// `stat` answers with 200, whatever `If-Match` and `If-None-Match` say.
+    StatIgnoresConditions: "daemon", "jangada f40fcba9";
+    /// The rest of an upload, sent with `Content-Range`, replaces the whole file.
+    RangeReplacesFile: "host", "jangada d8a42130";
+    /// A `PUT` that has neither a body nor a length empties the file.
+    NoBodyEmptiesFile: "host", "jangada d5987202";
+
+    // Watches over HTTP.
+
+    /// A new watch does not say where it begins, so a client that connects again misses changes.
+    WatchHidesItsStart: "daemon", "jangada a27806b8";
+    /// A watch from an index beyond the log is accepted, and misses all changes up to there.
+    WatchWaitsBeyondLog: "daemon", "jangada d4f44e9b";
+    /// A server that is cut off keeps its watches open, and they stay silent while files change.
+    StaleWatchStaysOpen: "daemon", "jangada 91d26afe";
+    /// `HEAD` of a watch starts one that never ends, and keeps its place.
+    HeadOfWatchStays: "daemon", "jangada 25f5d5da";
+
+    // The HTTP client.
+
+    /// A change is reported as failed if the connection breaks amid the answer to it.
+    BrokenAnswerIsFailure: "client", "jangada 7c62c741";
+    /// A retry that meets a full disk is reported as refused, although the first attempt waits.
+    RefusalSettlesDoubt: "client", "jangada db79f358";
+    /// A change that is interrupted in its first attempt counts as not made.
+    DroppedChangeNotInDoubt: "client", "jangada 578e6eb2";
+    /// A download that breaks off cannot go on if the file has changed meanwhile.
+    DownloadNeedsSameFile: "client", "jangada 371397ca";
+    /// An object that was stored again is deleted as unchanged, because it has the same ETag.
+    DeletesByS3Etag: "client", "jangada 98cc684a";
+
+    // S3.
+
+    /// A write is checked before its key is looked up, so the retry of a success is refused.
+    S3RefusesOwnRetry: "s3", "jangada f921c652";
+    /// The key of a copy with a checksum depends on its source, so a retry may be applied again.
+    CopyKeyHasVersion: "s3", "jangada f921c652";
+    /// The retry of a part is applied again, and may replace a newer part.
+    PartsHaveNoKey: "s3", "jangada f921c652";
+    /// A delete with `If-Match` succeeds without an object, so both of two racing clients win.
+    DeleteMatchesMissing: "s3", "jangada e1f5f07b";
+    /// A `+` in the source of a copy or a rename is not read as a space: another object is taken.
+    PlusInSourceStays: "s3", "jangada 0661fc24";
+    /// A bucket that another API has made vanishes when S3 deletes its last object.
+    BucketEndsWithObject: "s3", "jangada 0661fc24";
 }

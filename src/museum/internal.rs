@@ -1,4 +1,4 @@
 //! The other crates of the workspace need these items of `jangada-museum`. They are not promised to
 //! programs, and may change in any release.
 
-pub use crate::run::{is_available, is_on, replace_bug_of_run};
+pub use crate::run::{ONLY_IN_WHOLE_SERVER, is_available, is_on, replace_bug_of_run};

@@ -12,6 +12,9 @@
 //! - With the feature `museum`, each thread can have one bug enabled, too. The environment variable
 //!   `JANGADA_BUG` sets the initial one, `switch_on` another.
 //!
+//! The museum also has bugs that jangada itself has had in HTTP, S3 and the operator's tools. No
+//! sandbox runs that code, so these are compiled in only with the feature `museum`.
+//!
 //! [`Bug`] lists the bugs. "TRAPS 8" refers to a known mistake of other implementations, which the
 //! tests named `trap_08_...` would catch.
 
@@ -38,7 +41,7 @@ pub struct BugInfo {
     pub source: &'static str,
     /// The property that is expected to be violated first, by its name in reports;
     /// [`FOUND_BY_TEST`] if the simulation would need too many seeds, and a test of the module
-    /// finds it.
+    /// finds it, or if the bug is in code that only `jangada sim --whole` runs.
     pub breaks: &'static str,
 }
 
@@ -156,6 +159,20 @@ mod tests {
             assert!(!what.starts_with(' ') && what.ends_with('.'), "{bug}: {what}");
             assert!(what.len() <= 92 && !source.is_empty(), "{bug}: {what}");
         }
+    }
+
+    /// Programs expect the simulation of the engine to find every bug that names a property.
+    #[test]
+    fn bugs_of_the_whole_server_name_no_property() {
+        assert!(Bug::FoundingsMerge.needs_whole_server());
+        assert_eq!(Bug::FoundingsMerge.info().breaks, FOUND_BY_TEST);
+        assert!(!Bug::SnapshotWithoutUploads.needs_whole_server());
+    }
+
+    #[test]
+    fn lessons_cannot_switch_on_a_bug_of_the_whole_server() {
+        run::replace_bug_of_run(Some(Bug::FoundingsMerge));
+        assert_eq!(run::is_on(Bug::FoundingsMerge), cfg!(feature = "museum"));
     }
 
     #[test]

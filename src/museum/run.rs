@@ -4,6 +4,11 @@ use std::cell::Cell;
 
 use crate::{Bug, enabled};
 
+/// What a user is told wherever a bug that [needs the whole server](Bug::needs_whole_server) is
+/// offered.
+pub const ONLY_IN_WHOLE_SERVER: &str =
+    "Only `jangada sim --whole` shows this bug, in a build with the feature `museum`.";
+
 /// Whether a sandbox of this build can have a bug.
 pub const fn is_available(in_virtual_time: bool) -> bool {
     cfg!(feature = "museum") || cfg!(feature = "lessons") && in_virtual_time
@@ -24,6 +29,8 @@ pub fn replace_bug_of_run(bug: Option<Bug>) -> Option<Bug> {
 pub fn is_on(bug: Bug) -> bool {
     match cfg!(feature = "museum") {
         true => enabled(bug),
-        false => cfg!(feature = "lessons") && OF_RUN.get() == Some(bug),
+        false => {
+            cfg!(feature = "lessons") && !bug.needs_whole_server() && OF_RUN.get() == Some(bug)
+        }
     }
 }

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -84,6 +86,9 @@ impl FoundingStatus {
 
     /// Whether the two ends are of different foundings for good.
     pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
+        if is_on(Bug::FoundingsMerge) {
+            return false;
+        }
         !self.is_open() && !other.is_open() && self.id() != other.id()
     }
 

@@ -155,7 +155,8 @@ impl Completion {
             }
             "KIND" => self.add_matching(MESSAGE_KINDS, partial),
             "BUG" => {
-                let names = Bug::ALL.iter().map(|bug| bug.name());
+                let bugs = Bug::ALL.iter().filter(|bug| !bug.needs_whole_server());
+                let names = bugs.map(|bug| bug.name());
                 self.candidates.extend(names.filter(|name| name.starts_with(partial)));
             }
             "NUMBERS" => self.add_numbers(partial, context),

@@ -1,6 +1,7 @@
 //! The texts that `help` prints are generated here, from the tables of keywords and the glossary.
 
 use jangada_museum::Bug;
+use jangada_museum::internal::ONLY_IN_WHOLE_SERVER;
 
 use super::error::quoted;
 use super::expect::EXPECTATIONS;
@@ -61,7 +62,11 @@ pub fn help_for(topic: &str) -> Result<String, String> {
         return Ok(help_for_all());
     }
     if topic.eq_ignore_ascii_case("bugs") {
-        return Ok(Bug::ALL.iter().map(|bug| format!("{bug}\n  {}\n", bug.info().what)).collect());
+        let describe = |bug: &Bug| match bug.needs_whole_server() {
+            true => format!("{bug}\n  {}\n  {ONLY_IN_WHOLE_SERVER}\n", bug.info().what),
+            false => format!("{bug}\n  {}\n", bug.info().what),
+        };
+        return Ok(Bug::ALL.iter().map(describe).collect());
     }
     if topic.eq_ignore_ascii_case("words") {
         let words: Vec<_> = glossary::glossary().iter().map(|it| it.names[0]).collect();

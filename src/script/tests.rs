@@ -120,6 +120,7 @@ fn help_explains_the_words_of_raft() {
     assert!(help_for("qourum").unwrap_err().ends_with("did you mean `help quorum`?"));
     assert!(help_for("words").unwrap().contains("no-op"));
     assert!(help_for("bugs").unwrap().contains("votes-twice\n  A server votes"));
+    assert!(help_for("bugs").unwrap().contains("with 416.\n  Only `jangada sim --whole` shows"));
 }
 
 #[test]

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use jangada_files::{Attributes, Timestamp};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::encode;
@@ -110,6 +112,9 @@ fn fit_into_a_url(parameters: &[(String, String)]) -> bool {
 
 /// Whether the parameter `type` takes this type as it is. S3 and native clients can store any text.
 fn is_well_formed(kind: &str) -> bool {
+    if is_on(Bug::RestoreRefusesOddType) {
+        return true;
+    }
     parse_type(kind).is_ok_and(|parsed| parsed == kind)
 }
 

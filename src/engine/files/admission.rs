@@ -9,6 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use jangada_files::internal::{keeps_time, renews, timed, with_cluster};
 use jangada_files::{FeatureLevel, Timestamp, close_session, open_session};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::{Entries, Payload, RoleKind};
 use uuid::Uuid;
 
@@ -52,6 +54,9 @@ impl Admission for FileAdmission {
         // The level comes first, because the envelope with the time would count as raising it.
         let command = self.shared.feature_level().impose_on(command);
         let command = if self.adds_time { timed(command, date()) } else { command };
+        if is_on(Bug::TokensIgnoreFounding) {
+            return with_cluster(command, self.cluster);
+        }
         // Lock tokens name the founding, because a cluster that is founded again has the same uuid.
         with_cluster(command, self.founding.unwrap_or(self.cluster))
     }

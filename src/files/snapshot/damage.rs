@@ -3,6 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+
 use crate::content::Content;
 use crate::protocol::metadata::ContentHash;
 use crate::protocol::multipart::Multipart;
@@ -47,6 +50,9 @@ impl Damage {
             if !numbers.is_empty() {
                 self.uploads.push((Multipart::new(upload.name.as_str(), id), numbers));
             }
+        }
+        if is_on(Bug::SalvageHidesUpload) {
+            self.uploads.clear();
         }
         for (session, _) in store.files.uploads.contents().filter(|(_, it)| is_damaged(it)) {
             self.staged += 1;

@@ -52,6 +52,9 @@ impl<C: Cluster> Runner<C> {
             self.screen.info(&meant);
         }
         match order {
+            Intervention::Bug(Some(bug)) if bug.needs_whole_server() => {
+                self.screen.info(jangada_museum::internal::ONLY_IN_WHOLE_SERVER);
+            }
             Intervention::Bug(Some(bug)) => self.screen.info(bug.info().what),
             Intervention::Messages { action, choice } => {
                 let now = match &messages[..] {

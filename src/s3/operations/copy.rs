@@ -8,6 +8,8 @@ use http::StatusCode;
 use jangada_files::{
     Access, Answer, Attributes, Command, Condition, FileDetails, PartLabel, Written,
 };
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use s3s::{S3Result, s3_error};
 
 use super::conditions::Conditions;
@@ -19,7 +21,7 @@ use crate::checksum::{Algorithm, Checksum, Hasher, Kind};
 use crate::error::{OrS3, no_versions};
 use crate::gate::{Head, parse_path};
 use crate::response::{Response, document, empty, quoted};
-use crate::text::{form_decode, hex, number, unhex, xml_date};
+use crate::text::{form_decode, hex, number, unhex, url_decode, xml_date};
 
 /// The object that is copied.
 struct Original {
@@ -44,7 +46,13 @@ impl Call<'_> {
         let prepared = self.prepare_copy(&original, &name, attributes, algorithm).await;
         let computed = prepared.as_ref().ok().and_then(|(_, computed)| computed.clone());
         let prepared = prepared.map(|(change, _)| change);
-        let Answer::Written(written) = self.change(&[], prepared).await? else {
+        let mut content: &[u8] = &[];
+        if is_on(Bug::CopyKeyHasVersion)
+            && let Some((md5, _)) = &computed
+        {
+            content = md5.as_bytes();
+        }
+        let Answer::Written(written) = self.change(content, prepared).await? else {
             return Err(unexpected());
         };
         let checksum = match computed {
@@ -236,6 +244,9 @@ fn decode_source(source: &str) -> S3Result<String> {
     let (path, version) = source.split_once("?versionId=").unwrap_or((source, ""));
     if !["", "null"].contains(&version) {
         return Err(no_versions());
+    }
+    if is_on(Bug::PlusInSourceStays) {
+        return url_decode(path).map(String::from);
     }
     form_decode(path).map_err(|_| s3_error!(InvalidArgument, "the source is not URL-encoded UTF-8"))
 }

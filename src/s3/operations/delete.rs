@@ -4,6 +4,8 @@
 
 use http::StatusCode;
 use jangada_files::{Deletion, MAX_DELETIONS, Removal, Test};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use s3s::xml::{DeError, DeResult, Deserializer};
 use s3s::{S3Result, s3_error};
 
@@ -124,6 +126,9 @@ fn modified_at(date: &str) -> Option<[Test; 2]> {
 }
 
 fn outcome(removal: Option<Removal>, tests: &[Test]) -> S3Result {
+    if is_on(Bug::DeleteMatchesMissing) && removal == Some(Removal::Missing) {
+        return Ok(());
+    }
     let is_demanded = tests.iter().any(|test| matches!(test, Test::Exists | Test::EtagIn(_)));
     match removal {
         Some(Removal::Missing) if is_demanded => Err(no_such_key()),

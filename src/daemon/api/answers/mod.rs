@@ -13,6 +13,8 @@ use blake3::Hash;
 use jangada_engine::{Client, ClientError, ClientResponse};
 use jangada_files::{IdempotencyKey, Refusal};
 use jangada_host::internal::{Code, Problem};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 
 use super::upload::Upload;
 
@@ -24,6 +26,9 @@ pub(crate) async fn refuse_or_replay(
     problem: Problem,
 ) -> Result<ClientResponse, Problem> {
     let Some(client) = key.map(|key| client.with_key(key)) else { return Err(problem) };
+    if is_on(Bug::HttpRefusesOwnRetry) {
+        return Err(problem);
+    }
     // These calls are boxed, because they are rare, and would enlarge the future of every request.
     if problem.is_final() {
         return Ok(Box::pin(client.decline(to_refusal(&problem))).await?);

@@ -22,6 +22,8 @@ use jangada_files::{
 use jangada_host::internal::{
     Code, HeadBody, Problem, RequestTracker, Token, json, query, to_json,
 };
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use serde::{Deserialize, Serialize};
 
 use super::locks::query_with_locks;
@@ -134,6 +136,9 @@ impl FileApi {
             return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
         }
         let wanted = wanted.filter(|_| if_range_matches(request.headers(), version, date));
+        if is_on(Bug::EmptyFileHasNoSuffix) && size == 0 && wanted.is_some() {
+            return Err(Problem::range_not_satisfiable(size));
+        }
         // The last bytes of an empty file are all of it (RFC 9110, section 14.1.2), which no
         // `Content-Range` can say.
         let wanted = wanted.filter(|it| size > 0 || !matches!(it, ByteRangeSpec::Last(1..)));
@@ -220,7 +225,10 @@ impl FileApi {
         let Describe { at, consistency, by, layout: wants_layout, redirect } =
             query::from_request(request)?;
         self.worker.check_redirect(request, redirect)?;
-        let conditions = Preconditions::from_headers(request.headers())?;
+        let mut conditions = Preconditions::from_headers(request.headers())?;
+        if is_on(Bug::StatIgnoresConditions) {
+            conditions = Preconditions::default();
+        }
         let (client, file) =
             (with_wait(self.store.reader(consistency), request), file_reference(name, by));
         let Found { mut stat, index, .. } = match at {

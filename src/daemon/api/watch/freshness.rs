@@ -6,6 +6,8 @@ use std::time::Duration;
 use jangada_engine::Consistency;
 use jangada_files::Query;
 use jangada_host::internal::{Code, Problem};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::api::FileApi;
@@ -33,6 +35,11 @@ pub(super) async fn confirm(api: &FileApi) -> Result<u64, Problem> {
 
 /// Completes when the server is no longer current, and says why.
 pub(super) async fn until_lost(api: &FileApi) -> Problem {
+    if is_on(Bug::StaleWatchStaysOpen) {
+        while !api.shared.admin.is_stopping() {
+            sleep(TICK).await;
+        }
+    }
     let until_behind = async {
         loop {
             sleep(INTERVAL).await;

@@ -31,9 +31,11 @@ use jangada_client::internal::api::ChangeEvent;
 use jangada_engine::{ClientError, Consistency};
 use jangada_files::{Answer, Change, ChangeKind, Query, Refusal};
 use jangada_host::internal::{AuthContext, Code, Problem, RequestTracker, WatchPermits, query};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+use jangada_net::internal::watch;
 use serde::Deserialize;
 use start::Start;
-use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -107,8 +109,12 @@ impl FileApi {
         // A server that is current knows its founding.
         let founding = self.shared.admin.founding();
         let start = start.index_in(founding)?;
+        let mut beyond_log = start.filter(|start| *start > last);
+        if is_on(Bug::WatchWaitsBeyondLog) {
+            beyond_log = None;
+        }
         // The client would miss all changes up to there.
-        if let Some(start) = start.filter(|start| *start > last) {
+        if let Some(start) = beyond_log {
             let detail = format!(
                 "the log ends at index {last}, before {start}: is that from another cluster?"
             );
@@ -123,6 +129,10 @@ impl FileApi {
         // Otherwise nginx buffers events until it has a page of them.
         response.insert_header(("x-accel-buffering", "no"));
         if request.method() == Method::HEAD {
+            if is_on(Bug::HeadOfWatchStays) {
+                let feed = Feed::of(self, applied);
+                return Ok(response.body(Watch::new(self, feed, prefix, last, permits)));
+            }
             // actix-http would read the body to its end without sending it, and a watch has none.
             return Ok(response.body(body::None::new()));
         }
@@ -138,6 +148,9 @@ impl FileApi {
             // Send the starting index at once: if the connection breaks before the first change,
             // the client must be able to resume from there.
             watch.heartbeat = Instant::now();
+            if is_on(Bug::WatchHidesItsStart) {
+                watch.heartbeat += self.shared.config.limits.heartbeat;
+            }
         }
         if let Some(requests) = request.conn_data::<Rc<RequestTracker>>() {
             requests.watch();

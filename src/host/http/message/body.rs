@@ -16,6 +16,8 @@ use actix_web::http::header::{
 use bytes::{Bytes, BytesMut};
 use futures_core::Stream;
 use jangada_files::CHUNK_BYTES;
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use tokio::time::{Instant, timeout};
 
 use crate::config::limits::Limits;
@@ -87,7 +89,11 @@ impl Body {
             return Err(Problem::new(Code::FormRefused, detail));
         }
         // `curl -C -` resumes an upload this way: the rest would replace the whole file.
-        if headers.contains_key(CONTENT_RANGE) {
+        let mut is_partial = headers.contains_key(CONTENT_RANGE);
+        if is_on(Bug::RangeReplacesFile) {
+            is_partial = false;
+        }
+        if is_partial {
             let detail = "partial uploads (`Content-Range`) are not supported: send the whole \
                           file, append, or upload it in parts";
             return Err(Problem::new(Code::BadHeader, detail));
@@ -118,7 +124,12 @@ impl Body {
         limits: &Limits,
     ) -> Result<Self, Problem> {
         let headers = request.headers();
-        if !headers.contains_key(CONTENT_LENGTH) && !headers.contains_key(TRANSFER_ENCODING) {
+        let mut has_body =
+            headers.contains_key(CONTENT_LENGTH) || headers.contains_key(TRANSFER_ENCODING);
+        if is_on(Bug::NoBodyEmptiesFile) {
+            has_body = true;
+        }
+        if !has_body {
             let detail = "the request has no body: send the content as one (with curl, `-T FILE` \
                           or `--data-binary @FILE`), or `Content-Length: 0` if it is to be empty";
             return Err(Problem::new(Code::LengthRequired, detail));
