@@ -127,7 +127,7 @@ impl<'a> Run<'a> {
         for (path, reason) in &self.source.left_out {
             match reason {
                 Reason::Unreadable(_) | Reason::BadName(_) => {
-                    self.report.skip_and_fail(path, reason)
+                    self.report.skip_and_fail(path, reason);
                 }
                 _ => self.report.skip(path, reason),
             }

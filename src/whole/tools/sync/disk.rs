@@ -1,7 +1,7 @@
 //! A local file system in memory, with files, folders and symbolic links.
 //!
-//! It tells all spellings of a name apart, follows no link, and lets its user do anything. Its clock
-//! advances with each change.
+//! It tells all spellings of a name apart, follows no link, and lets its user do anything. Its
+//! clock advances with each change.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
