@@ -1,6 +1,7 @@
 //! The other crates of the workspace need these items of `jangada-invariants`. They are not promised to
 //! programs, and may change in any release.
 
+pub use crate::blackbox::folder::{RingFile, RingFolder};
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::blackbox::fuzzing::fuzz;
 pub use crate::blackbox::join::replay_watched;

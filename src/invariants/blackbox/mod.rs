@@ -27,6 +27,7 @@ mod cluster_view;
 mod digest;
 mod encode;
 mod file;
+pub(crate) mod folder;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
 mod hashes;

@@ -11,8 +11,8 @@ use uuid::Uuid;
 
 use super::FOLDER;
 use super::file::{FileError, HEADER_BYTES, Header, Records};
+use super::folder::files_in;
 use super::record::{Checkpoint, Record};
-use super::writer::files_in;
 
 /// The recording of one server.
 #[derive(Debug)]

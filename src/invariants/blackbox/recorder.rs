@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::digest::digest;
 use super::file::{Block, Header};
+use super::folder::RingFolder;
 use super::hashes::Hashes;
 use super::record::{
     Checkpoint, PayloadDigest, Payloads, Record, StateSummary, configuration_hash, delta,
@@ -79,10 +80,30 @@ impl BlackBox {
     /// # Errors
     /// If the folder cannot be created or read.
     pub fn open(folder: &Path, cluster: Uuid, life: u64, bytes: u64) -> io::Result<Self> {
-        let ring = Ring::open(folder, bytes)?;
-        let next_file = ring.next_number();
-        Ok(Self {
-            writer: WriterHandle::start(ring)?,
+        let ring = Ring::open(Box::new(folder.to_owned()), folder, bytes)?;
+        let (next_file, writer) = (ring.next_number(), WriterHandle::inline(ring).spawn()?);
+        Ok(Self::new(writer, next_file, cluster, life, bytes))
+    }
+
+    /// Opens a ring in a simulated folder at `path`. It uses neither a thread nor the wall clock.
+    #[doc(hidden)]
+    pub fn simulated(
+        folder: Box<dyn RingFolder>,
+        path: &Path,
+        cluster: Uuid,
+        life: u64,
+        bytes: u64,
+    ) -> io::Result<Self> {
+        let ring = Ring::open(folder, path, bytes)?;
+        let (next_file, writer) = (ring.next_number(), WriterHandle::inline(ring));
+        let mut black_box = Self::new(writer, next_file, cluster, life, bytes);
+        black_box.wall = Time::as_nanos;
+        Ok(black_box)
+    }
+
+    fn new(writer: WriterHandle, next_file: u64, cluster: Uuid, life: u64, bytes: u64) -> Self {
+        Self {
+            writer,
             file_bytes: bytes / 8,
             cluster,
             life,
@@ -104,7 +125,7 @@ impl BlackBox {
             block: Block::default(),
             flushed_at: Time::default(),
             state: Index(0),
-        })
+        }
     }
 
     /// Returns its metrics.

@@ -3,10 +3,8 @@
 //! counted.
 
 use std::collections::VecDeque;
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
-#[cfg(unix)]
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io;
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,6 +14,7 @@ use std::time::Duration;
 use jangada_raft::Time;
 
 use super::file::{Block, Header, Seal};
+use super::folder::{RingFile, RingFolder};
 use super::record::{Checkpoint, Record};
 use super::{RecordingMetrics, encode};
 
@@ -37,12 +36,19 @@ enum Item {
 /// The recorder's side of the queue to the writer. It does not wait for the writer until the
 /// recording ends.
 pub(super) struct WriterHandle {
-    queue: Sender<Item>,
+    queue: Queue,
     /// A block that was written and can be reused.
     spare: Receiver<Block>,
     shared: Arc<Shared>,
     /// When to try a disk again that has failed.
     retry: Option<Time>,
+}
+
+enum Queue {
+    Thread(Sender<Item>),
+    /// A simulation has no threads, so each item is written at once. No program has this variant,
+    /// and it must not cost their black boxes the trait `UnwindSafe`.
+    Inline(AssertUnwindSafe<Box<Writer>>),
 }
 
 struct Shared {
@@ -61,7 +67,9 @@ struct Writer {
 
 /// The files of a recording, oldest first, and their sizes.
 pub(super) struct Ring {
-    folder: PathBuf,
+    folder: Box<dyn RingFolder>,
+    /// The path of the folder, for messages.
+    path: PathBuf,
     limit: u64,
     files: VecDeque<(u64, u64)>,
     current: Option<Current>,
@@ -72,7 +80,7 @@ pub(super) struct Ring {
 }
 
 struct Current {
-    file: File,
+    file: Box<dyn RingFile>,
     seal: Seal,
     /// The number of the next block.
     block: u64,
@@ -85,11 +93,10 @@ const RETRY: Duration = Duration::from_secs(1);
 /// How long the end of a recording waits for the disk. Tests must not depend on how busy the
 /// machine is.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
-const SUFFIX: &str = ".box";
 
 impl WriterHandle {
-    /// Starts the writer thread, because the disk must not block the server.
-    pub(super) fn start(ring: Ring) -> io::Result<Self> {
+    /// Creates a writer that works on the caller's thread.
+    pub(super) fn inline(ring: Ring) -> Self {
         let metrics = RecordingMetrics::default();
         metrics.bytes.set(ring.bytes());
         let shared = Arc::new(Shared {
@@ -97,12 +104,19 @@ impl WriterHandle {
             failed: AtomicBool::new(false),
             metrics,
         });
-        let (queue, items) = channel();
         let (written, spare) = sync_channel(1);
         let writer = Writer { ring, spare: written, shared: shared.clone() };
+        let queue = Queue::Inline(AssertUnwindSafe(Box::new(writer)));
+        Self { queue, spare, shared, retry: None }
+    }
+
+    /// Moves the writer to a thread, because a real disk must not block the server.
+    pub(super) fn spawn(self) -> io::Result<Self> {
+        let Queue::Inline(mut writer) = self.queue else { return Ok(self) };
+        let (queue, items) = channel();
         let thread = std::thread::Builder::new().name("blackbox".to_owned());
-        thread.spawn(move || writer.run(items))?;
-        Ok(Self { queue, spare, shared, retry: None })
+        thread.spawn(move || items.into_iter().for_each(|item| writer.handle(item)))?;
+        Ok(Self { queue: Queue::Thread(queue), ..self })
     }
 
     pub(super) fn metrics(&self) -> RecordingMetrics {
@@ -152,7 +166,7 @@ impl WriterHandle {
         self.shared.unwritten.load(Ordering::Relaxed)
     }
 
-    fn put(&self, records: &mut Block) {
+    fn put(&mut self, records: &mut Block) {
         if !records.is_empty() {
             self.shared.unwritten.fetch_add(records.len(), Ordering::Relaxed);
             let empty = self.spare.try_recv().unwrap_or_default();
@@ -160,26 +174,27 @@ impl WriterHandle {
         }
     }
 
-    fn send(&self, item: Item) {
-        // If the thread has panicked, records count as unwritten until no more are accepted.
-        let _ = self.queue.send(item);
+    fn send(&mut self, item: Item) {
+        match &mut self.queue {
+            // If the thread has panicked, records count as unwritten until no more are accepted.
+            Queue::Thread(queue) => _ = queue.send(item),
+            Queue::Inline(writer) => writer.handle(item),
+        }
     }
 }
 
 impl Writer {
-    fn run(mut self, items: Receiver<Item>) {
-        for item in items {
-            let kept = match item {
-                Item::Start(start) => self.ring.begin_file(start),
-                Item::Records(block) => self.write(block),
-                Item::End { .. } => return,
-            };
-            if let Err(error) = kept {
-                self.shared.failed.store(true, Ordering::Relaxed);
-                self.ring.pause(&error);
-            }
-            self.shared.metrics.bytes.set(self.ring.bytes());
+    fn handle(&mut self, item: Item) {
+        let kept = match item {
+            Item::Start(start) => self.ring.begin_file(start),
+            Item::Records(block) => self.write(block),
+            Item::End { .. } => return,
+        };
+        if let Err(error) = kept {
+            self.shared.failed.store(true, Ordering::Relaxed);
+            self.ring.pause(&error);
         }
+        self.shared.metrics.bytes.set(self.ring.bytes());
     }
 
     /// Writes these records, or counts them as lost.
@@ -199,17 +214,9 @@ impl Writer {
 
 impl Ring {
     /// Opens the ring in this folder, with the files that it has.
-    pub(super) fn open(folder: &Path, limit: u64) -> io::Result<Self> {
-        let mut builder = DirBuilder::new();
-        #[cfg(unix)]
-        builder.mode(0o700);
-        builder.recursive(true).create(folder)?;
-        let mut files = VecDeque::new();
-        for (number, path) in files_in(folder)? {
-            files.push_back((number, fs::metadata(path)?.len()));
-        }
-        let folder = folder.to_owned();
-        Ok(Self { folder, limit, files, current: None, pauses: false, lost: 0 })
+    pub(super) fn open(folder: Box<dyn RingFolder>, path: &Path, limit: u64) -> io::Result<Self> {
+        let (files, path) = (folder.open()?.into(), path.to_owned());
+        Ok(Self { folder, path, limit, files, current: None, pauses: false, lost: 0 })
     }
 
     fn bytes(&self) -> u64 {
@@ -227,7 +234,7 @@ impl Ring {
         start.header.lost = self.lost;
         self.start(start)?;
         if self.lost > 0 {
-            let (folder, lost) = (self.folder.display(), self.lost);
+            let (folder, lost) = (self.path.display(), self.lost);
             log::warn!("the recording in {folder} continues; {lost} records were left out");
         }
         (self.pauses, self.lost) = (false, 0);
@@ -238,7 +245,7 @@ impl Ring {
     fn pause(&mut self, error: &io::Error) {
         self.current = None;
         if !std::mem::replace(&mut self.pauses, true) {
-            log::warn!("the recording in {} is paused: {error}", self.folder.display());
+            log::warn!("the recording in {} is paused: {error}", self.path.display());
         }
     }
 
@@ -252,11 +259,7 @@ impl Ring {
         // The previous file is complete.
         self.current = None;
         self.make_room(bytes.len() as u64, 0)?;
-        let path = self.path_of(number);
-        let mut new = OpenOptions::new();
-        #[cfg(unix)]
-        new.mode(0o600);
-        let file = new.write(true).create_new(true).open(path)?;
+        let file = self.folder.create(number)?;
         self.current = Some(Current { file, seal, block: 1 });
         self.files.push_back((number, 0));
         self.append(&bytes).inspect_err(|_| self.remove_unfinished(number))
@@ -266,11 +269,7 @@ impl Ring {
         self.current = None;
         self.files.pop_back();
         // If the file cannot be removed, it will be rejected when it is read.
-        let _ = fs::remove_file(self.path_of(number));
-    }
-
-    fn path_of(&self, number: u64) -> PathBuf {
-        self.folder.join(format!("{number:08}{SUFFIX}"))
+        let _ = self.folder.remove(number);
     }
 
     /// Appends a block to the current file. Returns `false` if there is no file to write to.
@@ -292,7 +291,7 @@ impl Ring {
                 return Err(io::Error::other(why));
             }
             let Some((number, _)) = self.files.front().copied() else { return Ok(()) };
-            match fs::remove_file(self.path_of(number)) {
+            match self.folder.remove(number) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
@@ -304,24 +303,11 @@ impl Ring {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let Some(current) = &mut self.current else { return Ok(()) };
         let Some((_, size)) = self.files.back_mut() else { return Ok(()) };
-        let written = current.file.write_all(bytes);
+        let written = current.file.append(bytes);
         // A partial block would be taken for damage, so it is removed.
-        if written.is_ok() || current.file.set_len(*size).is_err() {
+        if written.is_ok() || current.file.truncate(*size).is_err() {
             *size += bytes.len() as u64;
         }
         written
     }
-}
-
-/// Returns the files of a recording in the order of their numbers.
-pub(super) fn files_in(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
-    let mut files = Vec::new();
-    for entry in fs::read_dir(folder)? {
-        let path = entry?.path();
-        let name = path.file_name().and_then(|name| name.to_str());
-        let number = name.and_then(|name| name.strip_suffix(SUFFIX)).and_then(|it| it.parse().ok());
-        files.extend(number.map(|number: u64| (number, path.clone())));
-    }
-    files.sort_unstable();
-    Ok(files)
 }

@@ -1,0 +1,80 @@
+//! The writer of the black box reaches its numbered files through the trait [`RingFolder`]. A path
+//! implements it with the files of the operating system, and a simulation with files in memory.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write};
+#[cfg(unix)]
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+const SUFFIX: &str = ".box";
+
+/// The folder of a recording.
+pub trait RingFolder: Send {
+    /// Creates the folder if it is missing. Returns the number and the size of each file, in order.
+    fn open(&self) -> io::Result<Vec<(u64, u64)>>;
+
+    /// Creates a file that does not exist yet.
+    fn create(&self, number: u64) -> io::Result<Box<dyn RingFile>>;
+
+    /// Removes a file.
+    fn remove(&self, number: u64) -> io::Result<()>;
+}
+
+/// The file of a recording that is being written.
+pub trait RingFile: Send {
+    /// Writes these bytes at the end.
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
+
+    /// Cuts the file off at this size. Nothing is appended afterwards.
+    fn truncate(&mut self, bytes: u64) -> io::Result<()>;
+}
+
+impl RingFolder for PathBuf {
+    fn open(&self) -> io::Result<Vec<(u64, u64)>> {
+        let mut builder = DirBuilder::new();
+        #[cfg(unix)]
+        builder.mode(0o700);
+        builder.recursive(true).create(self)?;
+        let files = files_in(self)?.into_iter();
+        files.map(|(number, path)| Ok((number, fs::metadata(path)?.len()))).collect()
+    }
+
+    fn create(&self, number: u64) -> io::Result<Box<dyn RingFile>> {
+        let mut new = OpenOptions::new();
+        #[cfg(unix)]
+        new.mode(0o600);
+        Ok(Box::new(new.write(true).create_new(true).open(path_of(self, number))?))
+    }
+
+    fn remove(&self, number: u64) -> io::Result<()> {
+        fs::remove_file(path_of(self, number))
+    }
+}
+
+impl RingFile for File {
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.write_all(bytes)
+    }
+
+    fn truncate(&mut self, bytes: u64) -> io::Result<()> {
+        self.set_len(bytes)
+    }
+}
+
+fn path_of(folder: &Path, number: u64) -> PathBuf {
+    folder.join(format!("{number:08}{SUFFIX}"))
+}
+
+/// Returns the files of a recording in the order of their numbers.
+pub(super) fn files_in(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        let name = path.file_name().and_then(|name| name.to_str());
+        let number = name.and_then(|name| name.strip_suffix(SUFFIX)).and_then(|it| it.parse().ok());
+        files.extend(number.map(|number: u64| (number, path.clone())));
+    }
+    files.sort_unstable();
+    Ok(files)
+}
