@@ -12,6 +12,7 @@ use jangada::storage::{DataDir, Identity};
 use jangada_daemon::internal::{
     bootstrap_if_missing, damage_remedy, damage_report, salvage_damaged,
 };
+use jangada_storage::internal::DataPath;
 use uuid::Uuid;
 
 use super::{Failure, Outcome, print};
@@ -191,7 +192,11 @@ pub(crate) fn join_cluster(arguments: &Join) -> Outcome {
 
 /// Creates the data directory of a new cluster from the data of one server.
 pub(crate) fn salvage(Salvage { old, new, cluster }: &Salvage) -> Outcome {
-    let made = salvage_damaged(old, new, cluster.unwrap_or_else(Uuid::new_v4));
+    let made = salvage_damaged(
+        &DataPath::real(old),
+        &DataPath::real(new),
+        cluster.unwrap_or_else(Uuid::new_v4),
+    );
     let message = made.map(|(salvage, damage)| {
         let mut lines =
             vec![format!("the server of {}{} {salvage}", new.display(), machine_note(new))];

@@ -10,6 +10,7 @@ use jangada::daemon::rejoin_instructions;
 use jangada::raft::Index;
 use jangada::storage::{DataDir, Inspection, LogDumpLine, StorageError, inspect};
 use jangada_daemon::internal::{damage_remedy, damage_report, inspect_damage};
+use jangada_storage::internal::DataPath;
 
 use super::bootstrap::directory;
 use super::{Outcome, invalid, print_error};
@@ -101,7 +102,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
 
 /// Says what is damaged in a directory that has lost data, and what to do if nobody has a copy.
 fn without_other_servers(directory: &Path, inspection: &Inspection) -> Vec<String> {
-    let damage = match inspect_damage(directory, inspection) {
+    let damage = match inspect_damage(&DataPath::real(directory), inspection) {
         Ok(damage) => damage,
         Err(error) => {
             let remedy = "create a new cluster and restore a backup";

@@ -9,7 +9,8 @@ use jangada_files::FileName;
 use jangada_files::internal::Damage;
 use jangada_host::internal::BootstrapError;
 use jangada_raft::MachineName;
-use jangada_storage::{DataDir, Inspection, Salvage, Storage, StorageError};
+use jangada_storage::internal::DataPath;
+use jangada_storage::{Inspection, Salvage, Storage, StorageError};
 use uuid::Uuid;
 
 /// Creates a data directory for a new cluster with everything that is in the one at `old`; see
@@ -19,12 +20,14 @@ use uuid::Uuid;
 /// # Errors
 /// Fails for the same reasons as [`DataDir::salvage`], or if the old disk has lost something else
 /// that the server needs to start.
+///
+/// [`DataDir::salvage`]: jangada_storage::DataDir::salvage
 pub fn salvage(
     old: &Path,
     data: &Path,
     cluster: Uuid,
 ) -> Result<(Salvage, u64, Vec<FileName>), BootstrapError> {
-    let (salvage, damage) = salvage_damaged(old, data, cluster)?;
+    let (salvage, damage) = salvage_damaged(&DataPath::real(old), &DataPath::real(data), cluster)?;
     Ok((salvage, damage.missing_files, damage.files))
 }
 
@@ -33,13 +36,13 @@ pub fn salvage(
 /// # Errors
 /// Fails for the same reasons as [`salvage`].
 pub fn salvage_damaged(
-    old: &Path,
-    data: &Path,
+    old: &DataPath,
+    data: &DataPath,
     cluster: Uuid,
 ) -> Result<(Salvage, Damage), BootstrapError> {
     let mut damage = Damage::default();
-    let machine = DataDir::machine_of(old)?;
-    let salvage = DataDir::salvage(old, data, cluster, |storage, lost| {
+    let machine = old.machine()?;
+    let salvage = old.salvage(data, cluster, |storage, lost| {
         // Only the file store can do without a part of its snapshot.
         if let Some(chunk) = lost.first().filter(|_| !MachineName::FILES.admits(machine)) {
             return Err(storage.chunk_error(*chunk));
@@ -54,9 +57,9 @@ pub fn salvage_damaged(
 ///
 /// # Errors
 /// If the disk has lost something without which it cannot be salvaged.
-pub fn inspect_damage(data: &Path, inspection: &Inspection) -> Result<Damage, StorageError> {
-    let (storage, lost) = inspection.lost_chunks(data)?;
-    let is_file_store = DataDir::machine_of(data).is_ok_and(|name| MachineName::FILES.admits(name));
+pub fn inspect_damage(data: &DataPath, inspection: &Inspection) -> Result<Damage, StorageError> {
+    let (storage, lost) = data.lost_chunks(inspection.identity)?;
+    let is_file_store = data.machine().is_ok_and(|name| MachineName::FILES.admits(name));
     match lost.first() {
         None => Ok(Damage::default()),
         Some(_) if is_file_store => find_damage(&storage, &lost),

@@ -13,12 +13,10 @@ pub use crate::config::{
 pub use crate::environment::network::{
     Acceptor, ClientSocket, ConnectionService, Network, StopSignal, Workers,
 };
-pub use crate::environment::{
-    Environment, FileStatus, FileSystem, OpenDirectory, OpenLog, Threads, Trigger,
-};
+pub use crate::environment::{Environment, FileStatus, FileSystem, Threads, Trigger};
 pub use crate::error::{ServerError, rejoin_instructions, unexpected_end};
 pub use crate::founding::bootstrap::{
-    BootstrapError, bootstrap, bootstrap_if_missing, join, rejoin,
+    BootstrapError, bootstrap, bootstrap_at, bootstrap_if_missing, join, join_at, rejoin, rejoin_at,
 };
 pub use crate::hosted::{Hosted, Services};
 pub use crate::http::access::auth::AuthContext;

@@ -2,7 +2,10 @@
 //! programs, and may change in any release.
 
 #[cfg(feature = "disk")]
-pub use crate::directory::NEWEST_FORMAT;
+pub use crate::directory::{
+    Access, DataPath, DirectoryLock, DiskJob, Metadata, NEWEST_FORMAT, Simulator, Volume,
+    VolumeFile,
+};
 pub use crate::label::Label;
 pub use crate::lists::{ChunkWalk, is_list, list_id, listed, matches_id};
 pub use crate::salvage::SalvageError;

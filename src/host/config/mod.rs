@@ -454,8 +454,18 @@ impl Layers {
         variables: impl Fn(&str) -> Option<String>,
         file: Option<&Path>,
     ) -> Result<Self, ConfigError> {
+        Self::read(&*Environment::system().files, flags, variables, file)
+    }
+
+    /// Merges the layers as [`new`](Self::new) does, and looks for the file in this file system.
+    pub fn read(
+        files: &dyn FileSystem,
+        flags: &BTreeMap<&'static str, String>,
+        variables: impl Fn(&str) -> Option<String>,
+        file: Option<&Path>,
+    ) -> Result<Self, ConfigError> {
         let source = file;
-        let mut file = file.map(read_file).transpose()?.unwrap_or_default();
+        let mut file = file.map(|path| read_file(files, path)).transpose()?.unwrap_or_default();
         let value = |key: &Key| {
             let flag = flags.get(key.name).map(|value| (value.clone(), format!("--{}", key.name)));
             let by_variable = || {
@@ -496,7 +506,8 @@ impl Layers {
         Some(
             Environment::system()
                 .files
-                .identify(&data, ExpectedIdentity::default())
+                .locate(&data)
+                .identify(ExpectedIdentity::default())
                 .map(|found| found.server),
         )
     }
@@ -694,8 +705,11 @@ impl fmt::Display for Layers {
 const CURLY: [char; 5] = ['“', '”', '„', '‘', '’'];
 
 /// Reads the configuration file, with each value as a flag would give it.
-fn read_file(path: &Path) -> Result<BTreeMap<String, (String, String)>, ConfigError> {
-    let text = plain_blanks(&read_text(&*Environment::system().files, path, MAX_FILE_BYTES)?);
+fn read_file(
+    files: &dyn FileSystem,
+    path: &Path,
+) -> Result<BTreeMap<String, (String, String)>, ConfigError> {
+    let text = plain_blanks(&read_text(files, path, MAX_FILE_BYTES)?);
     let table: toml::Table = toml::from_str(&text).map_err(|error| {
         let is_curly = |line: &str| line.split('#').next().is_some_and(|it| it.contains(CURLY));
         let hint = if text.lines().any(is_curly) { "quotes must be straight: \" or '" } else { "" };

@@ -6,7 +6,6 @@
 //! server is started, whose clock may be virtual. Certificates are read by `jangada-net`. What a
 //! hosted machine does is its own affair: that of a node has a thread and files of its own.
 
-mod directory;
 pub(crate) mod network;
 mod system;
 
@@ -17,12 +16,9 @@ use std::time::Duration;
 
 use jangada_invariants::blackbox::BlackBox;
 use jangada_net::BoxFuture;
-use jangada_raft::{MachineName, PersistentState};
-use jangada_storage::{DataDirError, ExpectedIdentity, Identity};
+use jangada_storage::internal::DataPath;
 use network::Network;
 use uuid::Uuid;
-
-pub use directory::{OpenDirectory, OpenLog};
 
 /// Everything that a server gets from outside. Clones share their parts.
 #[derive(Clone)]
@@ -56,41 +52,14 @@ pub trait FileSystem: Send + Sync {
     /// Reads a text file of at most `limit` bytes, or says why that failed.
     fn read_text(&self, path: &Path, limit: u64) -> Result<String, String>;
 
-    /// Replaces a file atomically and durably. Only its owner may read the new one.
-    fn replace(&self, path: &Path, text: &str) -> io::Result<()>;
-
     /// Describes what is at a path, following links; `None` if there is nothing.
     fn status(&self, path: &Path) -> Option<FileStatus>;
-
-    /// Returns the size in bytes of the disk that holds this path, if that is known.
-    fn disk_size(&self, path: &Path) -> Option<u64>;
 
     /// Returns how many files and sockets the process may have open; `None` if there is no limit.
     fn open_file_limit(&self) -> Option<u64>;
 
-    /// Reads whose data directory this is, and fails if the owner is not the expected one.
-    fn identify(&self, data: &Path, expected: ExpectedIdentity) -> Result<Identity, DataDirError>;
-
-    /// Whether the creation of this data directory was interrupted.
-    fn is_unfinished(&self, data: &Path) -> bool;
-
-    /// Fails if the data directory names another state machine than this one.
-    fn expect_machine(&self, data: &Path, machine: MachineName) -> Result<(), DataDirError>;
-
-    /// Creates the data directory of a server that joins a cluster.
-    fn create_joining(&self, data: &Path, identity: &Identity) -> Result<(), DataDirError>;
-
-    /// Creates the data directory of a founder. A `unanimous` founding takes all voters of `state`.
-    fn create_founder(
-        &self,
-        data: &Path,
-        identity: &Identity,
-        state: &PersistentState,
-        unanimous: bool,
-    ) -> Result<(), DataDirError>;
-
-    /// Locks a data directory, recovers its log, and starts whatever writes to it.
-    fn open(&self, data: &Path, expected: ExpectedIdentity) -> Result<OpenDirectory, DataDirError>;
+    /// Returns the way to a data directory, or to a file in it.
+    fn locate(&self, path: &Path) -> DataPath;
 
     /// Begins a recording of the Raft core's inputs, which may grow to `limit` bytes.
     fn open_black_box(

@@ -4,12 +4,12 @@
 
 use std::path::{Path, PathBuf};
 
-use jangada_raft::ServerId;
-use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity};
+use jangada_raft::{PersistentState, ServerId};
+use jangada_storage::internal::{DataPath, NEWEST_FORMAT};
+use jangada_storage::{DataDirError, ExpectedIdentity, Identity};
 use uuid::Uuid;
 
 use super::{create_founder, existing};
-use crate::environment::Environment;
 
 /// Why a data directory was not created. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -45,8 +45,18 @@ pub fn bootstrap(
     identity: &Identity,
     voters: &[ServerId],
 ) -> Result<(), BootstrapError> {
+    bootstrap_at(&DataPath::real(data), identity, voters, NEWEST_FORMAT)
+}
+
+/// Does what [`bootstrap`] does, on any volume, for a cluster that begins at this feature level.
+pub fn bootstrap_at(
+    data: &DataPath,
+    identity: &Identity,
+    voters: &[ServerId],
+    level: u32,
+) -> Result<(), BootstrapError> {
     ensure_voter(identity.server, voters)?;
-    Ok(create_founder(&*Environment::system().files, data, identity, voters, false)?)
+    Ok(create_founder(data, identity, voters, level, false)?)
 }
 
 /// Does what [`bootstrap`] does, unless the directory is this server's already, and so can run
@@ -63,17 +73,17 @@ pub fn bootstrap_if_missing(
     voters: &[ServerId],
 ) -> Result<(Uuid, bool), BootstrapError> {
     ensure_voter(server, voters)?;
-    let environment = Environment::system();
-    if let Some(found) = existing(&*environment.files, data, server, cluster)? {
+    let data = DataPath::real(data);
+    if let Some(found) = existing(&data, server, cluster)? {
         return Ok((found.cluster, false));
     }
     let cluster = match (cluster, voters) {
-        (None, [_]) => environment.new_uuid(),
+        (None, [_]) => Uuid::new_v4(),
         (None, _) => return Err(BootstrapError::NoCluster),
         (Some(_), [_]) => return Err(BootstrapError::Alone(server)),
         (Some(cluster), _) => cluster,
     };
-    create_founder(&*environment.files, data, &Identity { cluster, server }, voters, true)?;
+    create_founder(&data, &Identity { cluster, server }, voters, NEWEST_FORMAT, true)?;
     Ok((cluster, true))
 }
 
@@ -87,7 +97,12 @@ fn ensure_voter(server: ServerId, voters: &[ServerId]) -> Result<(), BootstrapEr
 /// # Errors
 /// If there is a data directory already, or it cannot be written.
 pub fn join(data: &Path, identity: &Identity) -> Result<(), BootstrapError> {
-    Ok(Environment::system().files.create_joining(data, identity)?)
+    join_at(&DataPath::real(data), identity)
+}
+
+/// Does what [`join`] does, on any volume.
+pub fn join_at(data: &DataPath, identity: &Identity) -> Result<(), BootstrapError> {
+    Ok(data.create(identity, &PersistentState::joining())?)
 }
 
 /// Replaces the damaged log of a server that cannot start, so that it rejoins its cluster. The old
@@ -96,7 +111,12 @@ pub fn join(data: &Path, identity: &Identity) -> Result<(), BootstrapError> {
 /// # Errors
 /// If the log is not damaged, or the directory belongs to another server.
 pub fn rejoin(data: &Path, identity: &Identity) -> Result<Option<PathBuf>, BootstrapError> {
+    rejoin_at(&DataPath::real(data), identity)
+}
+
+/// Does what [`rejoin`] does, on any volume.
+pub fn rejoin_at(data: &DataPath, identity: &Identity) -> Result<Option<PathBuf>, BootstrapError> {
     let Identity { cluster, server } = *identity;
-    DataDir::identify(data, ExpectedIdentity { cluster: Some(cluster), server: Some(server) })?;
-    Ok(DataDir::reformat_joining(data)?)
+    data.identify(ExpectedIdentity { cluster: Some(cluster), server: Some(server) })?;
+    Ok(data.reformat_joining()?)
 }

@@ -16,18 +16,18 @@ use jangada_files::internal::raise_level;
 use jangada_net::Peers;
 use jangada_net::internal::{Levels, NEWEST_LEVEL};
 use jangada_raft::ServerId;
+use jangada_storage::DataDir;
 
-use crate::environment::OpenDirectory;
 use crate::http::problem::{Code, Problem};
 
 const _: () = assert!(NEWEST_LEVEL == FeatureLevel::NEWEST.get());
 
 /// Makes a server that has just been started keep its level in its directory. Only the state of one
 /// that `has_files` follows it: that takes commands of the file store.
-pub(crate) fn track(server: &Replica, directory: &OpenDirectory, has_files: bool) -> Arc<Levels> {
-    let (id, write) = (server.id(), directory.set_level.clone());
-    let levels = Levels::new(directory.level, move |level| {
-        write(&level).map_err(|error| error.to_string())?;
+pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> Arc<Levels> {
+    let (id, write) = (server.id(), directory.level_writer());
+    let levels = Levels::new(directory.level(), move |level| {
+        write(level).map_err(|error| error.to_string())?;
         log::info!(server = id.0; "{id} is at feature level {level}");
         Ok(())
     });
@@ -35,8 +35,8 @@ pub(crate) fn track(server: &Replica, directory: &OpenDirectory, has_files: bool
         let recorded = levels.clone();
         server.follow_level(move || FeatureLevel::new(recorded.current()));
     }
-    if let Some(level) = directory.founding_level {
-        let (levels, founders) = (levels.clone(), directory.founders.clone());
+    if let Some(level) = directory.founding_level() {
+        let (levels, founders) = (levels.clone(), directory.founders());
         server.events().watch(move |event| {
             // An older founder may be needed for the majority. One that is down is not.
             let is_behind = |id| levels.understood_by(id).is_some_and(|it| it < level);

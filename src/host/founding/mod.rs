@@ -12,7 +12,6 @@ pub(crate) mod level;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -23,12 +22,13 @@ use jangada_raft::{
     Configuration, Index, Message, PersistentState, Position, RequestVote, ServerId, Timing,
     VoteRefusal,
 };
-use jangada_storage::{DataDirError, ExpectedIdentity, Identity};
+use jangada_storage::internal::{DataPath, NEWEST_FORMAT};
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::config::{Config, ConfigError, Settings};
-use crate::environment::{Environment, FileSystem, OpenDirectory};
+use crate::environment::{Environment, FileSystem};
 use crate::error::ServerError;
 
 /// How often it is checked whether the server has founded the cluster, or recovered.
@@ -44,7 +44,8 @@ pub(crate) fn create_if_missing(
 ) -> Result<(), ServerError> {
     let Config { settings, founders, .. } = config;
     let Settings { id, data, peers, .. } = settings;
-    if !config.creates_directory() || existing(files, data, *id, settings.cluster)?.is_some() {
+    let data = files.locate(data);
+    if !config.creates_directory() || existing(&data, *id, settings.cluster)?.is_some() {
         return Ok(());
     }
     let identity = Identity { cluster: cluster_of(settings)?, server: *id };
@@ -52,34 +53,33 @@ pub(crate) fn create_if_missing(
     let has_grown = founders.len() == 1 && peers.0.keys().any(|peer| peer != id);
     if founders.contains(id) && !has_grown {
         log::info!(server = id.0; "{id} has no data: the cluster is new if no founder has any");
-        create_founder(files, data, &identity, founders, true)?;
+        create_founder(&data, &identity, founders, NEWEST_FORMAT, true)?;
     } else {
         log::info!(server = id.0; "{id} has no data: it joins the cluster of its peers");
-        files.create_joining(data, &identity)?;
+        data.create(&identity, &PersistentState::joining())?;
     }
     Ok(())
 }
 
 /// The identity of a data directory, which must be this server's; `None` if there is none yet.
 pub(crate) fn existing(
-    files: &dyn FileSystem,
-    data: &Path,
+    data: &DataPath,
     server: ServerId,
     cluster: Option<Uuid>,
 ) -> Result<Option<Identity>, DataDirError> {
-    match files.identify(data, ExpectedIdentity { cluster, server: Some(server) }) {
+    match data.identify(ExpectedIdentity { cluster, server: Some(server) }) {
         Err(DataDirError::NotFound { .. }) => Ok(None),
-        found => Ok(Some(found?).filter(|_| !files.is_unfinished(data))),
+        found => Ok(Some(found?).filter(|_| !data.is_unfinished())),
     }
 }
 
-/// Creates the data directory of one of the voters. If the founding is to be `unanimous`, it takes
-/// all of them.
+/// Creates the data directory of one of the voters of a cluster that begins at feature level
+/// `level`. If the founding is to be `unanimous`, it takes all of them.
 pub(crate) fn create_founder(
-    files: &dyn FileSystem,
-    data: &Path,
+    data: &DataPath,
     identity: &Identity,
     voters: &[ServerId],
+    level: u32,
     unanimous: bool,
 ) -> Result<(), DataDirError> {
     // This may be a repetition after the disk was lost, and nothing here can tell.
@@ -87,7 +87,7 @@ pub(crate) fn create_founder(
         recovering: true,
         ..PersistentState::founding(Configuration::new(voters.iter().copied()))
     };
-    files.create_founder(data, identity, &founding, unanimous)
+    data.create_founder(identity, &founding, level, unanimous)
 }
 
 /// The cluster of a server that has no data directory.
@@ -103,26 +103,25 @@ pub(crate) fn cluster_of(settings: &Settings) -> Result<Uuid, ServerError> {
 /// Reads which founding of its cluster a server belongs to, before the server starts.
 pub(crate) fn of_directory(
     environment: &Environment,
-    directory: &OpenDirectory,
+    directory: &DataDir,
 ) -> Result<Arc<Founding>, ServerError> {
-    let (id, write) = (directory.identity.server, directory.set_charter.clone());
+    let (id, write) = (directory.identity().server, directory.charter_writer());
     let keep = move |record: &str| write(record).map_err(|error| error.to_string());
-    let storage = directory.log.storage();
+    let storage = directory.storage();
     let is_empty =
         storage.snapshot().is_none() && storage.read(Index(0), Index(1), u64::MAX).is_empty();
     let empty = is_empty.then(|| storage.load().persistent);
     // An older release may have served a salvaged directory since, and left the record as it was.
     // That cluster has been founded without an id, and its other servers know none.
     let is_current = |term: &str| term.parse() == Ok(storage.load().persistent.current_term.0);
-    let record =
-        match directory.charter.as_deref().and_then(|record| record.strip_prefix("salvaged ")) {
-            Some(term) => is_current(term).then_some("salvaged"),
-            None => directory.charter.as_deref(),
-        };
+    let record = match directory.charter().and_then(|record| record.strip_prefix("salvaged ")) {
+        Some(term) => is_current(term).then_some("salvaged"),
+        None => directory.charter(),
+    };
     let new_uuid = || environment.new_uuid();
     Founding::of_server(id, empty.as_ref(), record, new_uuid, keep).map_err(|error| match error {
         FoundingError::Unreadable => {
-            let path = directory.path.join("identity");
+            let path = directory.path().join("identity");
             DataDirError::Unreadable { path, what: "charter" }.into()
         }
         FoundingError::Unrecorded(why) => {
@@ -132,9 +131,9 @@ pub(crate) fn of_directory(
 }
 
 /// Returns the replicas that are not founders. They may be the only ones that still have the data.
-pub(crate) fn later_replicas(config: &Config, directory: &OpenDirectory) -> Vec<ServerId> {
-    let founders = directory.founders.clone();
-    let applies = config.replicas_file.is_some() && directory.is_unanimous;
+pub(crate) fn later_replicas(config: &Config, directory: &DataDir) -> Vec<ServerId> {
+    let founders = directory.founders();
+    let applies = config.replicas_file.is_some() && directory.is_unanimous();
     config.settings.peers.0.keys().copied().filter(|id| applies && !founders.contains(id)).collect()
 }
 
@@ -177,12 +176,12 @@ impl PreVoteGate {
     /// Returns what passes deliveries on to the server of this directory.
     pub(crate) fn guard(
         server: ReplicaHandle,
-        directory: &OpenDirectory,
+        directory: &DataDir,
         later: &[ServerId],
         timing: Timing,
     ) -> impl Fn(Delivery) + Send + Sync + use<> {
-        let mut others = directory.founders.clone();
-        others.retain(|other| directory.is_unanimous && *other != server.id());
+        let mut others = directory.founders();
+        others.retain(|other| directory.is_unanimous() && *other != server.id());
         let this = Arc::new(Mutex::new(Self::new(others, later, timing.election_timeout_max)));
         actix_rt::spawn(Self::end_with_recovery(Arc::downgrade(&this), server.clone()));
         move |delivery| match delivery {

@@ -70,7 +70,7 @@ impl AddressBook {
         let of = |id| Some((id, parse_address(&self.peers.address(id)?.0).ok()?));
         let known: Addresses = self.peers.known().into_iter().filter_map(of).collect();
         if known != *written {
-            if let Err(error) = self.environment.files.replace(&self.path, &encode(&known)) {
+            if let Err(error) = self.environment.files.locate(&self.path).replace(&encode(&known)) {
                 log::warn!("cannot write {}: {error}", self.path.display());
             }
             *written = known;

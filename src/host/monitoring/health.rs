@@ -10,10 +10,9 @@ use jangada_engine::{Observation, ReplicaHandle};
 use jangada_net::Peers;
 use jangada_net::internal::lock;
 use jangada_raft::{Configuration, ServerId, Status};
+use jangada_storage::DataDir;
 use jangada_storage::DiskUsage;
 use tokio::time::Instant;
-
-use crate::environment::OpenDirectory;
 
 /// The latest sample, shared between the server's thread and those that read it.
 #[derive(Clone, Default)]
@@ -43,7 +42,7 @@ impl HealthMonitor {
         self,
         handle: ReplicaHandle,
         peers: &Peers,
-        directory: &OpenDirectory,
+        directory: &DataDir,
         on_sample: impl Fn(),
     ) {
         let mut turns = tokio::time::interval(INTERVAL);
@@ -52,9 +51,9 @@ impl HealthMonitor {
         loop {
             turns.tick().await;
             let Some(seen) = handle.observe().await else { return };
-            let (sizes, full) = directory.log.usage();
+            let (sizes, full) = (directory.sizes(), directory.is_full());
             if let Some(full) = disk_full.update(full, Instant::now()) {
-                log_disk_full(full, &directory.path);
+                log_disk_full(full, directory.path());
             }
             if let Some(lacking) = no_leader.update(lacks_leader(&seen.raft), Instant::now()) {
                 log_no_leader(lacking, &seen.raft, peers);

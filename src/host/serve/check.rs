@@ -20,9 +20,9 @@ impl Config {
     pub fn check(&self, environment: &Environment, machine: &Hosted) -> Result<(), ServerError> {
         let (settings, files) = (&self.settings, &*environment.files);
         let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
-        let cluster = match files.identify(&settings.data, expected) {
+        let cluster = match files.locate(&settings.data).identify(expected) {
             Ok(identity) => {
-                files.expect_machine(&settings.data, machine.name())?;
+                files.locate(&settings.data).expect_machine(machine.name())?;
                 Some(identity.cluster)
             }
             Err(DataDirError::NotFound { .. }) if self.creates_directory() => {

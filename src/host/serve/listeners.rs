@@ -7,13 +7,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use jangada_net::{BoxFuture, PeersConfig, Role, Security, TokenCheck};
+use jangada_storage::DataDir;
 
 use super::addresses::{host, is_named, resolve, unusable_for_s3};
 use super::credentials::Credentials;
 use crate::admin::AdminService;
 use crate::config::{Config, ConfigError, HttpSettings, Settings};
+use crate::environment::Environment;
 use crate::environment::network::{Acceptor, Network};
-use crate::environment::{Environment, OpenDirectory};
 use crate::error::ServerError;
 use crate::hosted::Services;
 use crate::http::config::HttpConfig;
@@ -23,18 +24,18 @@ use crate::http::server::{self, HttpAddresses};
 pub(super) fn peers_config(
     network: &dyn Network,
     settings: &Settings,
-    directory: &OpenDirectory,
+    directory: &DataDir,
     credentials: &Credentials,
 ) -> PeersConfig {
     let Credentials { tls, tokens, .. } = credentials.clone();
     let security = tls.map_or(Security::Insecure, Security::Tls);
-    let (cluster, role) = (directory.identity.cluster, Role::Server(settings.id));
+    let (cluster, role) = (directory.identity().cluster, Role::Server(settings.id));
     let mut config = PeersConfig::new(cluster, role, security);
     config.transport = network.transport();
     config.listen = Some(settings.listen.clone());
     config.advertise.peers = settings.advertise.clone();
     config.peers = settings.peers.0.clone();
-    config.founders = directory.founders.clone();
+    config.founders = directory.founders();
     config.token_check = tokens.map(|tokens| -> Arc<TokenCheck> {
         Arc::new(move |presented: &str| tokens.admits(presented))
     });

@@ -18,8 +18,9 @@ use std::time::Duration;
 
 use addresses::to_listen_at;
 use credentials::Credentials;
-use jangada_engine::Replica;
+use jangada_engine::{Recorder, Replica};
 use jangada_net::{BoxFuture, Peers};
+use jangada_storage::DataDir;
 use listeners::{advertised_http, listen_error, listen_for_http, peers_config, start_http};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -32,7 +33,7 @@ use crate::admin::jobs::{self, Job, run_jobs};
 use crate::admin::why::initial_members;
 use crate::admin::{AdminService, Links};
 use crate::config::{Config, ConfigError, Settings};
-use crate::environment::{Environment, OpenDirectory};
+use crate::environment::Environment;
 use crate::error::{ServerError, unexpected_end};
 use crate::founding::{self, PreVoteGate, level};
 use crate::hosted::{Hosted, Services};
@@ -47,7 +48,7 @@ use crate::monitoring::metrics::StateCollector;
 /// A running server, with everything that belongs to it.
 pub(crate) struct Process {
     pub(crate) settings: Settings,
-    directory: OpenDirectory,
+    directory: DataDir,
     pub(crate) server: Replica,
     pub(crate) admin: Arc<AdminService>,
     http: HttpAddresses,
@@ -75,11 +76,13 @@ pub(crate) const SHUTDOWN_RESERVE: Duration = Duration::from_millis(2500);
 pub(crate) const DISK_RESERVE: Duration = Duration::from_millis(1000);
 
 impl Process {
-    /// Starts the server, its connections and the HTTP API.
+    /// Starts the server, its connections and the HTTP API. `observe` gets the events of the server
+    /// before any has happened.
     pub(crate) async fn start(
         environment: Environment,
         mut config: Config,
         machine: Hosted,
+        observe: impl FnOnce(&Recorder),
     ) -> Result<(Self, Receivers), ServerError> {
         let settings = config.settings.clone();
         let (files, network) = (&*environment.files, &*environment.network);
@@ -97,7 +100,7 @@ impl Process {
         }
         founding::create_if_missing(files, &config)?;
         let directory = open_directory(files, &settings, machine.name(), seed)?;
-        let cluster = directory.identity.cluster;
+        let cluster = directory.identity().cluster;
         let watched = WatchedFiles::of(&environment, &config);
         let credentials = Credentials::load(files, &config, cluster)?;
         let services = (machine.load_services)(&environment, &config, credentials.s3.clone())?;
@@ -112,10 +115,11 @@ impl Process {
             (machine.name(), founding::of_directory(&environment, &directory)?);
         let server =
             start_server(&environment, &settings, &directory, machine, seed, &mut registry)?;
+        observe(server.events());
         let levels = level::track(&server, &directory, own_machine.is_none());
         let failed = watch_failures(server.events(), &directory);
         let handle = server.handle();
-        directory.log.on_progress(Box::new(move || handle.wake()));
+        directory.on_progress(move || handle.wake());
         let initial = server.handle().observe().await;
 
         let (acceptor, http) = listen_for_http(network, &settings, HttpAddresses { api, s3 })?;
@@ -128,7 +132,7 @@ impl Process {
         let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
         let peers = Peers::start_with(Some(name), of_peers, levels, own_founding, inbound).await?;
         let relay = own_machine.map(|_| {
-            let book = AddressBook::open(environment.clone(), &directory.path, peers.clone());
+            let book = AddressBook::open(environment.clone(), directory.path(), peers.clone());
             actix_rt::spawn(book.clone().keep_saving());
             let relay = Relay { handle: server.handle(), peers: peers.clone(), book };
             actix_rt::spawn(relay.clone().serve(orders));
@@ -216,7 +220,7 @@ impl Process {
         let mut line = serde_json::json!({
             "event": "serving",
             "id": id.0,
-            "cluster": self.directory.identity.cluster.to_string(),
+            "cluster": self.directory.identity().cluster.to_string(),
             "peers": self.admin.links.peers.local_address().map(|address| address.to_string()),
             "http": self.http.api.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "pid": std::process::id(),
@@ -285,7 +289,7 @@ impl Process {
             relay.book.save().await;
         }
         drop(self.server);
-        self.directory.log.close()?;
+        self.directory.close()?;
         Ok(())
     }
 

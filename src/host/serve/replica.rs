@@ -8,13 +8,13 @@ use jangada_engine::internal::claim_disk;
 use jangada_engine::{EventKind, Recorder, Replica, ReplicaOptions};
 use jangada_invariants::blackbox::{self, BlackBox};
 use jangada_raft::{Limits, MachineName, Options};
-use jangada_storage::{DataDirError, ExpectedIdentity};
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
 use prometheus_client::registry::Registry;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use crate::config::{ConfigError, Settings};
-use crate::environment::{Environment, FileSystem, OpenDirectory};
+use crate::environment::{Environment, FileSystem};
 use crate::error::ServerError;
 use crate::hosted::Hosted;
 use crate::monitoring::logging;
@@ -25,18 +25,18 @@ pub(super) fn open_directory(
     settings: &Settings,
     machine: MachineName,
     seed: u64,
-) -> Result<OpenDirectory, ServerError> {
+) -> Result<DataDir, ServerError> {
     let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
     let (id, data) = (settings.id, settings.data.display().to_string());
     // This may take minutes, in which the server answers nobody.
     log::info!(server = id.0, data; "{id} reads its disk");
     // Opening may repair the log, so a directory that names another machine is refused before that.
-    files.expect_machine(&settings.data, machine)?;
-    let directory = files.open(&settings.data, expected)?;
-    claim_disk(&*directory.log.storage(), machine).map_err(DataDirError::from)?;
-    let cluster = directory.identity.cluster;
+    files.locate(&settings.data).expect_machine(machine)?;
+    let directory = files.locate(&settings.data).open(expected)?;
+    claim_disk(&*directory.storage(), machine).map_err(DataDirError::from)?;
+    let cluster = directory.identity().cluster;
     log::info!(server = id.0, cluster:% = cluster, data, seed; "{id} starts");
-    if let Some(tail) = directory.torn {
+    if let Some(tail) = directory.torn() {
         log::warn!(server = id.0; "{id} truncated {tail}");
     }
     warn_if_shared(files, &settings.data);
@@ -60,16 +60,16 @@ pub(crate) fn warn_if_shared(files: &dyn FileSystem, data: &Path) {
 pub(super) fn start_server(
     environment: &Environment,
     settings: &Settings,
-    directory: &OpenDirectory,
+    directory: &DataDir,
     machine: Hosted,
     seed: u64,
     registry: &mut Registry,
 ) -> Result<Replica, ServerError> {
-    let cluster = directory.identity.cluster;
+    let cluster = directory.identity().cluster;
     let has_files = machine.own_name().is_none();
     let black_box = start_recording(&*environment.files, settings, cluster, seed);
     let recording = black_box.as_ref().map(BlackBox::metrics);
-    let counts = Metrics::new(registry, directory.metrics.clone(), recording, has_files);
+    let counts = Metrics::new(registry, directory.metrics(), recording, has_files);
     let options = ReplicaOptions {
         id: settings.id,
         cluster,
@@ -82,7 +82,7 @@ pub(super) fn start_server(
         },
         snapshots: settings.snapshots,
         scrub_period: settings.scrub_period,
-        storage: directory.log.storage(),
+        storage: directory.storage(),
         machine: machine.into_factory(),
         metrics: Some(Rc::new(counts.clone())),
         black_box,
@@ -94,7 +94,7 @@ pub(super) fn start_server(
         let usual = Settings::new(settings.id, &settings.data, None)?.snapshots;
         server.pace_snapshots(settings.snapshots == usual);
     }
-    server.keep_machine_in(directory.path.join("machine"));
+    server.keep_machine_in(directory.path().join("machine"));
     logging::log_events(server.events());
     counts.count_events(server.events());
     Ok(server)
@@ -118,18 +118,18 @@ fn start_recording(
 /// Returns how many bytes the recording may take, if the disk has less than 1 GiB: a sixteenth of
 /// it. It would otherwise take most of the room for files, even on an idle server.
 fn largest_recording(files: &dyn FileSystem, data: &Path) -> Option<u64> {
-    let size = files.disk_size(data)?;
+    let (_, size) = files.locate(data).space()?;
     (1..1 << 30).contains(&size).then(|| (size / 16).max(blackbox::MIN_BYTES))
 }
 
 /// Watches the events of a server for those after which it must stop.
 pub(super) fn watch_failures(
     recorder: &Recorder,
-    directory: &OpenDirectory,
+    directory: &DataDir,
 ) -> oneshot::Receiver<ServerError> {
     let (fail, failed) = oneshot::channel();
     let mut fail = Some(fail);
-    let (data, identity) = (directory.path.clone(), directory.identity);
+    let (data, identity) = (directory.path().to_owned(), directory.identity());
     recorder.watch(move |event| {
         let failure = match &event.kind {
             EventKind::Failed { error, .. } => {

@@ -31,7 +31,7 @@ pub(super) async fn hears_from_cluster(
     let is_known = !settings.listen.ends_with(":0");
     if config.founders != [id]
         || !is_known
-        || existing(&*environment.files, &settings.data, id, settings.cluster)?.is_some()
+        || existing(&environment.files.locate(&settings.data), id, settings.cluster)?.is_some()
     {
         return Ok(false);
     }

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actix_service::{Service, ServiceFactory};
@@ -13,12 +13,11 @@ use jangada_client::internal::HttpConnection;
 use jangada_engine::{ClockKind, run};
 use jangada_files::{Attributes, FileStore, Timestamp};
 use jangada_invariants::blackbox::BlackBox;
-use jangada_net::internal::{NEWEST_LEVEL, lock};
+use jangada_net::internal::lock;
 use jangada_net::{BoxFuture, ByteStream, Listener, Transport};
-use jangada_raft::{MachineName, PersistentState, ServerId};
-use jangada_storage::{
-    DataDir, DataDirError, DiskMetrics, DiskUsage, ExpectedIdentity, Identity, MemoryDisk, Storage,
-};
+use jangada_raft::{MachineName, ServerId};
+use jangada_storage::internal::{DataPath, DiskJob, Simulator};
+use jangada_storage::{DataDir, ExpectedIdentity, Identity};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio_rustls::rustls::ClientConfig;
 use uuid::Uuid;
@@ -26,9 +25,7 @@ use uuid::Uuid;
 use super::Process;
 use crate::config::{Config, Settings};
 use crate::environment::network::{Acceptor, ClientSocket, Network, Workers};
-use crate::environment::{
-    Environment, FileStatus, FileSystem, OpenDirectory, OpenLog, Threads, Trigger,
-};
+use crate::environment::{Environment, FileStatus, FileSystem, Threads, Trigger};
 use crate::founding::bootstrap::bootstrap;
 use crate::hosted::Hosted;
 use crate::http::access::tokens::hash_token;
@@ -46,7 +43,7 @@ fn a_failed_server_releases_its_disk_before_the_process_ends() {
     let ended = run_in_system(async move {
         let machine = Hosted::new(MachineName::FILES, || Box::new(FileStore::default()));
         let (process, _receivers) =
-            Process::start(Environment::system(), settings.into(), machine).await?;
+            Process::start(Environment::system(), settings.into(), machine, |_| {}).await?;
         process.abandon().await;
         DataDir::open(&data, ExpectedIdentity::default())?;
         Ok(())
@@ -80,7 +77,8 @@ fn found_a_cluster(random: u64) -> Uuid {
     let machine = Hosted::new(MachineName::FILES, || Box::new(FileStore::default()));
 
     let test = async {
-        let (process, _receivers) = Process::start(environment, config, machine).await.unwrap();
+        let (process, _receivers) =
+            Process::start(environment, config, machine, |_| {}).await.unwrap();
         let request = "GET /v1/cluster HTTP/1.0\r\nAuthorization: Bearer secret\r\n\r\n";
         let status = fake.exchange(request).await;
         assert!(status.contains(&format!("\"peer\":\"{ADDRESS}\"")), "{status}");
@@ -102,11 +100,10 @@ fn found_a_cluster(random: u64) -> Uuid {
 /// The only address of the [`Fake`] network.
 const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
-/// An environment without sockets, disks and threads, in which every file contains one token.
+/// An environment without sockets and threads, in which every file contains one token, and a data
+/// directory is beside the place that the settings name.
 #[derive(Clone, Default)]
 struct Fake {
-    /// What the data directory was created with.
-    founder: Arc<OnceLock<(Identity, PersistentState)>>,
     workers: Arc<Mutex<Option<Workers>>>,
     calls: Arc<Mutex<Vec<String>>>,
 }
@@ -221,15 +218,7 @@ impl FileSystem for Fake {
         Ok(format!("tester read {}", hash_token("secret")))
     }
 
-    fn replace(&self, _: &Path, _: &str) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
     fn status(&self, _: &Path) -> Option<FileStatus> {
-        None
-    }
-
-    fn disk_size(&self, _: &Path) -> Option<u64> {
         None
     }
 
@@ -237,49 +226,8 @@ impl FileSystem for Fake {
         None
     }
 
-    fn identify(&self, data: &Path, _: ExpectedIdentity) -> Result<Identity, DataDirError> {
-        self.founder.get().map(|it| it.0).ok_or(DataDirError::NotFound { path: data.to_owned() })
-    }
-
-    fn is_unfinished(&self, _: &Path) -> bool {
-        false
-    }
-
-    fn expect_machine(&self, _: &Path, _: MachineName) -> Result<(), DataDirError> {
-        Ok(())
-    }
-
-    fn create_joining(&self, _: &Path, _: &Identity) -> Result<(), DataDirError> {
-        unreachable!("the server is a founder")
-    }
-
-    fn create_founder(
-        &self,
-        _: &Path,
-        identity: &Identity,
-        state: &PersistentState,
-        _: bool,
-    ) -> Result<(), DataDirError> {
-        self.founder.set((*identity, state.clone())).unwrap();
-        Ok(())
-    }
-
-    fn open(&self, data: &Path, _: ExpectedIdentity) -> Result<OpenDirectory, DataDirError> {
-        let (identity, state) = self.founder.get().unwrap();
-        Ok(OpenDirectory {
-            path: data.to_owned(),
-            identity: *identity,
-            founders: vec![identity.server],
-            is_unanimous: true,
-            charter: Some("new".to_owned()),
-            set_charter: Arc::new(|_| Ok(())),
-            level: 1,
-            set_level: Arc::new(|_| Ok(())),
-            founding_level: Some(NEWEST_LEVEL),
-            torn: None,
-            metrics: DiskMetrics::default(),
-            log: Box::new(MemoryDisk::new(state)),
-        })
+    fn locate(&self, path: &Path) -> DataPath {
+        DataPath::real(&path.with_extension("moved")).simulated(Arc::new(self.clone()), 1 << 20)
     }
 
     fn open_black_box(&self, _: &Path, _: Uuid, seed: u64, _: u64) -> io::Result<BlackBox> {
@@ -288,18 +236,14 @@ impl FileSystem for Fake {
     }
 }
 
-impl OpenLog for MemoryDisk {
-    fn storage(&self) -> Box<dyn Storage> {
-        Box::new(self.clone())
+impl Simulator for Fake {
+    fn salt(&self) -> u32 {
+        1
     }
 
-    fn on_progress(&self, _: Box<dyn Fn() + Send + Sync>) {}
-
-    fn usage(&self) -> (DiskUsage, bool) {
-        (DiskUsage::default(), false)
+    fn start(&self, job: DiskJob) {
+        job(Duration::ZERO);
     }
 
-    fn close(self: Box<Self>) -> Result<(), DataDirError> {
-        Ok(())
-    }
+    fn finish(&self) {}
 }

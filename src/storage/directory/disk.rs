@@ -3,20 +3,20 @@
 //! writes on the caller's thread, or [`ReadOnlyDisk`].
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use jangada_raft::Time;
 
-use super::Wake;
-use super::lock::Lock;
 use super::metrics::DiskMetrics;
 use super::reader::{HasReader, Reader};
-use super::vfs::OsVfs;
+use super::vfs::LogFolder;
 use super::writer::{LARGE_BATCH_BYTES, Writer};
+use super::{DataPath, DirectoryLock, Simulator, Wake};
 use crate::disk::{Change, Disk, DiskError, Outcome, bytes_written};
 
 /// A disk that hands each batch to a thread of its own. Both channels hold one batch, because there
@@ -26,77 +26,103 @@ use crate::disk::{Change, Disk, DiskError, Outcome, bytes_written};
 /// owner has released it.
 pub(crate) struct FileDisk {
     reader: Reader,
-    orders: Option<SyncSender<Vec<Change>>>,
+    /// This is `None` only while the disk is being dropped.
+    runner: Option<Runner>,
     outcomes: Receiver<Outcome>,
-    thread: Option<JoinHandle<()>>,
+    sizes: Arc<Sizes>,
+    folder: DataPath,
+}
+
+/// What runs the [`Worker`] of a disk.
+enum Runner {
+    Thread(SyncSender<Vec<Change>>, JoinHandle<()>),
+    Simulator(Arc<dyn Simulator>, Arc<Mutex<Worker>>),
+}
+
+/// The side of a [`FileDisk`] that blocks.
+struct Worker {
+    writer: Writer<LogFolder>,
+    done: SyncSender<Outcome>,
+    sizes: Arc<Sizes>,
+    metrics: DiskMetrics,
+    wake: Arc<OnceLock<Wake>>,
+    /// The directory remains locked for as long as something can write to it.
+    _lock: DirectoryLock,
+}
+
+#[derive(Default)]
+struct Sizes {
     /// How many bytes are left of the reserve.
-    reserve: Arc<AtomicU64>,
+    reserve: AtomicU64,
     /// The size of the files that are ready to become segments.
-    spare: Arc<AtomicU64>,
-    path: PathBuf,
+    spare: AtomicU64,
+}
+
+impl Worker {
+    /// Applies a batch, and reports its outcome. A simulator says how long that takes.
+    fn apply(&mut self, changes: Vec<Change>, simulated: Option<Duration>) {
+        let bytes = bytes_written(&changes);
+        let outcome = self.metrics.time(bytes, simulated, || self.writer.apply(changes));
+        let is_small = matches!(outcome, Outcome::Done) && bytes <= LARGE_BATCH_BYTES;
+        self.publish_sizes();
+        if self.done.send(outcome).is_err() {
+            return;
+        }
+        if let Some(wake) = self.wake.get() {
+            wake();
+        }
+        if is_small {
+            self.writer.preallocate();
+            self.publish_sizes();
+        }
+    }
+
+    fn publish_sizes(&self) {
+        self.sizes.reserve.store(self.writer.reserve(), Ordering::Relaxed);
+        self.sizes.spare.store(self.writer.spare_bytes(), Ordering::Relaxed);
+    }
+
+    fn spawn(mut self) -> io::Result<Runner> {
+        let (orders, batches) = sync_channel(1);
+        let work = move || batches.into_iter().for_each(|changes| self.apply(changes, None));
+        let thread = thread::Builder::new().name("jangada-disk".to_owned()).spawn(work)?;
+        Ok(Runner::Thread(orders, thread))
+    }
 }
 
 impl FileDisk {
     /// Opens a directory. The thread calls `wake`, if it is set, whenever a batch has ended.
     pub(super) fn open(
-        path: &Path,
-        segment_bytes: u64,
-        lock: Lock,
+        folder: &DataPath,
+        lock: DirectoryLock,
         metrics: DiskMetrics,
         wake: Arc<OnceLock<Wake>>,
     ) -> Result<Self, DiskError> {
-        let reader = Reader::new(path);
+        let reader = Reader::new(folder);
         reader.clean_up()?;
-        let mut writer = Writer::open(path, segment_bytes)?;
-        let (orders, batches) = sync_channel::<Vec<Change>>(1);
+        let (writer, sizes) = (Writer::open(folder)?, Arc::new(Sizes::default()));
         let (done, outcomes) = sync_channel(1);
-        let reserve = Arc::new(AtomicU64::new(writer.reserve()));
-        let spare = Arc::new(AtomicU64::new(writer.spare_bytes()));
-        let sizes = (reserve.clone(), spare.clone());
-        let publish = move |writer: &Writer<OsVfs>| {
-            sizes.0.store(writer.reserve(), Ordering::Relaxed);
-            sizes.1.store(writer.spare_bytes(), Ordering::Relaxed);
+        let worker = Worker { writer, done, sizes: sizes.clone(), metrics, wake, _lock: lock };
+        worker.publish_sizes();
+        let failed = |error| DiskError::io("start a thread for", &folder.path, &error);
+        let runner = match folder.simulator.clone() {
+            None => worker.spawn().map_err(failed)?,
+            Some(simulator) => Runner::Simulator(simulator, Arc::new(Mutex::new(worker))),
         };
-        let work = move || {
-            // The directory remains locked until this thread has ended.
-            let _lock = lock;
-            for changes in batches {
-                let bytes = bytes_written(&changes);
-                let outcome = metrics.time(bytes, || writer.apply(changes));
-                let is_small = matches!(outcome, Outcome::Done) && bytes <= LARGE_BATCH_BYTES;
-                publish(&writer);
-                if done.send(outcome).is_err() {
-                    return;
-                }
-                if let Some(wake) = wake.get() {
-                    wake();
-                }
-                if is_small {
-                    writer.preallocate();
-                    publish(&writer);
-                }
-            }
-        };
-        let thread = thread::Builder::new().name("jangada-disk".to_owned()).spawn(work);
-        let thread = thread.map_err(|error| DiskError::io("start a thread for", path, &error))?;
-        Ok(Self {
-            reader,
-            orders: Some(orders),
-            outcomes,
-            thread: Some(thread),
-            reserve,
-            spare,
-            path: path.to_owned(),
-        })
+        Ok(Self { reader, runner: Some(runner), outcomes, sizes, folder: folder.clone() })
     }
 }
 
 impl Drop for FileDisk {
     fn drop(&mut self) {
-        self.orders = None;
-        if let Some(thread) = self.thread.take() {
-            // If the thread has panicked, the panic was reported already.
-            let _ = thread.join();
+        match self.runner.take() {
+            Some(Runner::Thread(orders, thread)) => {
+                drop(orders);
+                // If the thread has panicked, the panic was reported already.
+                let _ = thread.join();
+            }
+            Some(Runner::Simulator(simulator, _)) => simulator.finish(),
+            None => {}
         }
     }
 }
@@ -109,21 +135,26 @@ impl HasReader for FileDisk {
 
 impl Disk for FileDisk {
     fn reserve(&self) -> Option<u64> {
-        Some(self.reserve.load(Ordering::Relaxed))
+        Some(self.sizes.reserve.load(Ordering::Relaxed))
     }
 
     fn space(&self) -> Option<(u64, u64)> {
-        // Some file systems report no size at all.
-        let disk = rustix::fs::statvfs(&self.path).ok().filter(|disk| disk.f_blocks > 0)?;
-        let [free, size] =
-            [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
-        Some((free.saturating_add(self.spare.load(Ordering::Relaxed)), size))
+        let (free, size) = self.folder.space()?;
+        Some((free.saturating_add(self.sizes.spare.load(Ordering::Relaxed)), size))
     }
 
     fn submit(&mut self, changes: Vec<Change>, _: Time) {
-        if let Some(orders) = &self.orders {
+        match &self.runner {
             // If the thread has ended, `poll` returns an error.
-            let _ = orders.send(changes);
+            Some(Runner::Thread(orders, _)) => _ = orders.send(changes),
+            Some(Runner::Simulator(simulator, worker)) => {
+                let worker = worker.clone();
+                simulator.start(Box::new(move |took| {
+                    let mut worker = worker.lock().expect("invariant: no batch follows a panic");
+                    worker.apply(changes, Some(took));
+                }));
+            }
+            None => {}
         }
     }
 
@@ -136,6 +167,9 @@ impl Disk for FileDisk {
     }
 
     fn wait(&mut self) -> Outcome {
+        if let Some(Runner::Simulator(simulator, _)) = &self.runner {
+            simulator.finish();
+        }
         self.outcomes.recv().unwrap_or(Outcome::Failed(DiskError::ThreadEnded))
     }
 }
@@ -165,14 +199,14 @@ impl Disk for ReadOnlyDisk {
 /// A disk that applies batches in the calling thread, for creating and checking logs.
 pub(super) struct InlineDisk {
     reader: Reader,
-    writer: Writer<OsVfs>,
+    writer: Writer<LogFolder>,
     outcome: Option<Outcome>,
 }
 
 impl InlineDisk {
-    pub(super) fn open(path: &Path, segment_bytes: u64) -> Result<Self, DiskError> {
-        let writer = Writer::open(path, segment_bytes)?;
-        Ok(Self { reader: Reader::new(path), writer, outcome: None })
+    pub(super) fn open(folder: &DataPath) -> Result<Self, DiskError> {
+        let writer = Writer::open(folder)?;
+        Ok(Self { reader: Reader::new(folder), writer, outcome: None })
     }
 }
 

@@ -1,15 +1,13 @@
 //! A [`DataDirError`] says why a data directory cannot be created or opened. The messages are
 //! written for the operator who has to act on them.
 
-use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use jangada_raft::MachineName;
 use rustix::process::geteuid;
 
-use super::Identity;
+use super::{DataPath, Identity};
 use crate::{DiskError, MachineMismatch, StorageError};
 
 /// Why a data directory cannot be created or opened.
@@ -158,7 +156,7 @@ impl DataDirError {
 
     /// Creates an error about a file in an existing data directory.
     pub(super) fn within(
-        data: &Path,
+        data: &DataPath,
         action: &'static str,
         path: &Path,
         error: &io::Error,
@@ -166,26 +164,27 @@ impl DataDirError {
         Self::io_with_hint(data, action, path.to_owned(), error.to_string())
     }
 
-    fn io_with_hint(data: &Path, action: &'static str, path: PathBuf, mut error: String) -> Self {
-        let owners = (owner(data), owner(&path));
-        error.extend(ownership_hint(data, owners, geteuid().as_raw()));
+    fn io_with_hint(
+        data: &DataPath,
+        action: &'static str,
+        path: PathBuf,
+        mut error: String,
+    ) -> Self {
+        let owner = |path: &Path| data.volume.metadata(path).ok()?.owner;
+        let owners = (owner(&data.path), owner(&path));
+        error.extend(ownership_hint(&data.path, owners, geteuid().as_raw()));
         Self::Io { action, path, error }
     }
 
-    pub(super) fn storage(folder: &Path, identity: Identity, error: StorageError) -> Self {
+    pub(super) fn storage(folder: &DataPath, identity: Identity, error: StorageError) -> Self {
         match error {
             // This error names a path already.
             StorageError::Disk(DiskError::Io { action, path, error }) => {
-                let data = folder.parent().unwrap_or(folder);
-                Self::io_with_hint(data, action, path.into(), error)
+                Self::io_with_hint(&folder.parent(), action, path.into(), error)
             }
-            error => Self::Storage { path: folder.to_owned(), identity, error: Box::new(error) },
+            error => Self::Storage { path: folder.path.clone(), identity, error: Box::new(error) },
         }
     }
-}
-
-fn owner(path: &Path) -> Option<u32> {
-    fs::metadata(path).ok().map(|there| there.uid())
 }
 
 /// Explains why this user has no access to a file in a data directory, and what to do, if the

@@ -20,16 +20,13 @@
 //! if it has the nil uuid (a founder of an older release), or if a directory with entries has no
 //! list. Older releases keep the line, and ignore it.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io;
 use std::num::ParseIntError;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
 
 use jangada_raft::{MachineName, ServerId};
 
 use super::error::DataDirError;
-use super::{ExpectedIdentity, Identity};
+use super::{DataPath, ExpectedIdentity, Identity};
 
 /// The name of the file.
 pub(super) const IDENTITY_FILE: &str = "identity";
@@ -85,7 +82,7 @@ fn text(identity: &Identity, founders: &Founders, levels: Levels) -> String {
 
 /// Durably writes the file, and replaces an existing one.
 pub(super) fn write(
-    directory: &Path,
+    directory: &DataPath,
     identity: &Identity,
     founders: &Founders,
     levels: Levels,
@@ -95,17 +92,17 @@ pub(super) fn write(
 }
 
 /// Durably changes the format, and nothing else.
-pub(super) fn set_format(directory: &Path, format: u32) -> Result<(), DataDirError> {
+pub(super) fn set_format(directory: &DataPath, format: u32) -> Result<(), DataDirError> {
     replace(directory, format, machine(directory)?, &load(directory)?)
 }
 
 /// Durably changes the state machine, and nothing else.
-pub(super) fn set_machine(directory: &Path, machine: MachineName) -> Result<(), DataDirError> {
+pub(super) fn set_machine(directory: &DataPath, machine: MachineName) -> Result<(), DataDirError> {
     replace(directory, levels(directory)?.format, Some(machine), &load(directory)?)
 }
 
 /// Durably changes the charter, and nothing else.
-pub(super) fn set_charter(directory: &Path, charter: &str) -> Result<(), DataDirError> {
+pub(super) fn set_charter(directory: &DataPath, charter: &str) -> Result<(), DataDirError> {
     let text = load(directory)?;
     let others = text.lines().filter(|line| !line.starts_with("charter "));
     let text = others.collect::<Vec<_>>().join("\n") + "\ncharter " + charter;
@@ -114,7 +111,7 @@ pub(super) fn set_charter(directory: &Path, charter: &str) -> Result<(), DataDir
 
 /// Writes this format and this machine, with the other lines of `text`.
 fn replace(
-    directory: &Path,
+    directory: &DataPath,
     format: u32,
     machine: Option<MachineName>,
     text: &str,
@@ -126,24 +123,15 @@ fn replace(
     let lines: Vec<_> =
         [format!("format {format}")].into_iter().chain(others).chain(machine).collect();
     let text = lines.join("\n") + "\n";
-    let path = directory.join(IDENTITY_FILE);
-    let new = directory.join(NEW_IDENTITY_FILE);
-    let written = (|| {
-        let mut options = OpenOptions::new();
-        let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&new, &path)?;
-        File::open(directory)?.sync_all()
-    })();
-    written.map_err(|error| DataDirError::io("write", &path, &error))
+    let file = directory.join(IDENTITY_FILE);
+    file.replace(&text).map_err(|error| DataDirError::io("write", &file.path, &error))
 }
 
-fn load(directory: &Path) -> Result<String, DataDirError> {
-    let path = directory.join(IDENTITY_FILE);
-    fs::read_to_string(&path).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => DataDirError::NotFound { path: directory.to_owned() },
-        _ => DataDirError::within(directory, "read", &path, &error),
+fn load(directory: &DataPath) -> Result<String, DataDirError> {
+    let file = directory.join(IDENTITY_FILE);
+    file.read_to_string().map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => DataDirError::NotFound { path: directory.path.clone() },
+        _ => DataDirError::within(directory, "read", &file.path, &error),
     })
 }
 
@@ -153,7 +141,7 @@ fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Reads the founders of the cluster; none if the server joined it.
-pub(super) fn founders(directory: &Path) -> Result<Founders, DataDirError> {
+pub(super) fn founders(directory: &DataPath) -> Result<Founders, DataDirError> {
     let text = load(directory)?;
     let charter = value(&text, "charter").map(str::to_owned);
     let Some(founders) = value(&text, "founders") else {
@@ -161,20 +149,21 @@ pub(super) fn founders(directory: &Path) -> Result<Founders, DataDirError> {
     };
     let servers: Result<_, ParseIntError> =
         founders.split(',').map(|id| id.parse().map(ServerId)).collect();
-    let path = directory.join(IDENTITY_FILE);
+    let path = directory.path.join(IDENTITY_FILE);
     let servers = servers.map_err(|_| DataDirError::Unreadable { path, what: "founders" })?;
     Ok(Founders { servers, unanimous: value(&text, "founding") == Some("unanimous"), charter })
 }
 
-pub(super) fn levels(directory: &Path) -> Result<Levels, DataDirError> {
+pub(super) fn levels(directory: &DataPath) -> Result<Levels, DataDirError> {
     let text = load(directory)?;
-    let unreadable = |what| DataDirError::Unreadable { path: directory.join(IDENTITY_FILE), what };
+    let unreadable =
+        |what| DataDirError::Unreadable { path: directory.path.join(IDENTITY_FILE), what };
     let number = |name| value(&text, name).map(|it| it.parse().map_err(|_| unreadable(name)));
     let found: u32 = number("format").ok_or_else(|| unreadable("format"))??;
     let format = found.checked_sub(NAMED).unwrap_or(found);
     if !(1..=NEWEST_FORMAT).contains(&format) {
         let reads = NEWEST_FORMAT + (found - format);
-        return Err(DataDirError::Format { path: directory.to_owned(), found, reads });
+        return Err(DataDirError::Format { path: directory.path.clone(), found, reads });
     }
     if format != found && value(&text, "machine").is_none() {
         return Err(unreadable("machine"));
@@ -183,16 +172,19 @@ pub(super) fn levels(directory: &Path) -> Result<Levels, DataDirError> {
 }
 
 /// Reads the name of the state machine, if there is one.
-pub(super) fn machine(directory: &Path) -> Result<Option<MachineName>, DataDirError> {
+pub(super) fn machine(directory: &DataPath) -> Result<Option<MachineName>, DataDirError> {
     levels(directory)?;
     let name = value(&load(directory)?, "machine").map(str::parse).transpose();
-    let path = directory.join(IDENTITY_FILE);
+    let path = directory.path.join(IDENTITY_FILE);
     name.map_err(|_| DataDirError::Unreadable { path, what: "machine" })
 }
 
 /// Reads the identity, and compares it with the expected one.
-pub(super) fn read(directory: &Path, expected: ExpectedIdentity) -> Result<Identity, DataDirError> {
-    let (path, text) = (directory.join(IDENTITY_FILE), load(directory)?);
+pub(super) fn read(
+    directory: &DataPath,
+    expected: ExpectedIdentity,
+) -> Result<Identity, DataDirError> {
+    let (path, text) = (directory.path.join(IDENTITY_FILE), load(directory)?);
     let value = |name| value(&text, name);
     let unreadable = |what| DataDirError::Unreadable { path: path.clone(), what };
     // Check the format first, because the other lines may differ in another format.
@@ -207,7 +199,7 @@ pub(super) fn read(directory: &Path, expected: ExpectedIdentity) -> Result<Ident
     match found == expected {
         true => Ok(found),
         false => {
-            Err(DataDirError::IdentityMismatch { path: directory.to_owned(), found, expected })
+            Err(DataDirError::IdentityMismatch { path: directory.path.clone(), found, expected })
         }
     }
 }

@@ -8,9 +8,8 @@ use std::rc::Rc;
 use jangada_raft::ChunkId;
 
 use super::disk::ReadOnlyDisk;
-use super::lock::Lock;
 use super::reader::Reader;
-use super::{DataDirError, ExpectedIdentity, FILE_OPTIONS, Identity, LOG, identity_file};
+use super::{DataDirError, DataPath, ExpectedIdentity, Identity, LOG};
 use crate::segments::{LogDumpLine, LogSummary, SegmentLog, summarize};
 use crate::{Storage, StorageError};
 
@@ -34,36 +33,43 @@ pub struct Inspection {
 ///
 /// # Errors
 /// If there is no data directory, or it has another format.
-pub fn inspect(
-    path: &Path,
-    mut on_line: impl FnMut(&LogDumpLine),
-) -> Result<Inspection, DataDirError> {
-    let identity = identity_file::read(path, ExpectedIdentity::default())?;
-    let in_use = Lock::holder(path);
-    let folder = path.join(LOG);
-    if !folder.is_dir() {
-        let (summary, damage) = (LogSummary::default(), Some(StorageError::NotFormatted));
-        return Ok(Inspection { identity, summary, damage, in_use });
-    }
-    let disk = Reader::read_only(&folder);
-    let mut found = summarize(&disk, &identity, &FILE_OPTIONS, &mut on_line);
-    if in_use.is_some() {
-        found = confirm_damage(found, || summarize(&disk, &identity, &FILE_OPTIONS, |_| {}));
-    }
-    let (summary, damage) = found;
-    Ok(Inspection { identity, summary, damage, in_use })
+pub fn inspect(path: &Path, on_line: impl FnMut(&LogDumpLine)) -> Result<Inspection, DataDirError> {
+    DataPath::real(path).inspect(on_line)
 }
 
-impl Inspection {
-    /// Opens the directory that was inspected, only to read it. Returns its storage, and all chunks
+impl DataPath {
+    /// Does the work of [`inspect`].
+    pub fn inspect(
+        &self,
+        mut on_line: impl FnMut(&LogDumpLine),
+    ) -> Result<Inspection, DataDirError> {
+        let identity = self.identify(ExpectedIdentity::default())?;
+        let in_use = self.volume.holder(&self.path);
+        let folder = self.join(LOG);
+        if !folder.is_dir() {
+            let (summary, damage) = (LogSummary::default(), Some(StorageError::NotFormatted));
+            return Ok(Inspection { identity, summary, damage, in_use });
+        }
+        let disk = Reader::read_only(&folder);
+        let mut found = summarize(&disk, &identity, &self.options, &mut on_line);
+        if in_use.is_some() {
+            found = confirm_damage(found, || summarize(&disk, &identity, &self.options, |_| {}));
+        }
+        let (summary, damage) = found;
+        Ok(Inspection { identity, summary, damage, in_use })
+    }
+
+    /// Opens the directory of this server, only to read it. Returns its storage, and all chunks
     /// of its snapshot that are missing or damaged.
     ///
     /// # Errors
     /// If the log itself is so damaged that it cannot be salvaged.
-    #[doc(hidden)]
-    pub fn lost_chunks(&self, path: &Path) -> Result<(impl Storage, Vec<ChunkId>), StorageError> {
-        let disk = ReadOnlyDisk(Reader::read_only(&path.join(LOG)));
-        let log = SegmentLog::open_to_salvage(disk, self.identity, FILE_OPTIONS)?;
+    pub fn lost_chunks(
+        &self,
+        identity: Identity,
+    ) -> Result<(impl Storage, Vec<ChunkId>), StorageError> {
+        let disk = ReadOnlyDisk(Reader::read_only(&self.join(LOG)));
+        let log = SegmentLog::open_to_salvage(disk, identity, self.options)?;
         let lost = log.unreadable_chunks();
         Ok((Rc::new(RefCell::new(log)), lost))
     }

@@ -2,29 +2,29 @@
 //! reads, checks and changes that name.
 
 use std::cell::Cell;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use jangada_raft::MachineName;
 
-use super::{DataDir, DataDirError, ExpectedIdentity, identity_file, lock_existing};
+use super::{DataDir, DataDirError, DataPath, ExpectedIdentity, identity_file, lock_existing};
 use crate::MachineMismatch;
 use crate::label::Label;
 
 /// The line `machine` of the identity of an open directory.
 pub(super) struct DirectoryLabel {
-    path: PathBuf,
+    data: DataPath,
     machine: Cell<Option<MachineName>>,
 }
 
 impl DirectoryLabel {
-    pub(super) fn read(path: &Path) -> Result<Self, DataDirError> {
-        Ok(Self { path: path.to_owned(), machine: identity_file::machine(path)?.into() })
+    pub(super) fn read(data: &DataPath) -> Result<Self, DataDirError> {
+        Ok(Self { data: data.clone(), machine: data.machine()?.into() })
     }
 }
 
 impl Label for DirectoryLabel {
     fn path(&self) -> &Path {
-        &self.path
+        &self.data.path
     }
 
     fn machine(&self) -> Option<MachineName> {
@@ -36,9 +36,22 @@ impl Label for DirectoryLabel {
     }
 
     fn record(&self, machine: MachineName) -> Result<(), String> {
-        identity_file::set_machine(&self.path, machine).map_err(|error| error.to_string())?;
+        identity_file::set_machine(&self.data, machine).map_err(|error| error.to_string())?;
         self.assume(machine);
         Ok(())
+    }
+}
+
+impl DataPath {
+    /// Does the work of [`DataDir::machine_of`].
+    pub fn machine(&self) -> Result<Option<MachineName>, DataDirError> {
+        identity_file::machine(self)
+    }
+
+    /// Fails if the data directory has the name of another machine. Nothing is written.
+    pub fn expect_machine(&self, runs: MachineName) -> Result<(), DataDirError> {
+        let compare = |found| MachineMismatch::compare(&self.path, found, runs);
+        Ok(self.machine()?.map_or(Ok(()), compare)?)
     }
 }
 
@@ -50,14 +63,7 @@ impl DataDir {
     /// # Errors
     /// If there is no data directory, or if it has another format.
     pub fn machine_of(path: &Path) -> Result<Option<MachineName>, DataDirError> {
-        identity_file::machine(path)
-    }
-
-    /// Fails if a data directory has the name of another machine. Nothing is written.
-    #[doc(hidden)]
-    pub fn expect_machine(path: &Path, runs: MachineName) -> Result<(), DataDirError> {
-        let compare = |found| MachineMismatch::compare(path, found, runs);
-        Ok(Self::machine_of(path)?.map_or(Ok(()), compare)?)
+        DataPath::real(path).machine()
     }
 
     /// States which machine a data directory belongs to, as `jangada adopt` does. This is for one
@@ -72,12 +78,13 @@ impl DataDir {
         machine: MachineName,
         replaced: Option<MachineName>,
     ) -> Result<(), DataDirError> {
-        let (_lock, _) = lock_existing(path, ExpectedIdentity::default())?;
-        if let Some(found) = Self::machine_of(path)?
+        let data = DataPath::real(path);
+        let (_lock, _) = lock_existing(&data, ExpectedIdentity::default())?;
+        if let Some(found) = data.machine()?
             && ![Some(machine), replaced, Some(MachineName::UNNAMED)].contains(&Some(found))
         {
             return Err(DataDirError::HasMachine { path: path.to_owned(), found });
         }
-        identity_file::set_machine(path, machine)
+        identity_file::set_machine(&data, machine)
     }
 }

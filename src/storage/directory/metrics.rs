@@ -1,6 +1,8 @@
 //! [`DiskMetrics`] measures how long the disk takes for each batch of writes, and how many bytes it
 //! writes. A server exports both as Prometheus metrics.
 
+use std::time::Duration;
+
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
@@ -22,16 +24,21 @@ impl Default for DiskMetrics {
 }
 
 impl DiskMetrics {
-    /// Runs `work`, and records how long it takes.
+    /// Runs `work`, and records how long it takes, or else the `simulated` time.
     #[expect(
         clippy::disallowed_types,
         clippy::disallowed_methods,
         reason = "says how long something took, and decides nothing"
     )]
-    pub(super) fn time<T>(&self, bytes: usize, work: impl FnOnce() -> T) -> T {
+    pub(super) fn time<T>(
+        &self,
+        bytes: usize,
+        simulated: Option<Duration>,
+        work: impl FnOnce() -> T,
+    ) -> T {
         let began = std::time::Instant::now();
         let result = work();
-        self.sync_seconds.observe(began.elapsed().as_secs_f64());
+        self.sync_seconds.observe(simulated.unwrap_or_else(|| began.elapsed()).as_secs_f64());
         self.written_bytes.inc_by(bytes as u64);
         result
     }

@@ -1,5 +1,6 @@
 //! A [`DataDir`] is the directory in which a server process keeps its data: the segment log on real
-//! files, and the identity of the server. This module creates, opens and salvages such directories.
+//! files, and the identity of the server. This module creates, opens and salvages such directories,
+//! and makes its system calls through a [`Volume`], which a simulation can replace.
 //! In the table, a *node* is a server that runs a program's own state machine.
 //!
 //! | in the directory | what |
@@ -21,52 +22,49 @@
 //! that mounts the directory may own it and set other modes. `segments/record.rs` and
 //! `segments/payload.rs` show every byte.
 
+mod creation;
 mod disk;
 mod error;
 mod identity_file;
 mod inspect;
-mod lock;
 mod machine;
 mod metrics;
 mod node_files;
+mod path;
 mod reader;
+mod salvage;
 #[cfg(test)]
 mod tests;
 mod vfs;
+mod volume;
 mod writer;
 
 use std::cell::RefCell;
-use std::fs::{self, DirBuilder, File};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
-use jangada_raft::{ChunkId, MachineName, PersistentState, ServerId, Time};
+use jangada_raft::{ChunkId, PersistentState, ServerId, Time};
 use uuid::Uuid;
 
-use super::salvage::{Salvage, SalvageError, copy_to_new_cluster, flush_log, salvaged_state};
+use super::salvage::Salvage;
 use super::segments::{Identity, Options, SegmentLog};
 use super::{DiskUsage, Reserve, Storage, StorageError, TornTail};
-use disk::{FileDisk, InlineDisk, ReadOnlyDisk};
+use disk::FileDisk;
 use identity_file::{Founders, Levels};
-use lock::{LOCK, Lock};
 use machine::DirectoryLabel;
-use reader::Reader;
-use writer::RESERVE;
 
 pub use error::DataDirError;
 pub use identity_file::NEWEST_FORMAT;
 pub use inspect::{Inspection, inspect};
 pub use metrics::DiskMetrics;
+pub use path::{DataPath, DiskJob, Simulator};
+pub use volume::{Access, DirectoryLock, Metadata, Volume, VolumeFile};
 
 /// The directory of the log.
 const LOG: &str = "log";
 /// The name of the log's directory while it is being created.
 const NEW_LOG: &str = "log.new";
-/// The prefix of logs that were moved aside.
-const DAMAGED: &str = "damaged-";
 
 /// The limits of a log on files: segments and packs of 16 MiB, and 2 MiB of its entries in memory.
 pub(crate) const FILE_OPTIONS: Options = Options {
@@ -84,7 +82,7 @@ pub(crate) const FILE_OPTIONS: Options = Options {
 /// Dropping it, and every storage of it, has the effect of a crash: what was not durable may be
 /// lost. [`close`](Self::close) shuts it down in an orderly way.
 pub struct DataDir {
-    path: PathBuf,
+    data: DataPath,
     identity: Identity,
     founders: Founders,
     levels: Levels,
@@ -123,43 +121,7 @@ impl DataDir {
         identity: &Identity,
         founding: &PersistentState,
     ) -> Result<(), DataDirError> {
-        Self::create_with(path, identity, founding, FILE_OPTIONS)
-    }
-
-    /// Creates the data directory of a founding member, like [`create`](Self::create), for a
-    /// cluster that begins at feature level `level`. With `unanimous`, the founding takes all
-    /// founders, and not only a majority.
-    #[doc(hidden)]
-    pub fn create_founder(
-        path: &Path,
-        identity: &Identity,
-        founding: &PersistentState,
-        level: u32,
-        unanimous: bool,
-    ) -> Result<(), DataDirError> {
-        let servers = founding.snapshot.configuration.voters();
-        let founders = Founders { servers, unanimous, charter: Some("new".to_owned()) };
-        let levels = Levels { founding: Some(level), ..Levels::FIRST };
-        create_directory(path, identity, &founders, levels, None, || {
-            create_log(path, identity, founding, FILE_OPTIONS)
-        })
-    }
-
-    fn create_with(
-        path: &Path,
-        identity: &Identity,
-        founding: &PersistentState,
-        options: Options,
-    ) -> Result<(), DataDirError> {
-        let servers = founding.snapshot.configuration.voters();
-        create_directory(
-            path,
-            identity,
-            &Founders { servers, ..Founders::default() },
-            Levels::FIRST,
-            None,
-            || create_log(path, identity, founding, options),
-        )
+        DataPath::real(path).create(identity, founding)
     }
 
     /// Creates a data directory with everything that is in the one at `old`: for the same server,
@@ -183,47 +145,7 @@ impl DataDir {
         cluster: Uuid,
         mend: impl FnOnce(&mut dyn Storage, &[ChunkId]) -> Result<(), StorageError>,
     ) -> Result<Salvage, DataDirError> {
-        let (_lock, old_identity) = lock_existing(old, ExpectedIdentity::default())?;
-        let storage = open_to_salvage(old, old_identity)?;
-        let lacks = |what: &str| {
-            let error = format!("the new cluster needs a {what} of its own");
-            Err(DataDirError::SalvageFailed { path: old.to_owned(), error })
-        };
-        // Without this check, the error would blame another process for the lock that this one
-        // holds.
-        if let (Ok(one), Ok(other)) = (fs::canonicalize(old), fs::canonicalize(path))
-            && one == other
-        {
-            return lacks("directory");
-        }
-        // With the same uuid, a majority of the old members could come back, lead this server, and
-        // delete what the new cluster has written.
-        if cluster == old_identity.cluster {
-            return lacks("uuid");
-        }
-        let identity = Identity { cluster, ..old_identity };
-        // The new cluster begins in the next term. A later one shows that a server has run.
-        let charter = format!("salvaged {}", storage.load().persistent.current_term.0 + 1);
-        let (servers, charter) = (vec![old_identity.server], Some(charter));
-        let founders = Founders { servers, unanimous: false, charter };
-        let levels = Levels { founding: None, ..identity_file::levels(old)? };
-        create_directory(path, &identity, &founders, levels, Self::machine_of(old)?, || {
-            create_log(path, &identity, &salvaged_state(&storage), FILE_OPTIONS)?;
-            let folder = path.join(NEW_LOG);
-            let copied = copy_log(&folder, &storage, &old_identity, cluster, mend);
-            let failed = |error: SalvageError| DataDirError::SalvageFailed {
-                path: old.to_owned(),
-                error: error.to_string(),
-            };
-            let copied = copied
-                .map_err(failed)
-                .and_then(|it| node_files::copy(old, path, it.last.index).map(|()| it));
-            copied.inspect_err(|_| {
-                // An incomplete copy takes up space.
-                node_files::remove(path);
-                let _ = fs::remove_dir_all(&folder);
-            })
-        })
+        DataPath::real(old).salvage(&DataPath::real(path), cluster, mend)
     }
 
     /// Opens a data directory and reads its log.
@@ -232,35 +154,7 @@ impl DataDir {
     /// If there is no data directory, if another process uses it, if it belongs to another server
     /// or has another format, or if the server must not start from it.
     pub fn open(path: &Path, expected: ExpectedIdentity) -> Result<Self, DataDirError> {
-        Self::open_with(path, expected, FILE_OPTIONS)
-    }
-
-    fn open_with(
-        path: &Path,
-        expected: ExpectedIdentity,
-        options: Options,
-    ) -> Result<Self, DataDirError> {
-        let (lock, identity) = lock_existing(path, expected)?;
-        let (founders, levels) = (identity_file::founders(path)?, identity_file::levels(path)?);
-        let label = Rc::new(DirectoryLabel::read(path)?);
-        let folder = path.join(LOG);
-        let failed = |error: StorageError| DataDirError::storage(&folder, identity, error);
-        if !folder.is_dir() {
-            return Err(failed(StorageError::NotFormatted));
-        }
-        let (metrics, wake) = (DiskMetrics::default(), Arc::default());
-        let disk = FileDisk::open(
-            &folder,
-            options.segment_bytes,
-            lock,
-            metrics.clone(),
-            Arc::clone(&wake),
-        );
-        let disk = disk.map_err(|error| failed(error.into()))?;
-        let mut log = SegmentLog::open(disk, identity, options).map_err(failed)?;
-        log.label = Some(label);
-        let (path, log) = (path.to_owned(), Rc::new(RefCell::new(log)));
-        Ok(Self { path, identity, founders, levels, log, metrics, wake })
+        DataPath::real(path).open(expected)
     }
 
     /// Has the thread of the disk call `wake` whenever a batch has ended: [`Storage::durable`] has
@@ -276,19 +170,13 @@ impl DataDir {
     /// # Errors
     /// If there is no data directory, or if it belongs to another server or has another format.
     pub fn identify(path: &Path, expected: ExpectedIdentity) -> Result<Identity, DataDirError> {
-        identity_file::read(path, expected)
-    }
-
-    /// Returns whether the creation of a data directory was begun here, and interrupted.
-    #[doc(hidden)]
-    pub fn is_unfinished(path: &Path) -> bool {
-        path.join(NEW_LOG).is_dir() && ensure_unused(path).is_ok()
+        DataPath::real(path).identify(expected)
     }
 
     /// Returns the ID of the process that has a data directory open right now.
     #[doc(hidden)]
     pub fn holder(path: &Path) -> Option<u32> {
-        Lock::holder(path).flatten()
+        volume::SystemVolume.holder(path).flatten()
     }
 
     /// Recreates the log of a server that cannot start from the one it has. The server is to join:
@@ -298,30 +186,7 @@ impl DataDir {
     /// # Errors
     /// If there is no data directory, if another process uses it, or if its log is not damaged.
     pub fn reformat_joining(path: &Path) -> Result<Option<PathBuf>, DataDirError> {
-        let (_lock, identity) = lock_existing(path, ExpectedIdentity::default())?;
-        let folder = path.join(LOG);
-        if folder.is_dir() {
-            let disk = InlineDisk::open(&folder, FILE_OPTIONS.segment_bytes);
-            let opened = disk.map_err(StorageError::from);
-            let opened = opened.and_then(|disk| SegmentLog::open(disk, identity, FILE_OPTIONS));
-            match opened.and_then(|log| log.verify_chunks()) {
-                Ok(()) => return Err(DataDirError::Sound { path: path.to_owned() }),
-                Err(error) if error.must_join_again() => {}
-                // The log may be sound, and only its permissions wrong, for example.
-                Err(error) => return Err(DataDirError::storage(&folder, identity, error)),
-            }
-        }
-        // The new log has a reserve of its own. If the old one cannot be removed, that does no
-        // harm.
-        let _ = Reader::new(&folder).clean_up();
-        let _ = fs::remove_file(folder.join(RESERVE));
-        create_log(path, &identity, &PersistentState::joining(), FILE_OPTIONS)?;
-        let aside = folder.is_dir().then(|| next_damaged_name(path));
-        if let Some(aside) = &aside {
-            rename(path, LOG, aside)?;
-        }
-        rename(path, NEW_LOG, LOG)?;
-        Ok(aside.map(|name| path.join(name)))
+        DataPath::real(path).reformat_joining()
     }
 
     /// Returns the identity of the directory's server.
@@ -331,7 +196,7 @@ impl DataDir {
 
     /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
-        &self.path
+        &self.data.path
     }
 
     /// Returns the storage for its server. To restart the server, close the directory and open it
@@ -363,8 +228,8 @@ impl DataDir {
     /// call it.
     #[doc(hidden)]
     pub fn charter_writer(&self) -> impl Fn(&str) -> Result<(), DataDirError> + Send + use<> {
-        let path = self.path.clone();
-        move |charter| identity_file::set_charter(&path, charter)
+        let data = self.data.clone();
+        move |charter| identity_file::set_charter(&data, charter)
     }
 
     /// Returns the feature level that a program had to understand to open the directory.
@@ -373,7 +238,7 @@ impl DataDir {
         self.levels.format
     }
 
-    /// Returns the level that [`create_founder`](Self::create_founder) was given.
+    /// Returns the level that [`create_founder`](DataPath::create_founder) was given.
     #[doc(hidden)]
     pub fn founding_level(&self) -> Option<u32> {
         self.levels.founding
@@ -383,8 +248,8 @@ impl DataDir {
     /// feature level. Any thread may call it.
     #[doc(hidden)]
     pub fn level_writer(&self) -> impl Fn(u32) -> Result<(), DataDirError> + Send + use<> {
-        let path = self.path.clone();
-        move |level| identity_file::set_format(&path, level)
+        let data = self.data.clone();
+        move |level| identity_file::set_format(&data, level)
     }
 
     /// Returns how much space the log and the chunks take.
@@ -419,177 +284,47 @@ impl DataDir {
         let mut log = self.log.borrow_mut();
         log.flush(Time::default());
         let durable = log.durable(Time::default());
-        let folder = self.path.join(LOG);
+        let folder = self.data.join(LOG);
         durable.map_err(|error| DataDirError::storage(&folder, self.identity, error))?;
         Ok(())
     }
 }
 
+impl DataPath {
+    /// Does the work of [`DataDir::identify`].
+    pub fn identify(&self, expected: ExpectedIdentity) -> Result<Identity, DataDirError> {
+        identity_file::read(self, expected)
+    }
+
+    /// Does the work of [`DataDir::open`].
+    pub fn open(&self, expected: ExpectedIdentity) -> Result<DataDir, DataDirError> {
+        let (lock, identity) = lock_existing(self, expected)?;
+        // An earlier process may have been killed after it had renamed the identity or the log.
+        self.sync_dir().map_err(|error| DataDirError::within(self, "sync", &self.path, &error))?;
+        let (founders, levels) = (identity_file::founders(self)?, identity_file::levels(self)?);
+        let label = Rc::new(DirectoryLabel::read(self)?);
+        let folder = self.join(LOG);
+        let failed = |error: StorageError| DataDirError::storage(&folder, identity, error);
+        if !folder.is_dir() {
+            return Err(failed(StorageError::NotFormatted));
+        }
+        let (metrics, wake) = (DiskMetrics::default(), Arc::default());
+        let disk = FileDisk::open(&folder, lock, metrics.clone(), Arc::clone(&wake));
+        let disk = disk.map_err(|error| failed(error.into()))?;
+        let mut log = SegmentLog::open(disk, identity, self.options).map_err(failed)?;
+        log.label = Some(label);
+        let (data, log) = (self.clone(), Rc::new(RefCell::new(log)));
+        Ok(DataDir { data, identity, founders, levels, log, metrics, wake })
+    }
+}
+
 fn lock_existing(
-    path: &Path,
+    data: &DataPath,
     expected: ExpectedIdentity,
-) -> Result<(Lock, Identity), DataDirError> {
+) -> Result<(DirectoryLock, Identity), DataDirError> {
     // Check the identity before locking: the lock creates a file, which must not be left in a
     // directory that is not a data directory.
-    identity_file::read(path, ExpectedIdentity::default())?;
-    let lock = Lock::acquire(path)?;
-    Ok((lock, identity_file::read(path, expected)?))
-}
-
-/// Opens the log of a directory that is to be salvaged. Nothing is written to it.
-fn open_to_salvage(
-    path: &Path,
-    identity: Identity,
-) -> Result<SegmentLog<ReadOnlyDisk>, DataDirError> {
-    let folder = path.join(LOG);
-    if !folder.is_dir() {
-        return Err(DataDirError::storage(&folder, identity, StorageError::NotFormatted));
-    }
-    let disk = ReadOnlyDisk(Reader::new(&folder));
-    SegmentLog::open_to_salvage(disk, identity, FILE_OPTIONS).map_err(|error| match error {
-        StorageError::RecordLost { .. } => {
-            let error = SalvageError::NeedsRecord(error).to_string();
-            DataDirError::SalvageFailed { path: path.to_owned(), error }
-        }
-        error => DataDirError::storage(&folder, identity, error),
-    })
-}
-
-/// Creates a data directory. `log` creates its log under a temporary name.
-fn create_directory<T>(
-    path: &Path,
-    identity: &Identity,
-    founders: &Founders,
-    levels: Levels,
-    machine: Option<MachineName>,
-    log: impl FnOnce() -> Result<T, DataDirError>,
-) -> Result<T, DataDirError> {
-    let made = create_dir_durably(path, |above| File::open(above)?.sync_all());
-    made.map_err(|error| DataDirError::io("make", path, &error))?;
-    // Another user may have prepared the directory, and what a link leads to would be overwritten.
-    let written = [LOCK, identity_file::NEW_IDENTITY_FILE];
-    if let Some(link) = written.into_iter().find(|name| path.join(name).is_symlink()) {
-        return Err(DataDirError::NotEmpty { path: path.to_owned(), entry: link.to_owned() });
-    }
-    let _lock = Lock::acquire(path)?;
-    ensure_unused(path)?;
-    // This fails for a volume that belongs to root, or whose modes are fixed. The files in it are
-    // closed to others all the same.
-    let _ = fs::set_permissions(path, fs::Permissions::from_mode(0o700));
-    let made = log()?;
-    identity_file::write(path, identity, founders, levels, machine)?;
-    rename(path, NEW_LOG, LOG)?;
-    Ok(made)
-}
-
-/// Copies everything that a server has to a new log, which belongs to another cluster. If chunks
-/// are lost, `mend` makes the server able to start without them.
-fn copy_log(
-    folder: &Path,
-    old: &SegmentLog<ReadOnlyDisk>,
-    old_identity: &Identity,
-    cluster: Uuid,
-    mend: impl FnOnce(&mut dyn Storage, &[ChunkId]) -> Result<(), StorageError>,
-) -> Result<Salvage, SalvageError> {
-    let disk = InlineDisk::open(folder, FILE_OPTIONS.segment_bytes).map_err(StorageError::from)?;
-    let mut log = SegmentLog::open(disk, Identity { cluster, ..*old_identity }, FILE_OPTIONS)?;
-    let salvage = copy_to_new_cluster(old, &mut log, old_identity, cluster)?;
-    // An entry that could not be read looked like the end of the log.
-    old.check_reads()?;
-    if !salvage.lost_chunks.is_empty() {
-        let mut log = Rc::new(RefCell::new(log));
-        let mended = mend(&mut log, &salvage.lost_chunks);
-        mended.map_err(|error| match error {
-            // Report where the chunk was on the old disk.
-            StorageError::ChunkLost { chunk, .. } => {
-                SalvageError::NeedsChunk(old.chunk_error(chunk))
-            }
-            error => error.into(),
-        })?;
-        flush_log(&mut log.borrow_mut())?;
-    }
-    Ok(salvage)
-}
-
-/// Creates a directory and its missing parents. The parent of each is synced: otherwise, a power
-/// failure might remove the directory with everything in it.
-fn create_dir_durably(path: &Path, sync: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
-    let missing = path.ancestors().take_while(|it| !it.exists()).count();
-    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    path.ancestors().take(missing).try_for_each(|made| {
-        let above = made.parent().filter(|it| !it.as_os_str().is_empty());
-        sync(above.unwrap_or(Path::new(".")))
-    })
-}
-
-/// Creates a log beside the existing one.
-fn create_log(
-    path: &Path,
-    identity: &Identity,
-    founding: &PersistentState,
-    options: Options,
-) -> Result<(), DataDirError> {
-    // Nobody can guess this salt.
-    let (salt, ..) = Uuid::new_v4().as_fields();
-    let options = Options { salt, ..options };
-    let folder = path.join(NEW_LOG);
-    let make_folder = || match fs::remove_dir_all(&folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => DirBuilder::new().mode(0o700).create(&folder),
-    };
-    make_folder().map_err(|error| DataDirError::io("make", &folder, &error))?;
-    let formatted = InlineDisk::open(&folder, options.segment_bytes)
-        .map_err(StorageError::from)
-        .and_then(|mut disk| SegmentLog::format(&mut disk, identity, founding, options));
-    formatted.map_err(|error| {
-        // An incomplete log takes up space, of which there may be none. The empty directory shows
-        // that creation was begun.
-        let _ = make_folder();
-        let error = match error {
-            // The reserve needs as much again.
-            StorageError::NoRoom { bytes } => {
-                StorageError::NoRoom { bytes: bytes + options.segment_bytes }
-            }
-            error => error,
-        };
-        DataDirError::storage(&folder, *identity, error)
-    })
-}
-
-/// Durably renames something in the directory.
-fn rename(path: &Path, from: &str, to: &str) -> Result<(), DataDirError> {
-    let renamed = fs::rename(path.join(from), path.join(to));
-    let synced = renamed.and_then(|()| File::open(path)?.sync_all());
-    synced.map_err(|error| DataDirError::io("rename", &path.join(from), &error))
-}
-
-/// Fails unless the directory is empty or its creation was interrupted. In that case, there is a
-/// `log.new`, and nothing that has been in use.
-fn ensure_unused(path: &Path) -> Result<(), DataDirError> {
-    let failed = |error| DataDirError::io("read", path, &error);
-    let cut_short = path.join(NEW_LOG).is_dir();
-    for entry in fs::read_dir(path).map_err(failed)? {
-        let name = entry.map_err(failed)?.file_name();
-        let harmless = match name.to_str() {
-            Some(LOCK | NEW_LOG | identity_file::NEW_IDENTITY_FILE)
-            // A new volume of ext4, NetApp or ZFS has these.
-            | Some("lost+found" | ".snapshot" | ".zfs") => true,
-            Some(identity_file::IDENTITY_FILE | node_files::SKIP | node_files::APPLIED) => {
-                cut_short
-            }
-            _ => false,
-        };
-        if !harmless {
-            let entry = name.to_string_lossy().into_owned();
-            return Err(DataDirError::NotEmpty { path: path.to_owned(), entry });
-        }
-    }
-    Ok(())
-}
-
-/// Returns the first name for a damaged log that is not taken.
-fn next_damaged_name(path: &Path) -> String {
-    let names = (1..).map(|number: u64| format!("{DAMAGED}{number}"));
-    let mut free = names.filter(|name| !path.join(name).exists());
-    free.next().expect("invariant: there are more numbers than files")
+    data.identify(ExpectedIdentity::default())?;
+    let lock = data.volume.lock(&data.path)?;
+    Ok((lock, data.identify(expected)?))
 }

@@ -1,14 +1,11 @@
 //! A node, which runs a program's own state machine, keeps a few files of its own beside the log. A
 //! salvage copies those that the node needs to replay its log into the new data directory.
 
-use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
 
 use jangada_raft::Index;
 
-use super::DataDirError;
+use super::{Access, DataDirError, DataPath};
 
 /// The file that lists the commands to skip, without which the node could not replay its log.
 pub(super) const SKIP: &str = "skip";
@@ -24,32 +21,31 @@ const SALVAGED: &str = "applied/salvaged";
 
 /// Durably copies those of the node's files that exist in `old` to `new`. The salvaged log ends
 /// with the entry `last`.
-pub(super) fn copy(old: &Path, new: &Path, last: Index) -> Result<(), DataDirError> {
-    // An interrupted attempt may have left copies behind.
-    remove(new);
-    let is_there = |name: &&str| old.join(name).is_file();
+pub(super) fn copy(old: &DataPath, new: &DataPath, last: Index) -> Result<(), DataDirError> {
+    let is_there = |name: &&str| old.join(name).metadata().is_ok_and(|it| !it.is_dir);
     for name in [SKIP, PROGRAM, HASHES, SALVAGED].into_iter().filter(is_there) {
         let from = old.join(name);
-        let copied = File::open(&from).and_then(|file| create(&new.join(name), file));
-        copied.map_err(|error| DataDirError::io("copy", &from, &error))?;
+        let copied = from.read().and_then(|bytes| create(&new.join(name), &bytes));
+        copied.map_err(|error| DataDirError::io("copy", &from.path, &error))?;
     }
     if is_there(&HASHES) && !is_there(&SALVAGED) {
-        let (path, text) = (new.join(SALVAGED), format!("{last}\n"));
-        create(&path, text.as_bytes()).map_err(|error| DataDirError::io("write", &path, &error))?;
+        let (file, text) = (new.join(SALVAGED), format!("{last}\n"));
+        create(&file, text.as_bytes())
+            .map_err(|error| DataDirError::io("write", &file.path, &error))?;
     }
     Ok(())
 }
 
 /// Removes the copies from a data directory whose creation has not been completed.
-pub(super) fn remove(new: &Path) {
-    let _ = (fs::remove_file(new.join(SKIP)), fs::remove_dir_all(new.join(APPLIED)));
+pub(super) fn remove(new: &DataPath) {
+    let _ = (new.join(SKIP).remove_file(), new.join(APPLIED).remove_dir_all());
 }
 
-fn create(to: &Path, mut content: impl io::Read) -> io::Result<()> {
-    let folder = to.parent().expect("invariant: it is in a directory");
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    let mut copy = File::options().write(true).create_new(true).mode(0o600).open(to)?;
-    io::copy(&mut content, &mut copy)?;
+fn create(to: &DataPath, content: &[u8]) -> io::Result<()> {
+    let folder = to.parent();
+    folder.ensure_dir()?;
+    let copy = to.open_file(Access::CreateNew)?;
+    copy.write_at(0, content)?;
     copy.sync_all()?;
-    File::open(folder)?.sync_all()
+    folder.sync_dir()
 }

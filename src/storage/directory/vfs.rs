@@ -1,10 +1,9 @@
-//! The log's writer makes its system calls through the trait [`Vfs`]. Tests replace the operating
-//! system with an implementation that fails, or that loses what was not synced.
+//! The log's writer sees one folder of a volume, through the trait [`Vfs`]. Its tests replace that
+//! with a model that fails, loses what was not synced, and checks that nothing is written twice.
 
-use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
-use std::path::PathBuf;
+
+use super::{Access, DataPath, VolumeFile};
 
 /// The files of a log in one directory, by name.
 pub(super) trait Vfs {
@@ -48,85 +47,62 @@ pub(super) trait Vfs {
     fn sync_dir(&mut self) -> io::Result<()>;
 }
 
-pub(super) struct OsVfs {
-    path: PathBuf,
-    /// The directory itself, opened in order to sync it.
-    dir: File,
+/// The folder of a log on its volume.
+pub(super) struct LogFolder {
+    folder: DataPath,
+    /// The folder itself, opened in order to sync it.
+    dir: Box<dyn VolumeFile>,
 }
 
-impl OsVfs {
-    pub(super) fn open(path: PathBuf) -> io::Result<Self> {
-        let dir = File::open(&path)?;
-        Ok(Self { path, dir })
+impl LogFolder {
+    pub(super) fn open(folder: &DataPath) -> io::Result<Self> {
+        Ok(Self { folder: folder.clone(), dir: folder.open_file(Access::Read)? })
     }
 }
 
-impl Vfs for OsVfs {
-    type File = File;
+impl Vfs for LogFolder {
+    type File = Box<dyn VolumeFile>;
 
-    fn create(&mut self, name: &str) -> io::Result<File> {
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true).mode(0o600);
-        options.open(self.path.join(name))
+    fn create(&mut self, name: &str) -> io::Result<Self::File> {
+        self.folder.join(name).open_file(Access::Create)
     }
 
-    fn open(&mut self, name: &str) -> io::Result<File> {
-        OpenOptions::new().write(true).open(self.path.join(name))
+    fn open(&mut self, name: &str) -> io::Result<Self::File> {
+        self.folder.join(name).open_file(Access::Write)
     }
 
-    #[cfg(target_os = "linux")]
-    fn allocate(&mut self, file: &File, bytes: u64) -> io::Result<bool> {
-        use rustix::io::Errno;
-        match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes) {
-            Ok(()) => Ok(true),
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    fn allocate(&mut self, _: &File, _: u64) -> io::Result<bool> {
-        Ok(false)
+    fn allocate(&mut self, file: &Self::File, bytes: u64) -> io::Result<bool> {
+        file.allocate(bytes)
     }
 
     fn allocated_bytes(&self, name: &str) -> u64 {
-        /// The unit of `st_blocks`, whatever the block size of the file system is.
-        const BLOCK: u64 = 512;
-        // A copy of a file may be sparse.
-        let room = |it: fs::Metadata| it.len().min(it.blocks() * BLOCK);
-        fs::metadata(self.path.join(name)).map_or(0, room)
+        self.folder.join(name).metadata().map_or(0, |it| it.allocated_bytes)
     }
 
-    fn shorten(&mut self, file: &File, bytes: u64) -> io::Result<()> {
+    fn shorten(&mut self, file: &Self::File, bytes: u64) -> io::Result<()> {
         file.set_len(bytes)
     }
 
-    fn write(&mut self, file: &File, at: u64, bytes: &[u8]) -> io::Result<()> {
-        file.write_all_at(bytes, at)
+    fn write(&mut self, file: &Self::File, at: u64, bytes: &[u8]) -> io::Result<()> {
+        file.write_at(at, bytes)
     }
 
-    fn sync(&mut self, file: &File) -> io::Result<()> {
+    fn sync(&mut self, file: &Self::File) -> io::Result<()> {
         file.sync_data()
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.path.join(from), self.path.join(to))
+        self.folder.rename(from, to)
     }
 
-    fn recycle(&mut self, from: &str, to: &str) -> io::Result<File> {
+    fn recycle(&mut self, from: &str, to: &str) -> io::Result<Self::File> {
         self.rename(from, to)?;
-        let file = self.open(to)?;
         // Writing less than a page requires the rest of it, and would otherwise wait for the disk.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::WillNeed);
-        Ok(file)
+        self.open(to).inspect(|file| file.prefetch())
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
-        match fs::remove_file(self.path.join(name)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
+        self.folder.join(name).remove_file()
     }
 
     fn sync_dir(&mut self) -> io::Result<()> {

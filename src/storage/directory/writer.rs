@@ -21,9 +21,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use super::vfs::{OsVfs, Vfs};
+use super::DataPath;
+use super::vfs::{LogFolder, Vfs};
 use crate::disk::{Change, DiskError, FileId, Outcome, bytes_written};
 
 /// The name of a new file until it is complete.
@@ -69,11 +70,11 @@ struct BatchError {
     full: bool,
 }
 
-impl Writer<OsVfs> {
-    pub(super) fn open(path: &Path, segment_bytes: u64) -> Result<Self, DiskError> {
-        let vfs = OsVfs::open(path.to_owned());
-        let vfs = vfs.map_err(|error| DiskError::io("open", path, &error))?;
-        let mut writer = Self::new(vfs, path.to_owned(), segment_bytes);
+impl Writer<LogFolder> {
+    pub(super) fn open(folder: &DataPath) -> Result<Self, DiskError> {
+        let vfs = LogFolder::open(folder);
+        let vfs = vfs.map_err(|error| DiskError::io("open", &folder.path, &error))?;
+        let mut writer = Self::new(vfs, folder.path.clone(), folder.options.segment_bytes);
         writer.reserve = writer.vfs.allocated_bytes(RESERVE);
         // Fill the reserve before other programs take the space. If there is none, the creation of
         // the next file will report that.

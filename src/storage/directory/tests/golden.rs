@@ -9,9 +9,13 @@
 //! linked. The snapshot of `v3-lists` has a list of lists, and only these say where its contents
 //! are.
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+
 use jangada_raft::ChunkId;
 
 use super::*;
+use crate::directory::writer::RESERVE;
 use crate::lists::{ChunkWalk, list_id};
 
 const SMALL: Options =
@@ -72,7 +76,7 @@ fn log() -> Vec<Entry> {
 }
 
 fn open(path: &Path) -> DataDir {
-    DataDir::open_with(path, ExpectedIdentity::default(), SMALL).unwrap()
+    with_options(path, SMALL).open(ExpectedIdentity::default()).unwrap()
 }
 
 /// The contents of files that arrived in the log.
@@ -154,7 +158,7 @@ fn golden_files_with_content_are_read() {
 fn write_golden_files_with_lists() {
     let path = golden("v3-lists").join("data");
     let identity = Identity { cluster: Uuid::from_u128(7), server: ServerId(2) };
-    DataDir::create_with(&path, &identity, &PersistentState::founding(members()), SMALL).unwrap();
+    with_options(&path, SMALL).create(&identity, &PersistentState::founding(members())).unwrap();
     let directory = open(&path);
     directory.level_writer()(3).unwrap();
     let mut storage = directory.storage();
@@ -181,7 +185,7 @@ fn write_golden_files_with_lists() {
     storage.compact(Index(38));
     drop(storage);
     directory.close().unwrap();
-    Reader::new(&path.join(LOG)).clean_up().unwrap();
+    Reader::new(&DataPath::real(&path).join(LOG)).clean_up().unwrap();
     for name in [path.join(LOCK), path.join(LOG).join(RESERVE)] {
         fs::remove_file(name).unwrap();
     }
@@ -252,7 +256,7 @@ fn golden_files_of_format_1_are_read() {
     let path = copied(&golden("v1"), folder.path());
     let expected =
         ExpectedIdentity { cluster: Some(Uuid::from_u128(7)), server: Some(ServerId(2)) };
-    let open = || DataDir::open_with(&path, expected, SMALL).unwrap();
+    let open = || with_options(&path, SMALL).open(expected).unwrap();
     for _ in 0..2 {
         let directory = open();
         let mut storage = directory.storage();
@@ -277,7 +281,7 @@ fn golden_files_of_format_1_are_read() {
 fn golden_identity_of_format_2_is_written_read_and_salvaged() {
     let folder = tempfile::tempdir().unwrap();
     let (path, new) = (folder.path().join("data"), folder.path().join("new"));
-    DataDir::create_founder(&path, &identity(), &founding(), 2, false).unwrap();
+    DataPath::real(&path).create_founder(&identity(), &founding(), 2, false).unwrap();
     let directory = DataDir::open(&path, ExpectedIdentity::default()).unwrap();
     assert_eq!((directory.level(), directory.founding_level()), (1, Some(2)));
     directory.level_writer()(2).unwrap();
@@ -300,7 +304,7 @@ fn golden_identity_with_a_charter_is_written_and_read_but_not_salvaged() {
     let open = |path| DataDir::open(path, ExpectedIdentity::default()).unwrap();
     let expected = fs::read_to_string(golden("charter.identity")).unwrap();
     let charter = expected.lines().find_map(|line| line.strip_prefix("charter "));
-    DataDir::create_founder(&path, &identity(), &founding(), 3, false).unwrap();
+    DataPath::real(&path).create_founder(&identity(), &founding(), 3, false).unwrap();
     let directory = open(&path);
     assert_eq!(directory.charter(), Some("new"));
     directory.charter_writer()(charter.unwrap()).unwrap();
@@ -318,7 +322,7 @@ fn golden_identity_of_a_named_machine_is_written_read_and_salvaged() {
     let folder = tempfile::tempdir().unwrap();
     let (path, new) = (folder.path().join("data"), folder.path().join("new"));
     let (bank, file) = ("bank".parse().unwrap(), path.join(identity_file::IDENTITY_FILE));
-    DataDir::create_founder(&path, &identity(), &founding(), 2, false).unwrap();
+    DataPath::real(&path).create_founder(&identity(), &founding(), 2, false).unwrap();
     DataDir::adopt(&path, bank, None).unwrap();
     DataDir::open(&path, ExpectedIdentity::default()).unwrap().level_writer()(2).unwrap();
     let written = fs::read_to_string(&file).unwrap();

@@ -5,6 +5,8 @@ mod crashes;
 mod golden;
 mod real;
 
+use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use bytes::Bytes;
@@ -13,6 +15,9 @@ use jangada_raft::{
 };
 use tempfile::TempDir;
 
+use super::creation::create_dir_durably;
+use super::reader::Reader;
+use super::volume::LOCK;
 use super::*;
 use crate::tests::founding;
 use crate::{DiskFiles, Durable, FileId, Snapshot};
@@ -166,14 +171,14 @@ fn new_directories_are_synced_in_their_parents() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("servers/one");
     let synced = RefCell::new(Vec::new());
-    let sync = |above: &Path| {
-        synced.borrow_mut().push(above.to_owned());
+    let sync = |above: &DataPath| {
+        synced.borrow_mut().push(above.path.clone());
         Ok(())
     };
-    create_dir_durably(&path, sync).unwrap();
+    create_dir_durably(&DataPath::real(&path), sync).unwrap();
     assert!(path.is_dir());
     assert_eq!(synced.take(), [folder.path().join("servers"), folder.path().to_owned()]);
-    create_dir_durably(&path, sync).unwrap();
+    create_dir_durably(&DataPath::real(&path), sync).unwrap();
     assert!(synced.take().is_empty(), "they were there");
 }
 
@@ -323,15 +328,19 @@ fn interrupted_create_can_be_repeated() {
 
 const SMALL: Options = Options { segment_bytes: 64 << 10, ..FILE_OPTIONS };
 
+fn with_options(path: &Path, options: Options) -> DataPath {
+    DataPath { options, ..DataPath::real(path) }
+}
+
 fn open_small(path: &Path) -> Result<DataDir, DataDirError> {
-    DataDir::open_with(path, ExpectedIdentity::default(), SMALL)
+    with_options(path, SMALL).open(ExpectedIdentity::default())
 }
 
 /// Returns a data directory after an orderly shutdown, and the last two of its segments.
 fn with_segments() -> (TempDir, PathBuf, [FileId; 2]) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("data");
-    DataDir::create_with(&path, &identity(), &founding(), SMALL).unwrap();
+    with_options(&path, SMALL).create(&identity(), &founding()).unwrap();
     let directory = open_small(&path).unwrap();
     let mut storage = directory.storage();
     // A segment has space for one.
@@ -342,7 +351,7 @@ fn with_segments() -> (TempDir, PathBuf, [FileId; 2]) {
     }
     drop(storage);
     directory.close().unwrap();
-    let files = reader::Reader::read_only(&path.join(LOG)).files().unwrap();
+    let files = Reader::read_only(&DataPath::real(&path).join(LOG)).files().unwrap();
     let [.., before, last] = files[..] else { panic!("{files:?}") };
     (folder, path, [before, last])
 }

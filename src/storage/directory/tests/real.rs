@@ -24,7 +24,7 @@ impl DiskHarness for RealDisk {
         let Identity { cluster, server } = identity(self.seed);
         let expected = ExpectedIdentity { cluster: Some(cluster), server: Some(server) };
         let path = self.folder.path();
-        let opened = DataDir::open_with(path, expected, SMALL);
+        let opened = with_options(path, SMALL).open(expected);
         self.open.insert(opened.expect("a crash is no damage")).storage()
     }
 
@@ -39,7 +39,7 @@ impl DiskHarness for RealDisk {
 fn real_files_keep_durable_writes() {
     for seed in 0..6 {
         let folder = tempfile::tempdir().unwrap();
-        DataDir::create_with(folder.path(), &identity(seed), &founding(), SMALL).unwrap();
+        with_options(folder.path(), SMALL).create(&identity(seed), &founding()).unwrap();
         let mut run = Run::new(seed, RealDisk { folder, seed, open: None });
         for _ in 0..150 {
             run.step();

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use rustix::fs::OFlags;
 
-use super::error::DataDirError;
+use crate::directory::{DataDirError, DataPath};
 
 /// The name of the file that the owner locks. The operating system releases the lock when the
 /// process ends, for whatever reason; the file remains.
-pub(super) const LOCK: &str = "lock";
+pub(in crate::directory) const LOCK: &str = "lock";
 
 /// The lock on a data directory, which is held until this is dropped.
 pub(super) struct Lock(File);
@@ -39,7 +39,8 @@ impl Lock {
     /// for which it shares the lock for a moment.
     fn acquire_with(directory: &Path, mut wait: impl FnMut()) -> Result<Self, DataDirError> {
         let path = directory.join(LOCK);
-        let failed = |error| DataDirError::within(directory, "lock", &path, &error);
+        let failed =
+            |error| DataDirError::within(&DataPath::real(directory), "lock", &path, &error);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
         // Others may be allowed to write to the directory, and a link's target would be

@@ -1,0 +1,206 @@
+//! This module creates data directories, and new logs in those whose log is damaged.
+//!
+//! The log is made under the name `log.new`, then the identity is written, and then the log gets
+//! its name. So a directory with an identity has a log, or shows by `log.new` that it is
+//! unfinished.
+
+use std::io;
+use std::path::PathBuf;
+
+use jangada_raft::{MachineName, PersistentState};
+use uuid::Uuid;
+
+use super::disk::InlineDisk;
+use super::identity_file::{self, Founders, IDENTITY_FILE, Levels, NEW_IDENTITY_FILE};
+use super::reader::Reader;
+use super::volume::LOCK;
+use super::writer::RESERVE;
+use super::{DataDirError, DataPath, ExpectedIdentity, LOG, NEW_LOG, lock_existing, node_files};
+use crate::StorageError;
+use crate::segments::{Identity, Options, SegmentLog};
+
+/// The prefix of logs that were moved aside.
+const DAMAGED: &str = "damaged-";
+
+impl DataPath {
+    /// Does the work of [`DataDir::create`](super::DataDir::create).
+    pub fn create(
+        &self,
+        identity: &Identity,
+        founding: &PersistentState,
+    ) -> Result<(), DataDirError> {
+        let servers = founding.snapshot.configuration.voters();
+        let founders = Founders { servers, ..Founders::default() };
+        create_directory(self, identity, &founders, Levels::FIRST, None, || {
+            create_log(self, identity, founding)
+        })
+    }
+
+    /// Creates the data directory of a founding member, like [`create`](Self::create), for a
+    /// cluster that begins at feature level `level`. With `unanimous`, the founding takes all
+    /// founders, and not only a majority.
+    pub fn create_founder(
+        &self,
+        identity: &Identity,
+        founding: &PersistentState,
+        level: u32,
+        unanimous: bool,
+    ) -> Result<(), DataDirError> {
+        let servers = founding.snapshot.configuration.voters();
+        let founders = Founders { servers, unanimous, charter: Some("new".to_owned()) };
+        let levels = Levels { founding: Some(level), ..Levels::FIRST };
+        create_directory(self, identity, &founders, levels, None, || {
+            create_log(self, identity, founding)
+        })
+    }
+
+    /// Returns whether the creation of a data directory was begun here, and interrupted.
+    pub fn is_unfinished(&self) -> bool {
+        self.join(NEW_LOG).is_dir() && ensure_unused(self).is_ok()
+    }
+
+    /// Does the work of [`DataDir::reformat_joining`](super::DataDir::reformat_joining).
+    pub fn reformat_joining(&self) -> Result<Option<PathBuf>, DataDirError> {
+        let (_lock, identity) = lock_existing(self, ExpectedIdentity::default())?;
+        let folder = self.join(LOG);
+        if folder.is_dir() {
+            let opened = InlineDisk::open(&folder).map_err(StorageError::from);
+            let opened = opened.and_then(|disk| SegmentLog::open(disk, identity, self.options));
+            match opened.and_then(|log| log.verify_chunks()) {
+                Ok(()) => return Err(DataDirError::Sound { path: self.path.clone() }),
+                Err(error) if error.must_join_again() => {}
+                // The log may be sound, and only its permissions wrong, for example.
+                Err(error) => return Err(DataDirError::storage(&folder, identity, error)),
+            }
+        }
+        // The new log has a reserve of its own. If the old one cannot be removed, that does no
+        // harm.
+        let _ = Reader::new(&folder).clean_up();
+        let _ = folder.join(RESERVE).remove_file();
+        create_log(self, &identity, &PersistentState::joining())?;
+        let aside = folder.is_dir().then(|| next_damaged_name(self));
+        if let Some(aside) = &aside {
+            rename(self, LOG, aside)?;
+        }
+        rename(self, NEW_LOG, LOG)?;
+        Ok(aside.map(|name| self.path.join(name)))
+    }
+}
+
+/// Creates a data directory. `log` creates its log under a temporary name.
+pub(super) fn create_directory<T>(
+    data: &DataPath,
+    identity: &Identity,
+    founders: &Founders,
+    levels: Levels,
+    machine: Option<MachineName>,
+    log: impl FnOnce() -> Result<T, DataDirError>,
+) -> Result<T, DataDirError> {
+    let DataPath { volume, path, .. } = data;
+    let failed = |error| DataDirError::io("make", path, &error);
+    create_dir_durably(data, DataPath::sync_dir).map_err(failed)?;
+    // Another user may have prepared the directory, and what a link leads to would be overwritten.
+    let written = [LOCK, NEW_IDENTITY_FILE];
+    if let Some(link) = written.into_iter().find(|name| volume.is_symlink(&path.join(name))) {
+        return Err(DataDirError::NotEmpty { path: path.clone(), entry: link.to_owned() });
+    }
+    let _lock = volume.lock(path)?;
+    ensure_unused(data)?;
+    // This fails for a volume that belongs to root, or whose modes are fixed. The files in it are
+    // closed to others all the same.
+    let _ = volume.make_private(path);
+    if data.join(NEW_LOG).is_dir() {
+        // The files of an interrupted attempt go before its log does, without which they would look
+        // like those of a server that has lost its log.
+        node_files::remove(data);
+        data.join(IDENTITY_FILE).remove_file().and_then(|()| data.sync_dir()).map_err(failed)?;
+    }
+    let made = log()?;
+    identity_file::write(data, identity, founders, levels, machine)?;
+    rename(data, NEW_LOG, LOG)?;
+    Ok(made)
+}
+
+/// Creates a directory and its missing parents. The parent of each is synced: otherwise, a power
+/// failure might remove the directory with everything in it.
+pub(super) fn create_dir_durably(
+    folder: &DataPath,
+    sync: impl Fn(&DataPath) -> io::Result<()>,
+) -> io::Result<()> {
+    let ancestors = folder.path.ancestors().filter(|it| !it.as_os_str().is_empty());
+    let ancestors = ancestors.map(|it| folder.with_path(it.components().collect()));
+    let missing: Vec<_> = ancestors.take_while(|it| !it.exists()).collect();
+    // The directory itself is tried in any case, because a file may have its name.
+    missing.iter().rev().chain([folder]).try_for_each(DataPath::ensure_dir)?;
+    missing.iter().try_for_each(|made| sync(&made.parent()))
+}
+
+/// Durably creates a log beside the existing one.
+pub(super) fn create_log(
+    data: &DataPath,
+    identity: &Identity,
+    founding: &PersistentState,
+) -> Result<(), DataDirError> {
+    let salt = match &data.simulator {
+        Some(simulator) => simulator.salt(),
+        // Nobody can guess this salt.
+        None => Uuid::new_v4().as_fields().0,
+    };
+    let options = Options { salt, ..data.options };
+    let folder = data.join(NEW_LOG);
+    let make_folder = || {
+        folder.remove_dir_all()?;
+        folder.volume.create_dir(&folder.path)?;
+        data.sync_dir()
+    };
+    make_folder().map_err(|error| DataDirError::io("make", &folder.path, &error))?;
+    let formatted = InlineDisk::open(&folder)
+        .map_err(StorageError::from)
+        .and_then(|mut disk| SegmentLog::format(&mut disk, identity, founding, options));
+    formatted.map_err(|error| {
+        // An incomplete log takes up space, of which there may be none. The empty directory shows
+        // that creation was begun.
+        let _ = make_folder();
+        let error = match error {
+            // The reserve needs as much again.
+            StorageError::NoRoom { bytes } => {
+                StorageError::NoRoom { bytes: bytes + options.segment_bytes }
+            }
+            error => error,
+        };
+        DataDirError::storage(&folder, *identity, error)
+    })
+}
+
+/// Durably renames something in the directory.
+fn rename(data: &DataPath, from: &str, to: &str) -> Result<(), DataDirError> {
+    let synced = data.rename(from, to).and_then(|()| data.sync_dir());
+    synced.map_err(|error| DataDirError::io("rename", &data.path.join(from), &error))
+}
+
+/// Fails unless the directory is empty or its creation was interrupted. In that case, there is a
+/// `log.new`, and nothing that has been in use.
+fn ensure_unused(data: &DataPath) -> Result<(), DataDirError> {
+    let cut_short = data.join(NEW_LOG).is_dir();
+    for name in data.read_dir().map_err(|error| DataDirError::io("read", &data.path, &error))? {
+        let harmless = match name.to_str() {
+            Some(LOCK | NEW_LOG | NEW_IDENTITY_FILE)
+            // A new volume of ext4, NetApp or ZFS has these.
+            | Some("lost+found" | ".snapshot" | ".zfs") => true,
+            Some(IDENTITY_FILE | node_files::SKIP | node_files::APPLIED) => cut_short,
+            _ => false,
+        };
+        if !harmless {
+            let entry = name.to_string_lossy().into_owned();
+            return Err(DataDirError::NotEmpty { path: data.path.clone(), entry });
+        }
+    }
+    Ok(())
+}
+
+/// Returns the first name for a damaged log that is not taken.
+fn next_damaged_name(data: &DataPath) -> String {
+    let names = (1..).map(|number: u64| format!("{DAMAGED}{number}"));
+    let mut free = names.filter(|name| !data.join(name).exists());
+    free.next().expect("invariant: there are more numbers than files")
+}

@@ -1,0 +1,153 @@
+//! A [`DataPath`] says where a data directory is, or something in it: on which [`Volume`], and
+//! under which path. Everything that [`DataDir`](super::DataDir) does with a path of the operating
+//! system is a method of this type, so that a simulation runs the same code on a volume of its own.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::FILE_OPTIONS;
+use super::volume::{Access, Metadata, SystemVolume, Volume, VolumeFile};
+use crate::segments::Options;
+
+/// A path on a volume.
+#[derive(Clone)]
+pub struct DataPath {
+    pub(super) volume: Arc<dyn Volume>,
+    pub(super) path: PathBuf,
+    /// The limits of a log that is created or opened here.
+    pub(super) options: Options,
+    pub(super) simulator: Option<Arc<dyn Simulator>>,
+}
+
+/// Stands in for the thread and the random numbers of a data directory, which no seed would govern.
+pub trait Simulator: Send + Sync {
+    /// Draws the salt of a new log.
+    fn salt(&self) -> u32;
+
+    /// Runs a job sooner or later, as the thread of the disk would. There is one at a time.
+    fn start(&self, job: DiskJob);
+
+    /// Runs the job now, unless it has run.
+    fn finish(&self);
+}
+
+/// Writes and syncs one batch of the log. It is told how long that has taken in virtual time.
+pub type DiskJob = Box<dyn FnOnce(Duration) + Send>;
+
+impl DataPath {
+    /// Returns a path of the operating system.
+    pub fn real(path: &Path) -> Self {
+        Self::on(Arc::new(SystemVolume), path)
+    }
+
+    /// Returns a path on this volume.
+    pub fn on(volume: Arc<dyn Volume>, path: &Path) -> Self {
+        Self { volume, path: path.to_owned(), options: FILE_OPTIONS, simulator: None }
+    }
+
+    /// Has a directory at this path do without a thread, and scales its log down to segments and
+    /// packs of this size.
+    pub fn simulated(self, simulator: Arc<dyn Simulator>, segment_bytes: u64) -> Self {
+        let options = Options { segment_bytes, pack_bytes: segment_bytes, ..Options::default() };
+        Self { options, simulator: Some(simulator), ..self }
+    }
+
+    /// Returns how many bytes are free on the disk, and its size, if that is known.
+    pub fn space(&self) -> Option<(u64, u64)> {
+        self.volume.space(&self.path)
+    }
+
+    /// Reads the whole file as text.
+    pub fn read_to_string(&self) -> io::Result<String> {
+        io::read_to_string(&self.read()?[..])
+    }
+
+    /// Replaces the file atomically and durably, by way of one with the extension `new`.
+    pub fn replace(&self, text: &str) -> io::Result<()> {
+        let new = self.path.with_extension("new");
+        let file = self.volume.open(&new, Access::Create)?;
+        file.write_at(0, text.as_bytes())?;
+        file.sync_all()?;
+        self.volume.rename(&new, &self.path)?;
+        self.parent().sync_dir()
+    }
+
+    pub(super) fn join(&self, name: impl AsRef<Path>) -> Self {
+        self.with_path(self.path.join(name))
+    }
+
+    pub(super) fn parent(&self) -> Self {
+        let parent = self.path.parent().filter(|it| !it.as_os_str().is_empty());
+        self.with_path(parent.unwrap_or(Path::new(".")).to_owned())
+    }
+
+    pub(super) fn with_path(&self, path: PathBuf) -> Self {
+        let (volume, simulator) = (self.volume.clone(), self.simulator.clone());
+        Self { volume, path, options: self.options, simulator }
+    }
+
+    pub(super) fn open_file(&self, access: Access) -> io::Result<Box<dyn VolumeFile>> {
+        self.volume.open(&self.path, access)
+    }
+
+    pub(super) fn read(&self) -> io::Result<Vec<u8>> {
+        const BLOCK: usize = 64 << 10;
+        // The size is not looked up by the path, because another file may have that by now.
+        let (file, mut bytes, mut block) = (self.open_file(Access::Read)?, Vec::new(), Vec::new());
+        loop {
+            file.read_at(bytes.len() as u64, BLOCK, &mut block)?;
+            if block.is_empty() {
+                return Ok(bytes);
+            }
+            bytes.append(&mut block);
+        }
+    }
+
+    pub(super) fn metadata(&self) -> io::Result<Metadata> {
+        self.volume.metadata(&self.path)
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.metadata().is_ok()
+    }
+
+    pub(super) fn is_dir(&self) -> bool {
+        self.metadata().is_ok_and(|it| it.is_dir)
+    }
+
+    pub(super) fn read_dir(&self) -> io::Result<Vec<PathBuf>> {
+        self.volume.read_dir(&self.path)
+    }
+
+    /// Creates the directory, unless it exists.
+    pub(super) fn ensure_dir(&self) -> io::Result<()> {
+        let created = self.volume.create_dir(&self.path);
+        created.or_else(|error| if self.is_dir() { Ok(()) } else { Err(error) })
+    }
+
+    /// Renames something in the directory.
+    pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.volume.rename(&self.path.join(from), &self.path.join(to))
+    }
+
+    /// Removes the file, if it exists.
+    pub(super) fn remove_file(&self) -> io::Result<()> {
+        self.volume.remove_file(&self.path).or_else(unless_missing)
+    }
+
+    /// Removes the directory with everything in it, if it exists.
+    pub(super) fn remove_dir_all(&self) -> io::Result<()> {
+        self.volume.remove_dir_all(&self.path).or_else(unless_missing)
+    }
+
+    /// Waits until the names in the directory are durable.
+    pub(super) fn sync_dir(&self) -> io::Result<()> {
+        self.open_file(Access::Read)?.sync_all()
+    }
+}
+
+fn unless_missing(error: io::Error) -> io::Result<()> {
+    if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) }
+}

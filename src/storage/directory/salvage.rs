@@ -1,0 +1,115 @@
+//! This module salvages a data directory: it copies what can be read of it into a new one, whose
+//! server is the only member of a new cluster. The old directory is not changed.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use jangada_raft::ChunkId;
+use uuid::Uuid;
+
+use super::creation::{create_directory, create_log};
+use super::disk::{InlineDisk, ReadOnlyDisk};
+use super::identity_file::{self, Founders, Levels};
+use super::reader::Reader;
+use super::{DataDirError, DataPath, ExpectedIdentity, LOG, NEW_LOG, lock_existing, node_files};
+use crate::salvage::{Salvage, SalvageError, copy_to_new_cluster, flush_log, salvaged_state};
+use crate::segments::{Identity, SegmentLog};
+use crate::{Storage, StorageError};
+
+impl DataPath {
+    /// Does the work of [`DataDir::salvage`](super::DataDir::salvage), from here to `new`.
+    pub fn salvage(
+        &self,
+        new: &Self,
+        cluster: Uuid,
+        mend: impl FnOnce(&mut dyn Storage, &[ChunkId]) -> Result<(), StorageError>,
+    ) -> Result<Salvage, DataDirError> {
+        let (_lock, old_identity) = lock_existing(self, ExpectedIdentity::default())?;
+        let storage = open_to_salvage(self, old_identity)?;
+        let lacks = |what: &str| {
+            let error = format!("the new cluster needs a {what} of its own");
+            Err(DataDirError::SalvageFailed { path: self.path.clone(), error })
+        };
+        // Without this check, the error would blame another process for the lock that this one
+        // holds.
+        if self.volume.is_same(&self.path, &new.path) {
+            return lacks("directory");
+        }
+        // With the same uuid, a majority of the old members could come back, lead this server, and
+        // delete what the new cluster has written.
+        if cluster == old_identity.cluster {
+            return lacks("uuid");
+        }
+        let identity = Identity { cluster, ..old_identity };
+        // The new cluster begins in the next term. A later one shows that a server has run.
+        let charter = format!("salvaged {}", storage.load().persistent.current_term.0 + 1);
+        let (servers, charter) = (vec![old_identity.server], Some(charter));
+        let founders = Founders { servers, unanimous: false, charter };
+        let levels = Levels { founding: None, ..identity_file::levels(self)? };
+        create_directory(new, &identity, &founders, levels, self.machine()?, || {
+            create_log(new, &identity, &salvaged_state(&storage))?;
+            let folder = new.join(NEW_LOG);
+            let copied = copy_log(&folder, &storage, &old_identity, cluster, mend);
+            let failed = |error: SalvageError| DataDirError::SalvageFailed {
+                path: self.path.clone(),
+                error: error.to_string(),
+            };
+            let copied = copied
+                .map_err(failed)
+                .and_then(|it| node_files::copy(self, new, it.last.index).map(|()| it));
+            copied.inspect_err(|_| {
+                // An incomplete copy takes up space.
+                node_files::remove(new);
+                let _ = folder.remove_dir_all();
+            })
+        })
+    }
+}
+
+/// Opens the log of a directory that is to be salvaged. Nothing is written to it.
+fn open_to_salvage(
+    data: &DataPath,
+    identity: Identity,
+) -> Result<SegmentLog<ReadOnlyDisk>, DataDirError> {
+    let folder = data.join(LOG);
+    if !folder.is_dir() {
+        return Err(DataDirError::storage(&folder, identity, StorageError::NotFormatted));
+    }
+    let disk = ReadOnlyDisk(Reader::new(&folder));
+    SegmentLog::open_to_salvage(disk, identity, data.options).map_err(|error| match error {
+        StorageError::RecordLost { .. } => {
+            let error = SalvageError::NeedsRecord(error).to_string();
+            DataDirError::SalvageFailed { path: data.path.clone(), error }
+        }
+        error => DataDirError::storage(&folder, identity, error),
+    })
+}
+
+/// Copies everything that a server has to a new log, which belongs to another cluster. If chunks
+/// are lost, `mend` makes the server able to start without them.
+fn copy_log(
+    folder: &DataPath,
+    old: &SegmentLog<ReadOnlyDisk>,
+    old_identity: &Identity,
+    cluster: Uuid,
+    mend: impl FnOnce(&mut dyn Storage, &[ChunkId]) -> Result<(), StorageError>,
+) -> Result<Salvage, SalvageError> {
+    let disk = InlineDisk::open(folder).map_err(StorageError::from)?;
+    let mut log = SegmentLog::open(disk, Identity { cluster, ..*old_identity }, folder.options)?;
+    let salvage = copy_to_new_cluster(old, &mut log, old_identity, cluster)?;
+    // An entry that could not be read looked like the end of the log.
+    old.check_reads()?;
+    if !salvage.lost_chunks.is_empty() {
+        let mut log = Rc::new(RefCell::new(log));
+        let mended = mend(&mut log, &salvage.lost_chunks);
+        mended.map_err(|error| match error {
+            // Report where the chunk was on the old disk.
+            StorageError::ChunkLost { chunk, .. } => {
+                SalvageError::NeedsChunk(old.chunk_error(chunk))
+            }
+            error => error.into(),
+        })?;
+        flush_log(&mut log.borrow_mut())?;
+    }
+    Ok(salvage)
+}
