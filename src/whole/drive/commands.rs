@@ -1,0 +1,68 @@
+//! An operator runs these commands on the data directory of a server that does not run. Each calls
+//! the code of the `jangada` subcommand with its name, and returns the error that it would print.
+
+use std::path::Path;
+
+use jangada_daemon::internal::{inspect_damage, salvage_damaged};
+use jangada_files::internal::Damage;
+use jangada_host::internal::{bootstrap_at, join_at, rejoin_at};
+use jangada_raft::ServerId;
+use jangada_storage::internal::DataPath;
+use jangada_storage::{Identity, Salvage};
+use uuid::Uuid;
+
+use super::Drive;
+
+impl Drive {
+    pub(crate) fn locate(&self, data: &Path) -> DataPath {
+        self.files().locate(data)
+    }
+
+    /// Runs `jangada init` of a release whose newest feature level is `founding_level`.
+    pub(crate) fn init(
+        &self,
+        data: &Path,
+        identity: &Identity,
+        voters: &[ServerId],
+        founding_level: u32,
+    ) -> Result<(), String> {
+        printed(bootstrap_at(&self.locate(data), identity, voters, founding_level))
+    }
+
+    pub(crate) fn join(&self, data: &Path, identity: &Identity) -> Result<(), String> {
+        printed(join_at(&self.locate(data), identity))
+    }
+
+    /// Runs `jangada join --damaged`, and deletes the old log.
+    pub(crate) fn rejoin(&self, data: &Path, identity: &Identity) -> Result<(), String> {
+        if let Some(old_log) = printed(rejoin_at(&self.locate(data), identity))? {
+            self.wipe(&old_log);
+        }
+        Ok(())
+    }
+
+    /// Runs `jangada log verify`, which a running server does not mind.
+    pub(crate) fn verify(&self, data: &Path) -> Result<(), String> {
+        let inspection = printed(self.locate(data).inspect(|_| {}))?;
+        printed(inspection.damage.map_or(Ok(()), Err))
+    }
+
+    /// Returns what `jangada log verify` expects a salvage to find.
+    pub(crate) fn find_damage(&self, data: &Path) -> Result<Damage, String> {
+        let data = self.locate(data);
+        printed(inspect_damage(&data, &printed(data.inspect(|_| {}))?))
+    }
+
+    pub(crate) fn salvage(
+        &self,
+        from: &Path,
+        to: &Path,
+        new_cluster: Uuid,
+    ) -> Result<(Salvage, Damage), String> {
+        printed(salvage_damaged(&self.locate(from), &self.locate(to), new_cluster))
+    }
+}
+
+fn printed<T>(result: Result<T, impl ToString>) -> Result<T, String> {
+    result.map_err(|error| error.to_string())
+}

@@ -1,0 +1,100 @@
+//! A [`File`] keeps its bytes in pages, and stores no page of zeros, so that preallocated space
+//! costs nothing. Until it is synced, it also keeps what the changed pages were before.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::random::Rng;
+
+const PAGE: usize = 4096;
+/// The unit that a disk writes atomically.
+const SECTOR: usize = 512;
+static ZEROS: [u8; PAGE] = [0; PAGE];
+
+#[derive(Default)]
+pub(super) struct File {
+    size: usize,
+    durable_size: usize,
+    /// What a process reads, by the numbers of the pages.
+    pages: BTreeMap<usize, Vec<u8>>,
+    /// What the disk has in place of the pages that are not synced; `None` for zeros.
+    overwritten: BTreeMap<usize, Option<Vec<u8>>>,
+}
+
+impl File {
+    pub(super) fn size(&self) -> u64 {
+        self.size as u64
+    }
+
+    pub(super) fn is_synced(&self) -> bool {
+        self.overwritten.is_empty()
+    }
+
+    /// Appends up to `length` bytes from offset `at` on to a buffer.
+    pub(super) fn read(&self, mut at: usize, length: usize, buffer: &mut Vec<u8>) {
+        let end = self.size.min(at.saturating_add(length));
+        buffer.reserve(end.saturating_sub(at));
+        while at < end {
+            let page = self.pages.get(&(at / PAGE)).map_or(&ZEROS[..], Vec::as_slice);
+            let count = (PAGE - at % PAGE).min(end - at);
+            buffer.extend_from_slice(&page[at % PAGE..][..count]);
+            at += count;
+        }
+    }
+
+    pub(super) fn write(&mut self, mut at: usize, mut bytes: &[u8]) {
+        self.size = self.size.max(at + bytes.len());
+        while !bytes.is_empty() {
+            let (part, rest) = bytes.split_at(bytes.len().min(PAGE - at % PAGE));
+            if self.pages.contains_key(&(at / PAGE)) || *part != ZEROS[..part.len()] {
+                self.change(at / PAGE)[at % PAGE..][..part.len()].copy_from_slice(part);
+            }
+            (at, bytes) = (at + part.len(), rest);
+        }
+    }
+
+    pub(super) fn resize(&mut self, size: usize) {
+        let cut: Vec<_> = self.pages.range(size / PAGE..).map(|(number, _)| *number).collect();
+        for number in cut {
+            self.change(number)[size.saturating_sub(number * PAGE)..].fill(0);
+        }
+        self.size = size;
+    }
+
+    pub(super) fn sync(&mut self) {
+        self.overwritten.clear();
+        self.durable_size = self.size;
+    }
+
+    /// Loses all of the sectors that are not synced, none, or any of them, and perhaps the new
+    /// size.
+    pub(super) fn crash(&mut self, rng: &mut Rng) {
+        let loss = *rng.pick(&[0.0, 0.1, 0.5, 1.0]);
+        for (number, old) in std::mem::take(&mut self.overwritten) {
+            let page = self.pages.get_mut(&number).expect("invariant: a changed page is stored");
+            let old = old.as_deref().unwrap_or(&ZEROS);
+            for (sector, old) in page.chunks_mut(SECTOR).zip(old.chunks(SECTOR)) {
+                if rng.chance(loss) {
+                    sector.copy_from_slice(old);
+                }
+            }
+        }
+        self.resize(*rng.pick(&[self.size, self.durable_size]));
+        self.sync();
+    }
+
+    /// Returns the offsets of the sectors that hold more than zeros.
+    pub(super) fn written_sectors(&self) -> impl Iterator<Item = Range<usize>> {
+        self.pages.iter().flat_map(|(number, page)| {
+            let sectors = (number * PAGE..).step_by(SECTOR).zip(page.chunks(SECTOR));
+            let written = sectors.filter(|(_, bytes)| **bytes != ZEROS[..SECTOR]);
+            written.map(|(at, _)| at..self.size.min(at + SECTOR))
+        })
+    }
+
+    /// Returns a page that is about to be changed.
+    fn change(&mut self, number: usize) -> &mut [u8] {
+        self.overwritten.entry(number).or_insert_with(|| self.pages.get(&number).cloned());
+        self.pages.entry(number).or_insert_with(|| vec![0; PAGE])
+    }
+}

@@ -1,0 +1,144 @@
+//! The files of a drive form a tree of [`Folder`]s. As in POSIX, a name is durable only when its
+//! folder has been synced: until then, a power failure may undo each change, whatever it does to
+//! the others. A rename is atomic.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use jangada_net::internal::lock;
+
+use super::file::File;
+use crate::random::Rng;
+
+/// What a name refers to.
+#[derive(Clone)]
+pub(super) enum Node {
+    File(Arc<Mutex<File>>),
+    Folder(Arc<Mutex<Folder>>),
+}
+
+type Names = BTreeMap<OsString, Node>;
+
+#[derive(Default)]
+pub(super) struct Folder {
+    names: Names,
+    /// The names when the folder was last synced, and the changes since.
+    durable: Names,
+    changes: Vec<NameChange>,
+}
+
+/// Gives a node this name and no other, or takes its name away.
+struct NameChange(Node, Option<OsString>);
+
+impl Node {
+    /// Follows an absolute path, of which this is the root.
+    pub(super) fn find(&self, path: &Path) -> io::Result<Self> {
+        path.iter().skip(1).try_fold(self.clone(), |node, name| lock(node.folder()?).get(name))
+    }
+
+    /// Returns the folder in which an absolute path ends, and its last name.
+    pub(super) fn parent_of<'a>(
+        &self,
+        path: &'a Path,
+    ) -> io::Result<(Arc<Mutex<Folder>>, &'a OsStr)> {
+        let (parent, name) = path.parent().zip(path.file_name()).ok_or(ErrorKind::InvalidInput)?;
+        Ok((self.find(parent)?.folder()?.clone(), name))
+    }
+
+    pub(super) fn file(&self) -> io::Result<&Arc<Mutex<File>>> {
+        let Self::File(file) = self else { return Err(ErrorKind::IsADirectory.into()) };
+        Ok(file)
+    }
+
+    pub(super) fn folder(&self) -> io::Result<&Arc<Mutex<Folder>>> {
+        let Self::Folder(folder) = self else { return Err(ErrorKind::NotADirectory.into()) };
+        Ok(folder)
+    }
+
+    /// Returns the size of a file, or of all files below a folder.
+    pub(super) fn bytes(&self) -> u64 {
+        match self {
+            Self::File(file) => lock(file).size(),
+            Self::Folder(folder) => lock(folder).names.values().map(Self::bytes).sum(),
+        }
+    }
+
+    pub(super) fn sync(&self) {
+        match self {
+            Self::File(file) => lock(file).sync(),
+            Self::Folder(folder) => lock(folder).sync(),
+        }
+    }
+
+    /// Loses any of what is not synced, here and below.
+    pub(super) fn crash(&self, rng: &mut Rng) {
+        match self {
+            Self::File(file) => lock(file).crash(rng),
+            Self::Folder(folder) => lock(folder).crash(rng),
+        }
+    }
+
+    fn is(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::File(one), Self::File(other)) => Arc::ptr_eq(one, other),
+            (Self::Folder(one), Self::Folder(other)) => Arc::ptr_eq(one, other),
+            _ => false,
+        }
+    }
+}
+
+impl Folder {
+    pub(super) fn names(&self) -> &Names {
+        &self.names
+    }
+
+    pub(super) fn get(&self, name: &OsStr) -> io::Result<Node> {
+        Ok(self.names.get(name).ok_or(ErrorKind::NotFound)?.clone())
+    }
+
+    pub(super) fn add(&mut self, name: &OsStr, node: Node) -> io::Result<()> {
+        if self.names.contains_key(name) {
+            return Err(ErrorKind::AlreadyExists.into());
+        }
+        self.change(NameChange(node, Some(name.to_owned())));
+        Ok(())
+    }
+
+    pub(super) fn rename(&mut self, from: &OsStr, to: &OsStr) -> io::Result<()> {
+        if let Some(replaced) = self.names.get(to) {
+            replaced.file()?;
+        }
+        self.get(from).map(|node| self.change(NameChange(node, Some(to.to_owned()))))
+    }
+
+    pub(super) fn remove(&mut self, name: &OsStr) -> io::Result<()> {
+        self.get(name).map(|node| self.change(NameChange(node, None)))
+    }
+
+    pub(super) fn sync(&mut self) {
+        self.changes.drain(..).for_each(|change| change.apply(&mut self.durable));
+    }
+
+    fn change(&mut self, change: NameChange) {
+        change.apply(&mut self.names);
+        self.changes.push(change);
+    }
+
+    fn crash(&mut self, rng: &mut Rng) {
+        self.changes.retain(|_| rng.chance(0.5));
+        self.sync();
+        self.names.clone_from(&self.durable);
+        self.names.values().for_each(|node| node.crash(rng));
+    }
+}
+
+impl NameChange {
+    fn apply(&self, names: &mut Names) {
+        let Self(node, name) = self;
+        names.retain(|_, other| !other.is(node));
+        names.extend(name.clone().map(|name| (name, node.clone())));
+    }
+}

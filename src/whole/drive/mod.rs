@@ -1,0 +1,210 @@
+//! A [`Drive`] is the disk of one machine: a file system in memory, on which the shipped code of
+//! the data directory runs. It can be slow or full, lose its power at any system call, and rot.
+//!
+//! - `file.rs` and `folder.rs` hold what is stored, and know what a power failure leaves of it.
+//! - `mount.rs` serves the system calls of one process, and `black_box.rs` those of its recording.
+//! - `commands.rs` has the operator's commands for a server that does not run.
+//! - `rot.rs` damages stored bytes.
+
+mod black_box;
+mod commands;
+mod file;
+mod folder;
+mod mount;
+mod rot;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use folder::Node;
+use jangada_host::internal::FileSystem;
+use jangada_invariants::blackbox;
+use jangada_net::internal::lock;
+use jangada_storage::internal::DiskJob;
+use mount::Mount;
+
+use crate::random::Rng;
+
+/// The sizes that the segments of a drive's logs may have. They are small, so that a short run
+/// fills, reuses and removes many. With less than 128 KiB, a server would take smaller writes for
+/// large ones than the manual says. The reserve is as small, and may not hold a chunk: a cluster
+/// with such disks can stay full until they are enlarged.
+const SEGMENT_BYTES: [u64; 3] = [128 << 10, 256 << 10, 1 << 20];
+
+/// A handle to a simulated disk.
+#[derive(Clone)]
+pub(crate) struct Drive(Arc<Mutex<State>>);
+
+struct State {
+    rng: Rng,
+    root: Node,
+    /// The operator's files and their versions. No fault touches them, and they take no space.
+    texts: BTreeMap<PathBuf, (String, u64)>,
+    capacity: u64,
+    segment_bytes: u64,
+    latency: Duration,
+    power: Power,
+    /// The number of the only process that may write.
+    process: u64,
+    /// The data directories that it has locked. A lock is held while its pointer is alive.
+    locks: BTreeMap<PathBuf, Weak<()>>,
+    /// The batch of its log that is on the way to the disk.
+    batch: Option<DiskJob>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Power {
+    On,
+    /// So many more changes succeed.
+    FailsAfter(u64),
+    Off,
+}
+
+impl Drive {
+    /// How long a batch of the log takes, unless a fault slows it down.
+    pub(crate) const LATENCY: Duration = Duration::from_millis(1);
+
+    pub(crate) fn new(mut rng: Rng, capacity: u64) -> Self {
+        Self(Arc::new(Mutex::new(State {
+            segment_bytes: *rng.pick(&SEGMENT_BYTES),
+            rng,
+            root: Node::Folder(Arc::default()),
+            texts: BTreeMap::new(),
+            capacity,
+            latency: Self::LATENCY,
+            power: Power::On,
+            process: 0,
+            locks: BTreeMap::new(),
+            batch: None,
+        })))
+    }
+
+    /// Returns the files of a process, which can write until the next `kill` or `crash`.
+    pub(crate) fn files(&self) -> Arc<dyn FileSystem> {
+        Arc::new(Mount::new(self))
+    }
+
+    /// Durably writes a file of the operator, which only its owner may read.
+    pub(crate) fn write_text(&self, path: &str, text: &str) {
+        let mut state = self.state();
+        let file = state.texts.entry(path.into()).or_default();
+        *file = (text.to_owned(), file.1 + 1);
+    }
+
+    /// Ends the process. What it has written stays in the page cache, unless the power has failed.
+    pub(crate) fn kill(&self) {
+        if self.has_failed() { self.crash() } else { self.end_process() }
+    }
+
+    /// Ends the process by a power failure, and switches the drive on again.
+    pub(crate) fn crash(&self) {
+        self.end_process();
+        let state = &mut *self.state();
+        state.root.crash(&mut state.rng);
+        state.power = Power::On;
+    }
+
+    /// Has the power fail after so many more system calls that change something. All later ones
+    /// return an error.
+    pub(crate) fn fail_after(&self, operations: u64) {
+        if !self.has_failed() {
+            self.state().power = Power::FailsAfter(operations);
+        }
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.state().power == Power::Off
+    }
+
+    /// Durably deletes a directory, if it exists.
+    pub(crate) fn wipe(&self, data: &Path) {
+        if let Ok((parent, name)) = self.state().root.parent_of(data) {
+            let mut parent = lock(&parent);
+            _ = parent.remove(name);
+            parent.sync();
+        }
+    }
+
+    /// Sets how long each further batch of the log takes.
+    pub(crate) fn set_latency(&self, latency: Duration) {
+        self.state().latency = latency;
+    }
+
+    /// Sets the size of the drive, but not below what is stored on it.
+    pub(crate) fn set_capacity(&self, bytes: u64) {
+        let mut state = self.state();
+        state.capacity = bytes.max(state.root.bytes());
+    }
+
+    /// Sets the size of the drive so that this much is free.
+    pub(crate) fn set_free(&self, bytes: u64) {
+        let mut state = self.state();
+        state.capacity = state.root.bytes() + bytes;
+    }
+
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        self.state().segment_bytes
+    }
+
+    /// Sets the size of the segments that later processes create.
+    pub(crate) fn set_segment_bytes(&self, bytes: u64) {
+        self.state().segment_bytes = bytes;
+    }
+
+    /// Returns how many bytes a data directory takes, without its black box.
+    pub(crate) fn used(&self, data: &Path) -> u64 {
+        let bytes = |path: &Path| self.state().root.find(path).map_or(0, |it| it.bytes());
+        bytes(data) - bytes(&data.join(blackbox::FOLDER))
+    }
+
+    /// Lets the batch in flight get as far as any of its system calls, and shuts the process out.
+    fn end_process(&self) {
+        let power = self.state().power;
+        // Most batches are a write and a sync. One that creates a file takes a dozen calls.
+        let calls = {
+            let rng = &mut self.state().rng;
+            if rng.chance(0.5) { 1 } else { rng.below(12) }
+        };
+        self.fail_after(calls);
+        self.finish_batch();
+        let mut state = self.state();
+        state.power = power;
+        state.process += 1;
+        state.locks.clear();
+    }
+
+    /// Completes the batch in flight now, if there is one.
+    pub(crate) fn finish_batch(&self) {
+        let mut state = self.state();
+        let (Some(batch), latency) = (state.batch.take(), state.latency) else { return };
+        drop(state);
+        batch(latency);
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.0)
+    }
+}
+
+impl State {
+    fn free(&self) -> u64 {
+        // A power failure may bring removed files back.
+        self.capacity.saturating_sub(self.root.bytes())
+    }
+
+    /// Counts a system call by which this process changes something, and fails if it cannot.
+    fn admit_change(&mut self, process: u64) -> io::Result<()> {
+        if process != self.process {
+            return Err(io::Error::other("the process has ended"));
+        }
+        if let Power::FailsAfter(calls) = self.power {
+            self.power = calls.checked_sub(1).map_or(Power::Off, Power::FailsAfter);
+        }
+        if self.power == Power::Off { Err(io::Error::other("the power is off")) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,221 @@
+//! A [`Mount`] is a drive as one process sees it. It serves the system calls of the process, and
+//! stands in for the thread of its disk. Only the batches of the log take time.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+
+use jangada_host::internal::{FileStatus, FileSystem};
+use jangada_invariants::blackbox::BlackBox;
+use jangada_net::internal::lock;
+use jangada_storage::DataDirError;
+use jangada_storage::internal::{
+    Access, DataPath, DirectoryLock, DiskJob, Metadata, Simulator, Volume, VolumeFile,
+};
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use super::black_box::Recording;
+use super::file::File;
+use super::folder::Node;
+use super::{Drive, State};
+
+#[derive(Clone)]
+pub(super) struct Mount {
+    drive: Drive,
+    process: u64,
+}
+
+/// An open file or folder.
+struct Handle {
+    mount: Mount,
+    node: Node,
+}
+
+impl Mount {
+    pub(super) fn new(drive: &Drive) -> Self {
+        Self { drive: drive.clone(), process: drive.state().process }
+    }
+
+    fn has_ended(&self) -> bool {
+        self.process != self.drive.state().process
+    }
+
+    fn find(&self, path: &Path) -> io::Result<Node> {
+        self.drive.state().root.find(path)
+    }
+
+    /// Begins a system call that changes something.
+    fn change(&self) -> io::Result<MutexGuard<'_, State>> {
+        let mut state = self.drive.state();
+        state.admit_change(self.process)?;
+        Ok(state)
+    }
+
+    fn add(&self, path: &Path, node: Node) -> io::Result<Node> {
+        let (parent, name) = self.change()?.root.parent_of(path)?;
+        lock(&parent).add(name, node.clone()).map(|()| node)
+    }
+}
+
+impl FileSystem for Mount {
+    fn read_text(&self, path: &Path, limit: u64) -> Result<String, String> {
+        let text = self.drive.state().texts.get(path).map(|(text, _)| text.clone());
+        match text.map_or_else(|| self.locate(path).read_to_string(), Ok) {
+            Ok(text) if text.len() as u64 > limit => Err(format!("it has over {limit} bytes")),
+            read => read.map_err(|error| error.to_string()),
+        }
+    }
+
+    fn status(&self, path: &Path) -> Option<FileStatus> {
+        let version = self.drive.state().texts.get(path).map(|(_, version)| *version);
+        let is_file = version.is_some() || self.find(path).ok()?.file().is_ok();
+        let mode = if is_file { 0o600 } else { 0o700 };
+        Some(FileStatus { is_file, mode, version: version.unwrap_or(0) })
+    }
+
+    fn open_file_limit(&self) -> Option<u64> {
+        None
+    }
+
+    fn locate(&self, path: &Path) -> DataPath {
+        let mount = Arc::new(self.clone());
+        DataPath::on(mount.clone(), path).simulated(mount, self.drive.segment_bytes())
+    }
+
+    fn open_black_box(
+        &self,
+        folder: &Path,
+        cluster: Uuid,
+        seed: u64,
+        limit: u64,
+    ) -> io::Result<BlackBox> {
+        let recording = Recording { mount: self.clone(), folder: folder.to_owned() };
+        BlackBox::simulated(Box::new(recording), folder, cluster, seed, limit)
+    }
+}
+
+impl Simulator for Mount {
+    fn salt(&self) -> u32 {
+        self.drive.state().rng.seed() as u32
+    }
+
+    fn start(&self, job: DiskJob) {
+        if self.has_ended() {
+            // The job can change nothing, and reports that at once.
+            return job(Duration::ZERO);
+        }
+        let mut state = self.drive.state();
+        state.batch = Some(job);
+        let (mount, latency) = (self.clone(), state.latency);
+        spawn_local(async move {
+            sleep(latency).await;
+            mount.finish();
+        });
+    }
+
+    fn finish(&self) {
+        if !self.has_ended() {
+            self.drive.finish_batch();
+        }
+    }
+}
+
+impl Volume for Mount {
+    fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn VolumeFile>> {
+        let handle = |node| Box::new(Handle { mount: self.clone(), node });
+        Ok(match (access, self.find(path)) {
+            (Access::Read | Access::Write, found) => handle(found?),
+            (Access::Create, Ok(node)) => {
+                let file = handle(node);
+                file.set_len(0)?;
+                file
+            }
+            _ => handle(self.add(path, Node::File(Arc::default()))?),
+        })
+    }
+
+    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+        let node = self.find(path)?;
+        let (is_dir, bytes) = (node.folder().is_ok(), node.bytes());
+        Ok(Metadata { is_dir, bytes, allocated_bytes: bytes, owner: None })
+    }
+
+    fn read_dir(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
+        Ok(lock(self.find(path)?.folder()?).names().keys().map(PathBuf::from).collect())
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.add(path, Node::Folder(Arc::default())).map(drop)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let (parent, name) = self.change()?.root.parent_of(from)?;
+        let to = to.file_name().filter(|_| to.parent() == from.parent());
+        lock(&parent).rename(name, to.ok_or(ErrorKind::CrossesDevices)?)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.find(path)?.file()?;
+        self.remove_dir_all(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        let (parent, name) = self.change()?.root.parent_of(path)?;
+        lock(&parent).remove(name)
+    }
+
+    fn space(&self, _: &Path) -> Option<(u64, u64)> {
+        let state = self.drive.state();
+        Some((state.free(), state.capacity))
+    }
+
+    fn lock(&self, directory: &Path) -> Result<DirectoryLock, DataDirError> {
+        if let Some(process) = self.holder(directory) {
+            return Err(DataDirError::InUse { path: directory.to_owned(), process });
+        }
+        let held = Arc::new(());
+        self.drive.state().locks.insert(directory.to_owned(), Arc::downgrade(&held));
+        Ok(Box::new(held))
+    }
+
+    fn holder(&self, directory: &Path) -> Option<Option<u32>> {
+        self.drive.state().locks.get(directory)?.upgrade().map(|_| None)
+    }
+}
+
+impl Handle {
+    /// Begins a change after which the file has up to `size` bytes.
+    fn change(&self, size: u64) -> io::Result<MutexGuard<'_, File>> {
+        let state = self.mount.change()?;
+        let growth = size.saturating_sub(self.node.bytes());
+        if growth > 0 && growth > state.free() {
+            return Err(ErrorKind::StorageFull.into());
+        }
+        Ok(lock(self.node.file()?))
+    }
+}
+
+impl VolumeFile for Handle {
+    fn read_at(&self, at: u64, length: usize, buffer: &mut Vec<u8>) -> io::Result<()> {
+        self.node.file().map(|file| lock(file).read(at as usize, length, buffer))
+    }
+
+    fn write_at(&self, at: u64, bytes: &[u8]) -> io::Result<()> {
+        self.change(at + bytes.len() as u64).map(|mut file| file.write(at as usize, bytes))
+    }
+
+    fn allocate(&self, bytes: u64) -> io::Result<bool> {
+        self.set_len(bytes.max(self.node.bytes())).map(|()| true)
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.change(bytes).map(|mut file| file.resize(bytes as usize))
+    }
+
+    fn sync_all(&self) -> io::Result<()> {
+        self.mount.change().map(|_| self.node.sync())
+    }
+}

@@ -1,0 +1,120 @@
+//! A drive rots: it changes a sector of a log or of a pack, and reports no error. The end of the
+//! log from its last sync mark on is spared, because nobody can tell damage there from a torn
+//! write.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use jangada_net::internal::lock;
+
+use super::Drive;
+use super::file::File;
+use crate::random::Rng;
+
+/// A segment or a pack, and those of its sectors that may rot.
+struct Exposed {
+    name: String,
+    file: Arc<Mutex<File>>,
+    sectors: Vec<Range<usize>>,
+}
+
+impl Drive {
+    /// Damages one sector in a data directory, if any is exposed, and says how and where.
+    pub(crate) fn damage(&self, rng: &mut Rng, data: &Path) -> Option<String> {
+        let files = self.exposed(data)?;
+        // Contents fill most sectors, so the structure around them would seldom be hit by chance.
+        let first = *rng.pick(&[1, 16, usize::MAX, usize::MAX, usize::MAX]);
+        let sectors =
+            files.iter().flat_map(|it| it.sectors.iter().take(first).map(move |at| (it, at)));
+        let sectors: Vec<_> = sectors.collect();
+        let (file, sector) = (!sectors.is_empty()).then(|| rng.pick(&sectors))?;
+        Some(file.rot(sector, rng))
+    }
+
+    /// Damages many of the large contents in a data directory, and little else.
+    pub(crate) fn damage_contents(&self, rng: &mut Rng, data: &Path) -> Vec<String> {
+        let (mut damages, probability) = (Vec::new(), *rng.pick(&[0.05, 0.3, 0.6]));
+        for file in self.exposed(data).unwrap_or_default() {
+            // Contents are random bytes, whereas the records around them have many zeros.
+            let is_random =
+                |at: &Range<usize>| file.read(at).iter().filter(|it| **it == 0).count() < 8;
+            for run in file.sectors.chunks_exact(8) {
+                if rng.chance(probability) && run.iter().all(is_random) {
+                    damages.push(file.rot(&run[4], rng));
+                }
+            }
+        }
+        damages
+    }
+
+    /// Damages a sector that holds a part of this content, if any is exposed.
+    pub(crate) fn damage_content(
+        &self,
+        rng: &mut Rng,
+        data: &Path,
+        content: &[u8],
+    ) -> Option<String> {
+        let sample = content.get(content.len() / 2..)?.first_chunk::<8>()?;
+        self.exposed(data)?.iter().rev().find_map(|file| {
+            let has_sample = |at: &&Range<usize>| file.read(at).windows(8).any(|it| it == sample);
+            Some(file.rot(file.sectors.iter().find(has_sample)?, rng))
+        })
+    }
+
+    fn exposed(&self, data: &Path) -> Option<Vec<Exposed>> {
+        let mut mark = (String::new(), 0);
+        let inspected = self.locate(data).inspect(|line| {
+            if line.kind == "mark" {
+                mark = (line.file.to_string(), line.at as usize);
+            }
+        });
+        inspected.ok()?;
+        let log = self.state().root.find(&data.join("log")).ok()?;
+        let mut exposed = Vec::new();
+        for (name, node) in lock(log.folder().ok()?).names() {
+            let (name, file) = (name.to_str()?.to_owned(), node.file().ok()?.clone());
+            // A killed process may have left a mark that is not durable.
+            if !lock(&file).is_synced() {
+                return None;
+            }
+            let is_exposed = |sector: &Range<usize>| {
+                name.ends_with(".pack")
+                    || name.ends_with(".log") && (&name, sector.end) <= (&mark.0, mark.1)
+            };
+            let sectors = lock(&file).written_sectors().filter(is_exposed).collect();
+            exposed.push(Exposed { name, file, sectors });
+        }
+        Some(exposed)
+    }
+}
+
+impl Exposed {
+    fn read(&self, sector: &Range<usize>) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        lock(&self.file).read(sector.start, sector.len(), &mut bytes);
+        bytes
+    }
+
+    fn rot(&self, sector: &Range<usize>, rng: &mut Rng) -> String {
+        let mut bytes = self.read(sector);
+        let how = match rng.below(4) {
+            0 => {
+                bytes.fill(0);
+                "is zeroed"
+            }
+            1 => {
+                bytes = rng.bytes(sector.len()).into();
+                "is overwritten"
+            }
+            _ => {
+                bytes[rng.below(sector.len() as u64) as usize] ^= 1 << rng.below(8);
+                "has a flipped bit"
+            }
+        };
+        let mut file = lock(&self.file);
+        file.write(sector.start, &bytes);
+        file.sync();
+        format!("the sector at byte {} of {} {how}", sector.start, self.name)
+    }
+}

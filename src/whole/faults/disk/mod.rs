@@ -1,0 +1,98 @@
+//! These activities make disks slow, fill them, and let them rot. `upkeep.rs` checks afterwards
+//! that the servers look after their disks as the manual promises.
+
+mod upkeep;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tokio::time::sleep;
+
+use super::duration;
+use crate::cluster::Cluster;
+use crate::drive::Drive;
+use crate::machine::{CAPACITY, Machine, Signal};
+use crate::operator::expendable;
+use crate::random::Rng;
+use crate::violation::Check;
+
+pub(crate) use upkeep::{check_scrub, check_space};
+
+/// One shortage of space ends before the next begins.
+#[derive(Default)]
+struct Shortage(Mutex<()>);
+
+pub(crate) async fn slow_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let (machines, time) = (one_or_all(cluster, rng), duration(rng));
+    for machine in &machines {
+        let longest = *rng.pick(&[30, 300, 3000]);
+        let latency = rng.millis(2..longest);
+        cluster.note(format_args!("the disk of {machine} takes {latency:?}, for {time:?}"));
+        machine.drive.set_latency(latency);
+    }
+    sleep(time).await;
+    for machine in &machines {
+        machine.drive.set_latency(Drive::LATENCY);
+        machine.drive.finish_batch();
+    }
+    Ok(())
+}
+
+/// Another program takes all free space of some disks, or nearly all, and gives it back later.
+pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let shortage = cluster.shared::<Shortage>();
+    let Ok(_only) = shortage.0.try_lock() else { return Ok(()) };
+    let machines = one_or_all(cluster, rng);
+    for machine in &machines {
+        let most = *rng.pick(&[1, 1, 256 << 10, 4 << 20]);
+        let free = rng.below(most);
+        cluster.note(format_args!("the disk of {machine} has {free} bytes free"));
+        machine.is_full.set(true);
+        machine.drive.set_free(free);
+    }
+    // A greedy program also takes what the servers free.
+    let is_greedy = rng.chance(0.3);
+    for _ in 0..rng.range(5..120) {
+        sleep(Duration::from_millis(100)).await;
+        machines.iter().filter(|_| is_greedy).for_each(|it| it.drive.set_free(0));
+    }
+    cluster.note("the disks have space again");
+    machines.iter().for_each(|it| it.drive.set_capacity(CAPACITY));
+    // The servers take a moment to notice, and to tell each other.
+    sleep(Duration::from_secs(2)).await;
+    machines.iter().for_each(|it| it.is_full.set(false));
+    Ok(())
+}
+
+/// Lets some sectors rot on the one machine whose data the cluster can do without.
+pub(crate) async fn damage_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let Some(machine) = expendable(cluster, rng).await else { return Ok(()) };
+    rot(cluster, rng, &machine);
+    // A server reads all of its log only when it starts.
+    if rng.chance(0.5) {
+        sleep(duration(rng)).await;
+        machine.stop(Signal::Kill).await;
+    }
+    Ok(())
+}
+
+/// Damages a few sectors of any kind in the data directory of a machine, or many of its contents.
+pub(crate) fn rot(cluster: &Cluster, rng: &mut Rng, machine: &Machine) {
+    let Machine { drive, data, .. } = machine;
+    let damages = match rng.chance(0.5) {
+        true => drive.damage_contents(rng, data),
+        false => (0..*rng.pick(&[1, 1, 3, 8])).filter_map(|_| drive.damage(rng, data)).collect(),
+    };
+    damages.iter().for_each(|damage| note_damage(cluster, machine, damage));
+}
+
+fn note_damage(cluster: &Cluster, machine: &Machine, damage: &str) {
+    machine.is_damaged.set(true);
+    cluster.note(format_args!("on {machine}, {damage}"));
+    cluster.count("sectors damaged");
+}
+
+fn one_or_all(cluster: &Cluster, rng: &mut Rng) -> Vec<Rc<Machine>> {
+    if rng.chance(0.4) { cluster.machines() } else { vec![cluster.any_machine(rng)] }
+}

@@ -1,0 +1,198 @@
+//! These checks run at the end, on a healthy cluster without files and users. Its servers must give
+//! space back, refuse what does not fit, and repair what nobody reads. That shows only with
+//! megabytes of files, so each check stores its own, and is made in only some of the runs.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_client::{Client, Error, Precondition};
+use jangada_files::Attributes;
+use jangada_raft::Limits;
+use tokio::time::sleep;
+
+use super::note_damage;
+use crate::cluster::Cluster;
+use crate::machine::{CAPACITY, Machine, Signal};
+use crate::operator::{expendable, heal};
+use crate::random::Rng;
+use crate::setup::FREQUENT_SCRUB;
+use crate::violation::{Check, Violation, ensure};
+
+const MIB: u64 = 1 << 20;
+/// The size of a real server's segments, and the space that it keeps from large writes: its
+/// reserve, half a segment of slack, and the headroom for small writes.
+const REAL_SEGMENT: u64 = 16 * MIB;
+const REAL_MARGINS: u64 = REAL_SEGMENT + REAL_SEGMENT / 2 + MIB;
+/// On a large disk, deleted contents give their space back once they add up to this much.
+const WORTH_FREEING: u64 = 16 * MIB;
+/// How long it may take to free space, for which the manual allows "some ten seconds".
+const FREEING_TIME: Duration = Duration::from_secs(30);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The files that one check has stored.
+struct Ballast<'a> {
+    cluster: &'a Cluster,
+    client: Client,
+    names: Vec<String>,
+}
+
+pub(crate) async fn check_space(cluster: &Cluster, rng: &mut Rng) -> Check {
+    // A server that finds damage drops out for a while, which these checks do not allow for.
+    if cluster.machines().iter().any(|it| it.is_damaged.get()) {
+        return Ok(());
+    }
+    match rng.below(40) {
+        0 => check_large_disks(cluster, rng).await,
+        1..=5 => check_small_disks(cluster, rng).await,
+        _ => Ok(()),
+    }
+}
+
+/// Deleted contents must leave the disks of an idle cluster.
+async fn check_large_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
+    const PROPERTY: &str = "space_returns";
+    cluster.count("large deletions");
+    let mut ballast = Ballast::new(cluster, rng);
+    // Of several files, the last ones might be left over after the others have added up.
+    succeeds(PROPERTY, ballast.put(rng.bytes((WORTH_FREEING + MIB) as usize)).await?)?;
+    ballast.delete(PROPERTY).await?;
+    within(FREEING_TIME, PROPERTY, || {
+        cluster.machines().iter().try_for_each(|machine| {
+            // The log keeps entries for servers that lag. Besides, there are its two partly used
+            // segments, the reserve, three spare segments, two packs, and the snapshot's sessions.
+            let limit = Limits::default().kept_bytes + 8 * machine.drive.segment_bytes();
+            let used = machine.drive.used(machine.data);
+            if used <= limit + MIB / 2 {
+                Ok(())
+            } else {
+                Err(format!("{machine} still uses {used} bytes"))
+            }
+        })
+    })
+    .await
+}
+
+/// Disks that fill up must refuse large writes, take small ones, and have room after a deletion.
+async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
+    const PROPERTY: &str = "large_writes_stop_first";
+    cluster.count("small disks filled");
+    for machine in cluster.machines() {
+        // A server keeps its margins in proportion to its segments, and those of small segments are
+        // less than one chunk of a file.
+        let (_downtime, drive) = (machine.stop(Signal::Terminate).await, &machine.drive);
+        drive.set_free(REAL_MARGINS + rng.range(4 * MIB..5 * MIB) - drive.segment_bytes());
+        drive.set_segment_bytes(REAL_SEGMENT);
+    }
+    heal(cluster, rng).await?;
+    sleep(SECOND).await;
+    let (mut ballast, size) = (Ballast::new(cluster, rng), rng.range(MIB / 4..2 * MIB) as usize);
+    let refusal = loop {
+        if let Err(error) = ballast.put(rng.bytes(size)).await? {
+            break error;
+        }
+    };
+    let is_full = matches!(&refusal, Error::Refused(it) if it.code == "store_full");
+    let names_disks = is_full && refusal.to_string().contains("the disk of S");
+    ensure!(names_disks, PROPERTY, "a file of {size} bytes gets {refusal:?}");
+    succeeds(PROPERTY, ballast.put(rng.bytes(100)).await?)?;
+    if rng.chance(0.3) {
+        // Another program takes the rest, so that only the reserves are left.
+        cluster.machines().iter().for_each(|it| it.drive.set_free(0));
+        while ballast.names.len() < 100 && ballast.put(rng.bytes(15_000)).await?.is_ok() {}
+        ballast.delete("full_disks_take_deletions").await?;
+        cluster.machines().iter().for_each(|it| it.drive.set_capacity(CAPACITY));
+    }
+    ballast.delete(PROPERTY).await?;
+    let (content, began) = (rng.bytes(size), cluster.now());
+    while let Err(error) = ballast.put(content.clone()).await? {
+        ensure!(cluster.now() - began < FREEING_TIME, "space_returns", "no file is left: {error}");
+        sleep(SECOND).await;
+    }
+    cluster.machines().iter().for_each(|it| it.drive.set_capacity(CAPACITY));
+    ballast.delete(PROPERTY).await
+}
+
+/// A content that rots must be repaired in about the time of the setting `scrub`, though nobody
+/// reads it, and however many files share another content.
+pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
+    const PROPERTY: &str = "scrub_repairs";
+    if !cluster.setup.scrubs_often() || !rng.chance(0.2) {
+        return Ok(());
+    }
+    let machine = expendable(cluster, rng).await.filter(|it| !it.is_damaged.get());
+    let Some(machine) = machine else { return Ok(()) };
+    let (mut ballast, copied, content) =
+        (Ballast::new(cluster, rng), rng.bytes(20_000), rng.bytes(20_000));
+    for content in std::iter::repeat_n(&copied, rng.below(30) as usize).chain([&content]) {
+        succeeds(PROPERTY, ballast.put(content.clone()).await?)?;
+    }
+    sleep(SECOND).await;
+    ballast.client.snapshots().await;
+    sleep(SECOND).await;
+    if let Some(damage) = machine.drive.damage_content(rng, machine.data, &content) {
+        note_damage(cluster, &machine, &damage);
+        if has_all_chunks(cluster, &machine).is_err() {
+            within(2 * FREQUENT_SCRUB, PROPERTY, || has_all_chunks(cluster, &machine)).await?;
+            cluster.count("repaired by the scrub");
+        }
+    }
+    ballast.delete(PROPERTY).await
+}
+
+fn has_all_chunks(cluster: &Cluster, machine: &Machine) -> Result<(), String> {
+    let data = machine.drive.locate(machine.data);
+    let (_, lost) = data.lost_chunks(machine.identity(cluster)).map_err(|it| it.to_string())?;
+    if lost.is_empty() { Ok(()) } else { Err(format!("{machine} lacks the chunks {lost:?}")) }
+}
+
+impl<'a> Ballast<'a> {
+    fn new(cluster: &'a Cluster, rng: &mut Rng) -> Self {
+        Self { cluster, client: cluster.client(rng), names: Vec::new() }
+    }
+
+    /// Stores one more file.
+    async fn put(&mut self, content: Bytes) -> Check<Result<(), Error>> {
+        let name = format!("ballast-{}", self.names.len());
+        let call = self.cluster.history.begin(format!("PUT {name}"));
+        let put =
+            self.client.put_bytes(&name, content.clone(), Attributes::default()).await.map(drop);
+        self.cluster.note(format_args!("PUT {name}, {} bytes: {put:?}", content.len()));
+        if put.is_ok() {
+            call.changed(&put, |it| it.writes(&name, &content).is_some())?;
+            self.names.push(name);
+        } else if matches!(put, Err(Error::Unknown(_))) {
+            call.may_change(move |it| it.writes(&name, &content).is_some());
+        }
+        Ok(put)
+    }
+
+    /// Deletes all the files, which must succeed.
+    async fn delete(&mut self, property: &'static str) -> Check {
+        for name in self.names.drain(..) {
+            let call = self.cluster.history.begin(format!("DELETE {name}"));
+            let deleted = self.client.delete(&name, Precondition::Always).await;
+            self.cluster.note(format_args!("DELETE {name}: {deleted:?}"));
+            call.changed(succeeds(property, deleted)?, |it| it.deletes(&name).is_some())?;
+        }
+        Ok(())
+    }
+}
+
+fn succeeds<T>(property: &'static str, result: Result<T, Error>) -> Check<T> {
+    result.map_err(|error| Violation::new(property, format!("a change fails: {error}")))
+}
+
+/// Looks every second until nothing is wrong any more, for at most this long.
+async fn within(
+    time: Duration,
+    property: &'static str,
+    look: impl Fn() -> Result<(), String>,
+) -> Check {
+    for _ in 0..time.as_secs() {
+        if look().is_ok() {
+            return Ok(());
+        }
+        sleep(SECOND).await;
+    }
+    look().map_err(|why| Violation::new(property, format!("after {time:?}: {why}")))
+}

@@ -1,0 +1,127 @@
+//! In this disaster, a cluster loses all machines but one, whose disk may have rotted, too. The
+//! operator salvages it, removes what the command names as damaged, and lets another server join.
+//! That server needs every chunk, so it cannot join if the command has left something out.
+
+use std::path::Path;
+use std::time::Duration;
+
+use jangada_client::Precondition;
+use jangada_daemon::internal::{damage_remedy, damage_report};
+use jangada_files::internal::Damage;
+use jangada_raft::internal::NEWEST_LEVEL;
+use jangada_storage::{ExpectedIdentity, Salvage};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use super::disasters::switch_off;
+use super::{heal, members};
+use crate::cluster::Cluster;
+use crate::faults::disk::rot;
+use crate::machine::Machine;
+use crate::random::Rng;
+use crate::violation::{Check, Violation, ensure};
+
+const PROPERTY: &str = "salvage_works";
+/// The data directories that are made of the survivor's before it rots, and afterwards.
+const FROM_SOUND: &str = "/var/lib/salvaged";
+const FROM_ROTTEN: &str = "/var/lib/salvaged-later";
+
+pub(crate) async fn salvage(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
+    let machines: Vec<_> = old.machines().into_iter().filter(|it| !it.is_damaged.get()).collect();
+    let (survivor, uuid, rots) = (rng.pick(&machines), rng.uuid(), rng.chance(0.7));
+    // Only what a snapshot covers can be damaged without making the salvage fail.
+    if rots && rng.chance(0.8) {
+        take_snapshots(old, rng).await;
+    }
+    switch_off(old).await;
+    let sound = (FROM_SOUND, salvage_sound(survivor, uuid, rng)?);
+    let rotten = if rots { salvage_rotten(old, survivor, uuid, rng)? } else { None };
+    let (data, (salvage, damage)) = rotten.map_or(sound, |made| (FROM_ROTTEN, made));
+    old.note(format_args!("{survivor} {salvage}: {:?}", damage_report(&damage)));
+
+    let (id, drive, mut setup) = (survivor.id, survivor.drive.clone(), old.setup.clone());
+    (setup.uuid, setup.founders, setup.init_level) = (uuid, vec![id], Some(NEWEST_LEVEL));
+    setup.install(&drive, id, data, &[id]);
+    let new = old.successor(setup);
+    let directory = drive.locate(Path::new(data)).open(ExpectedIdentity::default());
+    new.history.inherit(&old.history, &*directory.map_err(failed)?.storage(), &salvage, &damage)?;
+    Machine::add(&new, id, drive, data, rng);
+    heal(&new, rng).await?;
+    if damage_remedy(&damage).is_some() {
+        remove_damaged(&new, rng, &damage).await?;
+    }
+    members::add(&new, rng).await?;
+    Ok(new)
+}
+
+/// Salvages a sound directory, which must lose nothing, even if a first attempt is interrupted.
+fn salvage_sound(survivor: &Machine, uuid: Uuid, rng: &mut Rng) -> Check<(Salvage, Damage)> {
+    let (drive, to) = (&survivor.drive, Path::new(FROM_SOUND));
+    if rng.chance(0.3) {
+        drive.fail_after(rng.below(80));
+        _ = drive.salvage(survivor.data, to, uuid);
+        drive.crash();
+        // The operator cannot know that it was complete.
+        if drive.verify(to).is_ok() {
+            drive.wipe(to);
+        }
+    }
+    let (salvage, damage) = drive.salvage(survivor.data, to, uuid).map_err(failed)?;
+    ensure!(salvage.lost_chunks.is_empty(), PROPERTY, "a sound disk has lost {damage:?}");
+    // What the command has reported must be durable.
+    drive.crash();
+    Ok((salvage, damage))
+}
+
+/// Lets a directory rot, and salvages it. That may fail, but must create nothing then.
+fn salvage_rotten(
+    cluster: &Cluster,
+    survivor: &Machine,
+    uuid: Uuid,
+    rng: &mut Rng,
+) -> Check<Option<(Salvage, Damage)>> {
+    let (drive, to) = (&survivor.drive, Path::new(FROM_ROTTEN));
+    rot(cluster, rng, survivor);
+    let (foreseen, made) =
+        (drive.find_damage(survivor.data), drive.salvage(survivor.data, to, uuid));
+    match &made {
+        Ok((_, damage)) => {
+            let is_same = foreseen.as_ref() == Ok(damage);
+            ensure!(is_same, PROPERTY, "`log verify` finds {foreseen:?}, and `salvage` {damage:?}");
+            cluster.count("rotten disks salvaged");
+        }
+        Err(why) => {
+            cluster.note(format_args!("{survivor} cannot be salvaged any more: {why}"));
+            ensure!(foreseen.is_err(), PROPERTY, "`log verify` finds only {foreseen:?}: {why}");
+            ensure!(drive.used(to) == 0, PROPERTY, "files are left after the error: {why}");
+        }
+    }
+    Ok(made.ok())
+}
+
+/// Does what the manual demands before another server can join.
+async fn remove_damaged(cluster: &Cluster, rng: &mut Rng, damage: &Damage) -> Check {
+    let client = cluster.client(rng);
+    for name in &damage.files {
+        client.delete(name.as_str(), Precondition::Always).await.map_err(failed)?;
+        cluster.count("damaged files deleted");
+    }
+    for (damaged, _) in &damage.uploads {
+        let uploads = client.uploads(&damaged.name).await.map_err(failed)?;
+        let upload = uploads.iter().find(|it| it.id == damaged.id);
+        let upload = upload.ok_or_else(|| failed(format!("there is no {damaged:?}")))?;
+        client.abort_upload(upload).await.map_err(failed)?;
+        cluster.count("damaged uploads aborted");
+    }
+    take_snapshots(cluster, rng).await;
+    Ok(())
+}
+
+async fn take_snapshots(cluster: &Cluster, rng: &mut Rng) {
+    cluster.client(rng).snapshots().await;
+    sleep(Duration::from_millis(500)).await;
+}
+
+fn failed(why: impl std::fmt::Display) -> Violation {
+    Violation::new(PROPERTY, why.to_string())
+}
