@@ -8,6 +8,11 @@ pub use crate::response::{REGION, slow_down};
 pub use crate::secret::RootKey;
 pub use crate::service::Service;
 
+pub mod signer {
+    pub use crate::signer::{Request, encode};
+    pub use crate::text::{hex, http_date, xml_date};
+}
+
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing {
     pub use crate::fuzzing::*;

@@ -31,6 +31,7 @@ mod response;
 mod secret;
 mod service;
 mod signature;
+mod signer;
 #[cfg(test)]
 mod tests;
 mod text;

@@ -19,7 +19,8 @@ pub(crate) fn number<T: FromStr>(text: &str) -> Option<T> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
+/// Formats bytes as lowercase hexadecimal digits.
+pub fn hex(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut text = String::with_capacity(2 * bytes.len());
     for &byte in bytes {
@@ -86,12 +87,12 @@ pub(crate) fn basic_date(seconds: u64) -> String {
 }
 
 /// Formats seconds since 1970 for a header.
-pub(crate) fn http_date(seconds: u64) -> String {
+pub fn http_date(seconds: u64) -> String {
     format_date(seconds, TimestampFormat::HttpDate)
 }
 
 /// Formats seconds since 1970 for XML.
-pub(crate) fn xml_date(seconds: u64) -> String {
+pub fn xml_date(seconds: u64) -> String {
     format_date(seconds, TimestampFormat::DateTime)
 }
 

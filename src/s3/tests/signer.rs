@@ -1,41 +1,9 @@
-//! Builds and signs requests, after Amazon's description and without the code that verifies them.
-
-use std::collections::BTreeMap;
-use std::io;
-
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use ring::{digest, hmac};
+//! Shorthands with which the tests build their signed requests.
 
 use super::{ADMIN, now, root_key};
 use crate::fuzzing::Pieces;
 use crate::host::RequestBody;
-use crate::text::{hex, http_date, url_encode, xml_date};
-
-/// What is changed after signing is not covered. It is signed at the latest when it is sent.
-#[derive(Clone)]
-pub(super) struct Request {
-    pub(super) method: String,
-    /// Encoded as in the canonical request.
-    pub(super) target: String,
-    pub(super) headers: Vec<(String, Vec<u8>)>,
-    pub(super) body: Vec<u8>,
-    /// The size of the pieces in which the body arrives, and the error that follows them.
-    pub(super) piece: usize,
-    pub(super) failure: Option<io::ErrorKind>,
-    key: (String, String),
-    time: u64,
-    region: &'static str,
-    is_signed: bool,
-}
-
-pub(super) fn encode(text: &str) -> String {
-    url_encode(text).into_owned()
-}
-
-pub(super) fn sha256(bytes: &[u8]) -> String {
-    hex(digest::digest(&digest::SHA256, bytes).as_ref())
-}
+pub(super) use crate::signer::{Request, encode, sha256};
 
 impl From<&str> for Request {
     fn from(line: &str) -> Self {
@@ -53,19 +21,8 @@ impl Request {
     /// From a line such as `GET /box/key?partNumber=1`.
     pub(super) fn new(line: &str) -> Self {
         let (method, target) = line.split_once(' ').unwrap();
-        let request = Self {
-            method: method.to_owned(),
-            target: target.to_owned(),
-            headers: Vec::new(),
-            body: Vec::new(),
-            piece: 100_000,
-            failure: None,
-            key: Default::default(),
-            time: now(),
-            region: "us-east-1",
-            is_signed: false,
-        };
-        request.by(ADMIN).header("host", "127.0.0.1:3501").body("")
+        let request = Self::with_key(method, target, (ADMIN, &root_key().secret(ADMIN)), now());
+        request.header("host", "127.0.0.1:3501").body("")
     }
 
     pub(super) fn by(self, id: &str) -> Self {
@@ -90,192 +47,9 @@ impl Request {
         Self { region, ..self }
     }
 
-    /// Has the time of the signature in this header, and in this form.
-    pub(super) fn dated(self, name: &str, form: fn(u64) -> String) -> Self {
-        let date = form(self.time);
-        self.header(name, date)
-    }
-
-    pub(super) fn header(self, name: &str, value: impl AsRef<[u8]>) -> Self {
-        self.without(name).repeated(name, value)
-    }
-
-    pub(super) fn repeated(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
-        self.headers.push((name.to_owned(), value.as_ref().to_vec()));
-        self
-    }
-
-    pub(super) fn without(mut self, name: &str) -> Self {
-        self.headers.retain(|(known, _)| known != name);
-        self
-    }
-
-    pub(super) fn body(self, body: impl AsRef<[u8]>) -> Self {
-        let body = body.as_ref().to_vec();
-        let request = self.header("content-length", body.len().to_string());
-        Self { body, ..request }
-    }
-
-    pub(super) fn anonymous(self) -> Self {
-        Self { is_signed: true, ..self }
-    }
-
-    /// Signs in the header, with the hash of the body unless it has a mode already.
-    pub(super) fn signed(self) -> Self {
-        self.with_signature().0
-    }
-
-    pub(super) fn presigned(mut self, seconds: i64) -> Self {
-        let names = self.canonical_headers().into_keys().collect::<Vec<_>>().join("%3B");
-        let credential = format!("{}/{}", self.key.0, self.scope()).replace('/', "%2F");
-        let date = self.date();
-        self.add_query(&format!(
-            "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential}&X-Amz-Date={date}\
-             &X-Amz-Expires={seconds}&X-Amz-SignedHeaders={names}"
-        ));
-        let signature = self.signature("UNSIGNED-PAYLOAD");
-        self.add_query(&format!("X-Amz-Signature={signature}"));
-        self.anonymous()
-    }
-
-    pub(super) fn signed_v2(self) -> Self {
-        let this = if self.is_dated() { self } else { self.dated("date", http_date) };
-        let date = this.canonical_headers().remove("date").unwrap_or_default();
-        let value = format!("AWS {}:{}", this.key.0, this.signature_v2(&date));
-        this.header("authorization", value).anonymous()
-    }
-
-    pub(super) fn presigned_v2(mut self, seconds: u64) -> Self {
-        let (id, expires) = (self.key.0.clone(), self.time + seconds);
-        let signature = encode(&self.signature_v2(&expires.to_string()));
-        self.add_query(&format!("AWSAccessKeyId={id}&Expires={expires}&Signature={signature}"));
-        self.anonymous()
-    }
-
-    /// Frames the body in chunks without signatures, and a trailer such as `name:value`.
-    pub(super) fn in_chunks(self, size: usize, trailer: &str) -> Self {
-        let mut framed = Vec::new();
-        for chunk in self.body.chunks(size) {
-            framed.extend([format!("{:x}\r\n", chunk.len()).as_bytes(), chunk, b"\r\n"].concat());
-        }
-        framed.extend(format!("0\r\n{trailer}\r\n\r\n").bytes());
-        self.announce("STREAMING-UNSIGNED-PAYLOAD-TRAILER", Some(trailer)).body(framed)
-    }
-
-    /// Signs the request, each chunk of its body, and the trailer.
-    pub(super) fn in_signed_chunks(self, size: usize, trailer: Option<&str>) -> Self {
-        let suffix = if trailer.is_some() { "-TRAILER" } else { "" };
-        let mode = format!("STREAMING-AWS4-HMAC-SHA256-PAYLOAD{suffix}");
-        let (request, mut previous) = self.announce(&mode, trailer).with_signature();
-        let mut framed = Vec::new();
-        for chunk in request.body.chunks(size).chain([&b""[..]]) {
-            let hashes = format!("{previous}\n{}\n{}", sha256(b""), sha256(chunk));
-            previous = request.sign("AWS4-HMAC-SHA256-PAYLOAD", &hashes);
-            framed.extend(format!("{:x};chunk-signature={previous}\r\n", chunk.len()).bytes());
-            framed.extend_from_slice(chunk);
-            if let Some(trailer) = trailer.filter(|_| chunk.is_empty()) {
-                let hashes = format!("{previous}\n{}", sha256(format!("{trailer}\n").as_bytes()));
-                let signature = request.sign("AWS4-HMAC-SHA256-TRAILER", &hashes);
-                framed.extend(
-                    format!("{trailer}\r\nx-amz-trailer-signature:{signature}\r\n").bytes(),
-                );
-            }
-            framed.extend(b"\r\n");
-        }
-        request.body(framed)
-    }
-
     pub(super) fn build(self) -> http::Request<RequestBody> {
-        let this = if self.is_signed { self } else { self.signed() };
-        let mut request = http::Request::builder().method(&*this.method).uri(&this.target);
-        for (name, value) in this.headers {
-            request = request.header(name, value);
-        }
-        let mut body = Pieces::of(&this.body, this.piece);
-        body.0.extend(this.failure.map(|kind| Err(kind.into())));
-        request.body(Box::pin(body) as RequestBody).unwrap()
-    }
-
-    pub(super) fn add_query(&mut self, query: &str) {
-        self.target.push(if self.target.contains('?') { '&' } else { '?' });
-        self.target.push_str(query);
-    }
-
-    fn announce(self, mode: &str, trailer: Option<&str>) -> Self {
-        let mut request = self.header("x-amz-content-sha256", mode);
-        if let Some((name, _)) = trailer.and_then(|trailer| trailer.split_once(':')) {
-            request = request.header("x-amz-trailer", name);
-        }
-        let length = request.body.len().to_string();
-        request.header("x-amz-decoded-content-length", length)
-    }
-
-    fn with_signature(self) -> (Self, String) {
-        let known = self.canonical_headers().remove("x-amz-content-sha256");
-        let (hash, date) = (known.unwrap_or_else(|| sha256(&self.body)), self.date());
-        let this = if self.is_dated() { self } else { self.header("x-amz-date", date) };
-        let this = this.header("x-amz-content-sha256", &hash);
-        let names = this.canonical_headers().into_keys().collect::<Vec<_>>().join(";");
-        let (id, scope, signature) = (&this.key.0, this.scope(), this.signature(&hash));
-        let value = format!(
-            "AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"
-        );
-        (this.header("authorization", value).anonymous(), signature)
-    }
-
-    fn is_dated(&self) -> bool {
-        self.headers.iter().any(|(name, _)| name == "date" || name == "x-amz-date")
-    }
-
-    fn canonical_headers(&self) -> BTreeMap<String, String> {
-        let mut headers = BTreeMap::<_, Vec<_>>::new();
-        for (name, value) in self.headers.iter().filter(|(name, _)| name != "content-length") {
-            headers.entry(name.clone()).or_default().push(String::from_utf8_lossy(value));
-        }
-        headers.into_iter().map(|(name, values)| (name, values.join(","))).collect()
-    }
-
-    fn signature(&self, hash: &str) -> String {
-        let (path, query) = self.target.split_once('?').unwrap_or((&self.target, ""));
-        let pairs = query.split('&').filter(|pair| !pair.is_empty());
-        let pairs: BTreeMap<_, _> =
-            pairs.map(|it| it.split_once('=').unwrap_or((it, ""))).collect();
-        let query: Vec<_> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        let headers = self.canonical_headers();
-        let lines: Vec<_> = headers
-            .iter()
-            .map(|(name, value)| format!("{name}:{value}\n").replace("  ", " "))
-            .collect();
-        let names = headers.into_keys().collect::<Vec<_>>().join(";");
-        let query = query.join("&").replace('/', "%2F");
-        let canonical = [&self.method, path, &query, &lines.concat(), &names, hash].join("\n");
-        self.sign("AWS4-HMAC-SHA256", &sha256(canonical.as_bytes()))
-    }
-
-    fn sign(&self, kind: &str, hashes: &str) -> String {
-        let (date, scope) = (self.date(), self.scope());
-        let text = format!("{kind}\n{date}\n{scope}\n{hashes}");
-        let secret = format!("AWS4{}", self.key.1).into_bytes();
-        hex(&scope.split('/').chain([&*text]).fold(secret, |key, text| {
-            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
-        }))
-    }
-
-    fn signature_v2(&self, date: &str) -> String {
-        let mut headers = self.canonical_headers();
-        headers.retain(|name, _| name.starts_with("x-amz-"));
-        let lines: Vec<_> =
-            headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
-        let text = format!("{}\n\n\n{date}\n{}{}", self.method, lines.concat(), self.target);
-        let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, self.key.1.as_bytes());
-        BASE64.encode(hmac::sign(&key, text.as_bytes()))
-    }
-
-    fn date(&self) -> String {
-        xml_date(self.time).replace(['-', ':'], "").replace(".000", "")
-    }
-
-    fn scope(&self) -> String {
-        format!("{}/{}/s3/aws4_request", &self.date()[..8], self.region)
+        let mut body = Pieces::of(&self.body, self.piece);
+        body.0.extend(self.failure.map(|kind| Err(kind.into())));
+        self.finish().unwrap().map(|_| Box::pin(body) as RequestBody)
     }
 }
