@@ -152,7 +152,9 @@ impl Head {
     pub(crate) fn refuse_browsers(&self) -> S3Result {
         let kind = self.header(CONTENT_TYPE.as_str()).unwrap_or_default();
         let is_form = || kind.to_ascii_lowercase().contains("multipart/form-data");
-        if self.method == Method::POST && is_form() {
+        // In an upload in parts, the type is that of the object, and not that of the body.
+        let is_upload = || ["uploads", "uploadId"].iter().any(|it| self.query.contains_key(*it));
+        if self.method == Method::POST && is_form() && !is_upload() {
             return Err(s3_error!(NotImplemented, "forms are not supported: presign a PUT"));
         }
         if self.method == Method::OPTIONS {

@@ -181,3 +181,15 @@ fn copied_parts_have_the_etags_and_checksums_of_their_bytes() {
         assert!(rig.ok("GET /box/a").await.body == whole);
     });
 }
+
+#[test]
+fn an_object_with_the_type_of_a_form_can_be_uploaded_in_parts() {
+    with_rig(async |rig| {
+        let typed = |request: Request| request.header("content-type", "multipart/form-data");
+        let upload = begin(rig, typed("POST /box/a?uploads".into())).await;
+        let part = Request::new(&format!("PUT /box/a?partNumber=1&uploadId={upload}"));
+        rig.ok(part.body("form")).await;
+        rig.ok(typed(completion("a", &upload, &[(1, &etag_of("form"))]))).await;
+        assert_eq!(rig.ok("HEAD /box/a").await.header("content-type"), "multipart/form-data");
+    });
+}
