@@ -93,6 +93,11 @@ pub(crate) fn overloaded() -> S3Error {
     s3_error!(SlowDown, "too many requests are in progress")
 }
 
+/// The error of an operation of several steps, between which another write has got.
+pub(crate) fn changed_meanwhile() -> S3Error {
+    s3_error!(ServiceUnavailable, "another write came between the steps of this one: try again")
+}
+
 pub(crate) fn unknown_key() -> S3Error {
     s3_error!(InvalidAccessKeyId, "there is no such access key, or it was revoked")
 }

@@ -4,6 +4,8 @@
 
 use http::StatusCode;
 use jangada_files::Access;
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use s3s::xml::DeError;
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
@@ -84,11 +86,15 @@ impl Call<'_> {
         let bucket = &self.head.bucket;
         let created = self.once(self.administrator()?, &[]).create_bucket(bucket).await.or_s3();
         // rclone creates the bucket before every upload. If it exists, that asks for nothing.
-        if let Err(error) = created
-            && (*error.code() != S3ErrorCode::AccessDenied
-                || self.reader(Access::Write).bucket(bucket).await.is_err())
-        {
-            return Err(error);
+        if let Err(refused) = created {
+            if *refused.code() != S3ErrorCode::AccessDenied {
+                return Err(refused);
+            }
+            let found = self.reader(Access::Write).bucket(bucket).await.or_s3();
+            found.map_err(|error| match error.code() {
+                S3ErrorCode::ServiceUnavailable => error,
+                _ => refused,
+            })?;
         }
         Ok(empty(StatusCode::OK).with("location", &format!("/{bucket}")))
     }
@@ -116,7 +122,11 @@ impl Call<'_> {
     ) -> S3Result<T> {
         let bucket = &self.head.bucket;
         // This server's own state will do, so a bucket with a record costs no further round.
-        if self.host.local().details(&self.record()).await.is_ok() {
+        let mut has_record = self.host.local().details(&self.record()).await.is_ok();
+        if is_on(Bug::BucketEndsWithObject) {
+            has_record = true;
+        }
+        if has_record {
             return deletion.await;
         }
         match self.writer()?.create_bucket(bucket).await.or_s3() {

@@ -8,10 +8,12 @@
 use http::StatusCode;
 use jangada_engine::{Client, ClientError, ClientResponse, Source, Staged};
 use jangada_files::{Answer, CHUNK_BYTES, Command, IdempotencyKey, KEY_WINDOW, Refusal};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use s3s::{S3Error, S3ErrorCode, S3Result};
 
 use super::{Call, attributes};
-use crate::error::{OrS3, failed, full};
+use crate::error::{OrS3, changed_meanwhile, failed, full};
 use crate::gate::Operation;
 use crate::host::{Direction, Reservation};
 use crate::payload::Payload;
@@ -19,7 +21,7 @@ use crate::payload::Payload;
 /// The code under which the store remembers that an attempt was allowed to upload its content.
 const ADMITTED: &str = "admitted";
 
-type Outcome = Result<ClientResponse, ClientError>;
+pub(super) type Outcome = Result<ClientResponse, ClientError>;
 
 /// A command that an operation has prepared.
 pub(super) struct Change {
@@ -118,7 +120,8 @@ impl Call<'_> {
         };
         match (is_first, staged) {
             (Ok(_), Ok(staged)) => {
-                let writer = self.once(writer, &content_of(payload, part)?);
+                let key = self.key_of_content(payload, part).await?;
+                let writer = key.map(|key| writer.with_key(key)).unwrap_or(writer);
                 Ok(Received::Staged(writer, staged, memory))
             }
             (Err(refused), staged) => {
@@ -127,6 +130,7 @@ impl Call<'_> {
                 }
                 Err(refused)
             }
+            (Ok(_), Err(error)) if self.is_overtaken(&error) => Err(changed_meanwhile()),
             (Ok(is_first), Err(error)) => {
                 let is_not_done = matches!(error, ClientError::NotDone(_));
                 let mut failure = Failure::from(error);
@@ -163,11 +167,37 @@ impl Call<'_> {
         }
         let _memory = self.reserve(Direction::Request, payload.memory()).await?;
         while payload.next().await.map_err(ClientError::Source).or_s3()?.is_some() {}
-        let first = match self.key(&content_of(payload, part)?) {
+        let first = match self.key_of_content(payload, part).await? {
             Some(key) => self.standing_answer(key, &failure).await?,
             None => None,
         };
-        Ok(Received::Answered(Box::new(answer(first.ok_or(failure.error)?)?)))
+        Ok(Received::Answered(Box::new(self.answer_to_content(first.ok_or(failure.error)?)?)))
+    }
+
+    /// Returns the key of a content that was read to its end. It skips the serial numbers of
+    /// attempts that were [overtaken](Self::is_overtaken), as [`moves_on`] does for copies.
+    async fn key_of_content(
+        &self,
+        payload: &Payload,
+        part: &str,
+    ) -> S3Result<Option<IdempotencyKey>> {
+        let Some(mut key) = self.key(&content_of(payload, part)?) else { return Ok(None) };
+        while self.appends_at_zero()
+            && key.serial + 1 < KEY_WINDOW
+            && let Some(Err(first)) = Box::pin(self.host.reader().with_key(key).recall()).await
+            && self.is_overtaken(&first)
+        {
+            key.serial += 1;
+        }
+        Ok(Some(key))
+    }
+
+    /// Returns the [`answer`] to a write with a content, or asks for another attempt.
+    pub(super) fn answer_to_content(&self, done: Outcome) -> S3Result<Answer> {
+        match done {
+            Err(error) if self.is_overtaken(&error) => Err(changed_meanwhile()),
+            done => answer(done),
+        }
     }
 
     /// Returns the answer that stands for a key after a failure; `None` if it has none.
@@ -188,6 +218,9 @@ impl Call<'_> {
 
     /// The name that the client has given the write, and whether that is a token.
     fn id(&self) -> Option<(&str, bool)> {
+        if is_on(Bug::PartsHaveNoKey) && self.head.parameter("partNumber").is_some() {
+            return None;
+        }
         let token = self.head.header("x-amz-client-token");
         Some((token.or_else(|| self.head.header("amz-sdk-invocation-id"))?, token.is_some()))
     }
@@ -230,6 +263,9 @@ impl Call<'_> {
 impl Failure {
     /// Returns whether a client would conclude from this failure that the write was not made.
     fn may_contradict(&self) -> bool {
+        if is_on(Bug::S3RefusesOwnRetry) {
+            return false;
+        }
         self.refusal.is_some() || self.error.status_code() == Some(StatusCode::INSUFFICIENT_STORAGE)
     }
 }

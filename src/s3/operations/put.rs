@@ -1,12 +1,12 @@
 //! The S3 operation `PutObject`, which writes an object or, with an offset, appends to one.
 
 use http::StatusCode;
-use jangada_engine::{Client, Staged};
-use jangada_files::{Access, Answer, Attributes, Command, Test};
+use jangada_engine::{Client, ClientError, Staged};
+use jangada_files::{Access, Answer, Attributes, Command, Refusal, Test};
 use s3s::{S3Result, s3_error};
 
 use super::conditions::Conditions;
-use super::once::{Received, answer, unexpected};
+use super::once::{Outcome, Received, unexpected};
 use super::{Call, attributes};
 use crate::checksum::{Checksum, Kind};
 use crate::error::{OrS3, full, is_missing};
@@ -48,7 +48,8 @@ impl Call<'_> {
             Received::Staged(writer, content, _memory) => {
                 attributes.etag = Some(hex(&payload.digests()?.md5));
                 attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
-                commit(&conditions.on(writer, &name), mode, name, content, attributes).await?
+                let writer = conditions.on(writer, &name);
+                self.answer_to_content(commit(&writer, mode, name, content, attributes).await)?
             }
             Received::Answered(answer) => *answer,
         };
@@ -94,6 +95,24 @@ impl Call<'_> {
         }
     }
 
+    pub(super) fn appends_at_zero(&self) -> bool {
+        matches!(self.head.number_header("x-amz-write-offset-bytes"), Ok(Some(0)))
+    }
+
+    /// Whether an append at 0 has failed only because its object has appeared or disappeared since
+    /// its [mode](Self::mode) was chosen. In another mode, it may succeed.
+    pub(super) fn is_overtaken(&self, error: &ClientError) -> bool {
+        let allows_absence = |test| matches!(test, Test::Absent | Test::EtagNotIn(_));
+        match error {
+            _ if !self.appends_at_zero() => false,
+            ClientError::Refused(Refusal::NameExists { .. }) => true,
+            ClientError::Refused(Refusal::NoSuchFile { .. }) => {
+                Conditions::of(self.head, "").is_ok_and(|it| it.tests().all(allows_absence))
+            }
+            _ => false,
+        }
+    }
+
     /// Chunks carry no key, so the right to send them is checked before. A refusal from here does
     /// not reach the retry of a request that has succeeded: see [`receive`](Self::receive).
     pub(super) async fn admit_upload(&self, length: u64) -> S3Result {
@@ -112,8 +131,8 @@ async fn commit(
     name: String,
     content: Staged,
     attributes: Attributes,
-) -> S3Result<Answer> {
-    answer(match mode {
+) -> Outcome {
+    match mode {
         Mode::Append(offset) => {
             writer.when(&name, Test::Size(offset)).append_staged(&name, content).await
         }
@@ -125,5 +144,5 @@ async fn commit(
             let put = |size, upload| Command::Put { uuid, name, size, upload, replace, attributes };
             sized.as_ref().unwrap_or(writer).commit(content, put).await
         }
-    })
+    }
 }

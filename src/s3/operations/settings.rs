@@ -8,7 +8,7 @@ use s3s::xml::{DeError, DeResult, Deserializer};
 use s3s::{S3Error, S3Result, s3_error};
 
 use super::Call;
-use crate::error::{OrS3, custom, is_missing};
+use crate::error::{OrS3, changed_meanwhile, custom, is_missing};
 use crate::gate::{Element, NO_TAGS, Setting, Unset};
 use crate::response::{Response, document, empty};
 use crate::xml::{self, Xml};
@@ -101,11 +101,17 @@ impl Call<'_> {
         }
         let writer = self.administrator()?.in_bucket(&self.head.bucket);
         writer.create_bucket(&self.head.bucket).await.or_s3()?;
-        let record = self.reader(Access::Admin).details(&self.record()).await.or_s3()?;
-        let mut attributes = record.attributes;
-        attributes.metadata.insert(VERSIONING.to_owned(), SUSPENDED.to_owned());
-        writer.set_attributes(&self.record(), attributes).await.or_s3()?;
-        Ok(empty(StatusCode::OK))
+        let note = async {
+            let record = self.reader(Access::Admin).details(&self.record()).await?;
+            let mut attributes = record.attributes;
+            attributes.metadata.insert(VERSIONING.to_owned(), SUSPENDED.to_owned());
+            writer.set_attributes(&self.record(), attributes).await
+        };
+        match note.await.or_s3() {
+            // Another API has deleted the record, and left the bucket.
+            noted if is_missing(&noted) => Err(changed_meanwhile()),
+            noted => noted.map(|_| empty(StatusCode::OK)),
+        }
     }
 
     fn setting(&self) -> S3Result<&'static Setting> {

@@ -222,3 +222,30 @@ fn a_large_content_is_refused_before_it_is_read() {
         }
     });
 }
+
+#[test]
+fn an_append_at_0_whose_object_comes_or_goes_meanwhile_is_made_by_one_retry() {
+    for (exists, size) in [(false, 3), (true, 3), (false, CHUNK_BYTES + 1), (true, CHUNK_BYTES + 1)]
+    {
+        with_rig(async |rig| {
+            if exists {
+                rig.put("log", "").await;
+            }
+            let append = Request::new("PUT /box/log").header("x-amz-write-offset-bytes", "0");
+            let append = append.header("amz-sdk-invocation-id", "invocation").body(noise(size));
+            // The append waits for memory after it has looked for its object.
+            rig.host.wait.set(Some(Duration::from_secs(2)));
+            let overtaking = async {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                rig.ok(if exists { "DELETE /box/log" } else { "PUT /box/log" }).await;
+            };
+            let overtaken = rig.error(append.clone());
+            assert_eq!(tokio::join!(overtaken, overtaking).0, "503 ServiceUnavailable");
+            let made = rig.ok(append.clone()).await;
+            assert!(rig.ok("GET /box/log").await.body == noise(size));
+            rig.ok("DELETE /box/log").await;
+            assert_eq!(rig.ok(append).await.header("etag"), made.header("etag"));
+            assert_eq!(rig.get("log").await, None);
+        });
+    }
+}

@@ -151,3 +151,23 @@ fn an_election_is_waited_for_and_no_quorum_is_no_verdict() {
         }
     });
 }
+
+#[test]
+fn an_outage_does_not_deny_a_writer_the_bucket_that_exists() {
+    with_rig(async |rig| {
+        rig.add_key("USER", &[("box", Access::Write)]).await;
+        let (latency, jitter) = (Duration::from_millis(20), Duration::ZERO);
+        let delay = Order::Delay { from: Servers::All, to: Servers::All, latency, jitter };
+        rig.sandbox.order(delay).await.unwrap();
+        rig.host.rounds.set(0);
+        let crashing = async {
+            // The first round is refused, and the second looks for the bucket.
+            while rig.host.rounds.get() < 2 {
+                sleep(Duration::from_millis(1)).await;
+            }
+            rig.sandbox.order(Order::Crash(Servers::All)).await.unwrap();
+        };
+        let creating = rig.error(Request::new("PUT /box").by("USER"));
+        assert_eq!(tokio::join!(creating, crashing).0, "503 ServiceUnavailable");
+    });
+}
