@@ -126,7 +126,8 @@ impl Client {
             }
             match client.ask_holder(name, request.waiting(left.min(ROUND))).await {
                 Ok(Holder { token, .. }) => {
-                    if let Some(tenure) = client.confirm_tenure(token, ttl, sent).await? {
+                    let confirmed = client.confirm_tenure(token, ttl, sent).await;
+                    if let Some(tenure) = confirmed.map_err(granted_before)? {
                         return Ok(Lock::new(client, name, token, tenure));
                     }
                 }
@@ -171,6 +172,12 @@ impl Client {
         check_name(&answer, &holder.name, name)?;
         Ok(holder)
     }
+}
+
+/// Converts an outage that follows the grant of a lock. It must not say that nothing was changed.
+fn granted_before(error: Error) -> Error {
+    let denies_change = error.is_outage() && !matches!(error, Error::Unknown(_));
+    error.or_unknown(denies_change)
 }
 
 fn target(name: &str) -> Result<String, Error> {

@@ -247,3 +247,23 @@ fn guards_tell_of_their_loss_and_release_when_dropped() {
         assert_eq!(inner.unwrap_err().code(), "lock_lost");
     });
 }
+
+#[test]
+fn a_lock_that_was_granted_but_cannot_be_confirmed_has_an_unknown_outcome() {
+    let (cluster, ttl) = (Cluster::insecure(1), Duration::from_secs(1));
+    let real = http(&cluster, cluster.leader());
+    let proxy = server(move |client, request| {
+        if request.starts_with(b"POST /v1/lock/renew") {
+            return refuse(client, 503, "no_leader");
+        }
+        let answer = String::from_utf8(answer_of(&real, request)).unwrap();
+        // A grant that comes so late has to be confirmed by a renewal.
+        std::thread::sleep(ttl / 2);
+        let answer = answer.replacen("\r\n", "\r\nConnection: close\r\n", 1);
+        let _ = client.write_all(answer.as_bytes());
+    });
+    let (endpoints, timeout) = (vec![proxy.parse().unwrap()], 3 * ttl);
+    let client = Client::new(Options { endpoints, timeout, ..Options::default() }).unwrap();
+    let error = run(client.lock("a", "", ttl, Duration::ZERO)).unwrap_err();
+    assert!(matches!(error, jangada::client::Error::Unknown(_)), "{error:?}");
+}
