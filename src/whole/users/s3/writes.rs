@@ -55,7 +55,10 @@ pub(super) fn append(rng: &mut Rng, now: &State) -> Operation {
 
 /// Begins a `PutObject`, whose content is to go to this offset.
 fn with_content(rng: &mut Rng, now: &State, object: &Object, offset: u64) -> Operation {
-    let (content, algorithm) = (names::content(rng), Algorithm::draw(rng));
+    // A job that runs again stores what the object has already.
+    let same = now.file(&object.name).filter(|it| it.size() < 1000 && rng.chance(0.3));
+    let content = same.map_or_else(|| names::content(rng), |it| it.content.clone());
+    let algorithm = Algorithm::draw(rng);
     let (mut put, size) = (Operation::on(Method::PUT, object), offset + content.len() as u64);
     put.request.content(rng, content, algorithm);
     put.draw_conditions(rng, now, "", object);

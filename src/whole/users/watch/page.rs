@@ -10,6 +10,7 @@ use http::Request;
 use jangada_client::internal::ResponseBody;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
+use tokio::try_join;
 
 use super::{Audit, draw_prefix, draw_start};
 use crate::cluster::{Cluster, Port};
@@ -19,14 +20,24 @@ use crate::setup::READ_TOKEN;
 use crate::users::names::escape;
 use crate::violation::{Check, Violation, ensure};
 
-/// A server that owes something is probed after each silence of this length.
+/// A server is probed after each silence of this length.
 const SILENCE: Duration = Duration::from_millis(500);
 /// How many probes in a row a server may answer while it owes the first id of a watch.
 const PROBES_WITHOUT_ID: usize = 2;
-/// How many it may answer with "not ready" while it owes a change. It ends its watches after 2 s.
-const PROBES_UNREADY: usize = 6;
-/// How many it may answer at all while it owes a change. It notices within 6 s that none arrive.
+/// How many it may answer while it owes a change. It notices within 6 s that none arrive.
 const PROBES_BEHIND: usize = 20;
+/// A server that is not ready ends its watches within 2 s.
+const LONG_UNREADY: Duration = Duration::from_millis(2500);
+/// How closely such a server is probed, so that no moment of readiness goes unnoticed.
+const TICK: Duration = Duration::from_millis(40);
+
+/// What the probes have found since the last bytes of a watch.
+#[derive(Default)]
+struct Probes {
+    /// How many in a row the server has answered while it owed an id or a change.
+    answered: usize,
+    was_long_unready: bool,
+}
 
 struct Page<'a> {
     cluster: &'a Cluster,
@@ -38,8 +49,14 @@ struct Page<'a> {
     end: Duration,
 }
 
-/// Listens for some seconds, at one server after the other.
+/// Opens the page in several tabs, so that a fault of one server is likely to meet a watch.
 pub(crate) async fn page(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let (second, third) = (&mut rng.fork(), &mut rng.fork());
+    try_join!(biased; tab(cluster, rng), tab(cluster, second), tab(cluster, third)).map(drop)
+}
+
+/// Listens for some seconds, at one server after the other.
+async fn tab(cluster: &Cluster, rng: &mut Rng) -> Check {
     let (prefix, position) = (draw_prefix(rng), draw_start(cluster, rng));
     let from = position.map(|index| format!("&from={index}")).unwrap_or_default();
     let target = format!("/v1/watch?prefix={}{from}", escape(&prefix));
@@ -80,14 +97,14 @@ impl Page<'_> {
         body: &mut ResponseBody,
         audit: &mut Audit<'_>,
     ) -> Check {
-        let (mut buffer, mut probes) = (BytesMut::new(), Vec::new());
+        let (mut buffer, mut probes) = (BytesMut::new(), Probes::default());
         while self.cluster.now() < self.end {
             let Ok(next) = timeout(SILENCE, body.next()).await else {
                 self.check_silence(server, audit, &mut probes).await?;
                 continue;
             };
             let Ok(Some(bytes)) = next else { break };
-            probes.clear();
+            probes = Probes::default();
             buffer.extend_from_slice(&bytes);
             while let Some(end) = buffer.windows(2).position(|pair| pair == b"\n\n") {
                 self.receive(&String::from_utf8_lossy(&buffer.split_to(end + 2)), audit)?;
@@ -122,33 +139,45 @@ impl Page<'_> {
         Ok(())
     }
 
-    /// Checks that a server may still be silent, and probes it once more. `probes` says for each
-    /// probe that it has answered during this silence whether it was ready.
+    /// Checks that a server may still be silent, and probes it once more.
     async fn check_silence(
         &self,
         server: &Machine,
         audit: &Audit<'_>,
-        probes: &mut Vec<bool>,
+        probes: &mut Probes,
     ) -> Check {
         let (due, has_id) = (audit.due(), self.position.is_some());
-        if due.is_none() && has_id {
-            return Ok(());
-        }
         ensure!(
-            has_id || probes.len() < PROBES_WITHOUT_ID,
+            has_id || probes.answered < PROBES_WITHOUT_ID,
             "watch_can_be_resumed",
             "{server} does not say at which index a watch has begun"
         );
         ensure!(
-            probes.len() < PROBES_BEHIND && !probes.ends_with(&[false; PROBES_UNREADY]),
+            probes.answered < PROBES_BEHIND,
             "watch_catches_up",
             "{server} neither ends a watch nor reports {due:?}"
         );
-        let request = Request::get("/readyz").body(Bytes::new()).expect("invariant: it is valid");
-        match timeout(SILENCE, self.cluster.send_to(server, Port::Api, |_| request)).await {
-            Ok(Ok(response)) => probes.push(response.status().is_success()),
-            _ => probes.clear(),
+        ensure!(
+            !probes.was_long_unready,
+            "stale_watch_ends",
+            "{server} was not ready for {LONG_UNREADY:?}, and keeps a watch open"
+        );
+        let (began, mut is_ready) = (self.cluster.now(), self.probe(server).await);
+        let counts = is_ready.is_some() && (due.is_some() || !has_id);
+        probes.answered = if counts { probes.answered + 1 } else { 0 };
+        while is_ready == Some(false) && !probes.was_long_unready {
+            sleep(TICK).await;
+            is_ready = self.probe(server).await;
+            probes.was_long_unready =
+                is_ready.is_some() && self.cluster.now() > began + LONG_UNREADY;
         }
         Ok(())
+    }
+
+    /// Returns whether a server is ready, if it says so at once.
+    async fn probe(&self, server: &Machine) -> Option<bool> {
+        let request = Request::get("/readyz").body(Bytes::new()).expect("invariant: it is valid");
+        let response = timeout(TICK, self.cluster.send_to(server, Port::Api, |_| request)).await;
+        Some(response.ok()?.ok()?.status().is_success())
     }
 }
