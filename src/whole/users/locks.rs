@@ -278,7 +278,7 @@ impl Program<'_> {
     }
 
     /// Ends a call in the trace. Some errors only a faulty server can cause.
-    fn note(&self, call: &Call<'_>, outcome: Result<impl Debug, &Error>) -> Check {
+    fn note(&self, call: &Call<'_>, outcome: Result<impl Debug + Copy, &Error>) -> Check {
         self.cluster.note(format_args!("{}: {:.300}", call.what, format!("{outcome:?}")));
         let is_invalid = matches!(outcome, Err(Error::InvalidResponse { .. } | Error::Damaged(_)));
         ensure!(!is_invalid, "client_accepts_the_answer", "{}: {outcome:?}", call.what);

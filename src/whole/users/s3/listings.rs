@@ -50,8 +50,8 @@ impl User<'_> {
         let mut page = Page {
             kind,
             bucket: draw_bucket(rng),
-            prefix: *rng.pick(&["", "", "", "a", "dir", "dir/", "ação/"]),
-            delimiter: *rng.pick(&["", "", "/", "/", "ir", "+"]),
+            prefix: rng.pick::<&str>(&["", "", "", "a", "dir", "dir/", "ação/"]),
+            delimiter: rng.pick::<&str>(&["", "", "/", "/", "ir", "+"]),
             limit: *rng.pick(&[1, 2, 3, 1000]),
             is_encoded: rng.chance(0.5),
             markers: vec![(parameter, start.clone())],

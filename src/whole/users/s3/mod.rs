@@ -76,6 +76,9 @@ impl User<'_> {
         // A look at the store lets conditions, offsets and ranges be nearly right.
         let (rng, state) = (&mut *self.rng, &*self.cluster.history.latest());
         let mut operation = match rng.below(100) {
+            0..50 if !object::has_bucket(state, names::BUCKET) => {
+                buckets::create(names::BUCKET, &self.key)
+            }
             0..16 => writes::put(rng, state),
             16..22 => writes::append(rng, state),
             22..31 => writes::copy(rng, state),

@@ -22,6 +22,7 @@ pub(super) const NO_SUCH_KEY: Refusal = (404, "NoSuchKey");
 pub(super) const NOT_IMPLEMENTED: Refusal = (501, "NotImplemented");
 
 type Rule<From, To> = Rc<dyn Fn(&From) -> Option<To>>;
+type SideEffect = Rc<dyn Fn(&Transition) -> bool>;
 
 pub(super) struct Operation {
     pub(super) request: Request,
@@ -29,7 +30,7 @@ pub(super) struct Operation {
     answer: Rule<State, Expected>,
     effect: Option<Rule<Transition, Expected>>,
     /// What each attempt may do besides, at any time.
-    side_effects: Vec<Rc<dyn Fn(&Transition) -> bool>>,
+    side_effects: Vec<SideEffect>,
     /// Whether the store remembers the outcome for a retry.
     pub(super) is_remembered: bool,
     /// Whether no other call can have the same effect.

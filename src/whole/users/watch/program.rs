@@ -78,7 +78,7 @@ async fn advance(watch: &mut Watch<'_>, audit: &mut Audit<'_>) -> Check<bool> {
                 error.is_outage() && !audit.began_healed,
                 "watch_catches_up",
                 "a watch fails: {error}"
-            )
+            );
         }
     }
     Ok(false)
