@@ -13,7 +13,7 @@ use crate::random::Rng;
 use crate::users::names;
 
 pub(super) fn put(rng: &mut Rng, now: &State) -> Operation {
-    let object = Object::draw(rng);
+    let object = if rng.chance(0.5) { Object::draw_from(rng, now) } else { Object::draw(rng) };
     let mut put = with_content(rng, now, &object, 0);
     let (content, checksum) = (put.request.body.clone(), put.request.checksum.clone());
     let mut attributes = draw_attributes(rng, &mut put.request);
@@ -56,7 +56,7 @@ pub(super) fn append(rng: &mut Rng, now: &State) -> Operation {
 /// Begins a `PutObject`, whose content is to go to this offset.
 fn with_content(rng: &mut Rng, now: &State, object: &Object, offset: u64) -> Operation {
     // A job that runs again stores what the object has already.
-    let same = now.file(&object.name).filter(|it| it.size() < 1000 && rng.chance(0.3));
+    let same = now.file(&object.name).filter(|it| it.size() < 1000 && rng.chance(0.5));
     let content = same.map_or_else(|| names::content(rng), |it| it.content.clone());
     let algorithm = Algorithm::draw(rng);
     let (mut put, size) = (Operation::on(Method::PUT, object), offset + content.len() as u64);
