@@ -1,5 +1,6 @@
 //! `jangada museum` enables known bugs, one at a time, and checks that the simulation finds them.
-//! The command exists only in a build with the feature `museum`.
+//! A bug in HTTP, S3 or the tools is left to the simulation of the whole server. The command exists
+//! only in a build with the feature `museum`.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -14,22 +15,28 @@ use clap::Args;
 use jangada::museum::{self, Bug, BugInfo, FOUND_BY_TEST};
 use jangada::script::Scenario;
 use jangada::sim::{self, World, WorldOptions};
+use jangada_whole::internal::Plan;
 use serde_json::json;
 
 use super::{Outcome, failed, print_error, stopwatch};
+
+/// The simulation of the whole server must find each of its bugs within this many seeds.
+const MAX_WHOLE_SEEDS: u64 = 2_000;
+/// A whole server needs the stack of a main thread, unless the build is optimized.
+const STACK_BYTES: usize = 8 << 20;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// The bugs to look for [default: all that the simulation should find]
     #[arg(value_name = "BUG")]
     bugs: Vec<Bug>,
-    /// The maximum number of seeds to try for each bug
+    /// The maximum number of seeds to try for each bug; at most 2000 with the whole server
     #[arg(long, value_name = "N", default_value_t = 20_000)]
     seeds: u64,
     /// First try the seed that exposed each bug when this file was written by --table
     #[arg(long, value_name = "FILE", conflicts_with = "table")]
     known: Option<PathBuf>,
-    /// The maximum number of runs to shorten each scenario
+    /// The maximum number of runs to shorten each scenario; with 0, nothing is shortened
     #[arg(long, value_name = "N", default_value_t = 600)]
     runs: u64,
     /// How many bugs to look for at a time [default: one per processor]
@@ -41,7 +48,7 @@ pub(crate) struct Arguments {
     /// Write the results to this file, in the form of tests/golden/museum.md
     #[arg(long, value_name = "FILE")]
     table: Option<PathBuf>,
-    /// Write the shortest scenario that shows each bug to this folder
+    /// Write the shortest scenario or the command that shows each bug to this folder
     #[arg(long, value_name = "FOLDER")]
     scenarios: Option<PathBuf>,
 }
@@ -60,14 +67,17 @@ struct Finding {
 /// How a bug was exposed.
 struct Caught {
     property: String,
+    /// The number of orders in the scenario, or of steps in the plan for the whole server.
     orders: usize,
-    scenario: String,
+    /// The scenario, or the command that runs the plan.
+    replay: String,
 }
 
 /// Searches for the bugs. Exits with 1 if one was not found.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
+    let is_simulated = |bug: &Bug| bug.needs_whole_server() || bug.info().breaks != FOUND_BY_TEST;
     let bugs = match arguments.bugs.as_slice() {
-        [] => Bug::ALL.iter().copied().filter(|bug| bug.info().breaks != FOUND_BY_TEST).collect(),
+        [] => Bug::ALL.iter().copied().filter(is_simulated).collect(),
         named => named.to_vec(),
     };
     let bugs = &bugs[..];
@@ -111,7 +121,8 @@ fn look_for_all(bugs: &[Bug], arguments: &Arguments, jobs: usize) -> io::Result<
                     }
                 }
             };
-            std::thread::Builder::new().name("museum".to_owned()).spawn_scoped(scope, work)?;
+            let thread = std::thread::Builder::new().name("museum".to_owned());
+            thread.stack_size(STACK_BYTES).spawn_scoped(scope, work)?;
         }
         drop(sender);
         let mut findings = Vec::new();
@@ -134,6 +145,9 @@ fn known_seed(table: &str, bug: Bug) -> Option<u64> {
 }
 
 fn look_for(bug: Bug, known: Option<u64>, arguments: &Arguments) -> io::Result<Finding> {
+    if bug.needs_whole_server() {
+        return Ok(look_in_whole_server(bug, known, arguments));
+    }
     museum::switch_on(bug);
     let took = stopwatch();
     for (seed, seeds) in known.into_iter().chain(0..arguments.seeds).zip(1..) {
@@ -150,12 +164,38 @@ fn look_for(bug: Bug, known: Option<u64>, arguments: &Arguments) -> io::Result<F
             let caught = Caught {
                 property: shrunk.violation.property,
                 orders: shrunk.orders,
-                scenario: shrunk.scenario.to_string(),
+                replay: shrunk.scenario.to_string(),
             };
             return Ok(Finding { bug, seeds, wall, caught: Some(caught) });
         }
     }
     Ok(Finding { bug, seeds: arguments.seeds, wall: took(), caught: None })
+}
+
+fn look_in_whole_server(bug: Bug, known: Option<u64>, arguments: &Arguments) -> Finding {
+    // This thread may still have the bug of its last search.
+    museum::switch_off();
+    let (took, most) = (stopwatch(), arguments.seeds.min(MAX_WHOLE_SEEDS));
+    for (seed, seeds) in known.into_iter().chain(0..most).zip(1..) {
+        let mut plan = Plan::new(seed);
+        plan.bug = Some(bug);
+        let Some(violation) = plan.run().violation else { continue };
+        if let Some(other) = Plan::new(seed).run().violation {
+            print_error(&format!("seed {seed} also fails without the bug: {other}"));
+            continue;
+        }
+        let wall = took();
+        if arguments.runs > 0 {
+            plan = plan.shrink(&violation);
+        }
+        let caught = Caught {
+            property: violation.property.to_owned(),
+            orders: plan.step_count(),
+            replay: format!("{}\n", plan.command()),
+        };
+        return Finding { bug, seeds, wall, caught: Some(caught) };
+    }
+    Finding { bug, seeds: most, wall: took(), caught: None }
 }
 
 /// Whether the bug causes the violation: the world has none without it.
@@ -180,8 +220,9 @@ fn without(
 
 fn line(finding: &Finding) -> String {
     let Finding { bug, seeds, wall, caught } = finding;
+    let unit = if bug.needs_whole_server() { "steps" } else { "orders" };
     let outcome = match caught {
-        Some(Caught { property, orders, .. }) => format!("{property}, {orders} orders"),
+        Some(Caught { property, orders, .. }) => format!("{property}, {orders} {unit}"),
         None => "NOT CAUGHT".to_owned(),
     };
     format!("{bug:<32} {seeds:>6} seeds {:>7.1} s  {outcome}", wall.as_secs_f64())
@@ -195,6 +236,7 @@ fn as_json(findings: &[Finding]) -> serde_json::Value {
             "source": finding.bug.info().source,
             "what": finding.bug.info().what,
             "expected": finding.bug.info().breaks,
+            "whole_server": finding.bug.needs_whole_server(),
             "caught": caught.is_some(),
             "property": caught.map(|caught| &caught.property),
             "seeds": finding.seeds,
@@ -207,7 +249,14 @@ fn as_json(findings: &[Finding]) -> serde_json::Value {
 
 /// Formats the findings as tests/golden/museum.md.
 fn table(findings: &[Finding]) -> String {
-    let mut page = HEAD.to_owned();
+    let (whole, engine): (Vec<_>, Vec<_>) =
+        findings.iter().partition(|finding| finding.bug.needs_whole_server());
+    [HEAD, &rows(&engine, "orders"), WHOLE_HEAD, &rows(&whole, "steps")].concat()
+}
+
+/// Formats a row for each finding, and a summary. `unit` is what the last column counts.
+fn rows(findings: &[&Finding], unit: &str) -> String {
+    let mut page = String::new();
     for Finding { bug, seeds, wall, caught } in findings {
         let BugInfo { what, source, module, .. } = bug.info();
         let (property, orders) = match caught {
@@ -226,7 +275,7 @@ fn table(findings: &[Finding]) -> String {
     let median = orders.get(orders.len() / 2).copied().unwrap_or_default();
     let _ = writeln!(
         page,
-        "\n{} of {} bugs caught. The median number of orders is {median}.",
+        "\n{} of {} bugs caught. The median number of {unit} is {median}.",
         caught.len(),
         findings.len()
     );
@@ -250,12 +299,23 @@ explains the museum.
 |---|---|---|---|---|---:|---:|---:|
 ";
 
+const WHOLE_HEAD: &str = "
+## With the whole server
+
+`jangada sim --whole` found these. The *source* is the commit that mended the bug, and *steps* are
+the activities in the shortest plan that shows it.
+
+| bug | module | what goes wrong | source | caught by | seeds | seconds | steps |
+|---|---|---|---|---|---:|---:|---:|
+";
+
 fn write_scenarios(findings: &[Finding], folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     for Finding { bug, caught, .. } in findings {
-        if let Some(Caught { scenario, property, .. }) = caught {
-            let text = format!("# Violates {property} if this bug is enabled: {bug}\n{scenario}");
-            fs::write(folder.join(format!("{bug}.jangada")), text)?;
+        if let Some(Caught { replay, property, .. }) = caught {
+            let text = format!("# Violates {property} if this bug is enabled: {bug}\n{replay}");
+            let extension = if bug.needs_whole_server() { "sh" } else { "jangada" };
+            fs::write(folder.join(format!("{bug}.{extension}")), text)?;
         }
     }
     Ok(())

@@ -211,10 +211,12 @@ impl Client {
             true => (None, Some(each(FileInfo::version))),
             false => (Some(each(|it| format!("{}-{}", it.uuid.simple(), it.revision))), None),
         };
-        if is_on(Bug::DeletesByS3Etag)
-            && let Some(own) = files.iter().map(|it| it.attributes.etag.clone()).collect()
-        {
-            (s3_etags, versions) = (Some(own), None);
+        if is_on(Bug::DeletesByS3Etag) {
+            let etags = files.iter().map(|FileDetails { file, attributes, .. }| {
+                let derived = format!("{}-{}", file.uuid.simple(), file.revision);
+                attributes.etag.clone().unwrap_or(derived)
+            });
+            (s3_etags, versions) = (Some(etags.collect()), None);
         }
         self.send_deletions(Names { names: each(|it| it.name.clone()), s3_etags, versions }).await
     }
