@@ -22,7 +22,7 @@ const SALVAGED: &str = "applied/salvaged";
 /// Durably copies those of the node's files that exist in `old` to `new`. The salvaged log ends
 /// with the entry `last`.
 pub(super) fn copy(old: &DataPath, new: &DataPath, last: Index) -> Result<(), DataDirError> {
-    let is_there = |name: &&str| old.join(name).metadata().is_ok_and(|it| !it.is_dir);
+    let is_there = |name: &&str| old.join(name).metadata().is_ok_and(|it| it.is_file);
     for name in [SKIP, PROGRAM, HASHES, SALVAGED].into_iter().filter(is_there) {
         let from = old.join(name);
         let copied = from.read().and_then(|bytes| create(&new.join(name), &bytes));
@@ -48,4 +48,18 @@ fn create(to: &DataPath, content: &[u8]) -> io::Result<()> {
     copy.write_at(0, content)?;
     copy.sync_all()?;
     folder.sync_dir()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reading a pipe or a device may never end.
+    #[test]
+    fn only_regular_files_are_copied() {
+        let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        std::os::unix::fs::symlink("/dev/null", old.path().join(SKIP)).unwrap();
+        copy(&DataPath::real(old.path()), &DataPath::real(new.path()), Index(1)).unwrap();
+        assert!(!new.path().join(SKIP).exists());
+    }
 }

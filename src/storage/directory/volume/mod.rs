@@ -82,6 +82,8 @@ pub enum Access {
 pub struct Metadata {
     /// Whether it is a directory.
     pub is_dir: bool,
+    /// Whether it is a regular file.
+    pub is_file: bool,
     /// Its size.
     pub bytes: u64,
     /// How much of its size has space allocated: less than all if it is sparse.

@@ -31,6 +31,7 @@ impl Volume for SystemVolume {
         let found = fs::metadata(path)?;
         Ok(Metadata {
             is_dir: found.is_dir(),
+            is_file: found.is_file(),
             bytes: found.len(),
             allocated_bytes: found.len().min(found.blocks() * BLOCK),
             owner: Some(found.uid()),
