@@ -110,7 +110,10 @@ fn copy_with_a_date_tells_a_missing_target_from_a_missing_source() {
     let mut wire = RawClient::connect(&cluster, 1);
     wire.ask("PUT", "/v1/files/a?modified=2020-05-01T12:00:00Z", &[], b"text").good();
     let conditions = [&format!("If-Unmodified-Since: {NOON}"), "If-None-Match: \"other\""];
-    for (copy, status) in [("none?from=a", 412), ("a?from=none", 404), ("a?from=a", 200)] {
+    let too_many = format!("a?from=a&from_version={}.1", uuid::Uuid::nil());
+    for (copy, status) in
+        [("none?from=a", 412), ("a?from=none", 404), (&too_many, 400), ("a?from=a", 200)]
+    {
         let answer = wire.ask("POST", &format!("/v1/copy/{copy}"), &conditions, b"");
         assert_eq!(answer.status, status, "{copy}");
     }

@@ -324,6 +324,11 @@ impl FileApi {
             attributes: is_given.then(|| Box::new(given)),
         };
         if let Some(text) = from_version {
+            // The command would be nested more deeply than the log allows.
+            if conditions.if_unmodified_since.is_some() && conditions.if_none_match.is_some() {
+                let detail = "with `from_version`, omit `If-Unmodified-Since` or `If-None-Match`";
+                return Err(Problem::new(Code::BadParameter, detail));
+            }
             let detail = "`from_version` must be a version as an ETag names it: UUID.REVISION";
             let invalid = || Problem::new(Code::BadParameter, detail);
             copy = copy.if_version(&source, vec![parse_version(&text).ok_or_else(invalid)?], true);
