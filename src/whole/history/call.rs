@@ -1,0 +1,97 @@
+//! A user's call, from its first attempt to its last answer, and the ways to account for it.
+//!
+//! The *window* of a call has the state at its beginning and every state since. A call is judged as
+//! soon as it has ended. One that claims no transition must have had no effect.
+
+use std::fmt::{Debug, Write as _};
+use std::rc::Rc;
+
+use super::claims::Claim;
+use super::{File, History, State, Transition};
+use crate::violation::{Check, Violation};
+
+/// The most transitions that a violation lists.
+const SHOWN: usize = 8;
+
+/// A call that has [begun](History::begin).
+pub(crate) struct Call<'a> {
+    pub(super) history: &'a History,
+    pub(crate) what: String,
+    /// The last index that was committed when it began.
+    pub(crate) began: u64,
+}
+
+impl Call<'_> {
+    /// Extends the window back to the beginning of the era, as a stale read may.
+    pub(crate) fn stale(self) -> Self {
+        Self { began: 0, ..self }
+    }
+
+    /// Returns the states of the window, the oldest first.
+    pub(crate) fn states(&self) -> Vec<Rc<State>> {
+        self.history.states_since(self.began)
+    }
+
+    /// Checks that a state in the window explains the answer to a read, or a refusal.
+    pub(crate) fn saw(&self, answer: impl Debug, explains: impl Fn(&State) -> bool) -> Check {
+        if self.states().iter().any(|state| explains(state)) {
+            return Ok(());
+        }
+        Err(self.violation("answer_matches_a_state", &answer))
+    }
+
+    /// Claims exactly one transition in the window for an acknowledged change.
+    pub(crate) fn changed(
+        &self,
+        answer: impl Debug,
+        is_meant: impl Fn(&Transition) -> bool,
+    ) -> Check {
+        let window = self.history.transitions_since(self.began);
+        let indexes: Vec<_> =
+            window.iter().filter(|it| is_meant(it)).map(|it| it.after.index).collect();
+        if indexes.is_empty() {
+            return Err(self.violation("acknowledged_change_is_made", &answer));
+        }
+        self.history.claim(Claim::One { call: self.what.clone(), indexes });
+        Ok(())
+    }
+
+    /// Claims at most one transition, at any time after the call began: its outcome is unknown.
+    pub(crate) fn may_change(&self, is_meant: impl Fn(&Transition) -> bool + 'static) {
+        let began = self.began;
+        let fits = move |it: &Transition| it.after.index > began && is_meant(it);
+        self.history.claim(Claim::AtMostOne(Box::new(fits)));
+    }
+
+    /// Claims any number of transitions for a tool. `is_allowed` gets each changed name, with its
+    /// file before and after. Unless the tool `is_done`, they may also come after the window.
+    pub(crate) fn may_change_many(
+        &self,
+        is_done: bool,
+        is_allowed: impl Fn(&str, Option<&File>, Option<&File>) -> bool + 'static,
+    ) {
+        let window = self.began + 1..=if is_done { self.history.committed() } else { u64::MAX };
+        let fits = move |Transition { before, after, names }: &Transition| {
+            window.contains(&after.index)
+                && names.iter().all(|name| is_allowed(name, before.file(name), after.file(name)))
+        };
+        self.history.claim(Claim::Any(Box::new(fits)));
+    }
+
+    fn violation(&self, property: &'static str, answer: &dyn Debug) -> Violation {
+        // Whatever is wrong with the log itself is the cause of what follows from it.
+        if let Err(cause) = self.history.check_log() {
+            return cause;
+        }
+        let (what, began, ended) = (&self.what, self.began, self.history.committed());
+        let answer = format!("{answer:?}");
+        let mut text = format!(
+            "{what} got {answer:.1000}, which nothing explains from index {began} to {ended}"
+        );
+        let window = self.history.transitions_since(began);
+        for transition in window.iter().filter(|it| !it.names.is_empty()).take(SHOWN) {
+            let _ = write!(text, "\n  {transition}");
+        }
+        Violation::new(property, text)
+    }
+}

@@ -1,0 +1,91 @@
+//! Matches the calls of an era with the transitions that they claim.
+//!
+//! Equal calls may fit the same transitions, so this is a bipartite matching. It must cover every
+//! acknowledged call and every change of a file. If each of the two sets is covered by some
+//! matching, one matching covers both (Mendelsohn and Dulmage), so they are checked separately.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::Transition;
+use crate::violation::{Check, Violation};
+
+type Fits = Box<dyn Fn(&Transition) -> bool>;
+
+/// The transitions that a call may have caused.
+pub(super) enum Claim {
+    /// An acknowledged call has caused exactly one of those at these indexes.
+    One {
+        call: String,
+        indexes: Vec<u64>,
+    },
+    AtMostOne(Fits),
+    Any(Fits),
+}
+
+pub(super) fn check(claims: &[Claim], transitions: &[Rc<Transition>]) -> Check {
+    let mut calls = Matching::default();
+    for claim in claims {
+        if let Claim::One { call, indexes } = claim
+            && !calls.add(indexes.clone())
+        {
+            let text = format!("{call} fits only the entries {indexes:?}, which other calls made");
+            return Err(Violation::new("acknowledged_change_is_made", text));
+        }
+    }
+    let mut changes = Matching::default();
+    for transition in transitions.iter().filter(|it| !it.names.is_empty() && !it.after.is_expiry) {
+        let fitting: Vec<_> = (0..).zip(claims).filter(|(_, it)| it.fits(transition)).collect();
+        if fitting.iter().any(|(_, claim)| matches!(claim, Claim::Any(_))) {
+            continue;
+        }
+        if !changes.add(fitting.iter().map(|(number, _)| *number).collect()) {
+            let reason = match fitting.is_empty() {
+                true => "no call meant this, or its caller was told that it had failed",
+                false => "a call took effect twice",
+            };
+            return Err(Violation::new(
+                "every_change_has_a_call",
+                format!("{reason}: {transition}"),
+            ));
+        }
+    }
+    Ok(())
+}
+
+impl Claim {
+    fn fits(&self, transition: &Transition) -> bool {
+        match self {
+            Self::One { indexes, .. } => indexes.contains(&transition.after.index),
+            Self::AtMostOne(fits) | Self::Any(fits) => fits(transition),
+        }
+    }
+}
+
+/// A bipartite matching that grows by augmenting paths (Kuhn's algorithm).
+#[derive(Default)]
+struct Matching {
+    /// For each vertex on the left, its neighbours on the right.
+    neighbours: Vec<Vec<u64>>,
+    /// For each matched vertex on the right, its partner on the left.
+    partners: BTreeMap<u64, usize>,
+}
+
+impl Matching {
+    /// Adds a vertex on the left. Returns whether it can be matched along with all earlier ones.
+    fn add(&mut self, neighbours: Vec<u64>) -> bool {
+        self.neighbours.push(neighbours);
+        self.augment(self.neighbours.len() - 1, &mut BTreeSet::new())
+    }
+
+    fn augment(&mut self, left: usize, visited: &mut BTreeSet<u64>) -> bool {
+        for right in self.neighbours[left].clone() {
+            let partner = self.partners.get(&right).copied();
+            if visited.insert(right) && partner.is_none_or(|other| self.augment(other, visited)) {
+                self.partners.insert(right, left);
+                return true;
+            }
+        }
+        false
+    }
+}

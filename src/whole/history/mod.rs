@@ -1,0 +1,175 @@
+//! Checks that the calls of all users, through all interfaces, form one linearizable history.
+//!
+//! A search for an order of the calls would not scale to tools that change many files, nor to
+//! unknown outcomes. So the committed log serves as the witness of the order. An entry takes effect
+//! at the moment when the first server learns that it is committed. It is then applied to a
+//! [reference] store, which yields a timeline of plain [states](State).
+//!
+//! The log only proposes the order. Whether the calls fit it is judged by what their users meant:
+//!
+//! - No two servers commit different entries at one index.
+//! - Each read and each refusal matches a state between the beginning and the end of its [`Call`].
+//! - Each acknowledged change is one [`Transition`] in that window, which no other call claims.
+//! - A change with an unknown outcome is at most one transition, at any later time.
+//! - Each change of a file is [claimed](claims) by a call, or is the expiry of a lock.
+
+mod call;
+mod claims;
+mod reference;
+mod salvage;
+mod state;
+#[cfg(test)]
+mod tests;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::iter::once;
+use std::ops::Range;
+use std::rc::Rc;
+
+use jangada_engine::Recorder;
+use jangada_raft::{Entry, Payload, ServerId};
+
+pub(crate) use self::call::Call;
+use self::claims::Claim;
+use self::reference::Reference;
+pub(crate) use self::reference::empty_store;
+pub(crate) use self::state::{File, State, Transition};
+use crate::violation::{Check, Violation};
+
+/// What has happened to the store of one cluster. Clones share it.
+#[derive(Clone)]
+pub(crate) struct History(Rc<RefCell<Timeline>>);
+
+struct Timeline {
+    reference: Reference,
+    first: Rc<State>,
+    /// The committed entries after the first state, by index.
+    log: BTreeMap<u64, Entry>,
+    /// What those entries did that changed the state.
+    transitions: Vec<Rc<Transition>>,
+    claims: Vec<Claim>,
+    /// For each process, the entries that it has committed since it last restored a snapshot.
+    runs: Vec<Range<u64>>,
+    /// How a server first disagreed with the log.
+    divergence: Option<String>,
+}
+
+impl Default for History {
+    fn default() -> Self {
+        Self(Rc::new(RefCell::new(Timeline::new(Reference::new(empty_store(), 0)))))
+    }
+}
+
+impl History {
+    /// Observes what a server commits. Its actors must not have run yet.
+    pub(crate) fn follow(&self, server: ServerId, events: &Recorder) {
+        let (history, process) = (self.clone(), self.0.borrow().runs.len());
+        self.0.borrow_mut().runs.push(0..0);
+        events.watch_committed(move |first, entries| {
+            let timeline = &mut *history.0.borrow_mut();
+            let run = &mut timeline.runs[process];
+            let start = if run.end == first.0 { run.start } else { first.0 };
+            *run = start..first.0 + entries.len() as u64;
+            for (index, entry) in (first.0..).zip(entries.iter()) {
+                timeline.commit(server, index, entry);
+            }
+        });
+    }
+
+    /// Opens the window of a call, which is about to make its first attempt.
+    pub(crate) fn begin(&self, what: impl Into<String>) -> Call<'_> {
+        Call { history: self, what: what.into(), began: self.committed() }
+    }
+
+    /// Returns the highest index that any server knows to be committed.
+    pub(crate) fn committed(&self) -> u64 {
+        self.0.borrow().committed()
+    }
+
+    pub(crate) fn latest(&self) -> Rc<State> {
+        self.state_at(u64::MAX)
+    }
+
+    /// Returns the state after the entry at `index`, or the first one if the era began later.
+    pub(crate) fn state_at(&self, index: u64) -> Rc<State> {
+        let timeline = self.0.borrow();
+        let (earlier, _) = timeline.split_after(index);
+        Rc::clone(earlier.last().map_or(&timeline.first, |it| &it.after))
+    }
+
+    /// Returns the state at `index`, and all later ones.
+    pub(crate) fn states_since(&self, index: u64) -> Vec<Rc<State>> {
+        let later = self.transitions_since(index).into_iter().map(|it| Rc::clone(&it.after));
+        once(self.state_at(index)).chain(later).collect()
+    }
+
+    /// Returns the transitions of the entries after `index`.
+    pub(crate) fn transitions_since(&self, index: u64) -> Vec<Rc<Transition>> {
+        self.0.borrow().split_after(index).1.to_vec()
+    }
+
+    /// Returns whether some process may know the entry at `index` only from a snapshot.
+    pub(crate) fn was_skipped(&self, index: u64) -> bool {
+        self.0.borrow().runs.iter().any(|run| !run.contains(&index))
+    }
+
+    /// Checks that all servers have committed the same entries so far.
+    pub(crate) fn check_log(&self) -> Check {
+        let divergence = self.0.borrow().divergence.clone();
+        divergence.map_or(Ok(()), |text| Err(Violation::new("one_committed_log", text)))
+    }
+
+    /// Checks that the calls and the transitions account for each other. No call may be open.
+    pub(crate) fn check(&self) -> Check {
+        self.check_log()?;
+        let timeline = self.0.borrow();
+        claims::check(&timeline.claims, &timeline.transitions)
+    }
+
+    fn claim(&self, claim: Claim) {
+        self.0.borrow_mut().claims.push(claim);
+    }
+}
+
+impl Timeline {
+    fn new(reference: Reference) -> Self {
+        Self {
+            first: reference.state(),
+            reference,
+            log: BTreeMap::new(),
+            transitions: Vec::new(),
+            claims: Vec::new(),
+            runs: Vec::new(),
+            divergence: None,
+        }
+    }
+
+    fn committed(&self) -> u64 {
+        self.first.index + self.log.len() as u64
+    }
+
+    fn split_after(&self, index: u64) -> (&[Rc<Transition>], &[Rc<Transition>]) {
+        self.transitions.split_at(self.transitions.partition_point(|it| it.after.index <= index))
+    }
+
+    fn commit(&mut self, server: ServerId, index: u64, entry: &Entry) {
+        let conflict = match self.log.get(&index) {
+            None if index == self.committed() + 1 => return self.append(entry),
+            None => format!("the log goes from {} to {}", self.first.index, self.committed()),
+            Some(known) if known == entry => return,
+            Some(known) => format!("{} was committed there", self.reference.describe(known)),
+        };
+        let entry = self.reference.describe(entry);
+        self.divergence
+            .get_or_insert(format!("{server} commits {entry} at {index}, but {conflict}"));
+    }
+
+    fn append(&mut self, entry: &Entry) {
+        let index = self.committed() + 1;
+        self.log.insert(index, entry.clone());
+        if let Payload::Command(command) = &entry.payload {
+            self.transitions.extend(self.reference.apply(index, command).map(Rc::new));
+        }
+    }
+}

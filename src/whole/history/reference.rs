@@ -1,0 +1,145 @@
+//! Turns committed commands into plain states, by means of a file store that has no disk, takes no
+//! snapshot and never restarts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use jangada_files::internal::keeps_time;
+use jangada_files::{
+    Answer, ChangeKind, FileDetails, FileInfo, FileStore, PartListing, Query, Selection, Span,
+};
+use jangada_raft::{Entry, Payload};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::{File, State, Transition};
+
+pub(super) struct Reference {
+    store: FileStore,
+    state: Rc<State>,
+}
+
+/// Returns the store that the servers and the reference begin with. A shipped store leaves a file
+/// without a hash only if 64 MiB of its parts were misplaced, which no seed could afford.
+pub(crate) fn empty_store() -> FileStore {
+    FileStore::default().with_max_rehash(64)
+}
+
+/// Returns the content of the answer to a query that the store cannot refuse.
+macro_rules! ask {
+    ($store:expr, $query:expr, $answer:path) => {
+        match Answer::decode(&$store.query(&$query.encode())) {
+            Ok($answer(content)) => content,
+            other => unreachable!("invariant: the store describes what it has, not {other:?}"),
+        }
+    };
+}
+
+impl Reference {
+    /// Begins with a store that has applied the entries up to `index`.
+    pub(super) fn new(store: FileStore, index: u64) -> Self {
+        let (mut files, mut selection) = (BTreeMap::new(), Selection::new(""));
+        loop {
+            let page = ask!(store, Query::Browse(selection.clone()), Answer::Listing);
+            let named = |it: FileDetails| (it.info.name.to_string(), file_of(&store, it));
+            files.extend(page.files.into_iter().map(named));
+            selection.after = page.next;
+            if selection.after.is_none() {
+                return Self { state: Rc::new(state_of(&store, index, Rc::new(files))), store };
+            }
+        }
+    }
+
+    pub(super) fn state(&self) -> Rc<State> {
+        Rc::clone(&self.state)
+    }
+
+    pub(super) fn describe(&self, entry: &Entry) -> String {
+        match &entry.payload {
+            Payload::Command(it) => format!("`{}` of term {}", self.store.describe(it), entry.term),
+            other => format!("{other:?} of term {}", entry.term),
+        }
+    }
+
+    /// Applies a command. Returns its transition, unless no user could tell the difference.
+    pub(super) fn apply(&mut self, index: u64, command: &Bytes) -> Option<Transition> {
+        self.store.apply_without_reply(index, command);
+        let mut files = Rc::clone(&self.state.files);
+        for name in self.names_touched_at(index) {
+            let query = Query::Get { file: format!("/{name}"), span: Span::From(0), limit: 0 };
+            let files = Rc::make_mut(&mut files);
+            match Answer::decode(&self.store.query(&query.encode())) {
+                Ok(Answer::Excerpt(found)) => files.insert(name, file_of(&self.store, found.file)),
+                _ => files.remove(&name),
+            };
+        }
+        let after = State { is_expiry: keeps_time(command), ..state_of(&self.store, index, files) };
+        let (before, after) = (self.state(), Rc::new(after));
+        if Rc::ptr_eq(&before.files, &after.files)
+            && (&before.uploads, &before.access_keys) == (&after.uploads, &after.access_keys)
+            && (before.level, before.usage) == (after.level, after.usage)
+        {
+            return None;
+        }
+        self.state = Rc::clone(&after);
+        Some(Transition::new(before, after))
+    }
+
+    fn names_touched_at(&self, index: u64) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        for change in self.store.changes_since(index - 1) {
+            names.insert(change.name.to_string());
+            if let ChangeKind::Renamed { from } = &change.kind {
+                names.insert(from.to_string());
+            }
+        }
+        for lock in self.store.touched_locks().filter_map(|(_, lock)| lock) {
+            let renewed = self.state.files.iter().find(|(_, file)| file.uuid == lock.uuid);
+            names.extend(renewed.map(|(name, _)| name.clone()));
+        }
+        names
+    }
+}
+
+fn state_of(store: &FileStore, index: u64, files: Rc<BTreeMap<String, Rc<File>>>) -> State {
+    let mut changes: Vec<_> = store.changes_since(index.saturating_sub(1)).cloned().collect();
+    changes.reverse();
+    State {
+        index,
+        at: Instant::now(),
+        changes,
+        is_expiry: false,
+        files,
+        uploads: uploads_of(store),
+        access_keys: ask!(store, Query::AccessKeys { id: None }, Answer::AccessKeys),
+        level: store.level(),
+        usage: store.usage(),
+    }
+}
+
+fn uploads_of(store: &FileStore) -> BTreeMap<Uuid, PartListing> {
+    let all = Query::Multiparts { selection: Selection::new(""), after_id: None };
+    let uploads = ask!(store, all, Answer::Multiparts).uploads.into_iter().map(|info| {
+        let parts = Query::Parts { upload: info.upload.clone(), after: 0, limit: u64::MAX };
+        (info.upload.id, *ask!(store, parts, Answer::Parts))
+    });
+    uploads.collect()
+}
+
+/// Reads a file. If a salvage has left it damaged, its content ends before the damage.
+fn file_of(store: &FileStore, details: FileDetails) -> Rc<File> {
+    let FileDetails { info, attributes, lock, .. } = details;
+    let FileInfo { uuid, revision, index, size, hash, .. } = info;
+    let mut content = Vec::with_capacity(size as usize);
+    while (content.len() as u64) < size {
+        let page = Query::Read { uuid, offset: content.len() as u64, limit: u64::MAX };
+        match Answer::decode_shared(&store.query(&page.encode())) {
+            Ok(Answer::Content { bytes, .. }) => content.extend_from_slice(&bytes),
+            _ => break,
+        }
+    }
+    let parts = ask!(store, Query::Layout { uuid }, Answer::Layout);
+    let hash = hash.is_known().then(|| blake3::hash(&content));
+    Rc::new(File { uuid, revision, index, content: content.into(), hash, attributes, parts, lock })
+}

@@ -1,0 +1,113 @@
+//! Begins the history of a salvaged cluster, and checks that the history before it explains what
+//! the salvage has kept.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use jangada_files::internal::Damage;
+use jangada_files::{ChunkStore, ContentHash, RestoreError};
+use jangada_raft::Index;
+use jangada_storage::internal::ChunkWalk;
+use jangada_storage::{Salvage, Storage};
+
+use super::claims::Claim;
+use super::reference::{Reference, empty_store};
+use super::{File, History, State, Timeline};
+use crate::violation::{Check, Violation, ensure};
+
+const PROPERTY: &str = "salvage_reports_its_losses";
+
+/// A copy of the chunks of a snapshot, which outlasts the disk. A lost chunk has no bytes.
+struct Chunks(BTreeMap<ContentHash, Option<Bytes>>);
+
+impl ChunkStore for Chunks {
+    fn chunk(&self, id: &ContentHash) -> Option<Bytes> {
+        self.0.get(id)?.clone()
+    }
+
+    fn has_chunk(&self, id: &ContentHash) -> bool {
+        self.0.contains_key(id)
+    }
+}
+
+impl History {
+    /// Begins anew with the snapshot and the log that a salvage has written to `storage`. The
+    /// operator may delete the damaged files without a claim.
+    pub(crate) fn inherit(
+        &self,
+        old: &Self,
+        storage: &dyn Storage,
+        salvage: &Salvage,
+        damage: &Damage,
+    ) -> Check {
+        let unusable = |error| Violation::new(PROPERTY, format!("its snapshot is bad: {error}"));
+        let mut timeline = Timeline::new(restore(storage).map_err(unusable)?);
+        for entry in storage.read(Index(timeline.committed()), Index(u64::MAX), u64::MAX).iter() {
+            timeline.append(entry);
+        }
+        let inherited = timeline.committed();
+        self.0.replace(timeline);
+        self.claim(Claim::Any(Box::new(move |it| it.after.index <= inherited)));
+        for name in damage.files.iter().cloned() {
+            self.claim(Claim::AtMostOne(Box::new(move |it| it.deletes(name.as_str()).is_some())));
+        }
+        old.explains(&self.latest(), salvage, damage)
+    }
+
+    fn explains(&self, kept: &State, salvage: &Salvage, damage: &Damage) -> Check {
+        // The entries after the snapshot may never have been committed, and have other effects if
+        // files are missing. Then only the files that those entries left alone can be compared.
+        let last = self.0.borrow().log.get(&salvage.last.index.0).map(|entry| entry.term);
+        let is_exact = last == Some(salvage.last.term) && damage.missing_files == 0;
+        let index = if is_exact { salvage.last.index.0 } else { salvage.snapshot.index.0 };
+        let expected = self.state_at(index);
+        // A salvage applies entries with the shipped limit, and so may give more files a hash.
+        let unhashed = |file: &File| File { hash: None, ..file.clone() };
+        for name in expected.files.keys().chain(kept.files.keys()) {
+            let (was, is) = (expected.file(name), kept.file(name));
+            let is_comparable =
+                is_exact || is.is_some_and(|it| it.index <= index && it.lock.is_none());
+            let is_reported = damage.files.iter().any(|it| it.as_str() == name);
+            ensure!(
+                was.map(unhashed) == is.map(unhashed) || is_reported || !is_comparable,
+                PROPERTY,
+                "`{name}` was {was:?} at index {index}, and is {is:?} after the salvage"
+            );
+        }
+        let missing = expected.files.keys().filter(|name| kept.file(name).is_none()).count() as u64;
+        ensure!(
+            missing == damage.missing_files || index < salvage.last.index.0,
+            PROPERTY,
+            "{missing} files are missing, but {} were reported",
+            damage.missing_files
+        );
+        ensure!(
+            expected.uploads == kept.uploads
+                || damage.missing_uploads + damage.missing_parts > 0
+                || !is_exact,
+            PROPERTY,
+            "the uploads after the salvage are not those at index {index}"
+        );
+        Ok(())
+    }
+}
+
+fn restore(storage: &dyn Storage) -> Result<Reference, RestoreError> {
+    let mut store = empty_store();
+    let Some(snapshot) = storage.snapshot().filter(|it| !it.chunks.is_empty()) else {
+        return Ok(Reference::new(store, 0));
+    };
+    let (mut walk, mut chunks) = (ChunkWalk::new(snapshot.chunks.clone()), Vec::new());
+    while let Some(id) = walk.next_leaf(storage) {
+        chunks.push((ContentHash(id.0), storage.chunk(&id)));
+    }
+    store.set_chunk_store(Box::new(Chunks(chunks.iter().cloned().collect())));
+    let mut restore = store.restore();
+    for (id, bytes) in chunks {
+        if !restore.skip(id)? {
+            restore.feed(id, &bytes.unwrap_or_default())?;
+        }
+    }
+    let index = snapshot.meta.last_included.index.0;
+    Ok(Reference::new(restore.finish(index)?, index))
+}

@@ -1,0 +1,92 @@
+//! Makes changes with the real client, which brings its own retries and idempotency keys.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_client::{Client, Content, Error, Precondition, PutOptions};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::User;
+use super::change::{Action, Change, Condition};
+use super::outcome::{self, Failure, Outcome};
+use super::reads::details_of;
+use crate::violation::Check;
+
+/// The smallest size of the parts in which the client sends a large content.
+pub(super) const PART_BYTES: usize = 1 << 20;
+
+impl User<'_> {
+    /// Calls the client, and now and then drops the call before it has ended.
+    pub(super) async fn change_with_client(&mut self, change: &Change) -> Check<Outcome<Value>> {
+        if self.rng.chance(0.05) {
+            let patience = self.rng.millis(0..20);
+            return self.change_within(change, patience).await;
+        }
+        outcome::of_call(call(&self.client, change).await)
+    }
+
+    /// Calls a new client, which can then tell whether this one call is in doubt if it is dropped.
+    pub(super) async fn change_within(
+        &mut self,
+        change: &Change,
+        patience: Duration,
+    ) -> Check<Outcome<Value>> {
+        let client = self.cluster.client(self.rng);
+        match timeout(patience, call(&client, change)).await {
+            Ok(result) => outcome::of_call(result),
+            Err(_) if client.is_in_doubt() => Ok(Err(Failure::Unknown("dropped".to_owned()))),
+            Err(_) => Ok(Err(Failure::Outage("dropped".to_owned()))),
+        }
+    }
+}
+
+pub(super) async fn call(client: &Client, change: &Change) -> Result<Value, Error> {
+    let Change { name, condition, action } = change;
+    let condition = match *condition {
+        Condition::Always => Precondition::Always,
+        Condition::Absent => Precondition::Absent,
+        Condition::Is((uuid, revision)) => Precondition::Version(uuid, revision),
+        Condition::Revision((_, revision)) => Precondition::Revision(revision),
+        other => unreachable!("invariant: {other:?} is drawn only for curl"),
+    };
+    let body = |content: &Bytes| Content::from_bytes(content.clone());
+    Ok(match action {
+        Action::Put { content, attributes } => {
+            let mut options = PutOptions::default();
+            (options.precondition, options.attributes) = (condition, attributes.clone());
+            options.part_bytes = PART_BYTES as u64;
+            json!(client.put_with(name, &body(content), &options, drop).await?)
+        }
+        Action::Append { content } => {
+            json!(client.append(name, &body(content), condition, drop).await?)
+        }
+        Action::Copy { from, attributes } => {
+            json!(client.copy(from, name, attributes.as_ref(), condition).await?)
+        }
+        Action::SetAttributes { attributes } => {
+            json!(client.set_attributes(name, attributes, condition).await?)
+        }
+        Action::Rename { to, target: Condition::Absent } => {
+            json!(client.rename(name, to, condition).await?)
+        }
+        Action::Rename { to, .. } => json!(client.rename_over(name, to, condition).await?),
+        Action::RenameFolder { to } => json!({ "index": client.rename_folder(name, to).await? }),
+        Action::Delete => json!({ "index": client.delete(name, condition).await? }),
+        Action::DeleteEach { names } => json!(client.delete_each(names).await?),
+        Action::DeleteUnchanged { files } => {
+            let listed: Vec<_> = files.iter().map(|(name, file)| details_of(name, file)).collect();
+            json!(client.delete_unchanged(&listed.iter().collect::<Vec<_>>()).await?)
+        }
+        Action::Begin { size, attributes } => {
+            json!(client.begin_upload(name, *size, attributes).await?)
+        }
+        Action::PutPart { upload, number, at, content } => {
+            json!(client.put_part(upload, *number, *at, &body(content), drop).await?)
+        }
+        Action::Complete { upload, parts, .. } => {
+            json!(client.complete_upload(upload, parts.clone(), condition).await?)
+        }
+        Action::Abort { upload } => client.abort_upload(upload).await.map(|()| Value::Null)?,
+    })
+}

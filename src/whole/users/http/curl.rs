@@ -1,0 +1,265 @@
+//! Makes changes with raw requests, spelled in the various ways that the manual allows, and checks
+//! that every retry of a request with an idempotency key gets the first answer.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+
+use bytes::Bytes;
+use http::{Request, Response};
+use jangada_client::internal::api::Version;
+use jangada_client::internal::api::attributes::to_parameters;
+use jangada_files::Attributes;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::change::{Action, Change, Condition};
+use super::draw::NOON;
+use super::outcome::{self, Failure, Outcome};
+use super::{STAY, User};
+use crate::cluster::Port;
+use crate::users::names::escape;
+use crate::violation::{Check, ensure};
+
+const KEY: &str = "idempotency-key";
+
+/// How often a request with a key is sent before its user gives up.
+const ATTEMPTS: usize = 4;
+
+/// A raw request. It is sent with the admin token, unless it has an `authorization` of its own.
+#[derive(Clone)]
+pub(super) struct Curl {
+    method: &'static str,
+    target: String,
+    headers: BTreeMap<&'static str, String>,
+    body: Bytes,
+}
+
+/// A request with an idempotency key, and its first answer.
+pub(super) struct Answered(Curl, Outcome<Value>);
+
+impl Curl {
+    pub(super) fn new(method: &'static str, target: impl Into<String>) -> Self {
+        Self { method, target: target.into(), headers: BTreeMap::new(), body: Bytes::new() }
+    }
+
+    /// Returns a request for a file, or for an `action` on it such as `/stat`.
+    pub(super) fn file(method: &'static str, name: &str, action: &str) -> Self {
+        let is_ambiguous = ["/", "/stat", "/append", "/rename"].iter().any(|it| name.ends_with(it));
+        // A `+` in a path is no space.
+        Self::new(method, format!("/v1/files/{}{action}", escape(name).replace("%2B", "+")))
+            .optional("verbatim", (is_ambiguous && action.is_empty()).then_some(true))
+    }
+
+    pub(super) fn parameter(mut self, name: &str, value: impl Display) -> Self {
+        let mark = if self.target.contains('?') { '&' } else { '?' };
+        self.target += &format!("{mark}{name}={}", escape(&value.to_string()));
+        self
+    }
+
+    pub(super) fn optional(self, name: &str, value: Option<impl Display>) -> Self {
+        value.into_iter().fold(self, |curl, value| curl.parameter(name, value))
+    }
+
+    pub(super) fn header(mut self, name: &'static str, value: impl Display) -> Self {
+        self.headers.insert(name, value.to_string());
+        self
+    }
+
+    pub(super) fn body(self, body: impl Into<Bytes>) -> Self {
+        let body = body.into();
+        Self { body: body.clone(), ..self }.header("content-length", body.len())
+    }
+
+    fn json(self, body: &Value) -> Self {
+        self.body(body.to_string())
+    }
+
+    fn attributes(self, attributes: &Attributes) -> Self {
+        to_parameters(attributes).iter().fold(self, |curl, (name, it)| curl.parameter(name, it))
+    }
+}
+
+impl Display for Curl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {:.200}", self.method, self.target)?;
+        self.headers.iter().try_for_each(|(name, value)| write!(f, ", {name}: {value:.100}"))
+    }
+}
+
+impl User<'_> {
+    /// Makes one attempt at a request, at any server.
+    pub(super) async fn send(&mut self, curl: &Curl) -> Check<Outcome<Response<Bytes>>> {
+        let Curl { method, target, mut headers, body } = curl.clone();
+        headers.entry("authorization").or_insert(format!("Bearer {}", self.cluster.token()));
+        let head = Request::builder().method(method).uri(target);
+        let head = headers.into_iter().fold(head, |head, (name, value)| head.header(name, value));
+        let request = head.body(body).expect("invariant: targets are escaped, and headers ASCII");
+        outcome::of_attempt(self.cluster.send(self.rng, Port::Api, |_| request).await)
+    }
+
+    pub(super) async fn send_for_json(&mut self, curl: &Curl) -> Check<Outcome<Value>> {
+        let outcome = self.send(curl).await?;
+        Ok(outcome.map(|response| serde_json::from_slice(response.body()).unwrap_or_default()))
+    }
+
+    /// Sends a change once without a key, or with one until it is answered.
+    pub(super) async fn change_with_curl(&mut self, change: &Change) -> Check<Outcome<Value>> {
+        let curl = self.spell(change);
+        let curl = match self.rng.below(5) {
+            0 => return self.send_for_json(&curl).await,
+            1 | 2 => curl.header(KEY, self.rng.uuid()),
+            _ => curl.header(KEY, format!("{}:{}", self.rng.uuid(), self.rng.range(1..1000))),
+        };
+        let mut failure = Failure::Outage("no attempt".to_owned());
+        for _ in 0..ATTEMPTS {
+            self.cluster.note(&curl);
+            match self.send_for_json(&curl).await? {
+                Err(Failure::Outage(_)) if matches!(failure, Failure::Unknown(_)) => {}
+                Err(latest @ (Failure::Outage(_) | Failure::Unknown(_))) => failure = latest,
+                first => {
+                    self.answered.push(Answered(curl, first.clone()));
+                    return Ok(first);
+                }
+            }
+            if !self.has_time() {
+                break;
+            }
+            sleep(self.rng.millis(0..1000)).await;
+        }
+        Ok(Err(failure))
+    }
+
+    /// Sends the answered requests again, after the store has moved on. None claims a change.
+    pub(super) async fn repeat_requests(&mut self) -> Check {
+        sleep(self.rng.millis(0..3000)).await;
+        self.leaves_at += STAY;
+        while self.has_time()
+            && let Some(Answered(mut curl, mut expected)) = self.answered.pop()
+        {
+            if self.rng.chance(0.1) {
+                curl = Curl::file("DELETE", "another", "").header(KEY, &curl.headers[KEY]);
+                expected = Err(Failure::Refused("key_reused".to_owned()));
+            }
+            let call = self.begin(format_args!("repeat {curl}"));
+            let again = self.send_for_json(&curl).await?;
+            self.note(&call, &again);
+            if matches!(again, Ok(_) | Err(Failure::Refused(_))) {
+                self.cluster.count("HTTP requests repeated");
+                let (again, expected) = (again.map(without_index), expected.map(without_index));
+                ensure!(
+                    again == expected,
+                    "retry_gets_first_answer",
+                    "{curl} got {again:?} instead of {expected:?}"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn spell(&mut self, Change { name, condition, action }: &Change) -> Curl {
+        let at = |method, route: &str| Curl::new(method, format!("/v1/{route}/{}", escape(name)));
+        let at_upload = |method, id| at(method, &format!("upload/{id}"));
+        let (rename, delete) =
+            (Curl::file("POST", name, "/rename"), Curl::new("POST", "/v1/delete"));
+        let mut curl = match action {
+            Action::Put { content, attributes } => {
+                let curl = self.with_attributes(Curl::file("PUT", name, ""), attributes);
+                let curl = curl.optional("redirect", self.rng.chance(0.05).then_some(true));
+                self.with_content(curl, content)
+            }
+            Action::Append { content } => {
+                self.with_content(Curl::file("POST", name, "/append"), content)
+            }
+            Action::Copy { from, attributes: None } => at("POST", "copy").parameter("from", from),
+            Action::Copy { from, attributes: Some(given) } => {
+                let curl = at("POST", "copy").parameter("from", from);
+                curl.parameter("attributes", "given").attributes(given)
+            }
+            Action::SetAttributes { attributes } => at("PUT", "attributes").attributes(attributes),
+            Action::Rename { to, target: Condition::Is(version) } => {
+                rename.json(&json!({ "to": to, "replace": version_text(*version) }))
+            }
+            Action::Rename { to, .. } => rename.json(&json!({ "to": to })),
+            Action::RenameFolder { to } => rename.json(&json!({ "to": to, "folder": true })),
+            Action::Delete => Curl::file("DELETE", name, ""),
+            Action::DeleteEach { names } => delete.json(&json!({ "names": names })),
+            Action::DeleteUnchanged { files } => {
+                let (names, versions): (Vec<_>, Vec<_>) =
+                    files.iter().map(|(name, file)| (name, version_text(file.version()))).unzip();
+                delete.json(&json!({ "names": names, "versions": versions }))
+            }
+            Action::Begin { size, attributes } => {
+                at("POST", "uploads").optional("size", *size).attributes(attributes)
+            }
+            Action::PutPart { upload, number, at, content } => {
+                let curl = at_upload("PUT", upload.id).parameter("part", number);
+                let curl = curl.optional("at", self.rng.chance(0.5).then_some(at));
+                self.with_content(curl, content)
+            }
+            Action::Complete { upload, parts, .. } => {
+                at_upload("POST", upload.id).json(&json!({ "parts": parts }))
+            }
+            Action::Abort { upload } => at_upload("DELETE", upload.id),
+        };
+        if self.rng.chance(0.3) {
+            curl = curl.header("prefer", format!("wait={}", self.rng.below(3)));
+        }
+        if *condition == Condition::Absent && !action.needs_file() && self.rng.chance(0.5) {
+            return curl.parameter("replace", false);
+        }
+        self.with_condition(curl, *condition)
+    }
+
+    pub(super) fn with_condition(&mut self, curl: Curl, condition: Condition) -> Curl {
+        let front = *self.rng.pick(&["", "", "W/", "\"other\", "]);
+        let tags = |version| format!("{front}{}", etag(version));
+        match condition {
+            Condition::Always => curl,
+            Condition::Absent => curl.header("if-none-match", "*"),
+            Condition::Exists => curl.header("if-match", "*"),
+            Condition::Is(it) | Condition::Revision(it) => curl.header("if-match", tags(it)),
+            Condition::IsNot(it) => curl.header("if-none-match", tags(it)),
+            Condition::UnmodifiedSince(second) => curl.header("if-unmodified-since", date(second)),
+        }
+    }
+
+    /// Gives a text's type as `Content-Type`, and otherwise the one that curl declares by default.
+    fn with_attributes(&self, curl: Curl, attributes: &Attributes) -> Curl {
+        let mut others = attributes.clone();
+        let kind =
+            others.content_type.take_if(|it| it.starts_with("text/") && self.has_attributes());
+        let kind = kind.as_deref().unwrap_or("application/x-www-form-urlencoded");
+        curl.attributes(&others).header("content-type", kind)
+    }
+
+    fn with_content(&mut self, curl: Curl, content: &Bytes) -> Curl {
+        match self.rng.below(5) {
+            0 if !content.is_empty() => {
+                Curl { body: content.clone(), ..curl }.header("transfer-encoding", "chunked")
+            }
+            1 => curl.body(content.clone()).header("expect", "100-continue"),
+            _ => curl.body(content.clone()),
+        }
+    }
+}
+
+/// Removes the one field that may differ in the answer to a retry.
+fn without_index(mut answer: Value) -> Value {
+    if let Some(fields) = answer.as_object_mut() {
+        fields.remove("index");
+    }
+    answer
+}
+
+fn version_text((uuid, revision): Version) -> String {
+    format!("{uuid}.{revision}")
+}
+
+pub(super) fn etag(version: Version) -> String {
+    format!("\"{}\"", version_text(version))
+}
+
+/// Returns the HTTP date of [`NOON`], or of the second before it.
+pub(super) fn date(second: i64) -> &'static str {
+    if second == NOON { "Fri, 01 May 2020 12:00:00 GMT" } else { "Fri, 01 May 2020 11:59:59 GMT" }
+}

@@ -1,0 +1,151 @@
+//! Draws what a user does next. It looks into the history for names and versions, so that most
+//! calls are about files that exist, and conditions hold about as often as they fail.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use jangada_client::internal::api::Version;
+use jangada_files::{Attributes, CHUNK_BYTES, FeatureLevel, Timestamp};
+
+use super::change::{Action, Change, Condition};
+use super::{Tool, User};
+use crate::history::{File, State};
+use crate::users::names;
+
+/// Noon of 1 May 2020 in Unix time: the second around which files are dated and dates compared.
+pub(super) const NOON: i64 = 1_588_334_400;
+
+impl User<'_> {
+    pub(super) fn draw_change(&mut self) -> Change {
+        let action = match self.rng.below(20) {
+            0..7 => {
+                Action::Put { content: self.draw_content(), attributes: self.draw_attributes() }
+            }
+            7..11 => Action::Append { content: self.draw_content() },
+            11..13 => Action::Copy {
+                from: self.draw_used_name(),
+                attributes: self.rng.chance(0.5).then(|| self.draw_attributes()),
+            },
+            13 => Action::SetAttributes { attributes: self.draw_attributes() },
+            14..16 => self.draw_rename(),
+            16 => Action::Delete,
+            17 => {
+                let to = names::folder(self.rng);
+                return Change::new(&names::folder(self.rng), Action::RenameFolder { to });
+            }
+            _ => return Change::new("", self.draw_deletions()),
+        };
+        let name = if action.needs_file() { self.draw_used_name() } else { names::name(self.rng) };
+        self.last_name = Some(name.clone());
+        Change { condition: self.draw_condition(&name, action.needs_file()), name, action }
+    }
+
+    fn draw_rename(&mut self) -> Action {
+        let to = names::name(self.rng);
+        let target = match self.tool {
+            _ if self.rng.chance(0.5) => Condition::Absent,
+            Tool::Client => Condition::Always,
+            Tool::Curl => Condition::Is(self.draw_version(&to)),
+        };
+        Action::Rename { to, target }
+    }
+
+    fn draw_deletions(&mut self) -> Action {
+        let names: Vec<_> = (0..self.rng.range(1..4)).map(|_| self.draw_used_name()).collect();
+        let mut files = (*self.draw_state().files).clone();
+        files.retain(|name, _| names.contains(name));
+        if self.rng.chance(0.4) {
+            // The user has a listing of the bucket that misses the latest change of each file.
+            let (history, latest) = (&self.cluster.history, self.cluster.history.latest());
+            let in_bucket = latest.files.iter().filter(|(name, _)| name.starts_with(names::BUCKET));
+            let outdated = in_bucket.filter_map(|(name, file)| {
+                Some((name.clone(), history.state_at(file.index - 1).files.get(name)?.clone()))
+            });
+            files = outdated.take(10).collect();
+        }
+        match files.is_empty() || self.rng.chance(0.3) {
+            true => Action::DeleteEach { names },
+            false => Action::DeleteUnchanged { files },
+        }
+    }
+
+    /// Draws a condition that the user's tool can express.
+    pub(super) fn draw_condition(&mut self, name: &str, needs_file: bool) -> Condition {
+        let (version, is_curl) = (self.draw_version(name), self.tool == Tool::Curl);
+        match self.rng.below(14) {
+            0 => Condition::Absent,
+            1..4 => Condition::Is(version),
+            4 if is_curl => Condition::Exists,
+            5 if is_curl => Condition::IsNot(version),
+            6 if is_curl && self.has_attributes() => Condition::UnmodifiedSince(self.draw_second()),
+            7 if !is_curl && needs_file => Condition::Revision(version),
+            _ => Condition::Always,
+        }
+    }
+
+    /// Draws a name that probably has a file.
+    pub(super) fn draw_used_name(&mut self) -> String {
+        if let Some(name) = self.last_name.clone().filter(|_| self.rng.chance(0.4)) {
+            return name;
+        }
+        let state = self.cluster.history.latest();
+        let used = (0..6).map(|_| names::name(self.rng)).find(|it| state.file(it).is_some());
+        used.unwrap_or_else(|| names::name(self.rng))
+    }
+
+    /// Draws the current state, or a recent one.
+    fn draw_state(&mut self) -> Rc<State> {
+        let (history, age) = (&self.cluster.history, *self.rng.pick(&[0, 0, 0, 5, 20, 80]));
+        history.state_at(history.committed().saturating_sub(age))
+    }
+
+    /// Draws a log index of this era, or one that the log has not reached.
+    pub(super) fn draw_index(&mut self) -> u64 {
+        self.draw_state().index + self.rng.pick(&[0, 0, 0, 1, 2, 1000])
+    }
+
+    pub(super) fn draw_version(&mut self, name: &str) -> Version {
+        self.draw_state().file(name).map_or((self.rng.uuid(), 1), File::version)
+    }
+
+    /// Draws an offset at or near a border of the file with this name, or anywhere in it.
+    pub(super) fn draw_offset(&mut self, name: &str) -> u64 {
+        let size = self.size_of(name);
+        let inside = self.rng.below(size + 1);
+        *self.rng.pick(&[0, 1, inside, inside, inside, size.saturating_sub(1), size, size + 1])
+    }
+
+    pub(super) fn draw_second(&mut self) -> i64 {
+        NOON - self.rng.below(2) as i64
+    }
+
+    /// Draws a content. One of more than a chunk takes another way through the server.
+    pub(super) fn draw_content(&mut self) -> Bytes {
+        let large = CHUNK_BYTES + self.rng.range(1..100_000) as usize;
+        if self.rng.chance(0.04) { self.rng.bytes(large) } else { names::content(self.rng) }
+    }
+
+    pub(super) fn draw_attributes(&mut self) -> Attributes {
+        let mut attributes = Attributes::default();
+        let share = if self.has_attributes() { 0.6 } else { 0.15 };
+        let rng = &mut *self.rng;
+        if rng.chance(share) {
+            let nanos =
+                *rng.pick(&[NOON * 1_000_000_000, NOON * 1_000_000_000 + 999_999_999, 0, -1]);
+            attributes.modified = rng.chance(0.5).then(|| Timestamp::from_nanos(nanos));
+            attributes.mode = rng.chance(0.3).then(|| *rng.pick(&[0o644, 0o600, 0o4755]));
+            attributes.content_type = rng.chance(0.5).then(|| names::odd_content_type(rng));
+            attributes.metadata = names::metadata(rng);
+        }
+        attributes
+    }
+
+    pub(super) fn size_of(&self, name: &str) -> u64 {
+        self.cluster.history.latest().file(name).map_or(0, File::size)
+    }
+
+    /// Returns whether the cluster has reached the feature level of attributes.
+    pub(super) fn has_attributes(&self) -> bool {
+        self.cluster.history.latest().level >= FeatureLevel::ATTRIBUTES
+    }
+}

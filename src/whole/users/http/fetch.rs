@@ -1,0 +1,220 @@
+//! Reads a file with a raw `GET` or `HEAD`, with ranges and conditions, and compares the response
+//! with what RFC 9110 and the manual prescribe.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use http::Response;
+use jangada_client::internal::api::Version;
+use jangada_client::internal::api::attributes::format_time;
+use serde_json::to_string;
+
+use super::User;
+use super::change::{Condition, hash};
+use super::curl::{Curl, date, etag};
+use super::reads::View;
+use crate::history::{File, State};
+use crate::violation::Check;
+
+/// The beginnings of the names of the headers that are compared.
+const COMPARED: [&str; 8] = [
+    "etag",
+    "content-length",
+    "content-range",
+    "content-type",
+    "x-jangada-hash",
+    "x-jangada-body-hash",
+    "x-jangada-meta-",
+    "x-jangada-mod",
+];
+
+struct Fetch {
+    name: String,
+    view: View,
+    is_head: bool,
+    is_stat: bool,
+    condition: Condition,
+    modified_since: Option<i64>,
+    range: Option<ByteRange>,
+    if_range: Option<Version>,
+    wants_hash: bool,
+}
+
+#[derive(Clone, Copy)]
+enum ByteRange {
+    From(u64),
+    Between(u64, u64),
+    Last(u64),
+    /// A server may ignore a request for several ranges, and this one does.
+    Several,
+}
+
+/// What is compared of a response.
+#[derive(PartialEq, Debug)]
+struct Page {
+    status: u16,
+    headers: BTreeMap<String, String>,
+    body_hash: String,
+}
+
+impl User<'_> {
+    pub(super) async fn fetch(&mut self) -> Check {
+        let fetch = self.draw_fetch();
+        let curl = self.with_condition(fetch.request(), fetch.condition);
+        let call = self.begin(&curl);
+        let outcome = self.send(&curl).await?.map(|it| (Page::of(&it), index_of(&it)));
+        self.account_for_read(call, fetch.view, &outcome, |state, answer| match answer {
+            Ok((page, index)) => {
+                (fetch.view.at.is_some() || self.is_state_at(state, *index))
+                    && fetch.response_in(state).as_ref() == Ok(page)
+            }
+            Err(found) => fetch.response_in(state).is_err_and(|(status, code)| {
+                found == code || (fetch.is_head && found == format!("http_{status}"))
+            }),
+        })
+    }
+
+    /// Returns whether this is the state at the index that a response claims to reflect.
+    pub(super) fn is_state_at(&self, state: &State, index: Option<u64>) -> bool {
+        index.is_some_and(|index| self.cluster.history.state_at(index).index == state.index)
+    }
+
+    fn draw_fetch(&mut self) -> Fetch {
+        let name = self.draw_used_name();
+        let (offset, length) = (self.draw_offset(&name), self.draw_offset(&name));
+        Fetch {
+            view: self.draw_view(),
+            is_head: self.rng.chance(0.15),
+            is_stat: self.rng.chance(0.2),
+            condition: self.draw_condition(&name, true),
+            modified_since: self.rng.chance(0.1).then(|| self.draw_second()),
+            range: match self.rng.below(12) {
+                0 | 1 => Some(ByteRange::From(offset)),
+                2 | 3 => Some(ByteRange::Between(offset, offset + length)),
+                4 | 5 => Some(ByteRange::Last(length)),
+                6 => Some(ByteRange::Several),
+                _ => None,
+            },
+            if_range: self.rng.chance(0.2).then(|| self.draw_version(&name)),
+            wants_hash: self.rng.chance(0.3),
+            name,
+        }
+    }
+}
+
+impl Fetch {
+    fn request(&self) -> Curl {
+        let method = if self.is_head { "HEAD" } else { "GET" };
+        let curl = Curl::file(method, &self.name, if self.is_stat { "/stat" } else { "" });
+        let range = self.range.map(|range| match range {
+            ByteRange::From(first) => format!("bytes={first}-"),
+            ByteRange::Between(first, last) => format!("bytes={first}-{last}"),
+            ByteRange::Last(length) => format!("bytes=-{length}"),
+            ByteRange::Several => "bytes=0-0,2-3".to_owned(),
+        });
+        let headers = [
+            ("range", range),
+            ("if-range", self.if_range.map(etag)),
+            ("if-modified-since", self.modified_since.map(|it| date(it).to_owned())),
+            ("prefer", self.wants_hash.then(|| "hash".to_owned())),
+        ];
+        let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
+        headers.fold(self.view.add_to(curl), |curl, (name, value)| curl.header(name, value))
+    }
+
+    /// Returns the response in this state, or the status and the code of the refusal.
+    fn response_in(&self, state: &State) -> Result<Page, (u16, &'static str)> {
+        let file = state.file(&self.name).ok_or((404, "no_such_file"))?;
+        let mut page = Page { status: 200, headers: BTreeMap::new(), body_hash: hash(b"") };
+        page.set("etag", Some(etag(file.version())));
+        if self.is_cached(file)? {
+            return Ok(Page { status: 304, ..page });
+        }
+        let details = self.view.details_of(&self.name, file);
+        page.set("x-jangada-hash", details.file.hash.as_ref());
+        let mut body = file.content.clone();
+        if self.is_stat {
+            body = (to_string(&details).expect("invariant: metadata serializes") + "\n").into();
+            page.set("content-type", Some("application/json"));
+        } else {
+            if let Some(Range { start, end }) = self.range_of(file)? {
+                (page.status, body) = (206, body.slice(start as usize..end as usize));
+                let range = format!("bytes {start}-{}/{}", end - 1, file.size());
+                page.set("content-range", Some(range));
+            }
+            page.set_attributes(file);
+            page.set(
+                "x-jangada-body-hash",
+                (self.wants_hash && !self.is_head).then(|| hash(&body)),
+            );
+        }
+        page.set("content-length", Some(body.len()));
+        Ok(if self.is_head { page } else { Page { body_hash: hash(&body), ..page } })
+    }
+
+    /// Evaluates the conditions in the order of section 13.2.2. Returns whether the answer is 304.
+    fn is_cached(&self, file: &File) -> Result<bool, (u16, &'static str)> {
+        let holds = self.condition.holds(Some(file));
+        // An HTTP date cannot express a time before 1970.
+        let modified = file.attributes.modified.map(|it| it.seconds()).filter(|it| *it >= 0);
+        match self.condition {
+            Condition::Absent | Condition::IsNot(_) => Ok(!holds),
+            _ if holds => {
+                Ok(modified.zip(self.modified_since).is_some_and(|(at, since)| at <= since))
+            }
+            _ => Err((412, "precondition_failed")),
+        }
+    }
+
+    /// Returns the bytes of a partial response (section 14.1.2), or `None` for the whole content.
+    fn range_of(&self, file: &File) -> Result<Option<Range<u64>>, (u16, &'static str)> {
+        let applies = !self.is_head && self.if_range.is_none_or(|it| it == file.version());
+        let size = file.size();
+        let range = match self.range.filter(|_| applies) {
+            None | Some(ByteRange::Several) => return Ok(None),
+            Some(ByteRange::Last(1..)) if size == 0 => return Ok(None),
+            Some(ByteRange::Last(length)) => size.saturating_sub(length)..size,
+            Some(ByteRange::From(first)) => first..size,
+            Some(ByteRange::Between(first, last)) => first..size.min(last + 1),
+        };
+        if range.is_empty() { Err((416, "range_not_satisfiable")) } else { Ok(Some(range)) }
+    }
+}
+
+impl Page {
+    fn of(response: &Response<Bytes>) -> Self {
+        let status = response.status().as_u16();
+        let mut page = Self { status, headers: BTreeMap::new(), body_hash: hash(response.body()) };
+        for (name, value) in response.headers() {
+            if COMPARED.iter().any(|front| name.as_str().starts_with(front)) {
+                page.set(name.as_str(), Some(String::from_utf8_lossy(value.as_bytes())));
+            }
+        }
+        page
+    }
+
+    fn set(&mut self, name: &str, value: Option<impl ToString>) {
+        self.headers.extend(value.map(|it| (name.to_owned(), it.to_string().trim().to_owned())));
+    }
+
+    fn set_attributes(&mut self, File { attributes, .. }: &File) {
+        // A browser could be made to run the parts of a multipart response.
+        let kind = attributes.content_type.as_deref().filter(|it| !it.contains("multipart/"));
+        self.set("content-type", kind.or(Some("application/octet-stream")));
+        self.set("x-jangada-modified", attributes.modified.map(format_time));
+        self.set("x-jangada-mode", attributes.mode.map(|mode| format!("{mode:04o}")));
+        let escape = |byte: u8| match byte {
+            b'%' | ..b' ' | 0x7f.. => format!("%{byte:02X}"),
+            _ => char::from(byte).to_string(),
+        };
+        for (name, value) in &attributes.metadata {
+            let escaped: String = value.bytes().map(escape).collect();
+            self.set(&format!("x-jangada-meta-{name}"), Some(escaped));
+        }
+    }
+}
+
+fn index_of(response: &Response<Bytes>) -> Option<u64> {
+    response.headers().get("x-jangada-index")?.to_str().ok()?.parse().ok()
+}

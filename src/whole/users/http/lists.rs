@@ -1,0 +1,119 @@
+//! Lists files and folders. Each page must be what one state has after the previous page.
+
+use std::collections::BTreeMap;
+
+use jangada_client::FileDetails;
+use jangada_client::internal::api::Page;
+use jangada_engine::Consistency;
+use jangada_files::MAX_PAGE;
+use serde_json::json;
+
+use super::User;
+use super::curl::Curl;
+use super::outcome::{self, Outcome};
+use super::reads::{View, details_of};
+use crate::history::State;
+use crate::users::names;
+use crate::violation::Check;
+
+struct Listing<'a> {
+    prefix: &'a str,
+    delimiter: Option<&'a str>,
+    after: Option<String>,
+    limit: usize,
+}
+
+impl Listing<'_> {
+    fn page_in(&self, state: &State) -> Page {
+        let mut entries = BTreeMap::new();
+        for (name, file) in state.files_in(self.prefix) {
+            match self.delimiter.and_then(|it| name[self.prefix.len()..].split_once(it)) {
+                Some((_, inside)) => entries.insert(&name[..name.len() - inside.len()], None),
+                None => entries.insert(name, Some(file)),
+            };
+        }
+        entries.retain(|name, _| Some(*name) > self.after.as_deref());
+        let last = entries.keys().nth(self.limit - 1).filter(|_| entries.len() > self.limit);
+        let next = last.map(ToString::to_string);
+        let mut page = Page { files: Vec::new(), folders: Vec::new(), next, index: state.index };
+        for (name, file) in entries.into_iter().take(self.limit) {
+            match file {
+                Some(file) => page.files.push(details_of(name, file)),
+                None => page.folders.push(name.to_owned()),
+            }
+        }
+        page
+    }
+}
+
+impl User<'_> {
+    /// Lists with raw requests, in pages so short that the store changes between them.
+    pub(super) async fn list_in_pages(&mut self) -> Check {
+        let (prefix, view) = (self.draw_prefix(), View { at: None, ..self.draw_view() });
+        let delimiter = *self.rng.pick(&[None, None, Some("/"), Some("/"), Some("ir"), Some("ç")]);
+        let limit = self.rng.range(1..6) as usize;
+        let mut listing = Listing { prefix: &prefix, delimiter, after: None, limit };
+        for _ in 0..5 {
+            let curl = view.add_to(Curl::new("GET", "/v1/files")).parameter("prefix", &prefix);
+            let curl = curl.optional("delimiter", delimiter).parameter("limit", limit);
+            let curl = curl.optional("after", listing.after.as_ref());
+            let call = self.begin(&curl);
+            let outcome = self.send_for_json(&curl).await?;
+            self.account_for_read(call, view, &outcome, |state, answer| {
+                let Some(index) = answer.ok().and_then(|it| it["index"].as_u64()) else {
+                    return false;
+                };
+                self.is_state_at(state, Some(index))
+                    && answer == Ok(&json!(Page { index, ..listing.page_in(state) }))
+            })?;
+            listing.after = outcome.ok().and_then(|page| Some(page["next"].as_str()?.to_owned()));
+            if listing.after.is_none() || !self.has_time() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn list_with_client(&mut self) -> Check {
+        let (prefix, is_one_level) = (self.draw_prefix(), self.rng.chance(0.5));
+        let consistency = self.draw_view().consistency;
+        self.list(&prefix, is_one_level, consistency).await.map(drop)
+    }
+
+    /// Lists with the client, and returns the files of all pages.
+    pub(super) async fn list(
+        &self,
+        prefix: &str,
+        is_one_level: bool,
+        consistency: Consistency,
+    ) -> Check<Outcome<Vec<FileDetails>>> {
+        let (mut pages, delimiter) = match is_one_level {
+            true => (self.client.list_level(prefix, consistency), Some("/")),
+            false => (self.client.list(prefix, consistency), None),
+        };
+        let (view, mut all) = (View { consistency, at: None }, Vec::new());
+        let mut listing = Listing { prefix, delimiter, after: None, limit: MAX_PAGE };
+        loop {
+            let call = self.begin(format_args!("list `{prefix:.40}` by {delimiter:?} in {view:?}"));
+            let outcome = outcome::of_call(pages.next_page().await)?;
+            let outcome =
+                outcome.map(|page| page.map(|it| (it.files, it.folders)).unwrap_or_default());
+            self.account_for_read(call, view, &outcome, |state, answer| {
+                let Page { files, folders, .. } = listing.page_in(state);
+                answer == Ok(&(files, folders))
+            })?;
+            let Ok((files, folders)) = &outcome else { return Ok(outcome.map(|_| all)) };
+            all.extend_from_slice(files);
+            if files.len() + folders.len() < MAX_PAGE {
+                return Ok(Ok(all));
+            }
+            listing.after = files.last().map(|it| &it.file.name).max(folders.last()).cloned();
+        }
+    }
+
+    /// Draws a prefix, which may end anywhere in a name.
+    pub(super) fn draw_prefix(&mut self) -> String {
+        let length = *self.rng.pick(&[0, 3, 6, 7, 7, 8, 10, 11, 40]);
+        names::name(self.rng).chars().take(length).collect()
+    }
+}

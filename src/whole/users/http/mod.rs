@@ -1,0 +1,150 @@
+//! The users of the HTTP API: programs with the real client, and people with curl.
+//!
+//! Both make the same [changes](change), whose effects and refusals are stated as the manual has
+//! them, without the server's code.
+
+mod change;
+mod client;
+mod curl;
+mod draw;
+mod everything;
+mod fetch;
+mod lists;
+mod mistakes;
+mod outcome;
+mod reads;
+mod uploads;
+
+use std::time::Duration;
+
+use jangada_client::Client;
+use serde_json::Value;
+use tokio::time::sleep;
+use tokio::try_join;
+
+use self::change::Change;
+use self::curl::Answered;
+pub(crate) use self::everything::{delete_everything, read_everything};
+use self::outcome::Outcome;
+use crate::cluster::Cluster;
+use crate::network::{CLIENTS, Effect, Hosts};
+use crate::random::Rng;
+use crate::violation::Check;
+
+/// After this time, a user begins nothing new.
+const STAY: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tool {
+    Client,
+    Curl,
+}
+
+struct User<'a> {
+    cluster: &'a Cluster,
+    rng: &'a mut Rng,
+    /// What it makes changes with.
+    tool: Tool,
+    client: Client,
+    /// The requests with an idempotency key that it can repeat.
+    answered: Vec<Answered>,
+    /// The name that it last used, and is likely to use again.
+    last_name: Option<String>,
+    leaves_at: Duration,
+}
+
+/// Changes and reads files with the real client.
+pub(crate) async fn client_user(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let mut user = User::new(cluster, rng, Tool::Client);
+    while user.goes_on().await {
+        match user.rng.below(10) {
+            0..6 => user.change_anything().await?,
+            6..8 => user.download_anything().await?,
+            8 => user.stat().await?,
+            _ => user.list_with_client().await?,
+        }
+    }
+    Ok(())
+}
+
+/// Changes and reads files with raw requests, and repeats some of them later.
+pub(crate) async fn curl_user(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let mut user = User::new(cluster, rng, Tool::Curl);
+    while user.goes_on().await {
+        match user.rng.below(10) {
+            0..5 => user.change_anything().await?,
+            5..9 => user.fetch().await?,
+            _ => user.list_in_pages().await?,
+        }
+    }
+    user.repeat_requests().await
+}
+
+/// Uploads a file in parts, step by step or with one call of the client.
+pub(crate) async fn uploader(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let tool = *rng.pick(&[Tool::Client, Tool::Curl]);
+    let mut user = User::new(cluster, rng, tool);
+    if tool == Tool::Client && user.rng.chance(0.3) {
+        return user.put_in_parts().await;
+    }
+    user.upload_step_by_step().await?;
+    user.repeat_requests().await
+}
+
+/// Lets some users work at once while the network keeps breaking off what the servers answer.
+pub(crate) async fn lose_answers(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let effect = Effect::Reset(*rng.pick(&[0.1, 0.3, 0.6]));
+    let _fault = cluster.network.one_way(Hosts::SERVERS, Hosts::only(CLIENTS), effect);
+    let (second, third) = (&mut rng.fork(), &mut rng.fork());
+    try_join!(client_user(cluster, rng), curl_user(cluster, second), uploader(cluster, third))?;
+    Ok(())
+}
+
+/// Sends requests that must be refused, and looks at the pages that are not about files.
+pub(crate) async fn blunderer(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let mut user = User::new(cluster, rng, Tool::Curl);
+    while user.goes_on().await {
+        match user.rng.chance(0.7) {
+            true => user.blunder().await?,
+            false => user.browse().await?,
+        }
+    }
+    Ok(())
+}
+
+impl<'a> User<'a> {
+    fn new(cluster: &'a Cluster, rng: &'a mut Rng, tool: Tool) -> Self {
+        let timeout = Duration::from_secs(*rng.pick(&[1, 3, 10, 10]));
+        let client = cluster.client(rng).with_timeout(timeout);
+        let leaves_at = cluster.now() + STAY;
+        Self { cluster, rng, tool, client, answered: Vec::new(), last_name: None, leaves_at }
+    }
+
+    /// Pauses between two calls. Returns whether to make another.
+    async fn goes_on(&mut self) -> bool {
+        let longest = *self.rng.pick(&[1, 50, 800]);
+        sleep(self.rng.millis(0..longest)).await;
+        self.has_time() && self.rng.chance(0.95)
+    }
+
+    fn has_time(&self) -> bool {
+        self.cluster.now() < self.leaves_at
+    }
+
+    async fn change_anything(&mut self) -> Check {
+        let change = self.draw_change();
+        self.make(&change).await.map(drop)
+    }
+
+    /// Makes a change, and accounts for it. Its answer is the JSON that the API sends.
+    async fn make(&mut self, change: &Change) -> Check<Outcome<Value>> {
+        let call = self.begin(change);
+        let outcome = match self.tool {
+            Tool::Client => self.change_with_client(change).await?,
+            Tool::Curl => self.change_with_curl(change).await?,
+        };
+        self.note(&call, &outcome);
+        change.account(&call, &outcome)?;
+        Ok(outcome)
+    }
+}

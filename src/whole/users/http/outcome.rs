@@ -1,0 +1,79 @@
+//! Sorts the errors of the client and the responses of the API by what they promise, as the
+//! manual's table of retries does.
+
+use std::fmt::{Debug, Display};
+
+use bytes::Bytes;
+use http::Response;
+use jangada_client::{Error, Refusal};
+
+use super::User;
+use crate::cluster::NoAnswer;
+use crate::history::Call;
+use crate::violation::{Check, Violation, ensure};
+
+pub(super) type Outcome<T> = Result<T, Failure>;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Failure {
+    /// The request has no effect, for the reason with this code, which a state must justify.
+    Refused(String),
+    /// The request has no effect, because of a fault or a full disk.
+    Outage(String),
+    /// The request may have had its effect, or may still have it.
+    Unknown(String),
+}
+
+/// Sorts the result of a call of the client. Some errors only a faulty server can cause.
+pub(super) fn of_call<T>(result: Result<T, Error>) -> Check<Outcome<T>> {
+    Ok(Err(match result {
+        Ok(answer) => return Ok(Ok(answer)),
+        Err(Error::Refused(refusal)) => of_refusal(refusal)?,
+        Err(Error::Unknown(reason)) => Failure::Unknown(reason),
+        Err(error) if error.is_outage() => Failure::Outage(error.to_string()),
+        Err(error) => return Err(Violation::new("client_accepts_the_answer", error.to_string())),
+    }))
+}
+
+/// Sorts the result of one raw request. Without a body, the code of a refusal is `http_STATUS`.
+pub(super) fn of_attempt(
+    result: Result<Response<Bytes>, NoAnswer>,
+) -> Check<Outcome<Response<Bytes>>> {
+    Ok(Err(match result {
+        Ok(it) if it.status().is_success() || it.status() == 304 => return Ok(Ok(it)),
+        Ok(it) => of_refusal(Refusal::of(it.status().as_u16(), it.body()))?,
+        Err(NoAnswer::NotSent) => Failure::Outage("no connection".to_owned()),
+        Err(NoAnswer::Lost) => Failure::Unknown("no response".to_owned()),
+    }))
+}
+
+fn of_refusal(Refusal { status, code, detail, .. }: Refusal) -> Check<Failure> {
+    ensure!(status != 500, "no_internal_error", "a server answers 500 {code}: {detail}");
+    Ok(match status {
+        504 => Failure::Unknown(code),
+        307 | 408 | 429 | 503 => Failure::Outage(code),
+        400 if code == "incomplete" => Failure::Outage(code),
+        507 if detail.contains("disk") => Failure::Outage(code),
+        _ => Failure::Refused(code),
+    })
+}
+
+impl<'a> User<'a> {
+    /// Begins a call in the history and in the trace.
+    pub(super) fn begin(&self, what: impl Display) -> Call<'a> {
+        let call = self.cluster.history.begin(what.to_string());
+        self.cluster.note(format_args!("{:.300} begins at index {}", call.what, call.began));
+        call
+    }
+
+    /// Ends a call in the trace.
+    pub(super) fn note(&self, call: &Call<'_>, outcome: &Outcome<impl Debug>) {
+        self.cluster.note(format_args!("{:.80}: {:.400}", call.what, format!("{outcome:?}")));
+        self.cluster.count(match outcome {
+            Ok(_) => "HTTP calls answered",
+            Err(Failure::Refused(_)) => "HTTP calls refused",
+            Err(Failure::Outage(_)) => "HTTP calls in an outage",
+            Err(Failure::Unknown(_)) => "HTTP calls of unknown outcome",
+        });
+    }
+}

@@ -1,0 +1,173 @@
+//! Reads files and their metadata with the real client, and defines which states any read may see.
+
+use std::cmp::max_by_key;
+use std::fmt::Debug;
+use std::time::Duration;
+
+use jangada_client::{Download, Error, FileDetails, FileInfo, ReadOptions};
+use jangada_engine::Consistency;
+use tokio::time::sleep;
+use tokio::try_join;
+
+use super::curl::Curl;
+use super::outcome::{self, Failure, Outcome};
+use super::{Tool, User};
+use crate::history::{Call, File, State};
+use crate::violation::Check;
+
+/// Which state a read asks for.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct View {
+    pub(super) consistency: Consistency,
+    pub(super) at: Option<u64>,
+}
+
+impl View {
+    pub(super) fn add_to(self, curl: Curl) -> Curl {
+        let word = match self.consistency {
+            Consistency::Linearizable => None,
+            Consistency::Lease => Some("lease"),
+            Consistency::Stale => Some("stale"),
+        };
+        curl.optional("consistency", word).optional("at", self.at)
+    }
+
+    /// Returns the metadata of a file in this view. Earlier versions come without a hash.
+    pub(super) fn details_of(self, name: &str, file: &File) -> FileDetails {
+        let mut details = details_of(name, file);
+        details.file.hash.take_if(|_| self.at.is_some());
+        details
+    }
+}
+
+/// Returns the metadata of a file as the API describes it.
+pub(super) fn details_of(name: &str, file: &File) -> FileDetails {
+    let File { uuid, revision, index, .. } = *file;
+    let (name, size, hash) = (name.to_owned(), file.size(), file.hash());
+    let info = FileInfo { uuid, name, size, hash, revision, index, replaced: None };
+    let mut details = FileDetails::new(info, file.lock.map(|it| it.ttl), file.attributes.clone());
+    details.parts = file.parts.len() as u32;
+    details
+}
+
+impl User<'_> {
+    pub(super) fn draw_view(&mut self) -> View {
+        use Consistency::{Lease, Linearizable, Stale};
+        let consistency = *self.rng.pick(&[Linearizable, Linearizable, Lease, Stale]);
+        View { consistency, at: self.rng.chance(0.15).then(|| self.draw_index()) }
+    }
+
+    /// Checks that a state which the view allows `explains` the answer to a read, or the code of
+    /// its refusal.
+    pub(super) fn account_for_read<T: Debug>(
+        &self,
+        call: Call<'_>,
+        view: View,
+        outcome: &Outcome<T>,
+        explains: impl Fn(&State, Result<&T, &str>) -> bool,
+    ) -> Check {
+        self.note(&call, outcome);
+        let answer = match outcome {
+            Ok(answer) => Ok(answer),
+            Err(Failure::Refused(code)) => Err(code.as_str()),
+            Err(Failure::Outage(_) | Failure::Unknown(_)) => return Ok(()),
+        };
+        let call = if view.consistency == Consistency::Stale { call.stale() } else { call };
+        let history = &self.cluster.history;
+        match (view.at, answer) {
+            (None, _) => call.saw(answer, |state| explains(state, answer)),
+            (Some(_), Err("history_gone" | "http_410")) => Ok(()),
+            (Some(at), Err("not_yet" | "http_404")) if at > call.began => Ok(()),
+            (Some(at), _) => {
+                let is_right = at <= history.committed() && explains(&history.state_at(at), answer);
+                call.saw(answer, |_| is_right)
+            }
+        }
+    }
+
+    pub(super) async fn stat(&mut self) -> Check {
+        let (name, view) = (self.draw_used_name(), self.draw_view());
+        let call = self.begin(format_args!("stat `{name:.40}` in {view:?}"));
+        let outcome =
+            outcome::of_call(self.client.details(&name, view.at, view.consistency).await)?;
+        self.account_for_read(call, view, &outcome, |state, answer| {
+            let expected = state.file(&name).map(|file| view.details_of(&name, file));
+            answer == expected.as_ref().ok_or("no_such_file")
+        })
+    }
+
+    pub(super) async fn download_anything(&mut self) -> Check {
+        let (one, other) = (self.draw_used_name(), self.draw_used_name());
+        let name = max_by_key(one, other, |name| self.size_of(name));
+        let View { consistency, at } = self.draw_view();
+        let range = self.rng.chance(0.3).then(|| {
+            let (start, length) = (self.draw_offset(&name), self.draw_offset(&name));
+            start..if length == 0 { u64::MAX } else { start + length }
+        });
+        let version = self.rng.chance(0.1).then(|| self.draw_version(&name));
+        let options = ReadOptions { at, range, consistency, version };
+        if self.rng.chance(0.5) {
+            return self.download(&name, options, Duration::ZERO).await.map(drop);
+        }
+        // The reader is slow, and somebody else is at work on the file.
+        let (pause, rng) = (self.rng.millis(0..3000), &mut self.rng.fork());
+        let mut rival = User::new(self.cluster, rng, Tool::Client);
+        rival.last_name = Some(name.clone());
+        try_join!(self.download(&name, options, pause), rival.change_anything()).map(drop)
+    }
+
+    /// Reads a file, and takes a pause after its first bytes. Returns why it did not get all.
+    pub(super) async fn download(
+        &self,
+        name: &str,
+        options: ReadOptions,
+        pause: Duration,
+    ) -> Check<Outcome<()>> {
+        let view = View { consistency: options.consistency, at: options.at };
+        let call = self.begin(format_args!("read `{name:.40}` with {options:?}"));
+        let (mut received, mut end) = (Vec::new(), Ok(()));
+        let mut begun = outcome::of_call(self.client.read(name, options.clone()).await)?;
+        if let Ok(download) = &mut begun {
+            end = outcome::of_call(receive(download, &mut received, pause).await)?;
+        }
+        let outcome = begun.map(|it| (it.length(), it.modified(), it.mode(), end.clone()));
+        let latest = self.cluster.history.latest();
+        self.account_for_read(call, view, &outcome, |state, answer| {
+            let Some(file) = state.file(name) else { return answer == Err("no_such_file") };
+            if options.version.is_some_and(|version| version != file.version()) {
+                return answer == Err("precondition_failed");
+            }
+            let wanted = match &options.range {
+                Some(it) if it.start >= file.size() => {
+                    return answer == Err("range_not_satisfiable");
+                }
+                Some(it) => &file.content[it.start as usize..it.end.min(file.size()) as usize],
+                None => &file.content,
+            };
+            let is_end_explained = match &end {
+                Ok(()) => received.len() == wanted.len(),
+                Err(Failure::Refused(code)) => code == "changed" && latest.file(name) != Some(file),
+                Err(_) => true,
+            };
+            let (modified, mode) = (file.attributes.modified, file.attributes.mode);
+            answer == Ok(&(wanted.len() as u64, modified, mode, end.clone()))
+                && wanted.starts_with(&received)
+                && is_end_explained
+        })?;
+        Ok(outcome.and(end))
+    }
+}
+
+async fn receive(
+    download: &mut Download<'_>,
+    received: &mut Vec<u8>,
+    mut pause: Duration,
+) -> Result<(), Error> {
+    while let Some(bytes) = download.next().await? {
+        received.extend_from_slice(&bytes);
+        if (received.len() as u64) < download.length() {
+            sleep(std::mem::take(&mut pause)).await;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,112 @@
+//! Uploads files in parts: out of order, with parts that are replaced or left out, and with
+//! interruptions. Some uploads are never finished.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use jangada_client::{Part, Upload};
+use serde_json::from_value;
+
+use super::User;
+use super::change::{Action, Change, parts_of};
+use super::client::PART_BYTES;
+use super::outcome::{self, Outcome};
+use super::reads::View;
+use crate::users::names;
+use crate::violation::Check;
+
+impl User<'_> {
+    /// Puts a content that the client sends in parts, interrupts that, and has the client resume.
+    pub(super) async fn put_in_parts(&mut self) -> Check {
+        let size = PART_BYTES + 1 + names::size(self.rng);
+        let put = Action::Put { content: self.rng.bytes(size), attributes: self.draw_attributes() };
+        let mut change = Change::new(&names::name(self.rng), put);
+        change.condition = self.draw_condition(&change.name, false);
+        let (call, patience) = (self.begin(&change), self.rng.millis(0..300));
+        let outcome = self.change_within(&change, patience).await?;
+        self.note(&call, &outcome);
+        change.account(&call, &outcome)?;
+        if outcome.is_err() && self.make(&change).await?.is_ok() {
+            self.cluster.count("HTTP puts in parts resumed");
+        }
+        Ok(())
+    }
+
+    pub(super) async fn upload_step_by_step(&mut self) -> Check {
+        let name = names::name(self.rng);
+        let size = self.rng.chance(0.5).then(|| names::size(self.rng) as u64);
+        let begin = Action::Begin { size, attributes: self.draw_attributes() };
+        let Ok(begun) = self.make(&Change::new(&name, begin)).await? else { return Ok(()) };
+        let upload: Upload = from_value(begun).expect("invariant: the answer was checked");
+        let mut sent = BTreeMap::<u32, (Part, Bytes)>::new();
+        let mut is_open = true;
+        while self.goes_on().await && (is_open || self.rng.chance(0.3)) {
+            let upload = upload.clone();
+            match self.rng.below(16) {
+                0 => self.list_parts(&upload).await?,
+                1 => {
+                    let prefix = self.draw_prefix();
+                    self.list_uploads(&prefix).await.map(drop)?;
+                }
+                2 => {
+                    is_open &=
+                        self.make(&Change::new(&name, Action::Abort { upload })).await?.is_err()
+                }
+                3..7 if !sent.is_empty() => {
+                    let completion = self.draw_completion(upload, &sent);
+                    is_open &= self.make(&completion).await?.is_err();
+                    // Without a key, the same completion would be taken for a repetition.
+                    sent.clear();
+                    // Few files are joined from parts, so the user stays with this one for a while.
+                    for _ in 0..3 {
+                        self.last_name = Some(name.clone());
+                        self.change_anything().await?;
+                        self.download_anything().await?;
+                    }
+                }
+                _ => {
+                    let (number, content) =
+                        (*self.rng.pick(&[1, 2, 3, 10_000]), self.draw_content());
+                    let at = sent.range(..number).map(|(_, (part, _))| part.size).sum();
+                    let put = Action::PutPart { upload, number, at, content: content.clone() };
+                    if let Ok(part) = self.make(&Change::new(&name, put)).await? {
+                        let part = from_value(part).expect("invariant: the answer was checked");
+                        sent.insert(number, (part, content));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn draw_completion(&mut self, upload: Upload, sent: &BTreeMap<u32, (Part, Bytes)>) -> Change {
+        let left_out = usize::from(sent.len() > 1 && self.rng.chance(0.2));
+        let (parts, contents): (Vec<_>, Vec<_>) = sent.values().skip(left_out).cloned().unzip();
+        let (name, condition) = (upload.name.clone(), self.draw_condition(&upload.name, false));
+        let action = Action::Complete { upload, parts, content: contents.concat().into() };
+        Change { name, condition, action }
+    }
+
+    async fn list_parts(&self, upload: &Upload) -> Check {
+        let call = self.begin(format_args!("list the parts of `{:.40}`", upload.name));
+        let outcome = outcome::of_call(self.client.parts(upload).await)?;
+        self.account_for_read(call, View::default(), &outcome, |state, answer| {
+            match state.uploads.contains_key(&upload.id) {
+                true => answer == Ok(&parts_of(state, upload)),
+                false => answer == Err("no_such_upload"),
+            }
+        })
+    }
+
+    pub(super) async fn list_uploads(&self, prefix: &str) -> Check<Outcome<Vec<Upload>>> {
+        let call = self.begin(format_args!("list the uploads in `{prefix:.40}`"));
+        let outcome = outcome::of_call(self.client.uploads(prefix).await)?;
+        self.account_for_read(call, View::default(), &outcome, |state, answer| {
+            let all = state.uploads.values().map(|it| Upload::from(it.upload.clone()));
+            let mut expected: Vec<_> = all.filter(|it| it.name.starts_with(prefix)).collect();
+            expected.sort_by(|one, other| one.name.cmp(&other.name));
+            answer == Ok(&expected)
+        })?;
+        Ok(outcome)
+    }
+}

@@ -1,0 +1,10 @@
+//! The users of the store. Each is an activity that makes calls through one interface, on the
+//! [names] that all of them share, and accounts for every call in the history.
+
+pub(crate) mod http;
+pub(crate) mod locks;
+pub(crate) mod names;
+pub(crate) mod s3;
+pub(crate) mod watch;
+
+pub(crate) use self::http::{delete_everything, read_everything};

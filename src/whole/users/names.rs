@@ -1,0 +1,127 @@
+//! The names, attributes and contents that all users draw from.
+//!
+//! The names are few, so that users of different interfaces meet at the same files. Most are odd in
+//! a way that some layer has to escape, or could take for something else.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use bytes::Bytes;
+use jangada_files::CHUNK_BYTES;
+
+use crate::random::Rng;
+
+/// The bucket that has most of the files. To the HTTP API, it is a top folder.
+pub(crate) const BUCKET: &str = "shared";
+
+const BUSY_KEYS: [&str; 3] = ["a", "b.txt", "dir/a"];
+
+const ODD_KEYS: [&str; 11] = [
+    "dir",
+    "dir/",
+    "dir/stat",
+    "dir/sub/append",
+    "dir-2/a",
+    "a b",
+    "a+b",
+    "c%2F&d=?#",
+    "ação/日本 ",
+    "<'\"\\>;",
+    "A",
+];
+
+/// The last of these could be taken for the beginning of a uuid.
+const OUTSIDE_THE_BUCKET: [&str; 3] = ["top", "shared.old/a", "cafe"];
+
+const FOLDERS: [&str; 5] =
+    ["shared/dir", "shared/dir-2", "shared/dir/sub", "shared/ação", "shared.old"];
+
+/// Returns the key of an object in the [bucket](BUCKET).
+pub(crate) fn key(rng: &mut Rng) -> String {
+    match rng.below(50) {
+        0 => "long/".repeat(204) + "name",
+        1..=18 => one_of(rng, &ODD_KEYS),
+        _ => one_of(rng, &BUSY_KEYS),
+    }
+}
+
+/// Returns the name of a file, which is mostly in the bucket.
+pub(crate) fn name(rng: &mut Rng) -> String {
+    if rng.chance(0.1) {
+        return one_of(rng, &OUTSIDE_THE_BUCKET);
+    }
+    format!("{BUCKET}/{}", key(rng))
+}
+
+/// Returns a folder that some of the names are in, without a `/` at its end.
+pub(crate) fn folder(rng: &mut Rng) -> String {
+    one_of(rng, &FOLDERS)
+}
+
+/// Returns a media type that every interface accepts.
+pub(crate) fn content_type(rng: &mut Rng) -> String {
+    let types = [
+        "text/plain",
+        "text/html; charset=\"UTF-8\"",
+        "Image/SVG+xml",
+        "video/mp4; codecs=\"a, b\"",
+        "application/octet-stream",
+    ];
+    one_of(rng, &types)
+}
+
+/// Returns any text that a client may send as a type. S3 stores it unchecked.
+pub(crate) fn odd_content_type(rng: &mut Rng) -> String {
+    if rng.chance(0.5) {
+        return content_type(rng);
+    }
+    let types =
+        ["text", "a/b, c/d", "multipart/form-data", "application/x-www-form-urlencoded", "*/*;"];
+    one_of(rng, &types)
+}
+
+/// Returns up to two pairs of user metadata, in ASCII.
+pub(crate) fn metadata(rng: &mut Rng) -> BTreeMap<String, String> {
+    let names = ["author", "x-y_z.1", "mtime"];
+    let values = ["ada", "", "a  b+c%20&d=\"e\"", "1588334400"];
+    (0..rng.below(3)).map(|_| (one_of(rng, &names), one_of(rng, &values))).collect()
+}
+
+/// Returns a size that is mostly tiny, and otherwise at a border of a hash, a block or a chunk.
+pub(crate) fn size(rng: &mut Rng) -> usize {
+    let border = match rng.below(100) {
+        0..10 => return 0,
+        10..18 => 1 << 10,
+        18..21 => 16 << 10,
+        21..25 => 64 << 10,
+        25..28 => CHUNK_BYTES,
+        28 => CHUNK_BYTES * (2 + rng.below(4) as usize),
+        _ => return 1 + rng.below(100) as usize,
+    };
+    border - 1 + rng.below(3) as usize
+}
+
+/// Returns random bytes of some [size], or now and then a content that others store, too.
+pub(crate) fn content(rng: &mut Rng) -> Bytes {
+    if rng.chance(0.15) {
+        return Bytes::from_static(b"the same again");
+    }
+    let size = size(rng);
+    rng.bytes(size)
+}
+
+/// Percent-encodes all but the unreserved characters (RFC 3986) and `/`.
+pub(crate) fn escape(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut escaped, byte| {
+        if byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte) {
+            escaped.push(byte.into());
+        } else {
+            let _ = write!(escaped, "%{byte:02X}");
+        }
+        escaped
+    })
+}
+
+pub(crate) fn one_of(rng: &mut Rng, texts: &[&str]) -> String {
+    texts[rng.below(texts.len() as u64) as usize].to_owned()
+}
