@@ -18,16 +18,20 @@ traces_agree() {
 
 # digest PROGRAM: prints the digest of everything that happens in some seeds of the simulation.
 digest() {
-    "$@" sim --seeds 0..16 --minutes 0.1 | sed -n 's/.*digest \([0-9a-f]*\)$/\1/p'
+    "$@" | sed -n 's/.*digest \([0-9a-f]*\)$/\1/p'
 }
 
-# The simulation has the same digest in the debug program and in two runs of the optimized one.
+# digests_agree FLAG...: a simulation has the same digest in the debug program and in two runs of the optimized one.
 digests_agree() {
     local debug=target/debug/jangada fast=target/optimized/debug/jangada
     local digests
-    digests=$(for build in "$fast" "$debug" "$fast"; do digest "$build"; done)
+    digests=$(for build in "$fast" "$debug" "$fast"; do digest "$build" sim "$@"; done)
     echo "digests of optimized, debug, optimized:" $digests
     [[ $(wc -w <<<"$digests") -eq 3 && $(uniq <<<"$digests" | wc -l) -eq 1 ]]
+}
+
+day_of_commit() {
+    git log -1 --format=%cd --date=format:%Y%m%d 2>/dev/null || date -u +%Y%m%d
 }
 
 # Simulates fixed seeds, seeds that change with the date of the commit, and each profile of faults alone.
@@ -35,14 +39,25 @@ check_simulation() {
     local failed=0 profile day
     build_program && build_optimized || return 1
     local sim=(target/optimized/debug/jangada sim)
-    day=$(git log -1 --format=%cd --date=format:%Y%m%d 2>/dev/null || date -u +%Y%m%d)
+    day=$(day_of_commit)
     as_test "traces" traces_agree || failed=1
-    as_test "digests" digests_agree || failed=1
+    as_test "digests" digests_agree --seeds 0..16 --minutes 0.1 || failed=1
     as_test "seeds" "${sim[@]}" --seeds 0..100 || failed=1
     as_test "seeds of $day" "${sim[@]}" --seeds "${day}0000..${day}0300" || failed=1
     for profile in calm network process disk clock operator; do
         as_test "profile $profile" "${sim[@]}" --seeds 0..50 --profile "$profile" || failed=1
     done
+    return "$failed"
+}
+
+# Simulates whole servers, with fixed seeds and with seeds that change with the date of the commit.
+check_whole() {
+    local failed=0 day sim=(target/optimized/debug/jangada sim --whole)
+    build_program && build_optimized || return 1
+    day=$(day_of_commit)
+    as_test "digests" digests_agree --whole --seeds 0..6 || failed=1
+    as_test "seeds" "${sim[@]}" --seeds 0..80 || failed=1
+    as_test "seeds of $day" "${sim[@]}" --seeds "${day}0000..${day}0040" || failed=1
     return "$failed"
 }
 

@@ -186,10 +186,12 @@ fn run(cli: Cli) -> Outcome {
         Some(Command::Run(_) | Command::Console(_) | Command::Cluster(_)) | None => {
             Some("warn,jangada::net=error")
         }
+        // Whole servers log the faults that are injected as errors.
+        Some(Command::Sim(arguments)) if arguments.is_whole() => Some("off"),
+        #[cfg(feature = "museum")]
+        Some(Command::Museum(_)) => Some("off"),
         // These commands also damage disks on purpose, in up to thousands of simulated clusters.
         Some(Command::Sim(_) | Command::Web(_)) => Some("error"),
-        #[cfg(feature = "museum")]
-        Some(Command::Museum(_)) => Some("error"),
         _ => Some("warn"),
     };
     if let Some(quiet) = quiet {

@@ -24,6 +24,9 @@ const FORBIDDEN_WORDS: &[(&str, &[&str])] = &[
     ("engine/server", FILE_STORE),
     ("engine/state_machine", FILE_STORE),
     ("engine/supervisor", FILE_STORE),
+    ("client/backup/folder", OUTSIDE_WORLD),
+    ("sync", &["fs::", "rustix", "tempfile", ".metadata()", ".exists()", "Content::from_file"]),
+    ("sync/file_system", &[]),
     ("host", OUTSIDE_WORLD),
     ("host/environment/system", &[]),
     ("daemon", OUTSIDE_WORLD),
@@ -39,6 +42,7 @@ const FORBIDDEN_WORDS: &[(&str, &[&str])] = &[
     ("lab/explore", PURE),
     ("lab/why", PURE),
     ("lab/sim", &["actix"]),
+    ("whole", &["std::fs", "std::thread", "new_v4", "Environment::system", "Client::new("]),
 ];
 
 /// The three actors carry any state machine, and reach the file store only through `engine/seam`.
@@ -62,6 +66,7 @@ const OUTSIDE_WORLD: &[&str] = &[
     "std::os",
     "rustix",
     "DataDir::",
+    "DataPath::real",
     "BlackBox::open",
     "jangada_text::read",
     ".metadata()",

@@ -92,6 +92,7 @@ fn documented_commands_succeed() {
         assert!(commands.len() >= least, "a page has lost its commands: {commands:?}");
         for command in commands {
             let (more, success): (&[&str], i32) = match command.split(' ').next() {
+                Some("sim") if command.contains("--whole") => (&[], 0),
                 Some("sim") => (&["--minutes", "0.02"], 0),
                 // It stops before it has seen everything, and says so.
                 Some("explore") => (&["--states", "1000", "--quiet"], 1),

@@ -129,3 +129,25 @@ fn rejects_bug_without_museum_feature() {
         assert!(complaint.contains("`cargo build --release --features museum`"), "{complaint}");
     }
 }
+
+#[test]
+fn whole_servers_run_the_steps_that_are_named_and_repeat_them_exactly() {
+    let run = |more: &[&str]| {
+        let output =
+            jangada(&[&["sim", "--whole", "--seeds", "7", "--steps", "1,3"], more].concat());
+        assert_eq!(output.status.code(), Some(0), "{output:?}");
+        text(&output.stdout).to_owned()
+    };
+    let trace = run(&["--trace"]);
+    assert_eq!([1, 2, 3].map(|it| trace.contains(&format!(" step {it} ("))), [true, false, true]);
+    let report: serde_json::Value = serde_json::from_str(&run(&["--json", "-"])).unwrap();
+    let end = format!("digest {}\nno violation\n", report["digest"].as_str().unwrap());
+    assert!(trace.ends_with(&end), "{trace}");
+}
+
+#[test]
+fn the_flags_of_one_simulation_are_refused_in_the_other() {
+    for flags in [&["--trace"][..], &["--whole", "--servers", "3"], &["--whole", "--only", "nap"]] {
+        assert_eq!(jangada(&[&["sim"], flags].concat()).status.code(), Some(2), "{flags:?}");
+    }
+}

@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread::{Builder, JoinHandle};
 
-use jangada_engine::EventKind;
+use jangada_engine::{EventKind, Recorder};
 use jangada_invariants::internal::panic_message;
 use jangada_raft::{RoleKind, ServerId, Term};
 use tokio::sync::oneshot;
@@ -35,6 +35,7 @@ pub fn spawn<T: Send + 'static>(
             Environment::system(),
             config,
             machine,
+            |_| {},
             on_role,
             on_start,
             stopped,
@@ -49,18 +50,20 @@ pub fn spawn<T: Send + 'static>(
 }
 
 /// Runs a server in this environment, as tasks of the current actor system, until it fails or is
-/// `stopped`. The callbacks are those of [`spawn`].
+/// `stopped`. `observe` gets the events of the server before any has happened. The other callbacks
+/// are those of [`spawn`].
 pub async fn run_server(
     environment: Environment,
     config: Config,
     machine: Hosted,
+    observe: impl FnOnce(&Recorder),
     on_role: impl Fn(RoleKind, Term, Option<ServerId>) + 'static,
     on_start: impl FnOnce(Control),
     mut stopped: oneshot::Receiver<()>,
 ) -> Result<(), ServerError> {
     let (process, receivers) = tokio::select! {
         biased;
-        started = Process::start(environment, config, machine) => started?,
+        started = Process::start(environment, config, machine, observe) => started?,
         // The start can be cancelled, because it may wait minutes for a name to resolve.
         _ = &mut stopped => return Ok(()),
     };

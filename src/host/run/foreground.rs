@@ -33,7 +33,8 @@ async fn run_server(
     // Signals are handled before certificates and tokens are read, so that no SIGHUP about a later
     // change of them is lost.
     let mut signals = Signals::new()?;
-    let (process, receivers) = Process::start(Environment::system(), config, machine).await?;
+    let (process, receivers) =
+        Process::start(Environment::system(), config, machine, |_| {}).await?;
     drop(starting);
     process.announce();
     notify("READY=1");

@@ -1,6 +1,8 @@
 //! `jangada sim` runs simulated clusters with random faults, each determined by a seed. It reports
 //! the seeds that break a property, and can shrink the first of them to a short scenario.
 
+mod whole;
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::ops::Range;
@@ -57,22 +59,31 @@ pub(crate) struct Arguments {
     /// Print the scenarios of the seeds, and run nothing
     #[arg(long)]
     print: bool,
+    #[command(flatten)]
+    whole: whole::WholeArguments,
 }
 
 /// Runs the seeds. Exits with 1 if a property was violated, a fault of the profile never happened
 /// in a thousand seeds, or the report cannot be written. Exits with 2 before it runs anything if a
 /// file cannot be written.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
-    let Arguments { seeds, world, .. } = arguments;
+    let Arguments { seeds, world, whole, .. } = arguments;
     let options = world.options();
     if arguments.print {
         for seed in seeds.clone() {
-            let world = World::expand(seed, options);
-            print(format!("# {world}\n{}", world.scenario));
+            if whole.whole {
+                print(format!("# seed {seed}\n{}", whole.plan(seed).describe()));
+            } else {
+                let world = World::expand(seed, options);
+                print(format!("# {world}\n{}", world.scenario));
+            }
         }
         return Ok(ExitCode::SUCCESS);
     }
     check_files(arguments).map_err(invalid)?;
+    if !whole.whole && whole::enabled_bug().is_some_and(|bug| bug.needs_whole_server()) {
+        return Err(invalid(jangada_museum::internal::ONLY_IN_WHOLE_SERVER));
+    }
     // If a file is written to standard output, messages must stay out of it.
     let say = |text: String| match arguments.piped_files() {
         0 => print(text),
@@ -81,6 +92,13 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = arguments.jobs.map_or(processors, usize::from);
     let batch = Batch { seeds: seeds.clone(), options, jobs, keep_going: arguments.keep_going };
+    let save = |report: serde_json::Value| {
+        let Some(path) = &arguments.json else { return Ok(()) };
+        write(path, &format!("{report:#}\n")).map_err(|error| cannot_write("report", path, &error))
+    };
+    if whole.whole {
+        return whole.run(&batch, say, save);
+    }
     if seeds.end - seeds.start == 1 {
         say(format!("{}\n", World::expand(seeds.start, options)));
     }
@@ -94,10 +112,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         show(shrunk, arguments.scenario.as_deref(), say);
     }
     say(summary(&report, wall, jobs));
-    if let Some(path) = &arguments.json {
-        let text = format!("{:#}\n", as_json(&report, shrunk.as_ref(), wall));
-        write(path, &text).map_err(|error| failed(cannot_write("report", path, &error)))?;
-    }
+    save(as_json(&report, shrunk.as_ref(), wall)).map_err(failed)?;
     let missing = report.missing(&options);
     for (first, fault) in &missing {
         print_error(&format!("{fault} never happened in the thousand seeds from {first} on"));
@@ -138,6 +153,10 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
 }
 
 impl Arguments {
+    pub(super) fn is_whole(&self) -> bool {
+        self.whole.whole
+    }
+
     /// Returns how many files go to standard output.
     fn piped_files(&self) -> usize {
         self.json.iter().chain(&self.scenario).filter(|path| is_standard(path)).count()
@@ -246,11 +265,7 @@ fn summary(report: &Report, wall: Duration, jobs: usize) -> String {
             format!("{worlds} not decided to be linearizable or not: seeds {seeds}{more}\n")
         }
     };
-    let verdict = match report.violations {
-        0 => "no violation".to_owned(),
-        1 => "1 VIOLATION".to_owned(),
-        more => format!("{more} VIOLATIONS"),
-    };
+    let verdict = verdict(report.violations);
     format!(
         "faults: {faults}\nmessages: {messages}\n{locks}{commands}{} seeds in {:.1} s on {jobs} \
          threads: {}; {} reads, {} calls of unknown outcome{unchecked}; digest \
@@ -262,6 +277,14 @@ fn summary(report: &Report, wall: Duration, jobs: usize) -> String {
         tally.unknown,
         tally.digest,
     )
+}
+
+fn verdict(violations: u64) -> String {
+    match violations {
+        0 => "no violation".to_owned(),
+        1 => "1 VIOLATION".to_owned(),
+        more => format!("{more} VIOLATIONS"),
+    }
 }
 
 /// Describes a failed world, with the commands that run it again.

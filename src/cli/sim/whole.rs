@@ -1,0 +1,173 @@
+//! `jangada sim --whole` runs the seeds of the simulation of whole servers, sums up what happened in
+//! them, and shrinks the first failure.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use indicatif::ProgressBar;
+use jangada::sim::Batch;
+use jangada_lab::internal::run_seeds;
+use jangada_museum::Bug;
+use jangada_whole::internal::{self as whole, Plan, Violation, activity_names};
+use serde_json::{Value, json};
+
+use crate::cli::{Outcome, failed, invalid, print, stopwatch};
+
+/// How long one seed may take, in real time.
+const PATIENCE: Duration = Duration::from_secs(300);
+
+#[derive(Args, Clone)]
+#[command(next_help_heading = "Options for whole servers")]
+pub(super) struct WholeArguments {
+    /// Simulate whole server processes, with HTTP, S3, the real clients and tools, and an operator
+    #[arg(long, conflicts_with_all = ["profile", "servers", "minutes", "scenario"])]
+    pub(super) whole: bool,
+    /// Run only these steps of a seed, as `--print` numbers them; 0 for none
+    #[arg(long, requires = "whole", value_name = "N,...", value_delimiter = ',')]
+    steps: Vec<usize>,
+    /// Run only the steps with these activities
+    #[arg(long, requires = "whole", value_name = "NAME,...", value_delimiter = ',')]
+    #[arg(value_parser = PossibleValuesParser::new(activity_names()))]
+    only: Vec<String>,
+    /// Print every call, fault and chore, one seed after the other
+    #[arg(long, requires = "whole", conflicts_with_all = ["jobs", "json"])]
+    trace: bool,
+    /// Do not shrink the first failure
+    #[arg(long, requires = "whole")]
+    no_shrink: bool,
+    /// Switch on a bug of the museum, in a program that is built with it
+    #[arg(long, requires = "whole", value_name = "NAME")]
+    bug: Option<Bug>,
+}
+
+/// The sum of all runs.
+#[derive(Default)]
+struct Totals {
+    seeds: u64,
+    violation_count: u64,
+    counts: BTreeMap<&'static str, u64>,
+    virtual_time: Duration,
+    digest: u64,
+    /// The first [`Batch::MAX_FAILED`] violations, by seed.
+    violations: BTreeMap<u64, Violation>,
+}
+
+impl WholeArguments {
+    pub(super) fn plan(&self, seed: u64) -> Plan {
+        let mut plan = Plan::new(seed);
+        plan.retain(|number, _| self.steps.is_empty() || self.steps.contains(&number));
+        plan.retain(|_, name| self.only.is_empty() || self.only.iter().any(|it| it == name));
+        plan.bug = self.bug.or_else(enabled_bug);
+        plan.trace = self.trace.then_some(print as fn(String));
+        plan
+    }
+
+    /// Runs the seeds of a batch, and gives its report to `save`. Exits with 1 if a property was
+    /// violated.
+    pub(super) fn run(
+        &self,
+        batch: &Batch,
+        say: impl Fn(String),
+        save: impl FnOnce(Value) -> Result<(), String>,
+    ) -> Outcome {
+        if self.bug.is_some() && !cfg!(feature = "museum") {
+            return Err(invalid("`--bug` needs a program that is built with `--features museum`"));
+        }
+        let (jobs, bar) = match self.trace {
+            true => (1, ProgressBar::hidden()),
+            false => (batch.jobs, ProgressBar::new(batch.seeds.end - batch.seeds.start)),
+        };
+        let (this, took, mut totals) = (self.clone(), stopwatch(), Totals::default());
+        let describe = |plan: &Plan, violation: &Violation| {
+            format!("{violation}\nagain: {} --trace\n\n", plan.command())
+        };
+        let mut take = |seed, outcome: whole::Outcome| {
+            if let Some(violation) = &outcome.violation {
+                bar.suspend(|| {
+                    say(format!("seed {seed}: {}", describe(&self.plan(seed), violation)))
+                });
+            }
+            bar.inc(1);
+            totals.add(seed, outcome);
+            totals.violation_count == 0 || batch.keep_going
+        };
+        let run = move |seed| Ok(this.plan(seed).run());
+        let endless = run_seeds(batch.seeds.clone(), jobs, PATIENCE, run, &mut take)
+            .map_err(|error| failed(format!("jangada: the simulation was aborted: {error}")))?;
+        for &seed in &endless {
+            let violation =
+                Violation::new("termination", "the run loops without letting time pass");
+            take(seed, whole::Outcome { violation: Some(violation), ..Default::default() });
+        }
+        let wall = took();
+        bar.finish_and_clear();
+        let mut report = totals.as_json(wall);
+        if let Some((seed, violation)) = totals.violations.first_key_value()
+            && !(self.no_shrink || self.trace || endless.contains(seed))
+        {
+            let shrunk = self.plan(*seed).shrink(violation);
+            let ending = describe(&shrunk, shrunk.run().violation.as_ref().unwrap_or(violation));
+            say(format!("seed {seed}, shrunk:\n{}{ending}", shrunk.describe()));
+            report["shrunk"] = json!({ "steps": shrunk.step_count(), "command": shrunk.command() });
+        }
+        say(totals.summary(wall, jobs));
+        save(report).map_err(failed)?;
+        Ok(if totals.violation_count == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+}
+
+/// Returns the bug that `JANGADA_BUG` has switched on.
+pub(super) fn enabled_bug() -> Option<Bug> {
+    Bug::ALL.iter().copied().find(|bug| jangada_museum::enabled(*bug))
+}
+
+impl Totals {
+    fn add(&mut self, seed: u64, outcome: whole::Outcome) {
+        self.seeds += 1;
+        self.virtual_time += outcome.virtual_time;
+        // A sum does not depend on the order in which the threads finish.
+        self.digest = self.digest.wrapping_add(outcome.digest);
+        for (name, count) in outcome.counts {
+            *self.counts.entry(name).or_default() += count;
+        }
+        if let Some(violation) = outcome.violation {
+            self.violation_count += 1;
+            if self.violations.len() < Batch::MAX_FAILED {
+                self.violations.insert(seed, violation);
+            }
+        }
+    }
+
+    fn summary(&self, wall: Duration, jobs: usize) -> String {
+        let counts: Vec<_> =
+            self.counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
+        let (seconds, wall) = (self.virtual_time.as_secs_f64(), wall.as_secs_f64());
+        format!(
+            "counts: {}\n{} seeds in {wall:.1} s on {jobs} threads: {seconds:.0} virtual s, {:.0} a \
+             second; digest {:016x}\n{}\n",
+            counts.join(", "),
+            self.seeds,
+            seconds / wall.max(1e-9),
+            self.digest,
+            super::verdict(self.violation_count),
+        )
+    }
+
+    fn as_json(&self, wall: Duration) -> Value {
+        let violations = self.violations.iter();
+        let violations = violations
+            .map(|(seed, it)| json!({ "seed": seed, "property": it.property, "text": it.text }));
+        json!({
+            "seeds": self.seeds,
+            "virtual_seconds": self.virtual_time.as_secs_f64(),
+            "wall_seconds": wall.as_secs_f64(),
+            "counts": self.counts,
+            "digest": format!("{:016x}", self.digest),
+            "violations": violations.collect::<Vec<_>>(),
+            "shrunk": null,
+        })
+    }
+}

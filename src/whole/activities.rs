@@ -1,0 +1,75 @@
+//! This table lists everything that a step of a plan can do. A new row changes what each seed
+//! stands for, so run `scripts/museum` afterwards.
+
+use jangada_host::internal::LocalFuture;
+
+use crate::cluster::Cluster;
+use crate::operator::{chores, disasters, members, salvage};
+use crate::random::Rng;
+use crate::violation::Check;
+use crate::{faults, tools, users};
+
+pub(crate) struct Activity<T = ()> {
+    pub(crate) name: &'static str,
+    /// How often it is drawn, compared with the others of its table.
+    pub(crate) weight: u64,
+    pub(crate) run: for<'a> fn(&'a Cluster, &'a mut Rng) -> LocalFuture<'a, Check<T>>,
+}
+
+macro_rules! table {
+    ($($name:literal, $weight:literal, $run:path;)*) => {
+        &[$(Activity { name: $name, weight: $weight, run: |it, rng| Box::pin($run(it, rng)) }),*]
+    };
+}
+
+/// What people and programs do with the store.
+pub(crate) const USES: &[Activity] = table! {
+    "backup", 3, tools::backup;
+    "restore", 3, tools::restore;
+    "sync", 6, tools::sync;
+    "http-client", 8, users::http::client_user;
+    "curl", 8, users::http::curl_user;
+    "http-upload", 4, users::http::uploader;
+    "http-mistakes", 2, users::http::blunderer;
+    "s3", 8, users::s3::user;
+    "locks", 4, users::locks::rivals;
+    "watch", 2, users::watch::program;
+    "event-source", 2, users::watch::page;
+    "monitor", 1, chores::monitor;
+};
+
+/// The faults, and the chores of the operator. The cluster has to heal when these have ended.
+pub(crate) const DISTURBANCES: &[Activity] = table! {
+    "cut-links", 5, faults::cut_links;
+    "slow-links", 3, faults::slow_links;
+    "reset-connections", 6, faults::reset_connections;
+    "lose-answers", 3, users::http::lose_answers;
+    "kill", 3, faults::kill;
+    "pause", 2, faults::pause;
+    "power-failure", 2, faults::power_failure;
+    "interrupt-write", 2, faults::interrupt_write;
+    "shift-clock", 1, faults::shift_clock;
+    "slow-disk", 2, faults::disk::slow_disk;
+    "fill-disk", 2, faults::disk::fill_disk;
+    "damage-disk", 2, faults::disk::damage_disk;
+    "restart", 2, chores::restart;
+    "transfer", 2, chores::transfer;
+    "snapshot", 2, chores::snapshot;
+    "raise-level", 3, chores::raise_level;
+    "lower-limits", 3, chores::lower_limits;
+    "edit-tokens", 1, chores::edit_tokens;
+    "change-members", 3, members::change;
+    "wipe-disk", 2, members::wipe_disk;
+};
+
+/// What ends the first era. Each returns the cluster of the second.
+pub(crate) const DISASTERS: &[Activity<Cluster>] = table! {
+    "restore-anew", 1, disasters::restore_anew;
+    "salvage", 2, salvage::salvage;
+    "found-again", 1, disasters::found_again;
+};
+
+/// Returns the names of all activities.
+pub fn activity_names() -> impl Iterator<Item = &'static str> {
+    USES.iter().chain(DISTURBANCES).map(|it| it.name).chain(DISASTERS.iter().map(|it| it.name))
+}

@@ -1,0 +1,239 @@
+//! A [`Cluster`] is what an activity works on: the machines of one era, their network, and the
+//! history of their store.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::fmt::Display;
+use std::ops::Deref;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::HOST;
+use http::{Request, Response};
+use jangada_client::internal::{HttpConnection, ResponseBody, client_in};
+use jangada_client::{Client, Options};
+pub(crate) use jangada_host::internal::Port;
+use tokio::time::timeout;
+
+use crate::environment::Computer;
+use crate::history::History;
+use crate::journal::{EPOCH, Journal};
+use crate::machine::Machine;
+use crate::network::{CLIENTS, Network};
+use crate::random::Rng;
+use crate::setup::{Setup, TOKEN};
+use crate::violation::Check;
+
+/// How long a raw request waits for the head of its response, and then for the body.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// A handle to an [`Era`].
+#[derive(Clone)]
+pub(crate) struct Cluster(Rc<Era>);
+
+/// The life of a cluster, from its founding or salvage on.
+pub(crate) struct Era {
+    pub(crate) setup: Setup,
+    pub(crate) network: Network,
+    pub(crate) history: History,
+    pub(crate) machines: RefCell<Vec<Rc<Machine>>>,
+    pub(crate) healed: Cell<bool>,
+    journal: Rc<Journal>,
+    shared: ValuesByType,
+    lasting: Rc<ValuesByType>,
+}
+
+#[derive(Default)]
+struct ValuesByType(RefCell<Vec<Rc<dyn Any>>>);
+
+/// Why a raw request has no response.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum NoAnswer {
+    /// There was no connection, so the request has no effect.
+    NotSent,
+    /// The server may have received the request.
+    Lost,
+}
+
+impl Deref for Cluster {
+    type Target = Era;
+
+    fn deref(&self) -> &Era {
+        &self.0
+    }
+}
+
+impl Cluster {
+    /// Begins the first era of a run, without machines.
+    pub(crate) fn new(setup: Setup, network: Network, journal: Rc<Journal>) -> Self {
+        Self::with(setup, network, journal, Rc::default())
+    }
+
+    /// Begins another era on the same network, without machines.
+    pub(crate) fn successor(&self, setup: Setup) -> Self {
+        Self::with(setup, self.network.clone(), self.journal.clone(), self.lasting.clone())
+    }
+
+    fn with(
+        setup: Setup,
+        network: Network,
+        journal: Rc<Journal>,
+        lasting: Rc<ValuesByType>,
+    ) -> Self {
+        journal.note(format_args!("a cluster is set up: {setup}"));
+        let (history, machines, healed, shared) = Default::default();
+        Self(Rc::new(Era { setup, network, history, machines, healed, journal, shared, lasting }))
+    }
+
+    /// Returns the time since the run began.
+    pub(crate) fn now(&self) -> Duration {
+        self.journal.began.elapsed()
+    }
+
+    /// Returns the true time since 1970. The clock of a server may be off by up to a minute.
+    pub(crate) fn wall_clock(&self) -> Duration {
+        EPOCH + self.now()
+    }
+
+    /// Whether all faults and chores are over, the limits are the usual ones, and all servers have
+    /// been ready since.
+    pub(crate) fn is_healed(&self) -> bool {
+        self.healed.get()
+    }
+
+    /// Adds a line to the trace.
+    pub(crate) fn note(&self, text: impl Display) {
+        self.journal.note(text);
+    }
+
+    /// Counts an event for the report.
+    pub(crate) fn count(&self, name: &'static str) {
+        self.journal.count(name);
+    }
+
+    /// Whether an activity or event with this name has been counted in this run.
+    pub(crate) fn has_happened(&self, name: &str) -> bool {
+        self.journal.has_counted(name)
+    }
+
+    /// Ends the run if a check has failed.
+    pub(crate) fn report(&self, check: Check) {
+        self.journal.report(check);
+    }
+
+    /// Returns the value of this type that the activities of this era share.
+    pub(crate) fn shared<T: Default + 'static>(&self) -> Rc<T> {
+        self.shared.get()
+    }
+
+    /// Returns the value of this type that all eras share.
+    pub(crate) fn lasting<T: Default + 'static>(&self) -> Rc<T> {
+        self.lasting.get()
+    }
+
+    /// Returns the machines that the operator keeps running.
+    pub(crate) fn machines(&self) -> Vec<Rc<Machine>> {
+        self.machines.borrow().iter().filter(|it| !it.is_retired()).cloned().collect()
+    }
+
+    /// Draws a machine. The leader's is the most likely, because its faults matter most.
+    pub(crate) fn any_machine(&self, rng: &mut Rng) -> Rc<Machine> {
+        let (machines, wants_leader) = (self.machines(), rng.chance(0.3));
+        let leader = machines.iter().find(|it| wants_leader && it.leads());
+        leader.unwrap_or(rng.pick(&machines)).clone()
+    }
+
+    /// Returns the token that has all roles.
+    pub(crate) fn token(&self) -> &'static str {
+        TOKEN
+    }
+
+    /// Returns a client that knows all servers, and begins with any of them.
+    pub(crate) fn client(&self, rng: &mut Rng) -> Client {
+        let mut machines = self.machines();
+        let first = rng.below(machines.len() as u64);
+        machines.rotate_left(first as usize);
+        self.client_of(&machines, rng)
+    }
+
+    /// Returns a client that knows only these servers.
+    pub(crate) fn client_of(&self, machines: &[Rc<Machine>], rng: &mut Rng) -> Client {
+        let endpoints = machines.iter().flat_map(|it| it.address(Port::Api).to_string().parse());
+        let (endpoints, token) = (endpoints.collect(), Some(TOKEN.to_owned()));
+        let computer = Computer::new(self.network.interface(CLIENTS), rng.fork());
+        client_in(computer, Options { endpoints, token, ..Options::default() })
+            .expect("invariant: a cluster has machines")
+    }
+
+    /// Makes one attempt at a request, at any server. `build` is given the value of `Host`.
+    pub(crate) async fn send(
+        &self,
+        rng: &mut Rng,
+        port: Port,
+        build: impl FnOnce(&str) -> Request<Bytes>,
+    ) -> Result<Response<Bytes>, NoAnswer> {
+        self.send_to(&self.any_machine(rng), port, build).await
+    }
+
+    /// Makes one attempt at a request, and reads the whole response.
+    pub(crate) async fn send_to(
+        &self,
+        machine: &Machine,
+        port: Port,
+        build: impl FnOnce(&str) -> Request<Bytes>,
+    ) -> Result<Response<Bytes>, NoAnswer> {
+        let (head, mut body) = self.open(machine, port, build).await?.into_parts();
+        let read = async {
+            let mut whole = Vec::new();
+            while let Some(bytes) = body.next().await.ok()? {
+                whole.extend_from_slice(&bytes);
+            }
+            Some(Response::from_parts(head, whole.into()))
+        };
+        timeout(PATIENCE, read).await.ok().flatten().ok_or(NoAnswer::Lost)
+    }
+
+    /// Sends a request over a connection of its own, and waits for the head of the response. It adds
+    /// `Host` if that is missing, and `Content-Length` only to a body that is not empty.
+    pub(crate) async fn open(
+        &self,
+        machine: &Machine,
+        port: Port,
+        build: impl FnOnce(&str) -> Request<Bytes>,
+    ) -> Result<Response<ResponseBody>, NoAnswer> {
+        let address = machine.address(port);
+        let (mut head, body) = build(&address.to_string()).into_parts();
+        let host = address.to_string().try_into().expect("invariant: an address is ASCII");
+        head.headers.entry(HOST).or_insert(host);
+        let interface = self.network.interface(CLIENTS);
+        let socket = timeout(Duration::from_secs(1), interface.dial(address)).await;
+        let socket = socket.ok().and_then(Result::ok).ok_or(NoAnswer::NotSent)?;
+        let sent = HttpConnection::plain(Box::new(socket)).send(Request::from_parts(head, body));
+        timeout(PATIENCE, sent).await.ok().and_then(Result::ok).ok_or(NoAnswer::Lost)
+    }
+
+    /// Returns the text at a path of one server's API, or why there is none.
+    pub(crate) async fn get(&self, machine: &Machine, path: &str) -> Result<String, String> {
+        let request = Request::get(path).header("authorization", format!("Bearer {TOKEN}"));
+        let request = request.body(Bytes::new()).expect("invariant: the path is valid");
+        let response = self.send_to(machine, Port::Api, |_| request).await;
+        let response = response.map_err(|_| format!("{machine} does not answer at {path}"))?;
+        let text = String::from_utf8_lossy(response.body()).into_owned();
+        match response.status() {
+            status if status.is_success() => Ok(text),
+            status => Err(format!("{machine} answers {status} at {path}: {text}")),
+        }
+    }
+}
+
+impl ValuesByType {
+    fn get<T: Default + 'static>(&self) -> Rc<T> {
+        let mut values = self.0.borrow_mut();
+        values.iter().find_map(|it| it.clone().downcast().ok()).unwrap_or_else(|| {
+            let value = Rc::<T>::default();
+            values.push(value.clone());
+            value
+        })
+    }
+}

@@ -1,0 +1,241 @@
+//! Servers and clients reach the world through traits. This module implements those with the
+//! simulated network, the virtual clock and the seed, and turns threads into tasks.
+
+use std::future::poll_fn;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use actix_service::{Service, ServiceFactory};
+use jangada_client::internal::{self as client, HttpConnection};
+use jangada_host::internal::{
+    Acceptor, ClientSocket, Environment, FileSystem, Network, StopSignal, Threads, Trigger, Workers,
+};
+use jangada_net::internal::lock;
+use jangada_net::{BoxFuture, ByteStream, Transport};
+use tokio::sync::mpsc;
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::rustls::ClientConfig;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use crate::network::{Interface, Listener, Socket};
+use crate::random::Rng;
+
+type WallClock = Arc<dyn Fn() -> Duration + Send + Sync>;
+
+/// What one process has of its computer, besides the drive and the clock.
+pub(crate) struct Computer {
+    interface: Interface,
+    rng: Mutex<Rng>,
+}
+
+struct HttpAcceptor {
+    interface: Interface,
+    listeners: Vec<Listener>,
+}
+
+/// Returns a wall clock that goes on from `now`, and is ahead by `skew` milliseconds.
+pub(crate) fn skewed_clock(now: Duration, skew: Arc<AtomicI64>) -> WallClock {
+    let began = Instant::now();
+    Arc::new(move || {
+        let millis = (now + began.elapsed()).as_millis() as u64;
+        Duration::from_millis(millis.saturating_add_signed(skew.load(Relaxed)))
+    })
+}
+
+impl Computer {
+    pub(crate) fn new(interface: Interface, rng: Rng) -> Arc<Self> {
+        Arc::new(Self { interface, rng: Mutex::new(rng) })
+    }
+
+    pub(crate) fn for_server(
+        self: Arc<Self>,
+        files: Arc<dyn FileSystem>,
+        clock: WallClock,
+    ) -> Environment {
+        let (network, threads) = (Arc::new(self.interface.clone()), self.clone());
+        let random = Arc::new(move || lock(&self.rng).uuid());
+        Environment { network, files, clock, random, threads }
+    }
+}
+
+impl client::Environment for Computer {
+    fn resolve<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async move { self.interface.resolve(&format!("{host}:{port}")) })
+    }
+
+    fn connect(&self, to: Vec<SocketAddr>) -> BoxFuture<'_, io::Result<Box<dyn client::Socket>>> {
+        Box::pin(async move { Ok(Box::new(self.interface.dial(to[0]).await?) as _) })
+    }
+
+    fn new_uuid(&self) -> Uuid {
+        lock(&self.rng).uuid()
+    }
+}
+
+impl client::Socket for Socket {
+    fn is_idle(&self) -> bool {
+        !self.is_readable()
+    }
+}
+
+impl ClientSocket for Socket {
+    /// The limit is the kernel's affair. The server has a timeout of its own, too.
+    fn limit_unacknowledged(&self, _: Duration) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Threads for Computer {
+    fn processors(&self) -> usize {
+        2
+    }
+
+    fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
+        let delay = sleep(lock(&self.rng).millis(0..5));
+        Box::pin(async {
+            delay.await;
+            job();
+        })
+    }
+
+    fn repeat(
+        &self,
+        _: &str,
+        interval: Duration,
+        mut job: Box<dyn FnMut(bool) + Send>,
+    ) -> io::Result<Trigger> {
+        let (trigger, mut triggered) = mpsc::channel(1);
+        spawn_local(async move {
+            job(false);
+            while let woken @ (Ok(Some(())) | Err(_)) = timeout(interval, triggered.recv()).await {
+                job(woken.is_ok());
+            }
+        });
+        Ok(Box::new(move || _ = trigger.try_send(())))
+    }
+}
+
+fn parse(address: &str) -> io::Result<SocketAddr> {
+    address.parse().map_err(io::Error::other)
+}
+
+impl Network for Interface {
+    fn transport(&self) -> Arc<dyn Transport> {
+        Arc::new(self.clone())
+    }
+
+    fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
+        Ok(vec![parse(address)?])
+    }
+
+    fn is_local(&self, address: SocketAddr) -> bool {
+        address.ip() == self.ip()
+    }
+
+    fn source_for(&self, _: SocketAddr) -> io::Result<IpAddr> {
+        Ok(self.ip())
+    }
+
+    fn connect_http<'a>(
+        &'a self,
+        address: &'a str,
+        _: Option<(String, Arc<ClientConfig>)>,
+    ) -> BoxFuture<'a, io::Result<HttpConnection>> {
+        Box::pin(async { Ok(HttpConnection::plain(Box::new(self.dial(parse(address)?).await?))) })
+    }
+
+    fn acceptor(&self) -> Box<dyn Acceptor> {
+        Box::new(HttpAcceptor { interface: self.clone(), listeners: Vec::new() })
+    }
+}
+
+impl Transport for Interface {
+    fn connect<'a>(
+        &'a self,
+        address: &'a str,
+        within: Duration,
+    ) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(
+            async move { Ok(Box::new(timeout(within, self.dial(parse(address)?)).await??) as _) },
+        )
+    }
+
+    fn listen<'a>(
+        &'a self,
+        address: &'a str,
+    ) -> BoxFuture<'a, io::Result<Box<dyn jangada_net::Listener>>> {
+        Box::pin(async { Ok(Box::new(self.bind(parse(address)?)?) as _) })
+    }
+}
+
+impl jangada_net::Listener for Listener {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<(Box<dyn ByteStream>, SocketAddr)>> {
+        Box::pin(async {
+            let (socket, from) =
+                self.connections.recv().await.ok_or(io::ErrorKind::NotConnected)?;
+            Ok((Box::new(socket) as _, from))
+        })
+    }
+
+    fn local_address(&self) -> io::Result<SocketAddr> {
+        Ok(self.address)
+    }
+}
+
+impl Acceptor for HttpAcceptor {
+    fn listen(&mut self, address: SocketAddr, _: Duration) -> io::Result<SocketAddr> {
+        self.listeners.push(self.interface.bind(address)?);
+        Ok(address)
+    }
+
+    fn start(self: Box<Self>, workers: Workers) -> io::Result<BoxFuture<'static, ()>> {
+        let (workers, stop, mut ports) =
+            (Rc::new(workers), CancellationToken::new(), JoinSet::new());
+        for listener in self.listeners {
+            ports.spawn_local(serve_port(listener, workers.clone(), stop.clone()));
+        }
+        Ok(Box::pin(async move {
+            stop.cancel();
+            ports.join_all().await;
+        }))
+    }
+}
+
+/// Gives the connections of a listener to the workers in turn, as actix-server does. When it is
+/// stopped, it waits for those that are open.
+async fn serve_port(mut listener: Listener, workers: Rc<Workers>, stop: CancellationToken) {
+    let stopping = stop.clone();
+    let signal: StopSignal = Rc::new(move || Box::pin(stopping.clone().cancelled_owned()));
+    let mut services = Vec::new();
+    for _ in 0..workers.count {
+        let service = (workers.service)(listener.address, signal.clone()).new_service(()).await;
+        services.push(service.expect("invariant: building the service cannot fail"));
+    }
+    // actix-http caches the real time at first, and the virtual time once its own task has run.
+    sleep(Duration::from_millis(2)).await;
+    let mut open = JoinSet::new();
+    for service in services.iter().cycle() {
+        let Some(Some((socket, from))) =
+            stop.run_until_cancelled(listener.connections.recv()).await
+        else {
+            break;
+        };
+        while open.try_join_next().is_some() {}
+        if poll_fn(|context| service.poll_ready(context)).await.is_ok() {
+            let served = service.call((Box::new(socket), from));
+            open.spawn_local(async { drop(served.await) });
+        }
+    }
+    drop(listener);
+    _ = timeout(workers.shutdown_timeout, open.join_all()).await;
+}

@@ -1,0 +1,113 @@
+//! These activities disturb the network, the processes, the clocks and the disks. Each fault ends
+//! by itself after some seconds.
+
+pub(crate) mod disk;
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::cluster::Cluster;
+use crate::machine::Signal;
+use crate::network::{CLIENTS, Effect, Hosts};
+use crate::random::Rng;
+use crate::violation::Check;
+
+/// Draws how long a fault lasts: less than an election timeout, longer, or longer than the timeout
+/// of a request.
+pub(crate) fn duration(rng: &mut Rng) -> Duration {
+    let longest = *rng.pick(&[300, 2000, 2000, 9000]);
+    rng.millis(10..longest)
+}
+
+pub(crate) async fn cut_links(cluster: &Cluster, rng: &mut Rng) -> Check {
+    disturb_links(cluster, rng, Effect::Cut).await
+}
+
+pub(crate) async fn slow_links(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let (delay, bytes_per_ms) = (rng.millis(0..200), *rng.pick(&[100, 1000, 100_000]));
+    disturb_links(cluster, rng, Effect::Slow { delay, bytes_per_ms }).await
+}
+
+pub(crate) async fn reset_connections(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let probability = *rng.pick(&[0.02, 0.1, 0.4]);
+    disturb_links(cluster, rng, Effect::Reset(probability)).await
+}
+
+async fn disturb_links(cluster: &Cluster, rng: &mut Rng, effect: Effect) -> Check {
+    let servers: Hosts = cluster.machines().iter().map(|it| it.host()).collect();
+    let (one, clients) = (cluster.any_machine(rng).host(), Hosts::only(CLIENTS));
+    let some = Hosts(servers.0 & rng.seed() | one.0);
+    let (mut from, mut to) = *rng.pick(&[
+        (one, servers.without(one)),
+        (one, some.without(one)),
+        (some, servers.without(some)),
+        (some, clients),
+        (servers, clients),
+    ]);
+    if rng.chance(0.5) {
+        (from, to) = (to, from);
+    }
+    let (time, network) = (duration(rng), &cluster.network);
+    let _forth = network.one_way(from, to, effect);
+    let back = rng.chance(0.6).then(|| network.one_way(to, from, effect));
+    let arrow = if back.is_some() { "<->" } else { "->" };
+    cluster.note(format_args!("{from} {arrow} {to}: {effect:?} for {time:?}"));
+    sleep(time).await;
+    Ok(())
+}
+
+pub(crate) async fn kill(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let _downtime = cluster.any_machine(rng).stop(Signal::Kill).await;
+    sleep(duration(rng)).await;
+    Ok(())
+}
+
+pub(crate) async fn pause(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let time = duration(rng);
+    cluster.any_machine(rng).signal(Signal::Pause(time));
+    sleep(time).await;
+    Ok(())
+}
+
+/// Takes the power from one machine, or from all at once. A machine that is off answers nothing.
+pub(crate) async fn power_failure(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let machines =
+        if rng.chance(0.25) { cluster.machines() } else { vec![cluster.any_machine(rng)] };
+    let hosts = machines.iter().map(|it| it.host()).collect();
+    let (_cut, mut downtimes) =
+        (cluster.network.between(hosts, Hosts::ALL, Effect::Cut), Vec::new());
+    for machine in machines {
+        downtimes.push(machine.stop(Signal::PowerOff).await);
+    }
+    sleep(duration(rng)).await;
+    Ok(())
+}
+
+/// Takes the power from a machine between two operations on its files, often while it starts.
+pub(crate) async fn interrupt_write(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let machine = cluster.any_machine(rng);
+    if rng.chance(0.5) {
+        machine.stop(Signal::Kill).await;
+    }
+    machine.drive.fail_after(rng.below(30));
+    for _ in 0..200 {
+        if !machine.drive.has_failed() {
+            sleep(Duration::from_millis(5)).await;
+        }
+    }
+    let _downtime = machine.stop(Signal::PowerOff).await;
+    machine.drive.crash();
+    Ok(())
+}
+
+/// Sets the wall clock of a machine forward or back for a while.
+pub(crate) async fn shift_clock(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let (machine, millis) = (cluster.any_machine(rng), rng.below(120_000) as i64 - 60_000);
+    cluster.note(format_args!("the clock of {machine} is off by {millis} ms"));
+    machine.skew.store(millis, Relaxed);
+    sleep(duration(rng)).await;
+    machine.skew.store(0, Relaxed);
+    Ok(())
+}

@@ -1,0 +1,86 @@
+//! The [`Journal`] takes down what happens in a run: its trace and digest, its counts, and its
+//! first violation.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use xxhash_rust::xxh3::Xxh3;
+
+use crate::violation::{Check, Violation};
+
+/// The time of the wall clock at which every run begins, in January 2027.
+pub(crate) const EPOCH: Duration = Duration::from_secs(1_800_000_000);
+
+pub(crate) struct Journal {
+    pub(crate) began: Instant,
+    trace: Option<fn(String)>,
+    digest: RefCell<Xxh3>,
+    counts: RefCell<BTreeMap<&'static str, u64>>,
+    violation: OnceCell<Violation>,
+    violated: Notify,
+}
+
+/// How a run has ended.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Outcome {
+    /// The first property that has not held.
+    pub violation: Option<Violation>,
+    /// The hash of the trace.
+    pub digest: u64,
+    /// How long the run has lasted on its own clock.
+    pub virtual_time: Duration,
+    /// How often each kind of activity, call and event has happened.
+    pub counts: BTreeMap<&'static str, u64>,
+}
+
+impl Journal {
+    /// Begins a journal now, which passes each of its lines to `trace`.
+    pub(crate) fn new(trace: Option<fn(String)>) -> Self {
+        let (digest, counts, violation, violated) = Default::default();
+        Self { began: Instant::now(), trace, digest, counts, violation, violated }
+    }
+
+    pub(crate) fn note(&self, text: impl Display) {
+        let line = format!("{:8.3} {text}\n", self.began.elapsed().as_secs_f64());
+        self.digest.borrow_mut().update(line.as_bytes());
+        if let Some(trace) = self.trace.filter(|_| self.violation.get().is_none()) {
+            trace(line);
+        }
+    }
+
+    pub(crate) fn count(&self, name: &'static str) {
+        *self.counts.borrow_mut().entry(name).or_default() += 1;
+    }
+
+    pub(crate) fn has_counted(&self, name: &str) -> bool {
+        self.counts.borrow().contains_key(name)
+    }
+
+    /// Ends the run if a check has failed.
+    pub(crate) fn report(&self, check: Check) {
+        if let Err(violation) = check {
+            self.note(&violation);
+            self.violation.get_or_init(|| violation);
+            self.violated.notify_one();
+        }
+    }
+
+    /// Runs `main` until it completes, or until any task reports a violation.
+    pub(crate) async fn outcome_of(&self, main: impl Future<Output = Check>) -> Outcome {
+        tokio::select! {
+            biased;
+            () = self.violated.notified() => {}
+            check = main => self.report(check),
+        }
+        Outcome {
+            violation: self.violation.get().cloned(),
+            digest: self.digest.borrow().digest(),
+            virtual_time: self.began.elapsed(),
+            counts: self.counts.take(),
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! This crate simulates all of jangada under one seed: the processes of `jangada serve`, the real
+//! clients and tools, and an operator. Everything runs on one thread in virtual time, over a
+//! simulated network and on simulated drives. Only TLS, signals and the kernel stay outside.
+//!
+//! A seed stands for a *plan*: a list of steps, each of which starts an *activity* at some time.
+//! When the faults are over, the cluster has to heal. Some plans go on with a disaster, after which
+//! the operator makes a new cluster; the life of each cluster is an *era*.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `plan`, `run`, `journal` | what a seed stands for, how it runs and is shrunk, and its trace |
+//! | `activities` | the table of all activities |
+//! | `users`, `tools` | those of HTTP, S3, locks and watches, and of `backup`, `restore` and `sync` |
+//! | `faults`, `operator` | those that disturb the cluster, and those that look after it |
+//! | `history`, `idle` | the checks of every answer, and of a cluster that is left alone |
+//! | `cluster`, `setup`, `machine` | the servers of an era, their settings, and their processes |
+//! | `environment`, `network`, `drive` | what stands in for the operating system |
+//!
+//! The crate serves `jangada sim --whole`, and promises nothing to programs.
+
+#![forbid(unsafe_code)]
+
+mod activities;
+mod cluster;
+mod drive;
+mod environment;
+mod faults;
+mod history;
+mod idle;
+#[doc(hidden)]
+pub mod internal;
+mod journal;
+mod machine;
+mod network;
+mod operator;
+mod plan;
+mod random;
+mod run;
+mod setup;
+mod tools;
+mod users;
+mod violation;

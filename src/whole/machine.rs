@@ -1,0 +1,254 @@
+//! A [`Machine`] has a drive, a clock, and at most one server process, which it restarts as systemd
+//! would. All tasks of a process belong to one `LocalSet`, so killing the process is dropping that.
+//! The tasks of `Peers` belong to the runtime, and end with their owner.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::time::Duration;
+
+use jangada_daemon::internal::file_store_from;
+use jangada_host::internal::{Environment, Layers, Port, ServerError, run_server};
+use jangada_raft::{RoleKind, ServerId};
+use jangada_storage::Identity;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{LocalSet, spawn_local};
+use tokio::time::sleep;
+
+use crate::cluster::Cluster;
+use crate::drive::Drive;
+use crate::environment::{Computer, skewed_clock};
+use crate::history::empty_store;
+use crate::network::{Effect, Hosts, ip_of};
+use crate::random::Rng;
+use crate::setup::{API_PORT, S3_PORT, SETTINGS};
+use crate::violation::{Check, Violation, ensure};
+
+/// The size of a drive that no fault has shrunk.
+pub(crate) const CAPACITY: u64 = 4 << 30;
+/// The usual path of the data directory.
+pub(crate) const DATA: &str = "/var/lib/jangada";
+/// The pause before a process is started again.
+const RESTART: Duration = Duration::from_millis(200);
+
+pub(crate) struct Machine {
+    pub(crate) id: ServerId,
+    pub(crate) drive: Drive,
+    pub(crate) data: &'static Path,
+    /// How many milliseconds its wall clock is ahead.
+    pub(crate) skew: Arc<AtomicI64>,
+    /// Whether stored bytes have rotted. The server may then fail, and has to join again.
+    pub(crate) is_damaged: Cell<bool>,
+    /// Whether the drive is short of space. The server may then fail to start.
+    pub(crate) is_full: Cell<bool>,
+    is_retired: Cell<bool>,
+    leads: Cell<bool>,
+    /// No process is started while this has other owners.
+    downtime: Rc<()>,
+    /// Takes signals to the process, and is closed when that has ended.
+    signals: RefCell<mpsc::UnboundedSender<Signal>>,
+}
+
+/// What can be done to a process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Signal {
+    /// It is asked to shut down.
+    Terminate,
+    /// It ends at once. The system still writes what it has been given.
+    Kill,
+    /// It ends at once, and the drive loses what was not synced.
+    PowerOff,
+    /// It does not run for so long. The system still accepts connections for it.
+    Pause(Duration),
+}
+
+/// Keeps a machine from starting its server, until it is dropped.
+pub(crate) type Downtime = Rc<()>;
+
+impl Machine {
+    /// Adds a machine to a cluster. Its server starts once the caller waits for something.
+    pub(crate) fn add(
+        cluster: &Cluster,
+        id: ServerId,
+        drive: Drive,
+        data: &'static str,
+        rng: &mut Rng,
+    ) -> Rc<Self> {
+        let machine = Rc::new(Self {
+            id,
+            drive,
+            data: Path::new(data),
+            skew: Arc::default(),
+            is_damaged: Cell::new(false),
+            is_full: Cell::new(false),
+            is_retired: Cell::new(false),
+            leads: Cell::new(false),
+            downtime: Rc::default(),
+            signals: RefCell::new(mpsc::unbounded_channel().0),
+        });
+        cluster.machines.borrow_mut().push(machine.clone());
+        let (this, cluster, rng) = (machine.clone(), cluster.clone(), rng.fork());
+        spawn_local(async move { cluster.report(this.keep_running(&cluster, rng).await) });
+        machine
+    }
+
+    pub(crate) fn address(&self, port: Port) -> SocketAddr {
+        (ip_of(self.id.0), if port == Port::S3 { S3_PORT } else { API_PORT }).into()
+    }
+
+    pub(crate) fn host(&self) -> Hosts {
+        Hosts::only(self.id.0)
+    }
+
+    pub(crate) fn identity(&self, cluster: &Cluster) -> Identity {
+        Identity { cluster: cluster.setup.uuid, server: self.id }
+    }
+
+    pub(crate) fn leads(&self) -> bool {
+        self.leads.get()
+    }
+
+    pub(crate) fn is_retired(&self) -> bool {
+        self.is_retired.get()
+    }
+
+    /// Sends a signal to the process, if there is one.
+    pub(crate) fn signal(&self, signal: Signal) {
+        _ = self.signals.borrow().send(signal);
+    }
+
+    pub(crate) fn prevent_starts(&self) -> Downtime {
+        self.downtime.clone()
+    }
+
+    /// Ends the process with a signal, and waits until it is gone.
+    pub(crate) async fn stop(&self, signal: Signal) -> Downtime {
+        let (downtime, signals) = (self.prevent_starts(), self.signals.borrow().clone());
+        self.signal(signal);
+        signals.closed().await;
+        downtime
+    }
+
+    /// Ends the process for good.
+    pub(crate) async fn retire(&self, signal: Signal) {
+        self.is_retired.set(true);
+        self.stop(signal).await;
+    }
+
+    /// Deletes the data directory, and runs `jangada join`. A full or failing drive may take
+    /// several attempts.
+    pub(crate) async fn rejoin(&self, cluster: &Cluster) {
+        loop {
+            self.drive.wipe(self.data);
+            let Err(why) = self.drive.join(self.data, &self.identity(cluster)) else { return };
+            cluster.note(format_args!("{self} cannot join: {why}"));
+            self.drive.crash();
+            sleep(RESTART).await;
+        }
+    }
+
+    async fn keep_running(self: Rc<Self>, cluster: &Cluster, mut rng: Rng) -> Check {
+        sleep(rng.millis(0..300)).await;
+        while !self.is_retired() {
+            if Rc::strong_count(&self.downtime) == 1
+                && let Some(error) = self.run_process(cluster, &mut rng).await?
+            {
+                cluster.note(format_args!("{self} fails: {error}"));
+                let is_explained = self.is_damaged.get() || self.is_full.get();
+                let is_bug = matches!(error, ServerError::Assertion(_) | ServerError::Config(_));
+                ensure!(is_explained && !is_bug, "server_runs", "{self} has failed: {error}");
+                if self.is_damaged.get() && error.exit_code() == 3 {
+                    cluster.count("rejoined after damage");
+                    // If this fails, so does the next start, and it is tried again.
+                    let joined = self.drive.rejoin(self.data, &self.identity(cluster));
+                    cluster.note(format_args!("{self} runs `join --damaged`: {joined:?}"));
+                    self.drive.kill();
+                }
+            }
+            sleep(RESTART).await;
+        }
+        Ok(())
+    }
+
+    /// Runs one process to its end. Returns its error, unless it was stopped or lost its power.
+    async fn run_process(
+        self: &Rc<Self>,
+        cluster: &Cluster,
+        rng: &mut Rng,
+    ) -> Check<Option<ServerError>> {
+        cluster.note(format_args!("{self} starts"));
+        let (sender, mut signals) = mpsc::unbounded_channel();
+        self.signals.replace(sender);
+        let interface = cluster.network.interface(self.id.0);
+        let clock = skewed_clock(cluster.wall_clock(), self.skew.clone());
+        let computer = Computer::new(interface.clone(), rng.fork());
+        let environment = computer.for_server(self.drive.files(), clock);
+        let (tasks, (stop, stopped)) = (LocalSet::new(), oneshot::channel::<()>());
+        let mut main = tasks.spawn_local(self.clone().serve(cluster.clone(), environment, stopped));
+        let mut stop = Some(stop);
+        let (ended, has_power) = loop {
+            let signal = tokio::select! {
+                biased;
+                Some(signal) = signals.recv() => signal,
+                ended = tasks.run_until(&mut main) => break (ended, !self.drive.has_failed()),
+            };
+            cluster.note(format_args!("{self} gets {signal:?}"));
+            match signal {
+                Signal::Terminate => drop(stop.take()),
+                Signal::Kill => break (Ok(Ok(())), !self.drive.has_failed()),
+                Signal::PowerOff => break (Ok(Ok(())), false),
+                Signal::Pause(time) => {
+                    // The tasks of `Peers` run on, so the other servers must not hear them.
+                    let _cut = cluster.network.between(self.host(), Hosts::SERVERS, Effect::Cut);
+                    sleep(time).await;
+                }
+            }
+        };
+        // Nothing that the tasks do while they are dropped reaches the drive or the network.
+        if has_power {
+            self.drive.kill()
+        } else {
+            self.drive.crash()
+        }
+        interface.close();
+        drop(tasks);
+        self.leads.set(false);
+        cluster.note(format_args!("{self} has ended"));
+        let ended =
+            ended.map_err(|_| Violation::new("no_panic", format!("{self} has panicked")))?;
+        Ok(ended.err().filter(|_| has_power))
+    }
+
+    /// Does what `jangada serve --config FILE` does.
+    async fn serve(
+        self: Rc<Self>,
+        cluster: Cluster,
+        environment: Environment,
+        stopped: oneshot::Receiver<()>,
+    ) -> Result<(), ServerError> {
+        let (files, settings) = (&*environment.files, Some(Path::new(SETTINGS)));
+        let config = Layers::read(files, &BTreeMap::new(), |_| None, settings)?.config()?;
+        let (id, history) = (self.id, cluster.history.clone());
+        let observe = |events: &_| history.follow(id, events);
+        let on_role = move |role, term, _| {
+            self.leads.set(role == RoleKind::Leader);
+            if self.leads() {
+                cluster.note(format_args!("{self} leads in term {term}"));
+                cluster.count("elections");
+            }
+        };
+        let store = file_store_from(empty_store);
+        run_server(environment, config, store, observe, on_role, drop, stopped).await
+    }
+}
+
+impl fmt::Display for Machine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.id.fmt(f)
+    }
+}

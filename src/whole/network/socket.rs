@@ -1,0 +1,255 @@
+//! A [`Socket`] is one end of a simulated connection. A write puts bytes into the queue of the
+//! other end, with the time at which they arrive, and a read waits for that time.
+
+use std::collections::VecDeque;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use super::{Effect, Links, Network, Owner, State};
+use crate::random::Rng;
+
+/// The least time that bytes take over a link.
+pub(super) const LATENCY: Duration = Duration::from_millis(1);
+
+pub(crate) struct Socket {
+    network: Network,
+    connection: u64,
+    /// Its place among the two ends of the connection.
+    side: usize,
+}
+
+/// The state of one end, with what is on its way there.
+pub(super) struct End {
+    pub(super) owner: Owner,
+    pub(super) is_open: bool,
+    /// The bytes that have not been read, each piece with the time of its arrival.
+    incoming: VecDeque<(Instant, Bytes)>,
+    /// How many more bytes `incoming` takes.
+    window: usize,
+    /// When the end of the input arrives, behind those bytes.
+    ends_at: Option<Instant>,
+    /// Whether that end is a reset, which makes writing fail, too.
+    is_reset: bool,
+    reader: Waiter,
+    writer: Waiter,
+}
+
+/// A task that waits for the other end, or for a time.
+#[derive(Default)]
+struct Waiter {
+    waker: Option<Waker>,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl Waiter {
+    fn poll_until(&mut self, time: Option<Instant>, context: &mut Context<'_>) -> Poll<()> {
+        if time.is_some_and(|time| time <= Instant::now()) {
+            return Poll::Ready(());
+        }
+        self.waker = Some(context.waker().clone());
+        let Some(time) = time else { return Poll::Pending };
+        self.timer.insert(Box::pin(sleep_until(time))).as_mut().poll(context)
+    }
+
+    fn wake(&mut self) {
+        self.waker.take().into_iter().for_each(Waker::wake);
+    }
+}
+
+impl End {
+    pub(super) fn new(owner: Owner, rng: &mut Rng) -> Self {
+        let (incoming, reader, writer) = Default::default();
+        let window = *rng.pick(&[16 << 10, 128 << 10, 1 << 20]);
+        Self {
+            owner,
+            is_open: true,
+            incoming,
+            window,
+            ends_at: None,
+            is_reset: false,
+            reader,
+            writer,
+        }
+    }
+
+    pub(super) fn wake(&mut self) {
+        self.reader.wake();
+        self.writer.wake();
+    }
+
+    /// Closes this end. If it has input that nobody has read, the other end gets a reset.
+    pub(super) fn close(&mut self, other: &mut Self) {
+        self.is_open = false;
+        other.end_input(!self.incoming.is_empty());
+    }
+
+    fn end_input(&mut self, is_reset: bool) {
+        let arrival = self.arrival_after(LATENCY);
+        self.ends_at.get_or_insert(arrival);
+        self.is_reset |= is_reset;
+        self.wake();
+    }
+
+    /// Returns when something arrives that is sent now. It overtakes nothing.
+    fn arrival_after(&self, delay: Duration) -> Instant {
+        let earliest = Instant::now() + delay;
+        self.incoming.back().map_or(earliest, |(last, _)| earliest.max(*last))
+    }
+
+    /// Returns when the next bytes or the end of the input arrive, if they are on their way.
+    fn next_arrival(&self, other: &Self, links: &Links) -> Option<Instant> {
+        let next = self.incoming.front().map(|(time, _)| *time).or(self.ends_at);
+        next.filter(|_| !links.is_cut(other.owner.host, self.owner.host))
+    }
+
+    /// Sends bytes that fit into the window of the other end.
+    fn send(&mut self, other: &mut Self, links: &mut Links, mut bytes: Bytes) {
+        let length = bytes.len() as u64;
+        let (mut latency, mut transfer, mut risk) = (LATENCY, Duration::ZERO, 0.0);
+        for effect in links.effects(self.owner.host, other.owner.host) {
+            match effect {
+                Effect::Cut => {}
+                Effect::Reset(probability) => risk = probability,
+                Effect::Slow { delay, bytes_per_ms } => {
+                    latency += delay;
+                    transfer = Duration::from_micros(length * 1000 / bytes_per_ms);
+                }
+            }
+        }
+        let rng = &mut links.rng;
+        let is_reset = rng.chance(risk) || !other.is_open;
+        if is_reset {
+            bytes.truncate(rng.below(2 * length) as usize);
+        }
+        // Some writes arrive in two pieces, so that readers meet every border.
+        let border = if rng.chance(0.1) { rng.below(length) as usize } else { 0 };
+        for piece in [bytes.split_to(border.min(bytes.len())), bytes] {
+            if !piece.is_empty() {
+                other.window -= piece.len();
+                other.incoming.push_back((other.arrival_after(latency) + transfer, piece));
+                (latency, transfer) = (latency + LATENCY, Duration::ZERO);
+            }
+        }
+        other.reader.wake();
+        if is_reset {
+            other.end_input(true);
+            self.end_input(true);
+        }
+    }
+}
+
+impl Socket {
+    pub(super) fn new(network: Network, connection: u64, side: usize) -> Self {
+        Self { network, connection, side }
+    }
+
+    /// Whether a read would complete at once.
+    pub(crate) fn is_readable(&self) -> bool {
+        let next = self.with_ends(|own, other, links| own.next_arrival(other, links));
+        next.flatten().is_some_and(|time| time <= Instant::now())
+    }
+
+    /// Calls `work` with this end and the other, unless the process of this end has ended.
+    fn with_ends<T>(&self, work: impl FnOnce(&mut End, &mut End, &mut Links) -> T) -> Option<T> {
+        let State { connections, links, .. } = &mut *self.network.state();
+        let [first, second] = connections.get_mut(&self.connection)?;
+        let (own, other) = if self.side == 0 { (first, second) } else { (second, first) };
+        own.is_open.then(|| work(own, other, links))
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        self.with_ends(|own, other, _| own.close(other));
+        let connections = &mut self.network.state().connections;
+        if connections.get(&self.connection).is_some_and(|ends| !ends[1 - self.side].is_open) {
+            connections.remove(&self.connection);
+        }
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = self.with_ends(|own, other, links| {
+            ready!(own.reader.poll_until(own.next_arrival(other, links), context));
+            if own.incoming.is_empty() && own.is_reset {
+                return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+            }
+            while let Some((arrival, bytes)) = own.incoming.front_mut()
+                && *arrival <= Instant::now()
+                && buffer.remaining() > 0
+            {
+                let taken = bytes.split_to(bytes.len().min(buffer.remaining()));
+                buffer.put_slice(&taken);
+                own.window += taken.len();
+                if bytes.is_empty() {
+                    own.incoming.pop_front();
+                }
+            }
+            other.writer.wake();
+            Poll::Ready(Ok(()))
+        });
+        read.unwrap_or(Poll::Pending)
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        /// The most bytes that one write takes, and that arrive at once.
+        const SEGMENT: usize = 64 << 10;
+        let written = self.with_ends(|own, other, links| {
+            if own.is_reset || other.window == 0 {
+                let fails = own.is_reset && !links.is_cut(other.owner.host, own.owner.host);
+                ready!(own.writer.poll_until(own.ends_at.filter(|_| fails), context));
+            }
+            if own.is_reset || other.ends_at.is_some() {
+                return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+            }
+            let (room, mut bytes) = (other.window.min(SEGMENT), Vec::new());
+            for slice in slices {
+                bytes.extend_from_slice(&slice[..slice.len().min(room - bytes.len())]);
+            }
+            let length = bytes.len();
+            if length > 0 {
+                own.send(other, links, bytes.into());
+            }
+            Poll::Ready(Ok(length))
+        });
+        written.unwrap_or(Poll::Pending)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.with_ends(|_, other, _| other.end_input(false));
+        Poll::Ready(Ok(()))
+    }
+}

@@ -1,0 +1,134 @@
+//! These activities are the operator's routine. They are done without regard to faults, and a
+//! command that fails is not repeated.
+
+use std::cell::OnceCell;
+use std::fmt::Debug;
+use std::time::Duration;
+
+use jangada_client::{ChangeMembers, Client, Error, NewLimits, Priority, StoreLimits};
+use jangada_files::CHUNK_BYTES;
+use jangada_raft::internal::NEWEST_LEVEL;
+use tokio::time::sleep;
+
+use super::eventually;
+use crate::cluster::Cluster;
+use crate::faults::duration;
+use crate::machine::Signal;
+use crate::random::Rng;
+use crate::setup::{TOKENS, tokens};
+use crate::violation::{Check, ensure};
+
+/// The limits of an era before they were first lowered.
+#[derive(Default)]
+struct UsualLimits(OnceCell<StoreLimits>);
+
+/// Returns the operator's client, which soon gives up.
+pub(super) fn client(cluster: &Cluster, rng: &mut Rng) -> Client {
+    cluster.client(rng).with_timeout(Duration::from_secs(4))
+}
+
+/// Notes how a command has ended. It may fail, but not with an answer that makes no sense.
+fn note<T: Debug>(cluster: &Cluster, command: &str, ended: &Result<T, Error>) -> Check {
+    cluster.note(format_args!("jangada {command}: {ended:?}"));
+    let is_senseless = match ended {
+        Err(Error::Refused(refusal)) => matches!(refusal.status, 401 | 403 | 500),
+        other => matches!(other, Err(Error::InvalidResponse { .. })),
+    };
+    ensure!(!is_senseless, "commands_work", "jangada {command}: {ended:?}");
+    Ok(())
+}
+
+/// Asks for everything that a dashboard or a worried operator would.
+pub(crate) async fn monitor(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let client = client(cluster, rng);
+    note(cluster, "status", &client.status().await.map(|it| it.leader))?;
+    note(cluster, "upgrade", &client.level().await.map(|it| it.level))?;
+    let question = format!("{} leads", cluster.any_machine(rng));
+    note(cluster, "why", &client.why(&question).await.map(drop))?;
+    for path in ["/livez", "/readyz", "/metrics", "/version", "/"] {
+        let was_healed = cluster.is_healed();
+        if let Err(why) = cluster.get(&cluster.any_machine(rng), path).await {
+            ensure!(!was_healed || path == "/readyz", "commands_work", "{why}");
+        }
+        sleep(rng.millis(0..500)).await;
+    }
+    Ok(())
+}
+
+pub(crate) async fn restart(cluster: &Cluster, rng: &mut Rng) -> Check {
+    cluster.any_machine(rng).stop(Signal::Terminate).await;
+    Ok(())
+}
+
+/// Chooses another leader, at once or by a priority.
+pub(crate) async fn transfer(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let (client, id) = (client(cluster, rng), cluster.any_machine(rng).id.0);
+    if rng.chance(0.7) {
+        let to = rng.chance(0.7).then_some(id);
+        return note(cluster, &format!("transfer {to:?}"), &client.transfer(to).await);
+    }
+    let priority = Some(Priority { id, priority: rng.range(1..4) as u8 });
+    let changed = client.change_members(&ChangeMembers { priority, ..Default::default() }).await;
+    note(cluster, &format!("member priority {id}"), &changed)
+}
+
+pub(crate) async fn snapshot(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let all = client(cluster, rng).snapshots().await;
+    all.iter().try_for_each(|(_, taken)| note(cluster, "snapshot", taken))
+}
+
+/// Raises the feature level, or tries to take it to one that does not exist.
+pub(crate) async fn raise_level(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let level = *rng.pick(&[2, NEWEST_LEVEL, NEWEST_LEVEL, NEWEST_LEVEL, NEWEST_LEVEL + 1]);
+    let raised = client(cluster, rng).raise_level(level).await;
+    ensure!(raised.is_err() || level <= NEWEST_LEVEL, "commands_work", "level {level} is accepted");
+    note(cluster, &format!("upgrade --raise --to {level}"), &raised)
+}
+
+/// Lowers a limit for a while, so far that the users meet it.
+pub(crate) async fn lower_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let client = client(cluster, rng);
+    let Ok(now) = client.limits().await else { return Ok(()) };
+    let usual = *cluster.shared::<UsualLimits>().0.get_or_init(|| now);
+    let (mut low, chunk) = (NewLimits::default(), CHUNK_BYTES as u64);
+    match rng.below(3) {
+        0 => low.file_bytes = Some(rng.range(1..3 * chunk)),
+        1 => low.store_bytes = Some(rng.range(1..now.used_bytes + 2 * chunk)),
+        _ => low.files = Some(rng.range(1..now.used_files + 3)),
+    }
+    note(cluster, &format!("limits {low:?}"), &client.set_limits(&low).await)?;
+    sleep(duration(rng)).await;
+    note(cluster, "limits", &client.set_limits(&as_new(usual)).await)
+}
+
+/// Makes sure that no lowered limit is left.
+pub(super) async fn restore_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let Some(usual) = cluster.shared::<UsualLimits>().0.get().copied() else { return Ok(()) };
+    let client = client(cluster, rng);
+    eventually("heals", async || match client.set_limits(&as_new(usual)).await {
+        // Below the level of limits, none can have been lowered.
+        Err(Error::Refused(refusal)) if refusal.code == "needs_upgrade" => Ok(()),
+        set => set.map(drop).map_err(|error| error.to_string()),
+    })
+    .await
+}
+
+fn as_new(StoreLimits { file_bytes, store_bytes, files, .. }: StoreLimits) -> NewLimits {
+    let mut new = NewLimits::default();
+    (new.file_bytes, new.store_bytes, new.files) =
+        (Some(file_bytes), Some(store_bytes), Some(files));
+    new
+}
+
+/// Saves the tokens of a running server with a mistake, and corrects it later. The old tokens must
+/// stay in use meanwhile, which the users would notice.
+pub(crate) async fn edit_tokens(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let machine = cluster.any_machine(rng);
+    // No server would start with that file.
+    let _downtime = machine.prevent_starts();
+    sleep(Duration::from_millis(1)).await;
+    machine.drive.write_text(TOKENS, &tokens().replace("admin", "admni"));
+    sleep(rng.millis(500..3000)).await;
+    machine.drive.write_text(TOKENS, &tokens());
+    Ok(())
+}

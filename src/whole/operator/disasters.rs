@@ -1,0 +1,78 @@
+//! A disaster costs a cluster more disks than it can bear. The operator then makes a new one, in one
+//! of the ways that the manual describes.
+
+use jangada_client::Error;
+use jangada_files::Attributes;
+use jangada_raft::internal::NEWEST_LEVEL;
+use tokio::time::sleep;
+
+use super::{found, heal, members};
+use crate::cluster::Cluster;
+use crate::faults::duration;
+use crate::machine::Signal;
+use crate::network::{Effect, Hosts};
+use crate::random::Rng;
+use crate::setup::Setup;
+use crate::violation::{Check, Violation};
+use crate::{tools, users};
+
+/// Takes a backup, loses all machines, and restores the backup into a new cluster.
+pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
+    let backup = tools::take_backup(old, rng).await?;
+    switch_off(old).await;
+    let mut setup = Setup::draw(rng);
+    // Only a founding id keeps two clusters with one uuid apart.
+    if has_founding_id(&setup) && rng.chance(0.5) {
+        setup.uuid = old.setup.uuid;
+    }
+    let new = old.successor(setup);
+    found(&new, rng)?;
+    heal(&new, rng).await?;
+    tools::restore_into(&new, rng, &backup).await?;
+    Ok(new)
+}
+
+/// All founders lose their disks while the later servers are cut off, and start again with the same
+/// settings. Then the two clusters meet. Each keeps its own history, which shows if they mix.
+pub(crate) async fn found_again(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
+    if !has_founding_id(&old.setup) {
+        return restore_anew(old, rng).await;
+    }
+    for _ in 0..rng.range(1..3) {
+        members::add(old, rng).await?;
+    }
+    for founder in old.machines().iter().filter(|it| old.setup.founders.contains(&it.id)) {
+        founder.retire(Signal::PowerOff).await;
+    }
+    let later: Hosts = old.machines().iter().map(|it| it.host()).collect();
+    let cut = old.network.between(later, Hosts::SERVERS.without(later), Effect::Cut);
+    let new = old.successor(old.setup.clone());
+    found(&new, rng)?;
+    heal(&new, rng).await?;
+    write_a_file(&new, rng).await?;
+    drop(cut);
+    sleep(duration(rng)).await;
+    write_a_file(&new, rng).await?;
+    users::read_everything(&new, rng).await?;
+    switch_off(old).await;
+    Ok(new)
+}
+
+async fn write_a_file(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let (name, content) = ("hello", rng.bytes(8));
+    let call = cluster.history.begin(format!("PUT {name}"));
+    let put = cluster.client(rng).put_bytes(name, content.clone(), Attributes::default()).await;
+    let put =
+        put.map_err(|error: Error| Violation::new("foundings_stay_apart", error.to_string()))?;
+    call.changed(&put, |change| change.writes(name, &content).is_some()).map(drop)
+}
+
+fn has_founding_id(setup: &Setup) -> bool {
+    setup.init_level.is_none_or(|level| level == NEWEST_LEVEL)
+}
+
+pub(super) async fn switch_off(cluster: &Cluster) {
+    for machine in cluster.machines() {
+        machine.retire(Signal::PowerOff).await;
+    }
+}

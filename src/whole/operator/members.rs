@@ -1,0 +1,111 @@
+//! The operator adds, replaces and removes servers, and brings back one that has lost its disk.
+
+use std::rc::Rc;
+
+use jangada_client::{ChangeMembers, NewMember, Status};
+use jangada_raft::ServerId;
+use tokio::sync::Mutex;
+use tokio::time::sleep;
+
+use super::{chores, eventually, expendable, voters};
+use crate::cluster::Cluster;
+use crate::drive::Drive;
+use crate::faults::duration;
+use crate::machine::{CAPACITY, DATA, Machine, Signal};
+use crate::random::Rng;
+use crate::violation::Check;
+
+/// The operator sees one change of members through before it begins the next.
+#[derive(Default)]
+struct Turn(Mutex<()>);
+
+/// Changes the members. A cluster that has three voters never gets fewer.
+pub(crate) async fn change(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let turn = cluster.shared::<Turn>();
+    let _turn = turn.0.lock().await;
+    let (machines, old) = (cluster.machines(), cluster.any_machine(rng));
+    if machines.len() < 5 && rng.chance(0.6) {
+        return add(cluster, rng).await.map(drop);
+    }
+    let mut change = ChangeMembers::default();
+    if machines.len() > 3 && rng.chance(0.7) {
+        change.remove = Some(old.id.0);
+    } else {
+        set_up(cluster, rng).await;
+        let others = cluster.machines().into_iter().filter(|it| it.id != old.id);
+        change.voters = Some(others.map(|it| it.id.0).collect());
+    }
+    carry_out(cluster, rng, change, |now| now.members.iter().all(|it| it.id != old.id.0)).await?;
+    // The operator is in no hurry to switch the old server off.
+    sleep(duration(rng)).await;
+    old.retire(Signal::Terminate).await;
+    Ok(())
+}
+
+/// Adds a voter on a new machine.
+pub(super) async fn add(cluster: &Cluster, rng: &mut Rng) -> Check<Rc<Machine>> {
+    let machine = set_up(cluster, rng).await;
+    let add = NewMember { id: machine.id.0, learner: false };
+    let change = ChangeMembers { add: Some(add), ..ChangeMembers::default() };
+    carry_out(cluster, rng, change, |now| voters(now).contains(&machine.id.0)).await?;
+    Ok(machine)
+}
+
+/// Starts a server with the next number. The settings of the others stay as they are.
+async fn set_up(cluster: &Cluster, rng: &mut Rng) -> Rc<Machine> {
+    let last = cluster.machines.borrow().iter().map(|it| it.id.0).max().unwrap_or(0);
+    let drive = Drive::new(rng.fork(), CAPACITY);
+    let machine = Machine::add(cluster, ServerId(last + 1), drive, DATA, rng);
+    let peers: Vec<_> = cluster.machines().iter().map(|it| it.id).collect();
+    cluster.setup.install(&machine.drive, machine.id, DATA, &peers);
+    if cluster.setup.init_level.is_some() || rng.chance(0.5) {
+        machine.rejoin(cluster).await;
+    }
+    machine
+}
+
+/// Repeats a change until a leader shows that it `is_done` and committed.
+async fn carry_out(
+    cluster: &Cluster,
+    rng: &mut Rng,
+    change: ChangeMembers,
+    is_done: impl Fn(&Status) -> bool,
+) -> Check {
+    cluster.note(format_args!("the operator wants {change:?}"));
+    eventually("members_change", async || {
+        let client = chores::client(cluster, rng);
+        let now = client.status().await.map_err(|error| error.to_string())?;
+        let is_settled = !now.changing && now.commit_index >= now.configuration_index;
+        // A deposed leader may still show the members from before the last change.
+        let is_current =
+            now.leader == Some(now.id) && voters(&now).len() + 1 >= cluster.machines().len();
+        if is_done(&now) && is_settled && is_current {
+            return Ok(());
+        }
+        // The condition keeps a request that is late from undoing a later change.
+        let change = ChangeMembers { expected: Some(now.configuration_index), ..change.clone() };
+        Err(format!("{change:?} gives {:?} at {now:?}", client.change_members(&change).await))
+    })
+    .await
+}
+
+/// Wipes the disk of a server. The operator then runs `jangada join` as the manual says, or just
+/// sets the server up as on its first day.
+pub(crate) async fn wipe_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let Some(machine) = expendable(cluster, rng).await else { return Ok(()) };
+    let (_downtime, setup) = (machine.stop(Signal::Kill).await, &cluster.setup);
+    cluster.note(format_args!("{machine} loses its disk"));
+    cluster.count("disks lost");
+    machine.drive.wipe(machine.data);
+    // A sole founder would found a second cluster, which is a disaster of its own.
+    let is_set_up = setup.founders != [machine.id]
+        && rng.chance(0.7)
+        && setup.init_level.is_none_or(|level| {
+            let identity = machine.identity(cluster);
+            machine.drive.init(machine.data, &identity, &setup.founders, level).is_ok()
+        });
+    if !is_set_up {
+        machine.rejoin(cluster).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! The operator founds a cluster and looks after it, as the manual says. It learns the state of the
+//! cluster only as a person would, from `/readyz` and `jangada status`.
+
+pub(crate) mod chores;
+pub(crate) mod disasters;
+pub(crate) mod members;
+pub(crate) mod salvage;
+
+use std::cell::OnceCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use jangada_client::{Membership, Status};
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::Cluster;
+use crate::drive::Drive;
+use crate::machine::{CAPACITY, DATA, Machine};
+use crate::random::Rng;
+use crate::violation::{Check, Violation, ensure};
+
+/// How long the operator waits for what has to happen. All faults of an era end well before.
+const PATIENCE: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The machine of an era that may lose data.
+#[derive(Default)]
+struct Expendable(OnceCell<Rc<Machine>>);
+
+/// Repeats an attempt until it succeeds. Otherwise its last error violates the property.
+pub(crate) async fn eventually<T>(
+    property: &'static str,
+    mut attempt: impl AsyncFnMut() -> Result<T, String>,
+) -> Check<T> {
+    let began = Instant::now();
+    loop {
+        match attempt().await {
+            Ok(done) => return Ok(done),
+            Err(why) => ensure!(began.elapsed() < PATIENCE, property, "after {PATIENCE:?}: {why}"),
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Sets up the machines of the founders.
+pub(crate) fn found(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let setup = &cluster.setup;
+    for &id in &setup.founders {
+        let machine = Machine::add(cluster, id, Drive::new(rng.fork(), CAPACITY), DATA, rng);
+        setup.install(&machine.drive, id, DATA, &setup.founders);
+        if let Some(level) = setup.init_level {
+            let identity = machine.identity(cluster);
+            let made = machine.drive.init(machine.data, &identity, &setup.founders, level);
+            made.map_err(|why| Violation::new("commands_work", format!("init: {why}")))?;
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the cluster is healthy, which it must become once nothing disturbs it.
+pub(crate) async fn heal(cluster: &Cluster, rng: &mut Rng) -> Check {
+    eventually("heals", async || health(cluster).await).await?;
+    chores::restore_limits(cluster, rng).await?;
+    cluster.note("the cluster is healthy");
+    cluster.healed.set(true);
+    Ok(())
+}
+
+/// Returns the leader's status if all servers are ready and agree on it, and otherwise what is wrong.
+async fn health(cluster: &Cluster) -> Result<Status, String> {
+    let mut all = Vec::new();
+    for machine in cluster.machines() {
+        cluster.get(&machine, "/readyz").await?;
+        let text = cluster.get(&machine, "/v1/cluster").await?;
+        let status: Status = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+        let is_connected = status.members.iter().all(|it| it.connected || it.id == status.id);
+        if status.recovering || status.changing || status.disk_full || !is_connected {
+            return Err(format!("{machine} has not settled: {text}"));
+        }
+        all.push(status);
+    }
+    let leader = all.iter().find(|one| all.iter().all(|it| it.leader == Some(one.id)));
+    leader.cloned().ok_or_else(|| "the servers name different leaders".to_owned())
+}
+
+fn voters(status: &Status) -> Vec<u64> {
+    status.members.iter().filter(|it| it.membership == Membership::Voter).map(|it| it.id).collect()
+}
+
+/// Returns the machine that may lose data, unless the cluster could not survive that now. It is the
+/// same for a whole era, because damage can lie hidden until another machine has lost its copy.
+pub(crate) async fn expendable(cluster: &Cluster, rng: &mut Rng) -> Option<Rc<Machine>> {
+    for _ in 0..20 {
+        if let Ok(status) = health(cluster).await {
+            let chosen = cluster.shared::<Expendable>();
+            let machine = chosen.0.get_or_init(|| cluster.any_machine(rng));
+            return (voters(&status).len() >= 3 && !machine.is_retired()).then(|| machine.clone());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    None
+}

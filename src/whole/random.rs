@@ -1,0 +1,58 @@
+//! Every draw of a run comes from an [`Rng`] that descends from the seed. Each step, process and
+//! drive has one of its own, so that leaving out a step changes the others as little as possible.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rand::{Rng as _, RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use uuid::Uuid;
+
+#[derive(Debug)]
+pub(crate) struct Rng(ChaCha8Rng);
+
+impl Rng {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(ChaCha8Rng::seed_from_u64(seed))
+    }
+
+    /// Draws the seed of another generator.
+    pub(crate) fn seed(&mut self) -> u64 {
+        self.0.next_u64()
+    }
+
+    pub(crate) fn fork(&mut self) -> Self {
+        Self::new(self.seed())
+    }
+
+    pub(crate) fn range(&mut self, range: Range<u64>) -> u64 {
+        self.0.random_range(range)
+    }
+
+    pub(crate) fn below(&mut self, end: u64) -> u64 {
+        self.range(0..end)
+    }
+
+    pub(crate) fn chance(&mut self, probability: f64) -> bool {
+        self.0.random_bool(probability)
+    }
+
+    pub(crate) fn pick<'a, T>(&mut self, choices: &'a [T]) -> &'a T {
+        &choices[self.below(choices.len() as u64) as usize]
+    }
+
+    pub(crate) fn millis(&mut self, range: Range<u64>) -> Duration {
+        Duration::from_millis(self.range(range))
+    }
+
+    pub(crate) fn uuid(&mut self) -> Uuid {
+        uuid::Builder::from_random_bytes(self.0.random()).into_uuid()
+    }
+
+    pub(crate) fn bytes(&mut self, length: usize) -> Bytes {
+        let mut bytes = vec![0; length];
+        blake3::Hasher::new().update(&self.seed().to_le_bytes()).finalize_xof().fill(&mut bytes);
+        bytes.into()
+    }
+}

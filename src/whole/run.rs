@@ -1,0 +1,108 @@
+//! Runs a plan: founds a cluster, starts each step at its time, lets the cluster heal, and makes the
+//! final checks.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use jangada_engine::internal::catch_panics;
+use jangada_engine::{ClockKind, run};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::Cluster;
+use crate::journal::{Journal, Outcome};
+use crate::network::Network;
+use crate::plan::{Action, Plan, Step};
+use crate::random::Rng;
+use crate::setup::Setup;
+use crate::violation::{Check, Violation};
+use crate::{faults, idle, operator, users};
+
+/// How long an activity may take, in virtual time.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+impl Plan {
+    /// Runs the plan on this thread, which must have no runtime yet.
+    pub fn run(&self) -> Outcome {
+        #[cfg(feature = "museum")]
+        self.bug.map_or_else(jangada_museum::switch_off, jangada_museum::switch_on);
+        let main = async {
+            let journal = Rc::new(Journal::new(self.trace));
+            journal.outcome_of(Box::pin(self.run_eras(journal.clone()))).await
+        };
+        let (outcome, panic) = catch_panics(self.trace.is_none(), || {
+            run(ClockKind::Virtual, main).expect("invariant: the thread has no runtime")
+        });
+        let mut outcome = outcome.unwrap_or_default();
+        if let Some(panic) = panic {
+            let text = format!("{} at {}", panic.message, panic.location);
+            outcome.violation = Some(Violation::new("no_panic", text));
+        }
+        outcome
+    }
+
+    async fn run_eras(&self, journal: Rc<Journal>) -> Check {
+        let rng = &mut Rng::new(self.seed);
+        let mut cluster = Cluster::new(Setup::draw(rng), Network::new(rng.fork()), journal);
+        operator::found(&cluster, rng)?;
+        self.run_era(0, &cluster, rng).await?;
+        for step in &self.steps {
+            if let Action::Destroy(disaster) = step.action {
+                let mut own = Rng::new(step.seed);
+                let next = step.perform(&cluster, (disaster.run)(&cluster, &mut own)).await?;
+                cluster.history.check()?;
+                cluster = next;
+                self.run_era(1, &cluster, rng).await?;
+            }
+        }
+        let clean_up = async {
+            users::delete_everything(&cluster, rng).await?;
+            faults::disk::check_space(&cluster, rng).await?;
+            faults::disk::check_scrub(&cluster, rng).await?;
+            idle::check(&cluster).await
+        };
+        in_time("cleaning up", clean_up).await?;
+        cluster.history.check()
+    }
+
+    async fn run_era(&self, era: usize, cluster: &Cluster, rng: &mut Rng) -> Check {
+        cluster.healed.set(false);
+        let (mut uses, mut disturbances) = (JoinSet::new(), JoinSet::new());
+        for &step in self.steps.iter().filter(|step| step.era == era) {
+            let (tasks, activity) = match step.action {
+                Action::Use(activity) => (&mut uses, activity),
+                Action::Disturb(activity) => (&mut disturbances, activity),
+                Action::Destroy(_) => continue,
+            };
+            let (cluster, mut rng) = (cluster.clone(), Rng::new(step.seed));
+            tasks.spawn_local(async move {
+                cluster.report(step.perform(&cluster, (activity.run)(&cluster, &mut rng)).await);
+            });
+        }
+        disturbances.join_all().await;
+        operator::heal(cluster, rng).await?;
+        uses.join_all().await;
+        in_time("reading everything", users::read_everything(cluster, rng)).await
+    }
+}
+
+impl Step {
+    async fn perform<T>(
+        &self,
+        cluster: &Cluster,
+        work: impl Future<Output = Check<T>>,
+    ) -> Check<T> {
+        sleep(self.at).await;
+        let title = format!("step {} ({})", self.number, self.name());
+        cluster.note(format_args!("{title} begins"));
+        cluster.count(self.name());
+        let done = in_time(&title, work).await?;
+        cluster.note(format_args!("{title} ends"));
+        Ok(done)
+    }
+}
+
+async fn in_time<T>(what: &str, work: impl Future<Output = Check<T>>) -> Check<T> {
+    let endless = |_| Violation::new("termination", format!("{what} takes over {PATIENCE:?}"));
+    timeout(PATIENCE, work).await.map_err(endless)?
+}

@@ -1,0 +1,107 @@
+//! A [`Setup`] is what an operator decides before a cluster runs: its size, how it is founded, and
+//! the settings of its servers.
+
+use std::fmt;
+use std::time::Duration;
+
+use jangada_host::internal::hash_token;
+use jangada_raft::ServerId;
+use jangada_raft::internal::NEWEST_LEVEL;
+use uuid::Uuid;
+
+use crate::drive::Drive;
+use crate::network::ip_of;
+use crate::random::Rng;
+
+/// The token with all roles, and one that may only read.
+pub(crate) const TOKEN: &str = "token-of-the-operator";
+pub(crate) const READ_TOKEN: &str = "token-of-a-reader";
+pub(crate) const SETTINGS: &str = "/etc/jangada/jangada.toml";
+pub(crate) const TOKENS: &str = "/etc/jangada/tokens";
+const S3_SECRET: &str = "/etc/jangada/s3-secret";
+pub(crate) const API_PORT: u16 = 3000;
+pub(crate) const S3_PORT: u16 = 3500;
+pub(crate) const PEER_PORT: u16 = 4000;
+/// The value of the setting `scrub` with which a run sees whole rounds.
+pub(crate) const FREQUENT_SCRUB: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Setup {
+    pub(crate) uuid: Uuid,
+    pub(crate) founders: Vec<ServerId>,
+    /// The feature level with which `jangada init` creates the directories. Without one, the
+    /// servers create them, because of the setting `founders`.
+    pub(crate) init_level: Option<u32>,
+    /// The lines of the settings that are the same on all servers.
+    tuning: Vec<String>,
+}
+
+impl Setup {
+    pub(crate) fn draw(rng: &mut Rng) -> Self {
+        let founders = (1..=*rng.pick(&[1, 1, 2, 3, 3, 3, 3, 3, 3, 5])).map(ServerId).collect();
+        let init_level = rng.chance(0.3).then(|| 1 + rng.below(NEWEST_LEVEL.into()) as u32);
+        let choices: [(&str, &[&str]); 9] = [
+            ("heartbeat", &["50ms", "100ms"]),
+            ("leases", &["false", "false", "true"]),
+            ("snapshot-entries", &["16", "100", "131072"]),
+            ("snapshot-bytes", &["1MiB", "24MiB"]),
+            ("snapshot-keep", &["1", "20", "4096"]),
+            ("scrub", &[&format!("{FREQUENT_SCRUB:?}"), "7d"]),
+            ("blackbox", &["off", "off", "8MiB"]),
+            ("http-workers", &["1", "1", "2"]),
+            ("http-silence", &["2s", "15s"]),
+        ];
+        let tuning = choices.map(|(key, values)| format!("{key} = {:?}", rng.pick(values))).into();
+        Self { uuid: rng.uuid(), founders, init_level, tuning }
+    }
+
+    pub(crate) fn scrubs_often(&self) -> bool {
+        self.tuning.contains(&format!("scrub = \"{FREQUENT_SCRUB:?}\""))
+    }
+
+    /// Writes the settings, tokens and secret of a server that knows these `peers`.
+    pub(crate) fn install(&self, drive: &Drive, id: ServerId, data: &str, peers: &[ServerId]) {
+        let peers: Vec<_> =
+            peers.iter().map(|it| format!("{}={}:{PEER_PORT}", it.0, ip_of(it.0))).collect();
+        let (id, ip, uuid, tuning) = (id.0, ip_of(id.0), self.uuid, self.tuning.join("\n"));
+        let mut settings = format!(
+            r#"
+            id = {id}
+            data = "{data}"
+            cluster = "{uuid}"
+            peers = {peers:?}
+            insecure = true
+            http = "{ip}:{API_PORT}"
+            http-origins = "https://example.org"
+            tokens = "{TOKENS}"
+            s3 = "{ip}:{S3_PORT}"
+            s3-secret = "{S3_SECRET}"
+            s3-domains = "s3.example.org"
+            {tuning}
+            "#
+        );
+        if self.init_level.is_none() {
+            settings +=
+                &format!("founders = {:?}", Vec::from_iter(self.founders.iter().map(|it| it.0)));
+        }
+        drive.write_text(SETTINGS, &settings);
+        drive.write_text(TOKENS, &tokens());
+        drive.write_text(S3_SECRET, &blake3::hash(b"the same in every era").to_hex());
+    }
+}
+
+/// Returns the text of the file with the tokens.
+pub(crate) fn tokens() -> String {
+    let [operator, reader] = [TOKEN, READ_TOKEN].map(hash_token);
+    format!("operator read,write,admin {operator}\nreader read {reader}\n")
+}
+
+impl fmt::Display for Setup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "founders: {}, ", self.founders.len())?;
+        if let Some(level) = self.init_level {
+            write!(f, "made by `init` at level {level}, ")?;
+        }
+        f.write_str(&self.tuning.join(", "))
+    }
+}
