@@ -81,7 +81,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     }
     check_files(arguments).map_err(invalid)?;
-    if !whole.whole && whole::enabled_bug().is_some_and(|bug| bug.needs_whole_server()) {
+    if !whole.whole && whole::enabled_bug().is_some_and(jangada_museum::Bug::needs_whole_server) {
         return Err(invalid(jangada_museum::internal::ONLY_IN_WHOLE_SERVER));
     }
     // If a file is written to standard output, messages must stay out of it.
