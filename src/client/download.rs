@@ -305,11 +305,19 @@ impl Download<'_> {
     }
 
     async fn request_rest(&self, at: Option<u64>, tag: Option<&str>) -> Result<Answer, Error> {
-        let options = ReadOptions { at, ..self.options.clone() };
-        let request = request(&self.name, &options, Some(&self.left), tag)?.continuing(true);
         let needs_hash = self.expected.is_none() && !matches!(self.proof, Proof::Nothing);
-        let request = if needs_hash { request.with_hash() } else { request };
-        let answer = self.client.call(request).await?;
+        let request = |consistency| {
+            let options = ReadOptions { at, consistency, ..self.options.clone() };
+            let request = request(&self.name, &options, Some(&self.left), tag)?.continuing(true);
+            Ok::<_, Error>(if needs_hash { request.with_hash() } else { request })
+        };
+        let answer = match self.client.call(request(self.options.consistency)?).await {
+            // A stale read may go on at a server that lags behind the first one.
+            Err(error) if error.code() == "not_yet" => {
+                self.client.call(request(Consistency::Linearizable)?).await?
+            }
+            answer => answer?,
+        };
         match check(&answer, Some(&self.left), tag)? {
             (_, sent) if sent == self.left => Ok(answer),
             _ => Err(answer.invalid("the file is shorter than it was")),

@@ -127,6 +127,25 @@ fn a_refusal_that_breaks_off_is_asked_for_again() {
     assert_eq!(output.code, 3, "{}", output.error);
 }
 
+#[test]
+fn a_stale_download_goes_on_at_a_server_that_lags() {
+    let cluster = Cluster::alone(&[]);
+    let (behind, mut is_first) = (http(&cluster, 1), true);
+    run_anywhere(&behind, &["put", "-", "a"], b"text").good();
+    let endpoint = server(move |client, request| {
+        let (mut answer, text) = (answer_of(&behind, request), String::from_utf8_lossy(request));
+        if std::mem::take(&mut is_first) {
+            answer.pop();
+        } else if text.contains("consistency=stale") {
+            let code = if text.contains("at=") { "not_yet" } else { "no_such_file" };
+            return refuse(client, 404, code);
+        }
+        client.write_all(&answer).unwrap();
+    });
+    let output = run_anywhere(&endpoint, &["cat", "a", "--consistency", "stale"], b"");
+    assert_eq!(output.good().text(), "text");
+}
+
 /// A server never applies a partial body, so the outcome is known.
 #[test]
 fn an_upload_that_breaks_off_changed_nothing() {
