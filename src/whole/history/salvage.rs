@@ -48,7 +48,7 @@ impl History {
         let inherited = timeline.committed();
         self.0.replace(timeline);
         self.claim(Claim::Any(Box::new(move |it| it.after.index <= inherited)));
-        for name in damage.files.iter().cloned() {
+        for name in damage.files.clone() {
             self.claim(Claim::AtMostOne(Box::new(move |it| it.deletes(name.as_str()).is_some())));
         }
         old.explains(&self.latest(), salvage, damage)

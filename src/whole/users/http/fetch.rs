@@ -8,6 +8,7 @@ use bytes::Bytes;
 use http::Response;
 use jangada_client::internal::api::Version;
 use jangada_client::internal::api::attributes::format_time;
+use jangada_files::Timestamp;
 use serde_json::to_string;
 
 use super::User;
@@ -157,7 +158,7 @@ impl Fetch {
     fn is_cached(&self, file: &File) -> Result<bool, (u16, &'static str)> {
         let holds = self.condition.holds(Some(file));
         // An HTTP date cannot express a time before 1970.
-        let modified = file.attributes.modified.map(|it| it.seconds()).filter(|it| *it >= 0);
+        let modified = file.attributes.modified.map(Timestamp::seconds).filter(|it| *it >= 0);
         match self.condition {
             Condition::Absent | Condition::IsNot(_) => Ok(!holds),
             _ if holds => {

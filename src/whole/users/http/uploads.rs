@@ -50,7 +50,7 @@ impl User<'_> {
                 }
                 2 => {
                     is_open &=
-                        self.make(&Change::new(&name, Action::Abort { upload })).await?.is_err()
+                        self.make(&Change::new(&name, Action::Abort { upload })).await?.is_err();
                 }
                 3..7 if !sent.is_empty() => {
                     let completion = self.draw_completion(upload, &sent);
