@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use http::Method;
 use jangada_engine::Loss;
+use jangada_engine::internal::watch;
 use jangada_engine::internal::{Renewal, Tenure};
 use jangada_files::LockToken;
-use jangada_net::internal::watch;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};

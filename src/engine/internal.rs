@@ -14,3 +14,7 @@ pub use crate::sandbox::VirtualTime;
 pub use crate::state_machine::{
     Checkpoint, ExportedChunks, Gate, MachineControls, MachineOpener, OpenMachine,
 };
+
+pub mod watch {
+    pub use crate::watch::{Receiver, Sender};
+}

@@ -55,6 +55,7 @@ mod status;
 mod supervisor;
 mod trace;
 mod traffic;
+mod watch;
 
 pub use call::Proposer;
 #[cfg(feature = "tcp")]

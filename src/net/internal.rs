@@ -10,7 +10,3 @@ pub use crate::peers::{Founding, FoundingError, Levels, LogLimiter, Machines, NE
 pub use crate::room::Room;
 #[cfg(feature = "tcp")]
 pub use crate::tls::{authority::is_host, https::Https};
-
-pub mod watch {
-    pub use crate::watch::{Receiver, Sender};
-}

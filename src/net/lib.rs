@@ -44,7 +44,6 @@ mod peers;
 mod room;
 #[cfg(feature = "tcp")]
 pub mod tls;
-mod watch;
 
 pub use attachment::{Attachment, Audit};
 pub use call::{CallError, Consistency, Request, Response};

@@ -211,9 +211,9 @@ impl Machine {
         };
         // Nothing that the tasks do while they are dropped reaches the drive or the network.
         if has_power {
-            self.drive.kill()
+            self.drive.kill();
         } else {
-            self.drive.crash()
+            self.drive.crash();
         }
         interface.close();
         drop(tasks);

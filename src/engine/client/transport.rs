@@ -3,11 +3,11 @@
 
 use std::rc::Rc;
 
-use jangada_net::internal::watch;
 use jangada_raft::{MachineName, ServerId};
 
 use super::{NotDone, UploadWindow};
 use crate::call::Call;
+use crate::watch;
 
 /// Builds a transport on the thread that will use it.
 pub(crate) type PortableTransport = Box<dyn FnOnce() -> Rc<dyn ClientTransport> + Send>;

@@ -9,7 +9,6 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use jangada_net::internal::watch;
 use jangada_net::{CallError, Response};
 use jangada_raft::{MachineName, ServerId};
 use tokio::sync::mpsc::{self, UnboundedSender};
@@ -19,6 +18,7 @@ use crate::call::{Call, Reply, ReplySender};
 use crate::caller::{has_actor_system, has_local_set};
 use crate::client::{BUSY_WITHIN, ClientTransport, NotDone, PortableTransport};
 use crate::files::UploadWindow;
+use crate::watch;
 
 pub(super) struct BatchingTransport {
     handle: ReplicaHandle,

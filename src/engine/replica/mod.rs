@@ -23,7 +23,6 @@ use actix::Addr;
 use jangada_files::{FeatureLevel, FileStore};
 use jangada_invariants::blackbox::BlackBox;
 use jangada_net::internal::lock;
-use jangada_net::internal::watch;
 use jangada_net::{CallError, Delivery};
 use jangada_raft::{ChangeRequest, MachineName, ServerId, Timing};
 use jangada_storage::{Identity, Storage};
@@ -57,6 +56,7 @@ use super::server::{
     CallQueue, Launch, RunningServer, Server, SnapshotPace, SnapshotPolicy, deliver_rpc, launch,
 };
 use super::state_machine::{Gate, MachineHome, StateMachineActor};
+use super::watch;
 
 /// What a [`Replica`] is started with.
 pub struct ReplicaOptions {

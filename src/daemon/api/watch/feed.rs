@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use jangada_engine::internal::watch;
 use jangada_engine::{ClientError, Consistency};
 use jangada_files::{Answer, Change, MAX_PAGE, Query, Refusal};
-use jangada_net::internal::watch;
 use tokio::time::{sleep, timeout};
 
 use super::freshness;

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use jangada_engine::Consistency;
+use jangada_engine::internal::watch;
 use jangada_files::{Change, ChangeKind, FileName};
 use jangada_host::internal::{Code, Problem};
-use jangada_net::internal::watch;
 
 use super::feed::{Feed, Head};
 use super::freshness::NOTHING;
