@@ -87,7 +87,7 @@ impl WholeArguments {
         let mut take = |seed, outcome: whole::Outcome| {
             if let Some(violation) = &outcome.violation {
                 bar.suspend(|| {
-                    say(format!("seed {seed}: {}", describe(&self.plan(seed), violation)))
+                    say(format!("seed {seed}: {}", describe(&self.plan(seed), violation)));
                 });
             }
             bar.inc(1);
