@@ -9,7 +9,7 @@ pub use crate::order::{
     Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,
     TimerAction, text,
 };
-pub use crate::panic::{Panic, catch_panics, panic_text, trial};
+pub use crate::panic::{Panic, catch_panics, panic_text};
 pub use crate::sandbox::VirtualTime;
 pub use crate::state_machine::{
     Checkpoint, ExportedChunks, Gate, MachineControls, MachineOpener, OpenMachine,

@@ -6,16 +6,13 @@
 use std::any::Any;
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::{Once, mpsc};
-use std::thread;
+use std::sync::Once;
 
 use jangada_invariants::internal::panic_message;
 
 thread_local! {
     static LAST: RefCell<String> = const { RefCell::new(String::new()) };
     static CATCHER: RefCell<Option<Catcher>> = const { RefCell::new(None) };
-    /// On the thread of a [`trial`], this is where a panic is reported.
-    static TRIAL: RefCell<Option<mpsc::Sender<Panic>>> = const { RefCell::new(None) };
 }
 
 /// A panic, as [`catch_panics`] has seen it.
@@ -44,11 +41,6 @@ pub(crate) fn install_panic_hook() {
                 location: info.location().map(ToString::to_string).unwrap_or_default(),
                 message: last_panic_message(),
             };
-            if TRIAL.take().is_some_and(|trial| trial.send(panic()).is_ok()) {
-                loop {
-                    thread::park();
-                }
-            }
             let is_quiet = CATCHER.with_borrow_mut(|catcher| {
                 let Some(Catcher { is_quiet, first }) = catcher else { return false };
                 first.get_or_insert_with(panic);
@@ -69,22 +61,6 @@ pub fn catch_panics<T>(is_quiet: bool, run: impl FnOnce() -> T) -> (Option<T>, O
     let outer = CATCHER.replace(Some(Catcher { is_quiet, first: None }));
     let done = panic::catch_unwind(AssertUnwindSafe(run)).ok();
     (done, CATCHER.replace(outer).and_then(|catcher| catcher.first))
-}
-
-/// Finds out whether `run` panics, even in a program that is built with `panic = "abort"`. Where no
-/// thread can be started, it finds nothing.
-///
-/// Such a program ends when the panic hook returns. So `run` gets a thread of its own, which the
-/// hook parks for ever. After that, `std::panic::set_hook` would wait for ever, too.
-pub fn trial(run: impl FnOnce() + Send + 'static) -> Option<Panic> {
-    install_panic_hook();
-    let (sender, panics) = mpsc::channel();
-    let tried = thread::Builder::new().name("jangada-trial".to_owned()).spawn(move || {
-        TRIAL.set(Some(sender));
-        run();
-        TRIAL.set(None);
-    });
-    tried.ok().and_then(|_| panics.recv().ok())
 }
 
 /// Returns the message of a panic that was caught.

@@ -27,15 +27,6 @@ pub(crate) fn as_of<T>(version: u32, work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Returns `work` for another thread, on which serde then sees the same fields as on this one.
-pub(crate) fn with_same_fields(work: impl FnOnce() + Send) -> impl FnOnce() + Send {
-    let version = STORED_VERSION.get();
-    move || {
-        STORED_VERSION.set(version);
-        work();
-    }
-}
-
 /// A field of the state that version `VERSION` of the machine has added. It dereferences to its
 /// value.
 ///

@@ -65,6 +65,14 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
     /// [`wake`](Self::wake). That costs a copy of the entry.
     const USES_TIME: bool = false;
 
+    /// Whether a node records the fields and variants of the machine's types, and refuses a program
+    /// whose types would misread its data.
+    ///
+    /// A node learns them by letting each `Deserialize` fail. With `panic = "abort"`, a hand-written
+    /// one that unwraps its errors would then end the program. Such a program therefore has to set
+    /// this to `true` itself, and its nodes warn until it does.
+    const CHECKS_TYPES: bool = cfg!(panic = "unwind");
+
     /// What changes the state.
     type Command: Serialize + DeserializeOwned + Send + 'static;
     /// What a command returns: a `Result`, if the machine may refuse it.
@@ -133,6 +141,8 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     const VERSION: u32;
     /// Whether entries carry the leader's time. See [`Machine::USES_TIME`].
     const USES_TIME: bool;
+    /// Whether changes of its types are noticed. See [`Machine::CHECKS_TYPES`].
+    const CHECKS_TYPES: bool;
 
     /// What commands are applied to.
     type State: 'static;
@@ -191,6 +201,7 @@ impl<M: Machine> AnyMachine for M {
     const NAME: &'static str = <M as Machine>::NAME;
     const VERSION: u32 = <M as Machine>::VERSION;
     const USES_TIME: bool = <M as Machine>::USES_TIME;
+    const CHECKS_TYPES: bool = <M as Machine>::CHECKS_TYPES;
 
     type State = M;
     type Command = <M as Machine>::Command;
@@ -210,7 +221,7 @@ impl<M: Machine> AnyMachine for M {
     fn stored_shape(examples: &[Vec<u8>]) -> Shape {
         let empty = M::default();
         let is_by_postcard = empty.snapshot().ok() == value::encode(&empty).ok();
-        if is_by_postcard { Shape::of::<M>(examples) } else { Shape::default() }
+        if is_by_postcard { Shape::within::<M, M>(examples) } else { Shape::default() }
     }
 
     fn handling() -> Handling<M> {

@@ -68,6 +68,9 @@ pub trait DiskMachine: Sized + 'static {
     /// Whether entries carry the leader's time. See
     /// [`Machine::USES_TIME`](crate::Machine::USES_TIME).
     const USES_TIME: bool = false;
+    /// Whether changes of its types are noticed. See
+    /// [`Machine::CHECKS_TYPES`](crate::Machine::CHECKS_TYPES).
+    const CHECKS_TYPES: bool = cfg!(panic = "unwind");
 
     /// What changes the state.
     type Command: Serialize + DeserializeOwned + Send + 'static;
@@ -150,6 +153,7 @@ impl<D: DiskMachine> AnyMachine for OnDisk<D> {
     const NAME: &'static str = D::NAME;
     const VERSION: u32 = D::VERSION;
     const USES_TIME: bool = D::USES_TIME;
+    const CHECKS_TYPES: bool = D::CHECKS_TYPES;
 
     type State = D;
     type Command = D::Command;
@@ -166,7 +170,7 @@ impl<D: DiskMachine> AnyMachine for OnDisk<D> {
     }
 
     fn stored_shape(examples: &[Vec<u8>]) -> Shape {
-        Shape::of::<D::Record>(examples)
+        Shape::within::<Self, D::Record>(examples)
     }
 
     fn handling() -> Handling<D> {

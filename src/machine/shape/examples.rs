@@ -58,7 +58,7 @@ impl Examples {
 
     /// Returns a collector for the commands of `M`.
     pub fn in_commands<M: AnyMachine>(&self) -> Collector {
-        self.collector(Shape::of::<M::Command>, M::VERSION)
+        self.collector(Shape::within::<M, M::Command>, M::VERSION)
     }
 
     /// Returns a collector for the state or the records, as they are stored in this version.
@@ -70,7 +70,8 @@ impl Examples {
         let shape = as_of(version, || trace(&self.all()));
         let has_gap =
             has_unknown(&shape.root) || shape.types.iter().any(|it| has_unknown(&it.part));
-        let incomplete = has_gap.then_some(shape);
+        // No example helps with a type of which nothing is known.
+        let incomplete = (has_gap && shape != Shape::default()).then_some(shape);
         Collector { examples: self.clone(), trace, version, incomplete }
     }
 }

@@ -14,11 +14,11 @@
 //! | `variants/` | finds the variants in an encoded value |
 //!
 //! The comparison has limits. Two elements of a tuple that have the same type have no names to tell
-//! them apart. With `panic = "abort"`, only derived and standard types are given values, so a type
-//! behind any other in a tuple is not compared. Nor is, in such a program, a type with a
-//! `Deserialize` that unwraps the errors of its deserializer; a warning says so. The backup of a
-//! `DiskMachine` has only the real values that were known when the backup began; a snapshot before
-//! the first backup collects them.
+//! them apart. Tracing makes a `Deserialize` fail, and one that unwraps its errors then panics. So
+//! a program with `panic = "abort"` is traced only if it sets `CHECKS_TYPES`, and then only derived
+//! and standard types are given values: a type behind any other in a tuple is not compared. The
+//! backup of a `DiskMachine` has only the real values that were known when the backup began; a
+//! snapshot before the first backup collects them.
 
 mod compare;
 mod examples;
@@ -102,10 +102,10 @@ impl Shapes {
     pub fn traced_with<M: AnyMachine>(version: u32, examples: Vec<Vec<u8>>) -> Self {
         Self {
             state: as_of(version, || M::stored_shape(&examples)),
-            command: Shape::of::<M::Command>(&examples),
-            reply: Shape::of::<M::Reply>(&examples),
-            query: Shape::of::<M::Query>(&examples),
-            answer: Shape::of::<M::Answer>(&examples),
+            command: Shape::within::<M, M::Command>(&examples),
+            reply: Shape::within::<M, M::Reply>(&examples),
+            query: Shape::within::<M, M::Query>(&examples),
+            answer: Shape::within::<M, M::Answer>(&examples),
             examples,
         }
     }
@@ -118,10 +118,10 @@ impl Shapes {
     pub fn check_read_by<M: AnyMachine>(&self, version: u32) -> Result<(), String> {
         self.check_state_read_by::<M>(version)?;
         let messages = [
-            (Shape::of::<M::Command>(&self.examples), &self.command, "the command"),
-            (Shape::of::<M::Reply>(&self.examples), &self.reply, "the reply"),
-            (Shape::of::<M::Query>(&self.examples), &self.query, "the query"),
-            (Shape::of::<M::Answer>(&self.examples), &self.answer, "the answer"),
+            (Shape::within::<M, M::Command>(&self.examples), &self.command, "the command"),
+            (Shape::within::<M, M::Reply>(&self.examples), &self.reply, "the reply"),
+            (Shape::within::<M, M::Query>(&self.examples), &self.query, "the query"),
+            (Shape::within::<M, M::Answer>(&self.examples), &self.answer, "the answer"),
         ];
         let checked = messages.iter().try_for_each(|(own, old, what)| own.check_reads(old, what));
         checked.map_err(|it| format!("{}; {}", it.text, it.advice_for_message()))

@@ -164,30 +164,37 @@ fn where_a_panic_aborts_only_derived_code_gets_samples() {
 }
 
 #[test]
-fn where_a_panic_aborts_a_type_that_unwraps_its_errors_has_no_shape() {
-    /// Makes a panic end the process, as it does with `panic = "abort"`.
-    struct Abort;
-    impl Drop for Abort {
-        fn drop(&mut self) {
-            assert!(!std::thread::panicking());
-        }
-    }
-    struct Careless;
-    impl<'de> Deserialize<'de> for Careless {
+fn a_machine_that_does_not_check_its_types_never_has_them_fail() {
+    thread_local!(static ERRORS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) });
+    #[derive(Default, Serialize)]
+    struct Careless<const CHECKS: bool>;
+    impl<'de, const CHECKS: bool> Deserialize<'de> for Careless<CHECKS> {
         fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-            let _abort = Abort;
-            String::deserialize(deserializer).unwrap();
+            <()>::deserialize(deserializer).inspect_err(|_| ERRORS.set(ERRORS.get() + 1)).unwrap();
             Ok(Self)
         }
     }
-    // The test harness could not restore its panic hook afterwards, so this runs in a child.
-    if std::env::var_os("IS_CHILD").is_some() {
-        let shapes = [(); 2].map(|()| Shape::traced::<Vec<Careless>>(&[], true));
-        std::process::exit(if shapes == <[Shape; 2]>::default() { 42 } else { 1 });
+    impl<const CHECKS: bool> crate::Machine for Careless<CHECKS> {
+        const NAME: &str = "careless";
+        const CHECKS_TYPES: bool = CHECKS;
+        type Command = Self;
+        type Reply = Self;
+        type Query = Self;
+        type Answer = Self;
+        fn apply(&mut self, command: Self) -> Self {
+            command
+        }
+        fn query(&self, query: Self) -> Self {
+            query
+        }
     }
-    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
-    let output = child.arg("unwraps_its_errors").env("IS_CHILD", "1").output().unwrap();
-    assert_eq!(output.status.code(), Some(42), "{output:?}");
+    let checked = super::Shapes::of::<Careless<true>>(1);
+    assert_ne!(ERRORS.take(), 0);
+    let unchecked = super::Shapes::of::<Careless<false>>(1);
+    assert_eq!(checked.check_read_by::<Careless<false>>(1), Ok(()));
+    super::Examples::default().in_commands::<Careless<false>>().look_at(&[]);
+    assert_eq!(ERRORS.take(), 0);
+    assert_eq!(unchecked.check_read_by::<Careless<true>>(1), Ok(()));
 }
 
 #[test]

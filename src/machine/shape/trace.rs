@@ -7,16 +7,14 @@
 
 use std::any::type_name;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Mutex;
 
-use jangada_engine::internal::{Panic, catch_panics, trial};
-use jangada_net::internal::lock;
+use jangada_engine::internal::catch_panics;
 use serde::de::value::{Error, StrDeserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Visitor};
 
 use super::sample::{SAMPLES, Sample};
 use super::{Definition, Member, Part, Shape};
-use crate::fields::with_same_fields;
+use crate::machine::AnyMachine;
 
 /// What is nested more deeply than this is unknown.
 const MAX_DEPTH: usize = 64;
@@ -61,8 +59,13 @@ struct Tracer<'a> {
 }
 
 impl Shape {
+    /// Traces a type of the machine `M`. The shape is unknown unless `M` has its types checked.
+    pub(crate) fn within<M: AnyMachine, T: DeserializeOwned>(examples: &[Vec<u8>]) -> Self {
+        if M::CHECKS_TYPES { Self::of::<T>(examples) } else { Self::default() }
+    }
+
     /// Traces a type. The `examples` are encoded values, for elements that accept no sample.
-    pub(crate) fn of<T: DeserializeOwned>(examples: &[Vec<u8>]) -> Self {
+    pub(super) fn of<T: DeserializeOwned>(examples: &[Vec<u8>]) -> Self {
         Self::traced::<T>(examples, cfg!(panic = "abort"))
     }
 
@@ -71,35 +74,10 @@ impl Shape {
     pub(super) fn traced<T: DeserializeOwned>(examples: &[Vec<u8>], is_cautious: bool) -> Self {
         let examples = if is_cautious { &[] } else { examples };
         let deserialize = |probe: Probe<'_>| drop(T::deserialize(probe));
-        if is_cautious && panics_at_probes(type_name::<T>(), deserialize) {
-            return Self::default();
-        }
-        Self::from_probes(deserialize, examples, is_cautious)
-    }
-
-    fn from_probes(deserialize: fn(Probe<'_>), examples: &[Vec<u8>], is_cautious: bool) -> Self {
         let mut tracer =
             Tracer { deserialize, examples, is_cautious, visitors: Vec::new(), types: Vec::new() };
         Self { root: tracer.trace(&[]).0, types: tracer.types }
     }
-}
-
-/// Whether even cautious tracing makes the type with this name panic, as it does if a `Deserialize`
-/// unwraps its errors. Each such panic costs a thread, so the type is not tried again.
-fn panics_at_probes(name: &'static str, deserialize: fn(Probe<'_>)) -> bool {
-    static UNTRACEABLE: Mutex<Vec<&str>> = Mutex::new(Vec::new());
-    let mut untraceable = lock(&UNTRACEABLE);
-    let trace = with_same_fields(move || drop(Shape::from_probes(deserialize, &[], true)));
-    if !untraceable.contains(&name)
-        && let Some(Panic { location, message }) = trial(trace)
-    {
-        log::warn!(
-            "changes of `{name}` cannot be checked, and the panic hook can no longer be replaced, \
-             because of a panic at {location}: {message}"
-        );
-        untraceable.push(name);
-    }
-    untraceable.contains(&name)
 }
 
 impl Tracer<'_> {

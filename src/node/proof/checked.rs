@@ -73,6 +73,13 @@ impl<M: AnyMachine> Opener<M> {
         let (folder, skip_file) = (proof.folder(), proof.data.join(skip_file::FILE));
         controls.skips.add(&skip_file::read(&skip_file)?);
         controls.skips.set_file(skip_file);
+        if !M::CHECKS_TYPES {
+            log::warn!(
+                "a change of the types of `{}` would go unnoticed: set its `CHECKS_TYPES` to true, \
+                 which a program with `panic = \"abort\"` has to do itself",
+                M::NAME
+            );
+        }
         if Shapes::of::<M>(M::VERSION) != Shapes::of::<M>(u32::MAX) {
             return Err(format!(
                 "a `Since` or a `Before` in the state of `{}` names a version above the machine's \
