@@ -31,10 +31,11 @@ pub use crate::http::message::response::{HeadBody, PAGE_BYTES, json, to_json, wi
 pub use crate::http::metrics::{HttpMetrics, Labels, durations, status_class};
 pub use crate::http::problem::{Code, Details, Problem, RawResponse};
 pub use crate::http::routes::cluster::{AdminParameters, HandOver, Health, Version, Why};
-pub use crate::http::routes::file_paths::file_operation;
-pub use crate::http::routes::operation::{
-    Call, Hosts, Media, Operation, Reply, Route, choose_by_method,
+pub use crate::http::routes::file_paths::REFUSED_FILE_ROUTES;
+pub use crate::http::routes::file_router::{
+    FileRouter, Subject, checked_name, decode_name, is_verbatim,
 };
+pub use crate::http::routes::operation::{Call, Hosts, Media, Operation, Reply, Route};
 pub use crate::http::routes::parameters::{
     CONSISTENCY, IF_LOCK, IF_MATCH, Kind, Location, Parameter, REDIRECT, in_header, in_path,
     in_query,

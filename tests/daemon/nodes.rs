@@ -142,6 +142,15 @@ fn nothing_of_the_file_store_reaches_a_bank() {
     let own = "chaos cluster cluster/level cluster/members cluster/snapshot cluster/transfer \
                cluster/why machine machine/restore machine/upgrade";
     assert_eq!(answered.join(" "), own);
+    for (method, target, code) in [
+        ("PATCH", "/v1/files/a", "method_not_allowed"),
+        ("PUT", "/v1/files/a/stat", "method_not_allowed"),
+        ("GET", "/v1/files/%ff", "bad_name"),
+        ("GET", "/v1/upload/a", "no_such_route"),
+    ] {
+        let (_, body) = send(&node, method, target);
+        assert!(body.contains(&format!(r#""code":"{code}""#)), "{method} {target}: {body}");
+    }
 
     let note = folder.path().join("note");
     fs::write(&note, "sea and sail").unwrap();

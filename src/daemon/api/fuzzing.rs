@@ -3,8 +3,8 @@
 use jangada_client::internal::api::{ChangeMembers, Names, NewLimits, Parts, etag};
 use jangada_files::FileName;
 use jangada_host::internal::{
-    AdminParameters, Details, HandOver, Problem, Versions, Why, find_cluster_route, parse_json,
-    query,
+    AdminParameters, Details, HandOver, Problem, Versions, Why, decode_name, find_cluster_route,
+    parse_json, query,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -23,7 +23,7 @@ pub fn http_path(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (path, query) = text.split_once('?').unwrap_or((&text, ""));
     for method in ["GET", "HEAD", "PUT", "POST", "DELETE"] {
-        let operation = match router::find(method, path, query) {
+        let operation = match router::ROUTER.find(method, path, query) {
             Some(found) => found.map(|(route, _)| &route.operation),
             None => find_cluster_route(method, path).map(|route| &route.operation),
         };
@@ -31,9 +31,9 @@ pub fn http_path(data: &[u8]) {
             check(&problem);
         }
     }
-    if let Ok(name) = router::decode_name(path) {
+    if let Ok(name) = decode_name(path) {
         assert_eq!(
-            router::decode_name(&jangada_client::internal::api::encode(name.as_str())).ok(),
+            decode_name(&jangada_client::internal::api::encode(name.as_str())).ok(),
             Some(name)
         );
     }

@@ -31,7 +31,9 @@ use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_engine::{Client, Consistency};
 use jangada_files::FeatureLevel;
-use jangada_host::internal::{AuthContext, Call, LocalFuture, Problem, Responder, Shared, Worker};
+use jangada_host::internal::{
+    AuthContext, Call, LocalFuture, Problem, Responder, Shared, Worker, is_verbatim,
+};
 use watch::feed::Feed;
 use watch::freshness::NOTHING;
 
@@ -61,14 +63,15 @@ impl FileApi {
 
     async fn answer(self: Rc<Self>, request: HttpRequest, payload: Payload) -> HttpResponse {
         let (request, query) = (&request, request.query_string());
-        let Some(found) = router::find(request.method().as_str(), request.uri().path(), query)
+        let Some(found) =
+            router::ROUTER.find(request.method().as_str(), request.uri().path(), query)
         else {
             return self.worker.answer_for_cluster(request, payload).await;
         };
         let operation = found.as_ref().ok().map(|(route, _)| &route.operation);
         let handle = async |auth: &AuthContext| {
             let (route, subject) = found?;
-            router::is_verbatim(query)?;
+            is_verbatim(query)?;
             match (route.handler)(&self, Call { request, payload, auth }, &subject).await {
                 Err(problem) => Err(self.with_full_disks(problem).await),
                 response => response,

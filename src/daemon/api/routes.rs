@@ -6,12 +6,11 @@ use std::rc::Rc;
 
 use jangada_host::internal::{
     CONSISTENCY, Call, Code, IF_LOCK, IF_MATCH, LEADING, Media, Operation, REDIRECT, Reply, Role,
-    Route,
+    Route, Subject,
 };
 
 use super::FileApi;
 use super::parameters::*;
-use super::router::Subject;
 
 pub(super) type Handler = for<'a> fn(&'a Rc<FileApi>, Call<'a>, &'a Subject) -> Reply<'a>;
 

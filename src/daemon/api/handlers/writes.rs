@@ -17,7 +17,8 @@ use jangada_files::{
     MAX_BATCH, MAX_DELETIONS, Removal, Test,
 };
 use jangada_host::internal::{
-    AuthContext, Body, Code, MemoryPermits, Problem, Token, json, parse_json, parse_version, query,
+    AuthContext, Body, Code, MemoryPermits, Problem, Token, checked_name, json, parse_json,
+    parse_version, query,
 };
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -31,7 +32,6 @@ use crate::api::headers::idempotency::RequestId;
 use crate::api::headers::preconditions::Preconditions;
 use crate::api::headers::prefer::with_wait;
 use crate::api::headers::{attributes, fence};
-use crate::api::router::checked_name;
 use crate::api::upload::Upload;
 
 /// The new name of a file.

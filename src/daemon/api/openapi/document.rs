@@ -12,7 +12,7 @@ use jangada_client::internal::api::{
 };
 use jangada_host::internal::{
     CLUSTER_ROUTES, Code, Details, HandOver, Health, Hosts, IF_LOCK, IF_MATCH, Kind, Location,
-    Media, Operation, Parameter, REDIRECT, Version, file_operation, in_header,
+    Media, Operation, Parameter, REDIRECT, REFUSED_FILE_ROUTES, Version, in_header,
 };
 use jangada_raft::ServerId;
 use utoipa::openapi::path::{OperationBuilder, ParameterBuilder, ParameterIn};
@@ -272,7 +272,7 @@ fn with_headers(operation: &Operation, answer: ResponseBuilder, status: &str) ->
 
 /// All possible errors, by status.
 fn problems(operation: &Operation) -> BTreeMap<u16, Vec<String>> {
-    let needs_files = file_operation(operation.method, operation.path).is_some();
+    let needs_files = REFUSED_FILE_ROUTES.find(operation.method, operation.path, "").is_some();
     let of_file = operation.takes(&PREFER);
     let changes = !only_reads(operation);
     let (none, named): (&[Code], _) = (&[], operation.path.starts_with(FILE));

@@ -2,50 +2,54 @@
 //! an authorized client what it replicates instead (409 `other_machine`), which helps more than a
 //! 404. A test of the file server checks that this list covers its routes.
 
-use super::operation::Operation;
-use super::parameters::ANY;
-use crate::http::access::tokens::Role;
+use std::sync::LazyLock;
 
-/// Returns an operation with the name and the role that this request would have at a file server,
-/// or `None` if it is no request of the file API. The operation accepts all parameters, and takes
-/// no place among the requests in flight.
-pub fn file_operation(method: &str, path: &str) -> Option<Operation> {
-    let method = if method == "HEAD" { "GET" } else { method };
-    let words: Vec<_> = path.strip_prefix("/v1/")?.split('/').collect();
-    let name = match (method, &words[..]) {
-        ("GET", ["files"]) => "list",
-        ("GET", ["files", _, .., "stat"]) => "stat",
-        ("GET", ["files", ..]) => "get",
-        ("PUT", ["files", _, ..]) => "put",
-        ("DELETE", ["files", _, ..]) => "delete",
-        ("POST", ["files", _, .., "append"]) => "append",
-        ("POST", ["files", _, .., "rename"]) => "rename",
-        ("POST", ["copy", _, ..]) => "copy",
-        ("PUT", ["attributes", _, ..]) => "set_attributes",
-        ("POST", ["delete"]) => "delete_each",
-        ("GET", ["uploads"]) => "uploads",
-        ("POST", ["uploads", _, ..]) => "begin_upload",
-        ("GET", ["upload", _, ..]) => "parts",
-        ("PUT", ["upload", _, ..]) => "put_part",
-        ("POST", ["upload", _, ..]) => "complete_upload",
-        ("DELETE", ["upload", _, ..]) => "abort_upload",
-        ("GET", ["locks", _, ..]) => "holder",
-        ("PUT", ["locks", _, ..]) => "lock",
-        ("POST", ["lock", "renew"]) => "renew",
-        ("POST", ["lock", "release"]) => "release",
-        ("GET", ["watch"]) => "watch",
-        ("GET", ["cluster", "limits"]) => "limits",
-        ("POST", ["cluster", "limits"]) => "set_limits",
-        ("POST", ["cluster", "upgrade"]) => "upgrade",
-        ("GET", ["keys"]) => "keys",
-        ("POST", ["keys"]) => "create_key",
-        ("DELETE", ["keys", _, ..]) => "revoke_key",
-        _ => return None,
-    };
-    let role = Some(match (method, words[0]) {
-        (_, "keys") | ("POST", "cluster") => Role::Admin,
-        ("GET", _) => Role::Read,
-        _ => Role::Write,
-    });
-    Some(Operation { name, role, is_monitoring: true, parameters: &[ANY], ..Operation::DEFAULT })
+use super::file_router::FileRouter;
+use super::operation::{Operation, Route};
+use super::parameters::ANY;
+use crate::http::access::tokens::Role::{self, Admin, Read, Write};
+
+/// Finds the name and the role that a request would have at a file server.
+pub static REFUSED_FILE_ROUTES: LazyLock<FileRouter<()>> =
+    LazyLock::new(|| FileRouter::new(ROUTES));
+
+static ROUTES: &[Route<()>] = &[
+    refused("PUT", "/v1/files/{name}", "put", Write),
+    refused("GET", "/v1/files/{name}", "get", Read),
+    refused("DELETE", "/v1/files/{name}", "delete", Write),
+    refused("POST", "/v1/files/{name}/append", "append", Write),
+    refused("POST", "/v1/files/{name}/rename", "rename", Write),
+    refused("GET", "/v1/files/{name}/stat", "stat", Read),
+    refused("GET", "/v1/files", "list", Read),
+    refused("POST", "/v1/copy/{name}", "copy", Write),
+    refused("PUT", "/v1/attributes/{name}", "set_attributes", Write),
+    refused("POST", "/v1/delete", "delete_each", Write),
+    refused("POST", "/v1/uploads/{name}", "begin_upload", Write),
+    refused("GET", "/v1/uploads", "uploads", Read),
+    refused("PUT", "/v1/upload/{id}/{name}", "put_part", Write),
+    refused("GET", "/v1/upload/{id}/{name}", "parts", Read),
+    refused("POST", "/v1/upload/{id}/{name}", "complete_upload", Write),
+    refused("DELETE", "/v1/upload/{id}/{name}", "abort_upload", Write),
+    refused("GET", "/v1/cluster/limits", "limits", Read),
+    refused("POST", "/v1/cluster/limits", "set_limits", Admin),
+    refused("PUT", "/v1/locks/{name}", "lock", Write),
+    refused("GET", "/v1/locks/{name}", "holder", Read),
+    refused("POST", "/v1/lock/renew", "renew", Write),
+    refused("POST", "/v1/lock/release", "release", Write),
+    refused("GET", "/v1/watch", "watch", Read),
+    refused("POST", "/v1/cluster/upgrade", "upgrade", Admin),
+    refused("GET", "/v1/keys", "keys", Admin),
+    refused("POST", "/v1/keys", "create_key", Admin),
+    refused("DELETE", "/v1/keys/{name}", "revoke_key", Admin),
+];
+
+/// Returns a route that accepts all parameters, and takes no place among the requests in flight.
+const fn refused(
+    method: &'static str,
+    path: &'static str,
+    name: &'static str,
+    role: Role,
+) -> Route<()> {
+    let open = Operation { is_monitoring: true, parameters: &[ANY], ..Operation::DEFAULT };
+    Route { operation: Operation { name, method, path, role: Some(role), ..open }, handler: () }
 }

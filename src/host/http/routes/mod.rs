@@ -4,6 +4,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod file_paths;
+pub(crate) mod file_router;
 mod machine;
 pub(crate) mod operation;
 mod pages;

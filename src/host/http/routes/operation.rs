@@ -151,7 +151,7 @@ impl Operation {
 ///
 /// # Errors
 /// If none has this method, returns the methods that they have, as the header `Allow` lists them.
-pub fn choose_by_method<'a, H>(
+pub(super) fn choose_by_method<'a, H>(
     routes: &[&'a Route<H>],
     method: &str,
 ) -> Result<&'a Route<H>, String> {

@@ -24,7 +24,7 @@ use super::access::auth::AuthContext;
 use super::message::etags::is_not_modified;
 use super::message::response::without_body;
 use super::problem::{Code, Problem};
-use super::routes::file_paths::file_operation;
+use super::routes::file_paths::REFUSED_FILE_ROUTES;
 use super::routes::find_cluster_route;
 use super::routes::operation::{Call, Operation};
 use super::routes::parameters::{IF_LOCK, IF_MATCH};
@@ -54,13 +54,15 @@ impl Worker {
     ) -> HttpResponse {
         let (method, path) = (request.method().as_str(), request.uri().path());
         if let Some(machine) = self.shared.config.machine
-            && let Some(operation) = file_operation(method, path)
+            && let Some(found) = REFUSED_FILE_ROUTES.find(method, path, request.query_string())
         {
+            let operation = found.as_ref().ok().map(|(route, _)| &route.operation);
             let refuse = async |auth: &AuthContext| {
+                found?;
                 auth.check_rate(&self.shared)?;
                 Err(Problem::other_machine(machine.as_str()))
             };
-            return self.respond(request, Some(&operation), refuse).await;
+            return self.respond(request, operation, refuse).await;
         }
         let route = find_cluster_route(method, path);
         let operation = route.as_ref().ok().map(|route| &route.operation);
