@@ -59,7 +59,14 @@ impl Server {
     ) -> Result<Self, ServerError> {
         let (on_start, started) = channel();
         let on_start = move |control| drop(on_start.send(control));
-        let (stop, thread) = spawn(config.into_host(), file_store(), on_role, on_start, identity)?;
+        let (stop, thread) = spawn(
+            Environment::system(),
+            config.into_host(),
+            file_store(),
+            on_role,
+            on_start,
+            identity,
+        )?;
         match started.recv() {
             Ok(control) => Ok(Self { control, stop, thread }),
             Err(_) => Err(outcome(thread).err().unwrap_or_else(unexpected_end)),

@@ -12,7 +12,8 @@ pub use crate::order::{
 pub use crate::panic::{Panic, catch_panics, panic_text};
 pub use crate::sandbox::VirtualTime;
 pub use crate::state_machine::{
-    Checkpoint, ExportedChunks, Gate, MachineControls, MachineOpener, OpenMachine,
+    Checkpoint, ExportedChunks, Gate, MachineControls, MachineOpener, OpenMachine, Spawner,
+    TemporaryFile, spawn_thread,
 };
 
 pub mod watch {

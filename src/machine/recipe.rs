@@ -2,8 +2,11 @@
 //! what it needs for that: the program's constructor and setup function, the controls, and the
 //! observer that a simulation may add.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
+
+use jangada_engine::internal::{Spawner, TemporaryFile, spawn_thread};
 
 use crate::controls::Controls;
 use crate::disk::DiskResult;
@@ -14,6 +17,9 @@ pub(crate) type Observer<S> = Arc<dyn Fn(&S) + Send + Sync>;
 /// Makes the state that a machine begins with. One on disk is given its directory.
 type Make<S> = Arc<dyn Fn(&Path) -> DiskResult<S> + Send + Sync>;
 type Setup<S> = Arc<dyn Fn(&mut S) + Send + Sync>;
+/// Creates a temporary file for the machine with this directory.
+pub(crate) type TemporaryFiles =
+    Arc<dyn Fn(&Path) -> io::Result<Box<dyn TemporaryFile>> + Send + Sync>;
 
 /// The functions that a program has given for making the states of its machine.
 pub struct Arguments<S> {
@@ -30,6 +36,10 @@ pub struct Recipe<M: AnyMachine> {
     /// Whether a machine on disk begins from the snapshot, as one in memory does, so that its
     /// replay can be compared with what was acknowledged.
     pub rebuilds: bool,
+    /// Starts the thread that checks a large snapshot. Without it, the machine does that itself.
+    pub spawner: Option<Spawner>,
+    /// Creates the files in which an import is collected.
+    pub temporary_files: TemporaryFiles,
     pub(crate) arguments: Arguments<M::State>,
     pub(crate) observer: Option<Observer<M::State>>,
 }
@@ -37,7 +47,14 @@ pub struct Recipe<M: AnyMachine> {
 impl<M: AnyMachine> Recipe<M> {
     /// Returns a recipe with new controls and no observer.
     pub fn new(arguments: Arguments<M::State>) -> Self {
-        Self { controls: Controls::of::<M>(), rebuilds: false, arguments, observer: None }
+        Self {
+            controls: Controls::of::<M>(),
+            rebuilds: false,
+            spawner: Some(spawn_thread),
+            temporary_files: Arc::new(|_| Ok(Box::new(tempfile::tempfile()?))),
+            arguments,
+            observer: None,
+        }
     }
 
     /// Makes a state as the program says, or else by `default`.
@@ -84,6 +101,7 @@ impl<M: AnyMachine> Default for Recipe<M> {
 impl<M: AnyMachine> Clone for Recipe<M> {
     fn clone(&self) -> Self {
         let (controls, arguments) = (self.controls.clone(), self.arguments.clone());
-        Self { controls, rebuilds: self.rebuilds, arguments, observer: self.observer.clone() }
+        let (temporary_files, observer) = (self.temporary_files.clone(), self.observer.clone());
+        Self { controls, temporary_files, arguments, observer, ..*self }
     }
 }

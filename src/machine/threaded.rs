@@ -2,8 +2,9 @@
 //! heartbeats while the state is encoded, decoded or hashed. To the server, it is a machine on disk
 //! that begins empty at each start.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::thread;
+use std::sync::mpsc;
 
 use bytes::Bytes;
 use jangada_engine::internal::{
@@ -106,15 +107,17 @@ impl<M: Machine> OpenMachine for Open<M> {
         controls.pause_for(|| controls.examples.in_states::<M>(version).look_at(&state));
         let check = move || read_back::<M>(&state, version).map(drop);
         let chunks = std::iter::from_fn(move || snapshot.next_bytes().map(Ok));
-        if is_small {
+        let Some(spawn) = self.machine.instance.recipe.spawner.filter(|_| !is_small) else {
             return check().map(|()| Box::new(chunks) as ExportedChunks);
-        }
-        let checking = thread::Builder::new().name("jangada-check".to_owned()).spawn(check);
-        let checking = checking.map_err(|error| format!("it cannot have a thread: {error}"))?;
+        };
+        let (done, checking) = mpsc::sync_channel(1);
+        let check = move || drop(done.send(catch_unwind(AssertUnwindSafe(check))));
+        spawn("jangada-check", Box::new(check))
+            .map_err(|error| format!("it cannot have a thread: {error}"))?;
         // The result of the check is the last item of the snapshot, so the log is kept until the
         // check has passed.
         let verdict = std::iter::once_with(move || {
-            let checked = controls.pause_for(|| checking.join());
+            let checked = controls.pause_for(|| checking.recv()).expect("invariant: it reports");
             checked.unwrap_or_else(|panic| Err(panic_text(&*panic))).err().map(Err)
         });
         Ok(Box::new(chunks.chain(verdict.flatten())))

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use jangada_host::internal::Environment;
 use jangada_machine::internal::Arguments;
 use jangada_machine::{AnyMachine, DiskMachine, DiskResult, Machine, OnDisk, block_on};
 use jangada_raft::ServerId;
@@ -203,8 +204,7 @@ impl<M: AnyMachine> Builder<M> {
     /// # Errors
     /// Why it cannot start, and what to do. Its addresses and its directory are free again then.
     pub async fn start(self) -> Result<Node<M>, NodeError> {
-        let arguments = self.arguments();
-        Node::start(self.given, arguments).await
+        start_in(Environment::system(), self).await
     }
 
     /// Starts the node as [`start`](Self::start) does, but blocks, for a program without an
@@ -215,6 +215,16 @@ impl<M: AnyMachine> Builder<M> {
     pub fn start_blocking(self) -> Result<Node<M>, NodeError> {
         block_on(self.start())
     }
+}
+
+/// Starts a node in this environment. If that has no threads, the node runs in the caller's
+/// `LocalSet`.
+pub async fn start_in<M: AnyMachine>(
+    environment: Environment,
+    builder: Builder<M>,
+) -> Result<Node<M>, NodeError> {
+    let arguments = builder.arguments();
+    Node::start(environment, builder.given, arguments).await
 }
 
 impl<M: Machine> Builder<M> {

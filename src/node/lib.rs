@@ -60,6 +60,8 @@
 mod backup;
 mod builder;
 mod error;
+#[doc(hidden)]
+pub mod internal;
 mod node;
 mod operator;
 mod proof;

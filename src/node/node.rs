@@ -8,7 +8,10 @@ use std::sync::{Arc, Mutex};
 
 use jangada_client::internal::api::{Member, Status};
 use jangada_engine::ReplicaHandle;
-use jangada_host::internal::{Control, Goal, Hosted, MachineAdmin, ServerError};
+use jangada_engine::internal::watch as ordered;
+use jangada_host::internal::{
+    Control, Environment, Goal, Hosted, MachineAdmin, ServerError, run_server, spawn,
+};
 use jangada_machine::internal::Arguments;
 use jangada_machine::{AnyMachine, Client, block_on};
 use jangada_net::internal::lock;
@@ -45,12 +48,12 @@ pub struct Node<M: AnyMachine> {
 }
 
 /// How the node's thread has ended, once it has.
-struct End(watch::Receiver<Option<Result<(), NodeError>>>);
+struct End(ordered::Receiver<Option<Result<(), NodeError>>>);
 
 impl End {
     async fn wait(&self) -> Result<(), NodeError> {
         let mut end = self.0.clone();
-        let ended = end.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        let ended = end.wait_for(Option::is_some).await.ok().and_then(|()| end.borrow().clone());
         ended.unwrap_or(Err(NodeError::Stopped))
     }
 
@@ -67,6 +70,7 @@ impl<M: AnyMachine> Node<M> {
     }
 
     pub(crate) async fn start(
+        environment: Environment,
         given: GivenSettings,
         arguments: Arguments<M::State>,
     ) -> Result<Self, NodeError> {
@@ -74,14 +78,15 @@ impl<M: AnyMachine> Node<M> {
         let (config, only_loopback) = given.into_config()?;
         let founds_alone =
             config.founders == [id] && config.settings.peers.0.keys().all(|peer| *peer == id);
-        let (proof, make) = Proof::new::<M>(&config.settings.data, arguments);
+        let (proof, make) = Proof::new::<M>(&environment, &config.settings.data, arguments);
         let operator = Operator::new(M::NAME);
         let machine = Hosted::new(name, make).with_admin(operator.clone());
 
         let (leads, leader) = watch::channel(None);
         let on_role = move |_, _, leader| _ = leads.send_replace(leader);
         let (serves, started) = oneshot::channel();
-        let (ends, end) = watch::channel(None);
+        let ends = ordered::Sender::new(None);
+        let end = End(ends.subscribe());
         let has_served = Arc::new(AtomicBool::new(false));
         let on_start = {
             let has_served = has_served.clone();
@@ -98,8 +103,15 @@ impl<M: AnyMachine> Node<M> {
                 if has_served.load(Relaxed) { NodeError::of_failure } else { NodeError::of_start };
             ends.send_replace(Some(result.map_err(word)));
         };
-        let spawned = jangada_host::internal::spawn(config, machine, on_role, on_start, on_end);
-        let (stop, end) = (spawned.map_err(NodeError::of_start)?.0, End(end));
+        let stop = if environment.threads.spawner().is_some() {
+            let spawned = spawn(environment, config, machine, on_role, on_start, on_end);
+            spawned.map_err(NodeError::of_start)?.0
+        } else {
+            let (stop, stopped) = oneshot::channel();
+            let run = run_server(environment, config, machine, |_| {}, on_role, on_start, stopped);
+            tokio::task::spawn_local(async move { on_end(run.await) });
+            stop
+        };
         let control = started.await;
         let loaded = tokio::select! {
             biased;

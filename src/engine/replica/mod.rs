@@ -55,7 +55,7 @@ use super::sandbox::StartError;
 use super::server::{
     CallQueue, Launch, RunningServer, Server, SnapshotPace, SnapshotPolicy, deliver_rpc, launch,
 };
-use super::state_machine::{Gate, MachineHome, StateMachineActor};
+use super::state_machine::{Gate, MachineHome, Spawner, StateMachineActor, spawn_thread};
 use super::watch;
 
 /// What a [`Replica`] is started with.
@@ -265,8 +265,17 @@ impl Replica {
     /// Sets the directory of a state machine that keeps its state on disk; others ignore it. Call
     /// it right after [`start`](Self::start), before awaiting anything.
     pub fn keep_machine_in(&self, directory: impl AsRef<Path>) {
-        let home = MachineHome::Directory(directory.as_ref().into(), self.handle.machine_thread());
-        self.running.shared.set_machine_home(home);
+        self.host_machine(directory.as_ref(), Some(spawn_thread));
+    }
+
+    /// Sets the directory of the state machine, and what starts its thread. Without a `spawner`,
+    /// the machine runs on the thread of the server.
+    #[doc(hidden)]
+    pub fn host_machine(&self, directory: &Path, spawner: Option<Spawner>) {
+        self.running.shared.set_machine_home(match spawner {
+            Some(it) => MachineHome::Directory(directory.into(), self.handle.machine_thread(), it),
+            None => MachineHome::inline(directory),
+        });
     }
 
     /// Returns a handle for other threads.
@@ -332,6 +341,9 @@ impl Replica {
             tokio::task::yield_now().await;
         }
         let home = self.running.shared.machine_home();
+        if let Some(MachineHome::Inline(home)) = home {
+            home.close(true);
+        }
         while home.is_some_and(MachineHome::is_in_use) && began.elapsed() < timeout {
             self.clock.sleep(POLL_INTERVAL).await;
         }

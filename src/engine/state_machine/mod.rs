@@ -11,5 +11,7 @@ mod disk;
 pub(crate) use actor::Owner;
 pub use actor::StateMachineActor;
 pub use controls::{Gate, MachineControls};
-pub use disk::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine};
+pub use disk::{
+    Checkpoint, ExportedChunks, MachineOpener, OpenMachine, Spawner, TemporaryFile, spawn_thread,
+};
 pub(crate) use disk::{MachineHome, SandboxHome};

@@ -3,8 +3,8 @@
 //! system, and a test or a simulation can replace any of them.
 //!
 //! Timers and tasks are not part of it, because they come from the tokio runtime in which the
-//! server is started, whose clock may be virtual. Certificates are read by `jangada-net`. What a
-//! hosted machine does is its own affair: that of a node has a thread and files of its own.
+//! server is started, whose clock may be virtual. Certificates are read by `jangada-net`. A
+//! `DiskMachine` needs a real directory, because the program's own code opens it.
 
 pub(crate) mod network;
 mod system;
@@ -14,6 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use jangada_engine::internal::{Spawner, TemporaryFile};
 use jangada_invariants::blackbox::BlackBox;
 use jangada_net::BoxFuture;
 use jangada_storage::internal::DataPath;
@@ -61,6 +62,12 @@ pub trait FileSystem: Send + Sync {
     /// Returns the way to a data directory, or to a file in it.
     fn locate(&self, path: &Path) -> DataPath;
 
+    /// Creates a temporary file on the same disk as this path, which need not exist.
+    fn temporary_file(&self, beside: &Path) -> io::Result<Box<dyn TemporaryFile>>;
+
+    /// Returns the hash of the program that is running, if its file can be read.
+    fn executable_hash(&self) -> Option<blake3::Hash>;
+
     /// Begins a recording of the Raft core's inputs, which may grow to `limit` bytes.
     fn open_black_box(
         &self,
@@ -92,6 +99,12 @@ pub struct FileStatus {
 pub trait Threads: Send + Sync {
     /// Returns how many threads can run at the same time.
     fn processors(&self) -> usize;
+
+    /// Returns what starts a thread for a server or its machine. Without one, they take turns on
+    /// the thread of their caller.
+    fn spawner(&self) -> Option<Spawner> {
+        None
+    }
 
     /// Runs a job once. The future completes when the job has ended.
     fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;

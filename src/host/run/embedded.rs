@@ -23,6 +23,7 @@ use crate::serve::Process;
 /// # Errors
 /// If the system refuses the thread.
 pub fn spawn<T: Send + 'static>(
+    environment: Environment,
     config: Config,
     machine: Hosted,
     on_role: impl Fn(RoleKind, Term, Option<ServerId>) + Send + 'static,
@@ -31,15 +32,7 @@ pub fn spawn<T: Send + 'static>(
 ) -> Result<(oneshot::Sender<()>, JoinHandle<T>), ServerError> {
     let (stop, stopped) = oneshot::channel();
     let server = move || {
-        run_in_system(run_server(
-            Environment::system(),
-            config,
-            machine,
-            |_| {},
-            on_role,
-            on_start,
-            stopped,
-        ))
+        run_in_system(run_server(environment, config, machine, |_| {}, on_role, on_start, stopped))
     };
     let thread = Builder::new().name("jangada-server".to_owned()).spawn(move || {
         on_end(catch_unwind(AssertUnwindSafe(server)).unwrap_or_else(|panic| {

@@ -94,7 +94,7 @@ pub(super) fn start_server(
         let usual = Settings::new(settings.id, &settings.data, None)?.snapshots;
         server.pace_snapshots(settings.snapshots == usual);
     }
-    server.keep_machine_in(directory.path().join("machine"));
+    server.host_machine(&directory.path().join("machine"), environment.threads.spawner());
     logging::log_events(server.events());
     counts.count_events(server.events());
     Ok(server)

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use actix_service::{Service, ServiceFactory};
 use jangada_client::internal::HttpConnection;
+use jangada_engine::internal::TemporaryFile;
 use jangada_engine::{ClockKind, run};
 use jangada_files::{Attributes, FileStore, Timestamp};
 use jangada_invariants::blackbox::BlackBox;
@@ -228,6 +229,14 @@ impl FileSystem for Fake {
 
     fn locate(&self, path: &Path) -> DataPath {
         DataPath::real(&path.with_extension("moved")).simulated(Arc::new(self.clone()), 1 << 20)
+    }
+
+    fn temporary_file(&self, _: &Path) -> io::Result<Box<dyn TemporaryFile>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn executable_hash(&self) -> Option<blake3::Hash> {
+        None
     }
 
     fn open_black_box(&self, _: &Path, _: Uuid, seed: u64, _: u64) -> io::Result<BlackBox> {

@@ -20,7 +20,7 @@ use super::staging::{Progress, Staging, clean_up};
 use crate::context::Setting;
 use crate::instance::Instance;
 use crate::machine::AnyMachine;
-use crate::recipe::Recipe;
+use crate::recipe::{Recipe, TemporaryFiles};
 use crate::wire::{self, Outcome};
 
 const IS_THERE: &str = "invariant: a machine is dropped after any error";
@@ -52,6 +52,7 @@ pub(crate) trait Replaceable: OpenMachine + Sized + 'static {
 pub(super) struct Home {
     pub(super) directory: PathBuf,
     pub(super) cluster: Uuid,
+    pub(super) temporary_files: TemporaryFiles,
 }
 
 impl Home {
@@ -84,8 +85,9 @@ impl<R: Replaceable> Portable<R> {
         cluster: Uuid,
         recipe: Recipe<R::Machine>,
     ) -> Result<Box<dyn OpenMachine>, String> {
+        let temporary_files = recipe.temporary_files.clone();
         let machine = R::open(directory, cluster, recipe)?;
-        let home = Home { directory: directory.to_owned(), cluster };
+        let home = Home { directory: directory.to_owned(), cluster, temporary_files };
         clean_up::<R>(&home);
         Ok(Self::around(machine, home))
     }
@@ -251,7 +253,7 @@ impl<R: Replaceable> Portable<R> {
             // Open exports and snapshots read from files that are about to be removed.
             self.backup.take();
             for snapshot in self.snapshots.take().iter().filter_map(Weak::upgrade) {
-                let rest = Spool::buffer(&self.home.directory, &mut snapshot.borrow_mut())?;
+                let rest = Spool::buffer(&self.home, &mut snapshot.borrow_mut())?;
                 *snapshot.borrow_mut() = rest;
             }
         }

@@ -1,43 +1,40 @@
 //! A spool is an unnamed, append-only temporary file. It holds the parts of an import, or the
 //! unread chunks of a snapshot, either of which may be too large for memory.
 
+use std::cell::RefCell;
 use std::fmt::Display;
-use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
-use std::path::Path;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_engine::internal::ExportedChunks;
+use jangada_engine::internal::{ExportedChunks, TemporaryFile};
 use jangada_storage::MAX_CHUNK_BYTES;
+
+use super::portable::Home;
 
 /// An append-only temporary file. A clone keeps the length that the file had, and can be read while
 /// the file grows.
 #[derive(Clone)]
 pub(super) struct Spool {
-    file: Rc<File>,
+    file: Rc<RefCell<Box<dyn TemporaryFile>>>,
     length: u64,
 }
 
 impl Spool {
-    /// Creates a spool on the same disk as a machine's directory, which need not exist.
-    pub(super) fn beside(directory: &Path) -> Result<Self, String> {
-        let file = match directory.ancestors().find(|it| it.is_dir()) {
-            Some(folder) => tempfile::tempfile_in(folder),
-            None => tempfile::tempfile(),
-        };
-        Ok(Self { file: Rc::new(file.map_err(failed)?), length: 0 })
+    pub(super) fn new(home: &Home) -> Result<Self, String> {
+        let file = (home.temporary_files)(&home.directory).map_err(failed)?;
+        Ok(Self { file: Rc::new(RefCell::new(file)), length: 0 })
     }
 
     pub(super) fn append(&mut self, bytes: &[u8]) -> Result<(), String> {
-        let mut file = &*self.file;
+        let mut file = self.file.borrow_mut();
         file.seek(SeekFrom::End(0)).and_then(|_| file.write_all(bytes)).map_err(failed)?;
         self.length += bytes.len() as u64;
         Ok(())
     }
 
     fn read(&self, offset: u64, length: usize) -> Result<Bytes, String> {
-        let (mut file, mut bytes) = (&*self.file, vec![0; length]);
+        let (mut file, mut bytes) = (self.file.borrow_mut(), vec![0; length]);
         let read = file.seek(SeekFrom::Start(offset)).and_then(|_| file.read_exact(&mut bytes));
         read.map(|()| bytes.into()).map_err(failed)
     }
@@ -51,10 +48,10 @@ impl Spool {
 
     /// Reads the remaining chunks of an export now, and returns an iterator over them.
     pub(super) fn buffer(
-        directory: &Path,
+        home: &Home,
         chunks: &mut ExportedChunks,
     ) -> Result<ExportedChunks, String> {
-        let (mut spool, mut places) = (Self::beside(directory)?, Vec::new());
+        let (mut spool, mut places) = (Self::new(home)?, Vec::new());
         for chunk in chunks {
             let chunk = chunk?;
             places.push((spool.length, chunk.len()));

@@ -87,7 +87,7 @@ impl<R: Replaceable> Staging<R> {
             // Nobody is to see the candidate, so it shares neither controls nor observer.
             let recipe = Recipe::new(recipe.arguments.clone());
             let candidate = R::open(&home.of_candidate(), home.cluster, recipe)?;
-            Ok(Work { spool: Spool::beside(&home.directory)?, candidate, folder })
+            Ok(Work { spool: Spool::new(home)?, candidate, folder })
         });
         Self { progress, work }
     }

@@ -4,10 +4,8 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fs::DirBuilder;
 use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::marker::PhantomData;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -71,7 +69,7 @@ impl<M: AnyMachine> Opener<M> {
     fn load(&self) -> Result<Records<M>, String> {
         let Self { recipe: Recipe { controls, .. }, proof } = self;
         let (folder, skip_file) = (proof.folder(), proof.data.join(skip_file::FILE));
-        controls.skips.add(&skip_file::read(&skip_file)?);
+        controls.skips.add(&skip_file::read(&*proof.environment.files, &skip_file)?);
         controls.skips.set_file(skip_file);
         if !M::CHECKS_TYPES {
             log::warn!(
@@ -89,7 +87,7 @@ impl<M: AnyMachine> Opener<M> {
             ));
         }
         let program = Program::read(&folder)?;
-        let fingerprint = fingerprint::<M>();
+        let fingerprint = fingerprint::<M>(&proof.environment);
         let is_same_program = fingerprint.is_some()
             && program.as_ref().is_some_and(|it| it.fingerprint == fingerprint);
         let types = program.as_ref().map(|it| it.types.clone());
@@ -98,13 +96,12 @@ impl<M: AnyMachine> Opener<M> {
         checked.map_err(|why| format!("{why}. Nothing was changed"))?;
         program.iter().for_each(|program| controls.skips.add(&program.skips));
 
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
-        let prepared = created.and_then(|()| Journal::finish_salvage(&folder));
+        let prepared = folder.ensure_dir().and_then(|()| Journal::finish_salvage(&folder));
         let (journal, marks) = match prepared.and_then(|()| Journal::open(&folder)) {
             Ok((journal, marks)) => (Some(journal), marks),
             // A node must start on a full disk.
             Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => Default::default(),
-            Err(error) => return Err(format!("cannot use {}: {error}", folder.display())),
+            Err(error) => return Err(format!("cannot use {}: {error}", folder.path().display())),
         };
         let last_whole = marks.values().rfind(|mark| mark.whole.is_some());
         let own = Testimony {
@@ -150,7 +147,10 @@ impl<M: AnyMachine> MachineOpener for Opener<M> {
         self.proof.loaded.send_replace(Some(records.as_ref().map(drop).map_err(String::clone)));
         let (records, mut recipe) = (records?, self.recipe.clone());
         recipe.rebuilds = !records.expected.is_empty()
-            && records.program.as_ref().is_some_and(|it| it.fingerprint != fingerprint::<M>());
+            && records
+                .program
+                .as_ref()
+                .is_some_and(|it| it.fingerprint != fingerprint::<M>(&self.proof.environment));
         let mut checked = Checked { records, inner: M::opener(recipe).open(directory, cluster)? };
         checked.restored(checked.inner.checkpoint().index)?;
         Ok(Box::new(checked))
@@ -239,7 +239,7 @@ impl<M: AnyMachine> Checked<M> {
                 log::warn!(
                     "cannot write to {}: {error}; until a restart, only the other nodes can prove what \
                      this one applies",
-                    records.proof.folder().display()
+                    records.proof.folder().path().display()
                 );
             }
         }
@@ -293,7 +293,8 @@ impl<M: AnyMachine> Records<M> {
     }
 
     fn take_testimony(&mut self, from: ServerId, testimony: Testimony) -> Result<(), String> {
-        let is_same_program = testimony.is_proven && testimony.fingerprint == fingerprint::<M>();
+        let is_same_program = testimony.is_proven
+            && testimony.fingerprint == fingerprint::<M>(&self.proof.environment);
         let version = testimony.types.as_ref().map_or(1, |types| types.version);
         if let Some(types) = testimony.types {
             types.check::<M>(&format!("that {from} has"))?;
@@ -329,7 +330,7 @@ impl<M: AnyMachine> Records<M> {
             Some(end) if end.0 < last => Err(format!(
                 "entry {last} was acknowledged, but the log ends at entry {end}: it was replaced by an \
                  older copy, or the cluster was founded again. If that is intended, remove {} on every node",
-                self.proof.folder().display()
+                self.proof.folder().path().display()
             )),
             _ => Ok(()),
         }
@@ -354,7 +355,7 @@ impl<M: AnyMachine> Records<M> {
         if self.program.as_ref() != Some(&program)
             && let Err(error) = program.write(&proof.folder())
         {
-            log::warn!("cannot write to {}: {error}", proof.folder().display());
+            log::warn!("cannot write to {}: {error}", proof.folder().path().display());
         }
         (self.program, self.types) = (Some(program), Some(types));
     }
@@ -367,7 +368,7 @@ impl<M: AnyMachine> Records<M> {
             commands: self.last_entry.as_ref().map(|entry| describe_entry::<M>(entry)),
             first: self.same_until + 1,
             has_skips: !self.controls.skips.all().is_empty(),
-            folder: self.proof.folder(),
+            folder: self.proof.folder().path().to_owned(),
         }
     }
 }

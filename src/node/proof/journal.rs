@@ -10,12 +10,10 @@
 //! once a second, so a power cut may leave that last second to be proven by the other nodes alone.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Read};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::Path;
+use std::io::{self, ErrorKind};
 
 use jangada_files::internal::checksum;
+use jangada_storage::internal::{Access, DataPath, VolumeFile};
 use serde::{Deserialize, Serialize};
 
 /// The name of the journal's file, which ends with the number of its format.
@@ -37,57 +35,60 @@ pub(super) struct Mark {
     pub(super) whole: Option<u64>,
 }
 
-pub(super) struct Journal(File);
+pub(super) struct Journal(Box<dyn VolumeFile>);
 
 impl Journal {
     /// Opens or creates the journal in a folder, and returns its marks by their indexes.
-    pub(super) fn open(folder: &Path) -> io::Result<(Self, BTreeMap<u64, Mark>)> {
-        let mut options = File::options();
-        let file =
-            options.read(true).write(true).create(true).mode(0o600).open(folder.join(FILE))?;
-        let mut bytes = Vec::new();
-        (&file).take(FILE_BYTES as u64).read_to_end(&mut bytes)?;
+    pub(super) fn open(folder: &DataPath) -> io::Result<(Self, BTreeMap<u64, Mark>)> {
+        let (path, mut bytes) = (folder.join(FILE), Vec::new());
+        let file = match path.open_file(Access::Write) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                path.open_file(Access::CreateNew).and_then(|_| path.open_file(Access::Write))?
+            }
+            opened => opened?,
+        };
+        file.read_at(0, FILE_BYTES, &mut bytes)?;
         // All its space is taken now, so that a disk that fills up later costs no mark. On a disk
         // that is full already, each write will say so.
-        let _ = file.write_all_at(&vec![0; FILE_BYTES - bytes.len()], bytes.len() as u64);
+        let _ = file.write_at(bytes.len() as u64, &vec![0; FILE_BYTES - bytes.len()]);
         let marks = bytes.as_chunks().0.iter().filter_map(Mark::decode);
         Ok((Self(file), marks.map(|mark| (mark.index, mark)).collect()))
     }
 
     pub(super) fn write(&self, mark: Mark) -> io::Result<()> {
-        self.0.write_all_at(&mark.encode(), offset_of(mark.index))
+        self.0.write_at(offset_of(mark.index), &mark.encode())
     }
 
     /// Returns the mark of an entry, if the journal has it.
     pub(super) fn read(&self, index: u64) -> Option<Mark> {
-        let mut slot = [0; SLOT_BYTES];
-        self.0.read_exact_at(&mut slot, offset_of(index)).ok()?;
-        Mark::decode(&slot).filter(|mark| mark.index == index)
+        let mut slot = Vec::new();
+        self.0.read_at(offset_of(index), SLOT_BYTES, &mut slot).ok()?;
+        Mark::decode(slot.first_chunk()?).filter(|mark| mark.index == index)
     }
 
     /// Drops the marks of all entries after this one, durably.
-    pub(super) fn truncate(folder: &Path, last: u64) -> io::Result<()> {
+    pub(super) fn truncate(folder: &DataPath, last: u64) -> io::Result<()> {
         let (Self(file), marks) = Self::open(folder)?;
         for index in marks.into_keys().filter(|index| *index > last) {
-            file.write_all_at(&[0; SLOT_BYTES], offset_of(index))?;
+            file.write_at(offset_of(index), &[0; SLOT_BYTES])?;
         }
         file.sync_data()
     }
 
     /// Drops the marks of the entries that a salvage has lost, if the folder comes from one.
-    pub(super) fn finish_salvage(folder: &Path) -> io::Result<()> {
-        let last = match std::fs::read_to_string(folder.join(SALVAGED)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+    pub(super) fn finish_salvage(folder: &DataPath) -> io::Result<()> {
+        let last = match folder.join(SALVAGED).read_to_string() {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             text => text?.trim().parse().map_err(io::Error::other)?,
         };
         Self::truncate(folder, last)?;
-        std::fs::remove_file(folder.join(SALVAGED))?;
-        File::open(folder)?.sync_all()
+        folder.join(SALVAGED).remove_file()?;
+        folder.sync_dir()
     }
 
     /// Makes the journal in a folder durable.
-    pub(super) fn sync(folder: &Path) -> io::Result<()> {
-        File::open(folder.join(FILE))?.sync_data()
+    pub(super) fn sync(folder: &DataPath) -> io::Result<()> {
+        folder.join(FILE).open_file(Access::Read)?.sync_data()
     }
 }
 
@@ -124,22 +125,23 @@ mod tests {
 
     #[test]
     fn keeps_the_latest_marks_and_ignores_damaged_ones() {
-        let folder = tempfile::tempdir().unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = DataPath::real(temporary.path());
         let mark =
             |index| Mark { index, running: 7 * index, whole: (index % 2 == 0).then_some(index) };
-        let (journal, marks) = Journal::open(folder.path()).unwrap();
+        let (journal, marks) = Journal::open(&folder).unwrap();
         assert!(marks.is_empty());
         for index in [1, 2, 3, 4, SLOTS + 2] {
             journal.write(mark(index)).unwrap();
         }
-        journal.0.write_all_at(&[1], 3 * SLOT_BYTES as u64 + 20).unwrap();
-        let marks: Vec<_> = Journal::open(folder.path()).unwrap().1.into_values().collect();
+        journal.0.write_at(3 * SLOT_BYTES as u64 + 20, &[1]).unwrap();
+        let marks: Vec<_> = Journal::open(&folder).unwrap().1.into_values().collect();
         assert_eq!(marks, [1, 4, SLOTS + 2].map(mark));
 
         std::fs::write(folder.path().join(SALVAGED), "4\n").unwrap();
-        Journal::finish_salvage(folder.path()).unwrap();
+        Journal::finish_salvage(&folder).unwrap();
         journal.write(mark(5)).unwrap();
-        Journal::finish_salvage(folder.path()).unwrap();
-        assert!(Journal::open(folder.path()).unwrap().1.into_keys().eq([1, 4, 5]));
+        Journal::finish_salvage(&folder).unwrap();
+        assert!(Journal::open(&folder).unwrap().1.into_keys().eq([1, 4, 5]));
     }
 }

@@ -55,10 +55,12 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use jangada_engine::StateMachine;
 use jangada_engine::internal::Gate;
+use jangada_host::internal::Environment;
 use jangada_machine::AnyMachine;
 use jangada_machine::internal::{Arguments, Recipe, Unopened};
 use jangada_net::internal::lock;
 use jangada_raft::{Index, ServerId};
+use jangada_storage::internal::DataPath;
 use tokio::sync::watch;
 
 pub(crate) use difference::NEW_RULE;
@@ -73,8 +75,8 @@ pub(crate) use testimony::{Answer, Question, ask};
 const FOLDER: &str = "applied";
 
 /// What the threads of a node share about its proof.
-#[derive(Default)]
 pub(crate) struct Proof {
+    environment: Environment,
     data: PathBuf,
     is_open: AtomicBool,
     /// Whether the journal has changed since it was synced, and whether its last hash does not
@@ -90,19 +92,31 @@ pub(crate) struct Proof {
 impl Proof {
     /// Returns the proof of the node with this directory, and what makes its state machine.
     pub(crate) fn new<M: AnyMachine>(
+        environment: &Environment,
         data: &Path,
         arguments: Arguments<M::State>,
     ) -> (Arc<Self>, impl Fn() -> Box<dyn StateMachine> + Send + use<M>) {
-        let proof = Arc::new(Self { data: data.to_owned(), ..Self::default() });
-        let recipe = Recipe::<M>::new(arguments);
+        let proof = Arc::new(Self {
+            environment: environment.clone(),
+            data: data.to_owned(),
+            is_open: AtomicBool::default(),
+            is_unsynced: AtomicBool::default(),
+            is_incomplete: AtomicBool::default(),
+            inquiry: Mutex::default(),
+            rollout: Rollout::default(),
+            loaded: watch::Sender::default(),
+        });
+        let (mut recipe, files) = (Recipe::<M>::new(arguments), environment.files.clone());
+        recipe.spawner = environment.threads.spawner();
+        recipe.temporary_files = Arc::new(move |beside| files.temporary_file(beside));
         let controls = recipe.controls.clone();
         proof.rollout.controls.get_or_init(|| controls.clone());
         let opener = Arc::new(checked::Opener::new(recipe, proof.clone()));
         (proof, move || Box::new(Unopened::<M>::with(controls.clone(), opener.clone())))
     }
 
-    fn folder(&self) -> PathBuf {
-        self.data.join(FOLDER)
+    fn folder(&self) -> DataPath {
+        self.environment.files.locate(&self.data.join(FOLDER))
     }
 
     /// Waits until the directory has been read.
@@ -124,7 +138,7 @@ impl Proof {
         let last = program.as_ref().map_or(0, |it| it.proven_up_to);
         let written = program.map_or(Ok(()), |program| program.write(&folder));
         if let Err(error) = written.and_then(|()| Journal::truncate(&folder, last)) {
-            log::warn!("cannot shorten the journal in {}: {error}", folder.display());
+            log::warn!("cannot shorten the journal in {}: {error}", folder.path().display());
         }
     }
 
@@ -140,7 +154,7 @@ impl Gate for Proof {
     }
 
     fn reason(&self) -> String {
-        lock(&self.inquiry).reason(&self.folder())
+        lock(&self.inquiry).reason(&self.data.join(FOLDER))
     }
 
     fn applies_up_to(&self) -> Index {

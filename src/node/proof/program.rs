@@ -3,13 +3,12 @@
 //! read the data.
 
 use std::any::type_name;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::path::Path;
-use std::sync::LazyLock;
+use std::io;
 
+use jangada_host::internal::Environment;
 use jangada_machine::AnyMachine;
 use jangada_machine::internal::{Shape, Shapes, Skip, check_version};
+use jangada_storage::internal::DataPath;
 use serde::{Deserialize, Serialize};
 
 /// The name of the file, which contains the number of its format.
@@ -50,16 +49,16 @@ pub(super) struct Fallback {
 
 impl Program {
     /// Returns `None` if the folder names no program.
-    pub(super) fn read(folder: &Path) -> Result<Option<Self>, String> {
+    pub(super) fn read(folder: &DataPath) -> Result<Option<Self>, String> {
         let path = folder.join(FILE);
-        let read = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+        let read = path.read_to_string().and_then(|text| Ok(serde_json::from_str(&text)?));
         match read {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             read => read.map(Some).map_err(|error| {
                 format!(
                     "cannot read {}: {error}. If it is damaged, remove it: the node then learns the types \
                      of its data from the others",
-                    path.display()
+                    path.path().display()
                 )
             }),
         }
@@ -75,24 +74,15 @@ impl Program {
         last.or(self.predecessor.as_ref()).filter(|_| !has_come_back).cloned()
     }
 
-    pub(super) fn write(&self, folder: &Path) -> io::Result<()> {
-        let new = folder.join("program.new");
-        let mut file = File::create(&new)?;
-        file.write_all(&serde_json::to_vec(self)?)?;
-        file.sync_all()?;
-        fs::rename(new, folder.join(FILE))?;
-        File::open(folder)?.sync_all()
+    pub(super) fn write(&self, folder: &DataPath) -> io::Result<()> {
+        folder.join(FILE).replace(&serde_json::to_string(self)?)
     }
 }
 
 /// Returns the fingerprint of this program.
-pub(super) fn fingerprint<M>() -> Option<String> {
-    static EXECUTABLE: LazyLock<Option<blake3::Hash>> = LazyLock::new(|| {
-        // The link leads to the running file even if an upgrade has replaced it.
-        let file = File::open("/proc/self/exe").or_else(|_| File::open(std::env::current_exe()?));
-        Some(blake3::Hasher::new().update_reader(file.ok()?).ok()?.finalize())
-    });
-    Some(blake3::keyed_hash((*EXECUTABLE)?.as_bytes(), type_name::<M>().as_bytes()).to_string())
+pub(super) fn fingerprint<M>(environment: &Environment) -> Option<String> {
+    let executable = environment.files.executable_hash()?;
+    Some(blake3::keyed_hash(executable.as_bytes(), type_name::<M>().as_bytes()).to_string())
 }
 
 impl Types {

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use jangada_host::internal::FileSystem;
 use jangada_machine::internal::Skip;
 
 pub(super) const FILE: &str = "skip";
@@ -10,11 +11,12 @@ pub(super) const FILE: &str = "skip";
 const MAX_BYTES: u64 = 64 << 10;
 
 /// Reads the file, if there is one. It has a command on each line, and comments after `#`.
-pub(super) fn read(path: &Path) -> Result<Vec<Skip>, String> {
-    let text = match jangada_text::read(path, MAX_BYTES) {
-        Err(error) if error.is_not_found() => return Ok(Vec::new()),
-        text => text.map_err(|error| format!("cannot read {}: {error}", path.display()))?,
-    };
+pub(super) fn read(files: &dyn FileSystem, path: &Path) -> Result<Vec<Skip>, String> {
+    if files.status(path).is_none() {
+        return Ok(Vec::new());
+    }
+    let text = files.read_text(path, MAX_BYTES);
+    let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let lines = text.lines().map(|line| jangada_text::trim(line.split('#').next().unwrap_or(line)));
     let parse = |(number, line): (usize, &str)| {
         line.trim_matches(['`', '"', '\'']).parse().map_err(|()| {
@@ -30,6 +32,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<Skip>, String> {
 
 #[cfg(test)]
 mod tests {
+    use jangada_host::internal::Environment;
+
     use super::*;
 
     #[test]
@@ -38,7 +42,8 @@ mod tests {
         let path = folder.path().join(FILE);
         let read_as = |text: &[u8]| {
             std::fs::write(&path, text).unwrap();
-            read(&path).map(|skips| skips.iter().map(Skip::to_string).collect::<Vec<_>>())
+            read(&*Environment::system().files, &path)
+                .map(|skips| skips.iter().map(Skip::to_string).collect::<Vec<_>>())
         };
         let saved = read_as(b"\xef\xbb\xbf# 1 May\r\n 17.1.C0DE \r\n\r\n`20.2.00aa` # twice");
         assert_eq!(saved.unwrap(), ["17.1.c0de", "20.2.00aa"]);

@@ -114,8 +114,8 @@ async fn keep_durable(proof: Arc<Proof>) {
         if proof.is_unsynced.swap(false, SeqCst) {
             let folder = proof.folder();
             // A disk that fails here fails for the log, too, which stops the node.
-            #[expect(clippy::disallowed_methods, reason = "a node has real disks and no seed")]
-            let _ = tokio::task::spawn_blocking(move || Journal::sync(&folder)).await;
+            let sync = move || drop(Journal::sync(&folder));
+            proof.environment.threads.run_blocking(Box::new(sync)).await;
         }
     }
 }

@@ -74,7 +74,13 @@ impl DataPath {
         self.parent().sync_dir()
     }
 
-    pub(super) fn join(&self, name: impl AsRef<Path>) -> Self {
+    /// Returns the path on its volume.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the path of something in this directory.
+    pub fn join(&self, name: impl AsRef<Path>) -> Self {
         self.with_path(self.path.join(name))
     }
 
@@ -88,7 +94,8 @@ impl DataPath {
         Self { volume, path, options: self.options, simulator }
     }
 
-    pub(super) fn open_file(&self, access: Access) -> io::Result<Box<dyn VolumeFile>> {
+    /// Opens the file.
+    pub fn open_file(&self, access: Access) -> io::Result<Box<dyn VolumeFile>> {
         self.volume.open(&self.path, access)
     }
 
@@ -122,7 +129,7 @@ impl DataPath {
     }
 
     /// Creates the directory, unless it exists.
-    pub(super) fn ensure_dir(&self) -> io::Result<()> {
+    pub fn ensure_dir(&self) -> io::Result<()> {
         let created = self.volume.create_dir(&self.path);
         created.or_else(|error| if self.is_dir() { Ok(()) } else { Err(error) })
     }
@@ -133,7 +140,7 @@ impl DataPath {
     }
 
     /// Removes the file, if it exists.
-    pub(super) fn remove_file(&self) -> io::Result<()> {
+    pub fn remove_file(&self) -> io::Result<()> {
         self.volume.remove_file(&self.path).or_else(unless_missing)
     }
 
@@ -143,7 +150,7 @@ impl DataPath {
     }
 
     /// Waits until the names in the directory are durable.
-    pub(super) fn sync_dir(&self) -> io::Result<()> {
+    pub fn sync_dir(&self) -> io::Result<()> {
         self.open_file(Access::Read)?.sync_all()
     }
 }

@@ -68,6 +68,8 @@ enum Power {
 impl Drive {
     /// How long a batch of the log takes, unless a fault slows it down.
     pub(crate) const LATENCY: Duration = Duration::from_millis(1);
+    /// The file whose text stands for the program that runs from the drive.
+    pub(crate) const PROGRAM: &str = "/usr/bin/program";
 
     pub(crate) fn new(mut rng: Rng, capacity: u64) -> Self {
         Self(Arc::new(Mutex::new(State {

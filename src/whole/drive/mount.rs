@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use jangada_engine::internal::TemporaryFile;
 use jangada_host::internal::{FileStatus, FileSystem};
 use jangada_invariants::blackbox::BlackBox;
 use jangada_net::internal::lock;
@@ -83,6 +84,15 @@ impl FileSystem for Mount {
     fn locate(&self, path: &Path) -> DataPath {
         let mount = Arc::new(self.clone());
         DataPath::on(mount.clone(), path).simulated(mount, self.drive.segment_bytes())
+    }
+
+    fn temporary_file(&self, _: &Path) -> io::Result<Box<dyn TemporaryFile>> {
+        Ok(Box::new(io::Cursor::new(Vec::new())))
+    }
+
+    fn executable_hash(&self) -> Option<blake3::Hash> {
+        let program = self.read_text(Path::new(Drive::PROGRAM), u64::MAX).unwrap_or_default();
+        Some(blake3::hash(program.as_bytes()))
     }
 
     fn open_black_box(

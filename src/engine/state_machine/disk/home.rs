@@ -1,11 +1,11 @@
 //! Gives a machine on disk its directory, and a place where its worker runs. A real server starts a
-//! thread for the worker. A sandbox uses a temporary directory and runs each job at once, so that
-//! the run stays repeatable.
+//! thread for the worker. A sandbox or a simulated process runs each job at once, so that the run
+//! stays repeatable.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::rc::Weak;
+use std::rc::{Rc, Weak};
 use std::sync::{Arc, OnceLock};
 use std::thread::ThreadId;
 
@@ -14,8 +14,8 @@ use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 use uuid::Uuid;
 
-use super::MachineOpener;
 use super::worker::{Job, Report, Worker};
+use super::{MachineOpener, Spawner};
 use crate::panic::last_panic_message;
 
 /// Where the machine of a server is.
@@ -23,7 +23,9 @@ use crate::panic::last_panic_message;
 pub(crate) enum MachineHome {
     /// In this directory. The worker's thread has a clone for as long as it uses it, and tells
     /// which thread it is.
-    Directory(Arc<Path>, Arc<OnceLock<ThreadId>>),
+    Directory(Arc<Path>, Arc<OnceLock<ThreadId>>, Spawner),
+    /// In a process without threads.
+    Inline(Rc<SandboxHome>),
     Sandbox(Weak<SandboxHome>),
 }
 
@@ -45,7 +47,14 @@ pub(crate) enum Runner {
     Inline(Weak<SandboxHome>),
 }
 
+crate::impl_debug!(SandboxHome);
+
 impl MachineHome {
+    pub(crate) fn inline(directory: &Path) -> Self {
+        let directory = RefCell::new(Some(Box::new(directory.to_owned()) as _));
+        Self::Inline(Rc::new(SandboxHome { worker: RefCell::default(), directory }))
+    }
+
     /// Opens the machine. Returns what is to be reported at once; a thread tells the `actor`.
     pub(crate) fn open(
         &self,
@@ -54,7 +63,7 @@ impl MachineHome {
         actor: Recipient<Report>,
     ) -> Result<(Runner, Vec<Report>), String> {
         match self {
-            Self::Directory(directory, thread) => {
+            Self::Directory(directory, thread, spawn) => {
                 let (sender, mut jobs) = mpsc::unbounded_channel();
                 let (directory, thread) = (Arc::clone(directory), Arc::clone(thread));
                 let (runtime, system) = (tokio::runtime::Handle::current(), System::try_current());
@@ -75,10 +84,11 @@ impl MachineHome {
                         Err(_) => actor.do_send(Report::Panicked(last_panic_message())),
                     }
                 };
-                let thread = std::thread::Builder::new().name("jangada-machine".to_owned());
-                thread.spawn(work).map_err(|error| format!("it cannot have a thread: {error}"))?;
+                spawn("jangada-machine", Box::new(work))
+                    .map_err(|error| format!("it cannot have a thread: {error}"))?;
                 Ok((Runner::Thread(sender), Vec::new()))
             }
+            Self::Inline(home) => Self::Sandbox(Rc::downgrade(home)).open(opener, cluster, actor),
             Self::Sandbox(weak) => {
                 let home = weak.upgrade().ok_or("the sandbox has ended")?;
                 Ok((Runner::Inline(weak.clone()), home.open(&*opener, cluster)?))
@@ -88,7 +98,7 @@ impl MachineHome {
 
     /// Whether a thread still has the machine open.
     pub(crate) fn is_in_use(&self) -> bool {
-        matches!(self, Self::Directory(directory, _) if Arc::strong_count(directory) > 1)
+        matches!(self, Self::Directory(directory, ..) if Arc::strong_count(directory) > 1)
     }
 }
 

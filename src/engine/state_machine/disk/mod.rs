@@ -6,6 +6,7 @@
 //! behind them, or lost, and is committed only now and then.
 
 mod home;
+mod resources;
 mod worker;
 
 use std::path::Path;
@@ -17,6 +18,7 @@ use uuid::Uuid;
 
 use super::Gate;
 pub(crate) use home::{MachineHome, Runner, SandboxHome};
+pub use resources::{Spawner, TemporaryFile, spawn_thread};
 pub(crate) use worker::{Job, Report, Worker};
 
 /// Opens a machine on the thread that is going to use it. Errors, here and in [`OpenMachine`], are

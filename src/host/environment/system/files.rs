@@ -1,11 +1,13 @@
 //! Implements [`FileSystem`] with the files of the operating system.
 
-use std::fs;
+use std::fs::{self, File};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::LazyLock;
 
+use jangada_engine::internal::TemporaryFile;
 use jangada_invariants::blackbox::BlackBox;
 use jangada_storage::internal::DataPath;
 use rustix::process::{Resource, getrlimit};
@@ -33,6 +35,21 @@ impl FileSystem for OperatingSystem {
 
     fn locate(&self, path: &Path) -> DataPath {
         DataPath::real(path)
+    }
+
+    fn temporary_file(&self, beside: &Path) -> io::Result<Box<dyn TemporaryFile>> {
+        let folder = beside.ancestors().find(|it| it.is_dir());
+        Ok(Box::new(folder.map_or_else(tempfile::tempfile, tempfile::tempfile_in)?))
+    }
+
+    fn executable_hash(&self) -> Option<blake3::Hash> {
+        static HASH: LazyLock<Option<blake3::Hash>> = LazyLock::new(|| {
+            // The link leads to the running file even if an upgrade has replaced it.
+            let file =
+                File::open("/proc/self/exe").or_else(|_| File::open(std::env::current_exe()?));
+            Some(blake3::Hasher::new().update_reader(file.ok()?).ok()?.finalize())
+        });
+        *HASH
     }
 
     fn open_black_box(

@@ -14,6 +14,7 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{io, thread};
 
+use jangada_engine::internal::{Spawner, spawn_thread};
 use jangada_net::BoxFuture;
 use uuid::Uuid;
 
@@ -37,6 +38,10 @@ impl Environment {
 impl Threads for OperatingSystem {
     fn processors(&self) -> usize {
         thread::available_parallelism().map_or(1, usize::from)
+    }
+
+    fn spawner(&self) -> Option<Spawner> {
+        Some(spawn_thread)
     }
 
     fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {

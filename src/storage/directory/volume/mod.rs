@@ -69,7 +69,7 @@ pub type DirectoryLock = Box<dyn Send>;
 pub enum Access {
     /// Reading an existing file.
     Read,
-    /// Writing to an existing file.
+    /// Reading and writing an existing file.
     Write,
     /// Writing to an empty file, which is created or truncated.
     Create,

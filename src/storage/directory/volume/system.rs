@@ -18,7 +18,7 @@ impl Volume for SystemVolume {
         let mut options = File::options();
         match access {
             Access::Read => options.read(true),
-            Access::Write => options.write(true),
+            Access::Write => options.read(true).write(true),
             Access::Create => options.write(true).create(true).truncate(true),
             Access::CreateNew => options.write(true).create_new(true),
         };
