@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::operator::{chores, disasters, members, salvage};
 use crate::random::Rng;
 use crate::violation::Check;
-use crate::{faults, tools, users};
+use crate::{faults, nodes, tools, users};
 
 pub(crate) struct Activity<T = ()> {
     pub(crate) name: &'static str,
@@ -36,6 +36,7 @@ pub(crate) const USES: &[Activity] = table! {
     "watch", 2, users::watch::program;
     "event-source", 2, users::watch::page;
     "monitor", 1, chores::monitor;
+    "nodes", 1, nodes::service;
 };
 
 /// The faults, and the chores of the operator. The cluster has to heal when these have ended.

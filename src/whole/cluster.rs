@@ -9,24 +9,20 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::HOST;
 use http::{Request, Response};
-use jangada_client::internal::{HttpConnection, ResponseBody, client_in};
+use jangada_client::internal::{ResponseBody, client_in};
 use jangada_client::{Client, Options};
 pub(crate) use jangada_host::internal::Port;
-use tokio::time::timeout;
 
 use crate::environment::Computer;
 use crate::history::History;
 use crate::journal::{EPOCH, Journal};
 use crate::machine::Machine;
+pub(crate) use crate::network::NoAnswer;
 use crate::network::{CLIENTS, Network};
 use crate::random::Rng;
 use crate::setup::{Setup, TOKEN};
 use crate::violation::Check;
-
-/// How long a raw request waits for the head of its response, and then for the body.
-const PATIENCE: Duration = Duration::from_secs(15);
 
 /// A handle to an [`Era`].
 #[derive(Clone)]
@@ -46,15 +42,6 @@ pub(crate) struct Era {
 
 #[derive(Default)]
 struct ValuesByType(RefCell<Vec<Rc<dyn Any>>>);
-
-/// Why a raw request has no response.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum NoAnswer {
-    /// There was no connection, so the request has no effect.
-    NotSent,
-    /// The server may have received the request.
-    Lost,
-}
 
 impl Deref for Cluster {
     type Target = Era;
@@ -183,34 +170,17 @@ impl Cluster {
         port: Port,
         build: impl FnOnce(&str) -> Request<Bytes>,
     ) -> Result<Response<Bytes>, NoAnswer> {
-        let (head, mut body) = self.open(machine, port, build).await?.into_parts();
-        let read = async {
-            let mut whole = Vec::new();
-            while let Some(bytes) = body.next().await.ok()? {
-                whole.extend_from_slice(&bytes);
-            }
-            Some(Response::from_parts(head, whole.into()))
-        };
-        timeout(PATIENCE, read).await.ok().flatten().ok_or(NoAnswer::Lost)
+        self.network.send(machine.address(port), build).await
     }
 
-    /// Sends a request over a connection of its own, and waits for the head of the response. It adds
-    /// `Host` if that is missing, and `Content-Length` only to a body that is not empty.
+    /// Sends a request over a connection of its own, and waits for the head of the response.
     pub(crate) async fn open(
         &self,
         machine: &Machine,
         port: Port,
         build: impl FnOnce(&str) -> Request<Bytes>,
     ) -> Result<Response<ResponseBody>, NoAnswer> {
-        let address = machine.address(port);
-        let (mut head, body) = build(&address.to_string()).into_parts();
-        let host = address.to_string().try_into().expect("invariant: an address is ASCII");
-        head.headers.entry(HOST).or_insert(host);
-        let interface = self.network.interface(CLIENTS);
-        let socket = timeout(Duration::from_secs(1), interface.dial(address)).await;
-        let socket = socket.ok().and_then(Result::ok).ok_or(NoAnswer::NotSent)?;
-        let sent = HttpConnection::plain(Box::new(socket)).send(Request::from_parts(head, body));
-        timeout(PATIENCE, sent).await.ok().and_then(Result::ok).ok_or(NoAnswer::Lost)
+        self.network.open(machine.address(port), build).await
     }
 
     /// Returns the text at a path of one server's API, or why there is none.

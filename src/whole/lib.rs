@@ -12,6 +12,7 @@
 //! | `activities` | the table of all activities |
 //! | `users`, `tools` | those of HTTP, S3, locks and watches, and of `backup`, `restore` and `sync` |
 //! | `faults`, `operator` | those that disturb the cluster, and those that look after it |
+//! | `nodes` | a second cluster, whose nodes replicate a state machine of their own |
 //! | `history`, `idle` | the checks of every answer, and of a cluster that is left alone |
 //! | `cluster`, `setup`, `machine` | the servers of an era, their settings, and their processes |
 //! | `environment`, `network`, `drive` | what stands in for the operating system |
@@ -32,6 +33,7 @@ pub mod internal;
 mod journal;
 mod machine;
 mod network;
+mod nodes;
 mod operator;
 mod plan;
 mod random;

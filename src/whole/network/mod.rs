@@ -2,6 +2,7 @@
 //! and with a limited window. Faults cut links, slow them, or reset connections in the middle of a
 //! write. Host N is the machine of server N, and all clients are on host 0.
 
+mod requests;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use jangada_net::internal::lock;
+pub(crate) use requests::NoAnswer;
 use socket::End;
 pub(crate) use socket::Socket;
 use tokio::sync::mpsc;

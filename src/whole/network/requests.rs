@@ -1,0 +1,60 @@
+//! Sends single HTTP requests from the clients' host, without any retry, as curl does.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::HOST;
+use http::{Request, Response};
+use jangada_client::internal::{HttpConnection, ResponseBody};
+use tokio::time::timeout;
+
+use super::{CLIENTS, Network};
+
+/// How long a raw request waits for the head of its response, and then for the body.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// Why a raw request has no response.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum NoAnswer {
+    /// There was no connection, so the request has no effect.
+    NotSent,
+    /// The server may have received the request.
+    Lost,
+}
+
+impl Network {
+    /// Makes one attempt at a request, and reads the whole response.
+    pub(crate) async fn send(
+        &self,
+        address: SocketAddr,
+        build: impl FnOnce(&str) -> Request<Bytes>,
+    ) -> Result<Response<Bytes>, NoAnswer> {
+        let (head, mut body) = self.open(address, build).await?.into_parts();
+        let read = async {
+            let mut whole = Vec::new();
+            while let Some(bytes) = body.next().await.ok()? {
+                whole.extend_from_slice(&bytes);
+            }
+            Some(Response::from_parts(head, whole.into()))
+        };
+        timeout(PATIENCE, read).await.ok().flatten().ok_or(NoAnswer::Lost)
+    }
+
+    /// Sends a request over a connection of its own, and waits for the head of the response. It adds
+    /// `Host` if that is missing, and `Content-Length` only to a body that is not empty.
+    pub(crate) async fn open(
+        &self,
+        address: SocketAddr,
+        build: impl FnOnce(&str) -> Request<Bytes>,
+    ) -> Result<Response<ResponseBody>, NoAnswer> {
+        let (mut head, body) = build(&address.to_string()).into_parts();
+        let host = address.to_string().try_into().expect("invariant: an address is ASCII");
+        head.headers.entry(HOST).or_insert(host);
+        let interface = self.interface(CLIENTS);
+        let socket = timeout(Duration::from_secs(1), interface.dial(address)).await;
+        let socket = socket.ok().and_then(Result::ok).ok_or(NoAnswer::NotSent)?;
+        let sent = HttpConnection::plain(Box::new(socket)).send(Request::from_parts(head, body));
+        timeout(PATIENCE, sent).await.ok().and_then(Result::ok).ok_or(NoAnswer::Lost)
+    }
+}

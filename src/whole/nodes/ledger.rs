@@ -1,0 +1,76 @@
+//! The nodes replicate a [`Ledger`], a list that only grows. Every answer then says which prefix of
+//! the final list it has seen, so checking the answers needs no search.
+
+use std::collections::BTreeSet;
+
+use jangada_node::Machine;
+use serde::{Deserialize, Serialize};
+
+use crate::violation::{Check, ensure};
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Ledger(Vec<u64>);
+
+impl Machine for Ledger {
+    const NAME: &str = "ledger";
+
+    /// A value to append.
+    type Command = u64;
+    /// The position of that value.
+    type Reply = usize;
+    type Query = ();
+    type Answer = Vec<u64>;
+
+    fn apply(&mut self, value: u64) -> usize {
+        self.0.push(value);
+        self.0.len() - 1
+    }
+
+    fn query(&self, (): ()) -> Vec<u64> {
+        self.0.clone()
+    }
+}
+
+/// What the clients of a ledger were told.
+#[derive(Default)]
+pub(super) struct Answers {
+    /// Positions, and the values that were seen there.
+    pub(super) seen: BTreeSet<(usize, u64)>,
+    /// The values of commands that are said to have had no effect.
+    pub(super) refused: BTreeSet<u64>,
+}
+
+impl Answers {
+    /// Returns the length that the ledger is known to have reached.
+    pub(super) fn length(&self) -> usize {
+        self.seen.last().map_or(0, |(position, _)| position + 1)
+    }
+
+    /// Checks that the final ledger explains all answers, and has no value twice.
+    pub(super) fn check(&self, ledger: &[u64]) -> Check {
+        let lost = self.seen.iter().find(|(position, value)| ledger.get(*position) != Some(value));
+        ensure!(lost.is_none(), "acknowledged_change_is_made", "{ledger:?} lacks {lost:?}");
+        let mut forbidden = self.refused.clone();
+        let stray = ledger.iter().find(|value| !forbidden.insert(**value));
+        ensure!(
+            stray.is_none(),
+            "applied_once",
+            "{stray:?} was refused, or is twice in {ledger:?}"
+        );
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_moved_repeated_and_refused_values_are_violations() {
+        let answers = Answers { seen: [(1, 20)].into(), refused: [99].into() };
+        assert!(answers.check(&[10, 20, 30]).is_ok());
+        for ledger in [&[10][..], &[20, 10], &[10, 20, 10], &[10, 20, 99]] {
+            assert!(answers.check(ledger).is_err(), "{ledger:?}");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! A [`Program`] embeds one node, on a computer of its own. All its tasks belong to one `LocalSet`,
+//! so killing it is dropping that.
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use jangada_node::internal::start_in;
+use jangada_node::{Builder, Node};
+use tokio::sync::oneshot;
+use tokio::task::{JoinHandle, LocalSet, spawn_local};
+
+use super::ledger::Ledger;
+use crate::cluster::Cluster;
+use crate::drive::Drive;
+use crate::environment::{Computer, skewed_clock};
+use crate::machine::{CAPACITY, DATA, Signal};
+use crate::network::{Interface, Network, ip_of};
+use crate::random::Rng;
+use crate::setup::{API_PORT, PEER_PORT, TOKENS, tokens};
+use crate::violation::{Check, Violation};
+
+pub(super) struct Program {
+    pub(super) id: u64,
+    pub(super) drive: Drive,
+    builder: Builder<Ledger>,
+    process: RefCell<Option<Process>>,
+}
+
+struct Process {
+    node: Rc<Node<Ledger>>,
+    interface: Interface,
+    tasks: JoinHandle<()>,
+}
+
+pub(super) fn peer_address(id: u64) -> SocketAddr {
+    (ip_of(id), PEER_PORT).into()
+}
+
+pub(super) fn admin_address(id: u64) -> SocketAddr {
+    (ip_of(id), API_PORT).into()
+}
+
+impl Program {
+    /// Installs the program for a cluster that the nodes from 1 to `founders` found.
+    pub(super) fn new(id: u64, founders: u64, rng: &mut Rng) -> Self {
+        let drive = Drive::new(rng.fork(), CAPACITY);
+        drive.write_text(TOKENS, &tokens());
+        let builder = Node::builder(id, DATA)
+            .cluster("ledger")
+            .listen(peer_address(id))
+            .admin(admin_address(id))
+            .tokens(TOKENS)
+            .insecure()
+            .black_box(None)
+            .snapshot_after(*rng.pick(&[8, 1000]), 1 << 20)
+            .setting("snapshot-keep", 1);
+        let others = (1..=founders).map(|id| (id, peer_address(id)));
+        let builder = if id <= founders { builder.members(others) } else { builder.join(others) };
+        Self { id, drive, builder, process: RefCell::default() }
+    }
+
+    pub(super) fn node(&self) -> Option<Rc<Node<Ledger>>> {
+        self.process.borrow().as_ref().map(|it| it.node.clone())
+    }
+
+    pub(super) async fn start(&self, cluster: &Cluster, network: &Network, rng: &mut Rng) -> Check {
+        let interface = network.interface(self.id);
+        let clock = skewed_clock(cluster.wall_clock(), Arc::default());
+        let computer = Computer::new(interface.clone(), rng.fork());
+        let starting =
+            start_in(computer.for_server(self.drive.files(), clock), self.builder.clone());
+        let (tasks, (done, started)) = (LocalSet::new(), oneshot::channel());
+        tasks.spawn_local(async { drop(done.send(starting.await)) });
+        let tasks = spawn_local(tasks);
+        let node = started.await.expect("invariant: the start of a node does not panic");
+        let node = Rc::new(node.map_err(|error| self.failure(error))?);
+        self.process.replace(Some(Process { node, interface, tasks }));
+        Ok(())
+    }
+
+    /// Ends the process, if there is one. Its node must not have failed.
+    pub(super) async fn stop(&self, signal: Signal) -> Check {
+        let Some(Process { node, interface, tasks }) = self.process.take() else { return Ok(()) };
+        let ended = match signal {
+            Signal::Terminate => node.stop().await,
+            _ => node.status().await.map(drop),
+        };
+        match signal {
+            Signal::PowerOff => self.drive.crash(),
+            _ => self.drive.kill(),
+        }
+        interface.close();
+        tasks.abort();
+        _ = tasks.await;
+        ended.map_err(|error| self.failure(error))
+    }
+
+    fn failure(&self, error: jangada_node::NodeError) -> Violation {
+        Violation::new("server_runs", format!("node {} has failed: {error}", self.id))
+    }
+}
