@@ -112,9 +112,6 @@ pub mod blackbox {
     pub use jangada_invariants::blackbox::{
         BlackBox, FOLDER, MIN_BYTES, Recording, RecordingError, RecordingMetrics, Report, replay,
     };
-    #[cfg(feature = "fuzzing")]
-    #[doc(hidden)]
-    pub use jangada_invariants::internal::fuzz;
 }
 
 /// A client for programs that use a cluster over HTTP.
@@ -178,9 +175,6 @@ pub mod explore {
 ///
 /// [`jangada_files`] has the introduction.
 pub mod files {
-    #[cfg(feature = "fuzzing")]
-    #[doc(hidden)]
-    pub use jangada_files::internal::snapshot;
     pub use jangada_files::{
         Access, AccessKey, Answer, Attributes, BatchPart, ByteSize, CHUNK_BYTES, Capacity, Change,
         ChangeKind, ChunkStore, Command, Completion, Condition, ContentHash, Deletion, Excerpt,
@@ -216,9 +210,6 @@ pub mod http {
         Progress, Renamed, Status,
     };
     pub use jangada_daemon::http::{Limits, Tokens, hash_token};
-    #[cfg(feature = "fuzzing")]
-    #[doc(hidden)]
-    pub use jangada_daemon::internal::{http_body, http_path};
 }
 
 /// The properties that must always hold, one per file.
@@ -309,9 +300,6 @@ pub mod script {
     pub use jangada_lab::run::{
         Cluster, Failure, Progress, Runner, Screen, Table, UnmetExpectation, read_scenario,
     };
-    #[cfg(feature = "fuzzing")]
-    #[doc(hidden)]
-    pub use jangada_script::internal::check_line;
     pub use jangada_script::{
         Inquiry, LineError, ParseError, Question, Scenario, ScenarioError, Snapshots, Step,
         parse_duration,
@@ -333,9 +321,6 @@ pub mod sim {
 ///
 /// [`jangada_storage`] has the introduction.
 pub mod storage {
-    #[cfg(feature = "fuzzing")]
-    #[doc(hidden)]
-    pub use jangada_storage::internal::log_recovery;
     pub use jangada_storage::{
         ChunkReader, ChunkWrite, DataDir, DataDirError, DiskError, DiskFault, DiskKind,
         DiskMetrics, DiskSpeed, DiskUsage, Durable, ExpectedIdentity, FileId, Identity, Inspection,
@@ -356,3 +341,14 @@ pub mod why {
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+/// The entry points of the fuzz targets, which are not promised to programs.
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod internal {
+    pub use jangada_daemon::internal::{http_body, http_path};
+    pub use jangada_files::internal::snapshot;
+    pub use jangada_invariants::internal::fuzz as blackbox;
+    pub use jangada_script::internal::check_line;
+    pub use jangada_storage::internal::log_recovery;
+}

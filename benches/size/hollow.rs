@@ -14,7 +14,8 @@ use jangada::raft::{
     ChunkId, Configuration, Index, PersistentState, Position, ServerId, SnapshotMeta, Term, Time,
 };
 use jangada::storage::{DataDir, ExpectedIdentity, Identity, Snapshot, Storage};
-use jangada_storage::internal::{is_list, list_id, listed};
+use jangada_files::internal::{FileStoreExt, FileStoreSnapshotExt};
+use jangada_storage::internal::{DataDirExt, is_list, list_id, listed};
 use uuid::Uuid;
 
 use crate::Outcome;

@@ -12,6 +12,7 @@ use jangada::actors::{ClockKind, run};
 use jangada::daemon::config::Settings;
 use jangada::daemon::{PeerAddresses, Server};
 use jangada::raft::{RoleKind, ServerId};
+use jangada_daemon::internal::ServerExt;
 use serde::{Deserialize, Serialize};
 
 use crate::Outcome;

@@ -15,5 +15,5 @@ libfuzzer_sys::fuzz_target!(
             }
         }));
     },
-    |data: &[u8]| jangada::blackbox::fuzz(data)
+    |data: &[u8]| jangada::internal::blackbox(data)
 );

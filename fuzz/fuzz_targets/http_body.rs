@@ -2,4 +2,4 @@
 //! `src/daemon/api/fuzzing.rs`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| jangada::http::http_body(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| jangada::internal::http_body(data));

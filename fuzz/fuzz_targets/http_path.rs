@@ -2,4 +2,4 @@
 //! are in `src/daemon/api/fuzzing.rs`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| jangada::http::http_path(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| jangada::internal::http_path(data));

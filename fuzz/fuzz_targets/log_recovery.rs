@@ -2,4 +2,4 @@
 //! `src/storage/segments/fuzzing.rs`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| jangada::storage::log_recovery(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| jangada::internal::log_recovery(data));

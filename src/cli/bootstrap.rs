@@ -12,6 +12,7 @@ use jangada::storage::{DataDir, Identity};
 use jangada_daemon::internal::{
     bootstrap_if_missing, damage_remedy, damage_report, salvage_damaged,
 };
+use jangada_raft::internal::MachineNameExt;
 use jangada_storage::internal::DataPath;
 use uuid::Uuid;
 

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use jangada::http::{Tokens, hash_token};
+use jangada_daemon::internal::TokensExt;
 use uuid::Uuid;
 
 use super::bootstrap::file;

@@ -8,6 +8,7 @@ use std::process::{Command, ExitCode, Stdio};
 use clap::Args;
 use jangada::client::{self, Endpoint};
 use jangada_lab::internal::lesson::Lesson;
+use jangada_web::internal::ServerExt;
 use jangada_web::{Server, Subject};
 
 use super::{Outcome, failed, invalid, print, print_error};

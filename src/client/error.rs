@@ -4,6 +4,7 @@
 use std::io;
 use std::time::Duration;
 
+use easy_ext::ext;
 use http::header::HeaderMap;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -138,13 +139,6 @@ impl Error {
 }
 
 impl Refusal {
-    /// Parses an error response. If it does not have problem details, it comes from something in
-    /// between, such as a proxy, and its code is `http_STATUS`.
-    #[doc(hidden)]
-    pub fn of(status: u16, body: &[u8]) -> Self {
-        Self::with_headers(status, &HeaderMap::new(), body)
-    }
-
     pub(super) fn with_headers(status: u16, headers: &HeaderMap, body: &[u8]) -> Self {
         serde_json::from_slice(body).unwrap_or_else(|_| {
             let detail = proxy::explain(status, headers, body);
@@ -160,25 +154,6 @@ impl Refusal {
             detail: detail.into(),
             retry_after: None,
         })
-    }
-
-    #[doc(hidden)]
-    pub fn kind(&self) -> FailureKind {
-        match (self.code.as_str(), self.status) {
-            ("outcome_unknown", _) => FailureKind::MaybeApplied,
-            // A full store stays full for a while. `not_ready` answers a readiness check.
-            ("store_full" | "damaged" | "internal" | "not_ready", _) => FailureKind::Permanent,
-            // From a proxy: a server may have received the request.
-            (code, 500 | 502..=504 | 520..=524) if code.starts_with("http_") => {
-                FailureKind::MaybeApplied
-            }
-            // The port for servers and native clients answers with 421.
-            (_, 401 | 403 | 421) => FailureKind::Unauthorized,
-            (_, 408 | 429 | 502 | 503 | 504) => FailureKind::NotApplied,
-            // From a website, or from a proxy that does not pass the request on.
-            (code, 300..=499 | 501) if code.starts_with("http_") => FailureKind::Unauthorized,
-            _ => FailureKind::Permanent,
-        }
     }
 
     /// Whether the cluster itself has rejected the change. Then no earlier attempt was applied
@@ -201,6 +176,35 @@ impl Refusal {
             "no_such_part",
         ]
         .contains(&code)
+    }
+}
+
+/// The methods of [`Refusal`] that are for the other crates, and not for programs.
+#[ext(RefusalExt)]
+pub impl Refusal {
+    /// Parses an error response. If it does not have problem details, it comes from something in
+    /// between, such as a proxy, and its code is `http_STATUS`.
+    fn of(status: u16, body: &[u8]) -> Self {
+        Self::with_headers(status, &HeaderMap::new(), body)
+    }
+
+    /// Sorts the refusal by what a caller can do about it.
+    fn kind(&self) -> FailureKind {
+        match (self.code.as_str(), self.status) {
+            ("outcome_unknown", _) => FailureKind::MaybeApplied,
+            // A full store stays full for a while. `not_ready` answers a readiness check.
+            ("store_full" | "damaged" | "internal" | "not_ready", _) => FailureKind::Permanent,
+            // From a proxy: a server may have received the request.
+            (code, 500 | 502..=504 | 520..=524) if code.starts_with("http_") => {
+                FailureKind::MaybeApplied
+            }
+            // The port for servers and native clients answers with 421.
+            (_, 401 | 403 | 421) => FailureKind::Unauthorized,
+            (_, 408 | 429 | 502 | 503 | 504) => FailureKind::NotApplied,
+            // From a website, or from a proxy that does not pass the request on.
+            (code, 300..=499 | 501) if code.starts_with("http_") => FailureKind::Unauthorized,
+            _ => FailureKind::Permanent,
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use easy_ext::ext;
 use http::Method;
 use jangada_engine::Loss;
 use jangada_engine::internal::watch;
@@ -89,12 +90,6 @@ impl Lock {
         self.keeper.lost().await
     }
 
-    /// Waits for a deadline that is later than `known`, or for the loss.
-    #[doc(hidden)]
-    pub async fn renewed_beyond(&self, known: Instant) -> Result<Instant, Loss> {
-        self.keeper.renewed_beyond(known).await
-    }
-
     /// Releases the lock, so that the next one need not wait for it to expire.
     ///
     /// # Errors
@@ -109,6 +104,15 @@ impl Lock {
     pub fn abandon(self) {
         // Fails if the lock is lost, and the task has ended.
         let _ = self.abandon.send(());
+    }
+}
+
+/// The methods of [`Lock`] that are for the other crates, and not for programs.
+#[ext(LockExt)]
+pub impl Lock {
+    /// Waits for a deadline that is later than `known`, or for the loss.
+    async fn renewed_beyond(&self, known: Instant) -> Result<Instant, Loss> {
+        self.keeper.renewed_beyond(known).await
     }
 }
 

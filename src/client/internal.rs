@@ -1,11 +1,21 @@
 //! The other crates of the workspace need these items of `jangada-client`. They are not promised to
 //! programs, and may change in any release.
 
+pub use crate::api::files::{DeletedExt, StatExt};
+pub use crate::api::keys::{AccessKeyExt, KeyRequestExt};
+pub use crate::api::level::{ClusterLevelExt, MemberLevelExt};
+pub use crate::api::locks::HolderExt;
+pub use crate::api::machine::{MachineVersionsExt, RestoredExt};
+pub use crate::api::uploads::UploadExt;
+pub use crate::backup::archive::BackupSourceArchiveExt;
+pub use crate::backup::folder::{BackupSourceFolderExt, ClientFolderExt, VerificationExt};
+pub use crate::backup::machine_file::{MachineBackupExt, MachineSourceExt};
 pub use crate::backup::{FrameReader, FrameWriter, Names, ReadFolder, WriteFolder};
-pub use crate::call::client_in;
+pub use crate::call::{ClientPagesExt, client_in};
 pub use crate::connection::{Connection as HttpConnection, ResponseBody};
 pub use crate::environment::{Environment, Socket};
-pub use crate::error::FailureKind;
+pub use crate::error::{FailureKind, RefusalExt};
+pub use crate::guard::LockExt;
 
 pub mod api {
     pub use crate::api::*;

@@ -7,6 +7,7 @@ use super::call::{Client, Request};
 use super::cluster::CLUSTER;
 use super::endpoint::Endpoint;
 use super::error::{Error, Refusal};
+use crate::api::level::{ClusterLevelExt, MemberLevelExt};
 
 const LEVEL: &str = "/v1/cluster/level";
 /// The code with which a server of release a9fd7c1e refuses a request about levels.

@@ -1,6 +1,7 @@
 //! Formats the results of console commands and the events of a cluster as text. The terminal,
 //! `jangada run` and the page's prompt all show what this module returns.
 
+use jangada_engine::internal::ServerStatusExt;
 use jangada_engine::{Event, EventKind, LogLine, ServerStatus};
 use jangada_files::{ByteSize, FileInfo, escape_control};
 use jangada_lab::run::Table;
@@ -182,6 +183,7 @@ mod tests {
 
     use super::*;
     use jangada_engine::Condition;
+    use jangada_engine::internal::ServerStatusExampleExt;
     use jangada_files::{ContentHash, FileName};
     use jangada_raft::{Position, ServerId, Term, Time};
 

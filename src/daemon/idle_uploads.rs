@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jangada_engine::ReplicaHandle;
+use jangada_engine::internal::ClientSessionExt;
 use jangada_files::{Answer, ByteSize, PendingUploads, Query};
 use jangada_host::internal::expired;
 use tokio::time::Instant;

@@ -9,6 +9,7 @@ use jangada_files::FileName;
 use jangada_files::internal::Damage;
 use jangada_host::internal::BootstrapError;
 use jangada_raft::MachineName;
+use jangada_raft::internal::MachineNameExt;
 use jangada_storage::internal::DataPath;
 use jangada_storage::{Inspection, Salvage, Storage, StorageError};
 use uuid::Uuid;

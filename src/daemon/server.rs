@@ -5,6 +5,7 @@ use std::convert::identity;
 use std::sync::mpsc::channel;
 use std::thread::JoinHandle;
 
+use easy_ext::ext;
 use jangada_engine::ReplicaHandle;
 use jangada_host::internal::{
     ConfigError, Control, Environment, ServerError, Settings, run_in_foreground, spawn,
@@ -50,29 +51,6 @@ impl Server {
         Self::start_observed(config, |_, _, _| {})
     }
 
-    /// Does what [`start_with`](Self::start_with) does. The server's thread calls `on_role` with
-    /// its role, its term and its leader: once it serves, and whenever they change.
-    #[doc(hidden)]
-    pub fn start_observed(
-        config: Config,
-        on_role: impl Fn(RoleKind, Term, Option<ServerId>) + Send + 'static,
-    ) -> Result<Self, ServerError> {
-        let (on_start, started) = channel();
-        let on_start = move |control| drop(on_start.send(control));
-        let (stop, thread) = spawn(
-            Environment::system(),
-            config.into_host(),
-            file_store(),
-            on_role,
-            on_start,
-            identity,
-        )?;
-        match started.recv() {
-            Ok(control) => Ok(Self { control, stop, thread }),
-            Err(_) => Err(outcome(thread).err().unwrap_or_else(unexpected_end)),
-        }
-    }
-
     /// A handle to use the server without HTTP: its status, its leader, and clients for its files.
     pub fn handle(&self) -> ReplicaHandle {
         self.control.handle().clone()
@@ -97,6 +75,32 @@ impl Server {
         // Fails if the server has ended by itself.
         let _ = self.stop.send(());
         outcome(self.thread)
+    }
+}
+
+/// The methods of [`Server`] that are for the other crates, and not for programs.
+#[ext(ServerExt)]
+pub impl Server {
+    /// Does what [`start_with`](Self::start_with) does. The server's thread calls `on_role` with
+    /// its role, its term and its leader: once it serves, and whenever they change.
+    fn start_observed(
+        config: Config,
+        on_role: impl Fn(RoleKind, Term, Option<ServerId>) + Send + 'static,
+    ) -> Result<Server, ServerError> {
+        let (on_start, started) = channel();
+        let on_start = move |control| drop(on_start.send(control));
+        let (stop, thread) = spawn(
+            Environment::system(),
+            config.into_host(),
+            file_store(),
+            on_role,
+            on_start,
+            identity,
+        )?;
+        match started.recv() {
+            Ok(control) => Ok(Self { control, stop, thread }),
+            Err(_) => Err(outcome(thread).err().unwrap_or_else(unexpected_end)),
+        }
     }
 }
 

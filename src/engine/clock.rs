@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use easy_ext::ext;
 pub(crate) use jangada_files::Timestamp;
 use jangada_raft::Time;
 
@@ -63,12 +64,6 @@ const NOMINAL_RATE: u64 = 1_000_000;
 const INITIAL_TIME: Duration = Duration::from_secs(1_000_000_000);
 
 impl Clock {
-    /// Starts a clock. Call it inside the runtime that drives the actors.
-    #[doc(hidden)]
-    pub fn start() -> Self {
-        Self { epoch: tokio::time::Instant::now() }
-    }
-
     /// Returns the current time.
     pub fn now(&self) -> Time {
         let elapsed = tokio::time::Instant::now().saturating_duration_since(self.epoch);
@@ -84,6 +79,15 @@ impl Clock {
     /// Waits for `duration`.
     pub async fn sleep(&self, duration: Duration) {
         tokio::time::sleep(duration).await;
+    }
+}
+
+/// The methods of [`Clock`] that are for the other crates, and not for programs.
+#[ext(ClockExt)]
+pub impl Clock {
+    /// Starts a clock. Call it inside the runtime that drives the actors.
+    fn start() -> Self {
+        Self { epoch: tokio::time::Instant::now() }
     }
 }
 

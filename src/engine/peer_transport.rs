@@ -8,7 +8,7 @@ use std::time::Duration;
 use jangada_net::Peers;
 use jangada_net::internal::Room;
 #[cfg(feature = "tcp")]
-use jangada_net::internal::{Founding, Machines};
+use jangada_net::internal::{Founding, Machines, PeersExt};
 use jangada_net::{Attachment, Audit, CallError, Request};
 use jangada_raft::{Message, ServerId};
 
@@ -92,11 +92,11 @@ impl PeerTransport for Peers {
     }
 
     fn tell_room(&self, room: Room) {
-        Peers::tell_room(self, room);
+        PeersExt::tell_room(self, room);
     }
 
     fn room_of(&self, server: ServerId) -> Option<Room> {
-        Peers::room_of(self, server)
+        PeersExt::room_of(self, server)
     }
 
     fn reaches(&self, server: ServerId) -> bool {
@@ -104,10 +104,10 @@ impl PeerTransport for Peers {
     }
 
     fn machines(&self) -> Option<&Machines> {
-        Some(Peers::machines(self))
+        Some(PeersExt::machines(self))
     }
 
     fn founding(&self) -> Option<&Founding> {
-        Some(Peers::founding(self))
+        Some(PeersExt::founding(self))
     }
 }

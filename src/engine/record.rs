@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use jangada_files::FileStore;
 use jangada_invariants::internal::{Fact, LockFact, Monitor};
 use jangada_invariants::{Property, Violation};
@@ -60,35 +61,6 @@ pub(crate) struct PanicGuard {
 const MAX_EVENTS: usize = 10_000;
 
 impl Recorder {
-    /// Creates a recorder that has no events and no watchers yet.
-    #[doc(hidden)]
-    pub fn new(
-        clock: Clock,
-        commands: bool,
-        trace: Option<Box<dyn Write>>,
-        monitor: Option<Monitor>,
-    ) -> Self {
-        let record = Record {
-            clock,
-            events: VecDeque::new(),
-            watchers: Vec::new(),
-            trace,
-            trace_watchers: Vec::new(),
-            fact_watcher: None,
-            command_watcher: None,
-            entry_watcher: None,
-            commands,
-            votes: VecDeque::new(),
-            violations: Vec::new(),
-            chronicle: Chronicle::default(),
-        };
-        Self {
-            record: Rc::new(RefCell::new(record)),
-            monitor: monitor.map(|monitor| Rc::new(RefCell::new(monitor))),
-            metrics: None,
-        }
-    }
-
     /// Returns the recorder with a sink for metrics.
     pub(crate) fn with_metrics(self, metrics: Option<Rc<dyn MetricsSink>>) -> Self {
         Self { metrics, ..self }
@@ -122,69 +94,16 @@ impl Recorder {
         self.record.borrow_mut().trace_watchers.push(Box::new(watcher));
     }
 
-    /// Calls `watcher` with everything that the monitor is told from now on, in place of an earlier
-    /// one.
-    ///
-    /// # Panics
-    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
-    #[doc(hidden)]
-    pub fn watch_facts(&self, watcher: impl FnMut(Time, &Fact<'_>) + 'static) {
-        self.record.borrow_mut().fact_watcher = Some(Box::new(watcher));
-    }
-
-    /// Calls `watcher` with every command that a monitored server applies from now on, its answer,
-    /// and the store after it, in place of an earlier one.
-    ///
-    /// # Panics
-    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
-    #[doc(hidden)]
-    pub fn watch_commands(&self, watcher: impl FnMut(Index, &Bytes, &[u8], &FileStore) + 'static) {
-        self.record.borrow_mut().command_watcher = Some(Box::new(watcher));
-    }
-
     pub(crate) fn report_command(&self, at: Index, command: &Bytes, answer: &[u8], to: &FileStore) {
         if let Some(watcher) = &mut self.record.borrow_mut().command_watcher {
             watcher(at, command, answer, to);
         }
     }
 
-    /// Calls `watcher` with the committed entries that any server hands to its state machine from
-    /// now on, and the index of the first, in place of an earlier one.
-    ///
-    /// # Panics
-    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
-    #[doc(hidden)]
-    pub fn watch_committed(&self, watcher: impl FnMut(Index, &Entries) + 'static) {
-        self.record.borrow_mut().entry_watcher = Some(Box::new(watcher));
-    }
-
     pub(crate) fn report_committed(&self, first: Index, entries: &Entries) {
         if let Some(watcher) = &mut self.record.borrow_mut().entry_watcher {
             watcher(first, entries);
         }
-    }
-
-    /// Returns the clock that times the events.
-    #[doc(hidden)]
-    pub fn clock(&self) -> Clock {
-        self.record.borrow().clock
-    }
-
-    /// Records that an event happens now.
-    #[doc(hidden)]
-    pub fn record(&self, kind: EventKind) {
-        let lost = kind.server_with_loss().filter(|_| self.has_monitor());
-        let lost = lost.map(|server| (server, kind.to_string()));
-        self.record.borrow_mut().add(kind);
-        if let Some((server, how)) = lost {
-            self.report(&Fact::Lost { server, how: &how });
-        }
-    }
-
-    /// Returns the latest votes and refusals, oldest first.
-    #[doc(hidden)]
-    pub fn votes(&self) -> Vec<TraceEvent> {
-        self.record.borrow().votes.iter().cloned().collect()
     }
 
     /// Records the answer to a candidate, if applied commands are recorded. Granted pre-votes are
@@ -204,25 +123,6 @@ impl Recorder {
 
     pub(crate) fn has_monitor(&self) -> bool {
         self.monitor.is_some()
-    }
-
-    /// Reports a fact to the monitor, if there is one.
-    #[inline]
-    #[doc(hidden)]
-    pub fn report(&self, fact: &Fact<'_>) {
-        if self.monitor.is_some() {
-            self.report_to_monitor(fact);
-        }
-    }
-
-    /// Reports a fact about locks to the monitor, if there is one.
-    #[doc(hidden)]
-    pub fn report_lock(&self, fact: &LockFact<'_>) {
-        if let Some(monitor) = &self.monitor
-            && let Err(violation) = monitor.borrow_mut().observe_lock(self.clock().now(), fact)
-        {
-            self.record.borrow_mut().add_violation(violation);
-        }
     }
 
     /// Reports the rate of a server's clock to the monitor, which allows for it in times to live.
@@ -261,31 +161,6 @@ impl Recorder {
         }
     }
 
-    /// Returns the first violation of an invariant.
-    #[doc(hidden)]
-    pub fn violation(&self) -> Option<Violation> {
-        self.record.borrow().violations.first().map(|(_, violation)| violation.clone())
-    }
-
-    /// Returns the first violation of each property, oldest first. The later ones may follow from
-    /// the first.
-    #[doc(hidden)]
-    pub fn violations(&self) -> Vec<Violation> {
-        self.timed_violations().into_iter().map(|(_, violation)| violation).collect()
-    }
-
-    /// Returns the [violations](Self::violations), with the time of each.
-    #[doc(hidden)]
-    pub fn timed_violations(&self) -> Vec<(Time, Violation)> {
-        self.record.borrow().violations.clone()
-    }
-
-    /// Looks at what has become of entries and elections; `None` without a monitor.
-    #[doc(hidden)]
-    pub fn chronicle<T>(&self, look: impl FnOnce(&Chronicle) -> T) -> Option<T> {
-        self.has_monitor().then(|| look(&self.record.borrow().chronicle))
-    }
-
     /// Returns a guard for an actor, which records its panic as a violation.
     pub(crate) fn panic_guard(&self, server: ServerId) -> PanicGuard {
         PanicGuard { server, recorder: self.clone() }
@@ -304,6 +179,123 @@ impl Recorder {
             let now = record.clock.now();
             record.trace(&TraceEvent::new(now, line()));
         }
+    }
+}
+
+/// The methods of [`Recorder`] that are for the other crates, and not for programs.
+#[ext(RecorderExt)]
+pub impl Recorder {
+    /// Creates a recorder that has no events and no watchers yet.
+    fn new(
+        clock: Clock,
+        commands: bool,
+        trace: Option<Box<dyn Write>>,
+        monitor: Option<Monitor>,
+    ) -> Self {
+        let record = Record {
+            clock,
+            events: VecDeque::new(),
+            watchers: Vec::new(),
+            trace,
+            trace_watchers: Vec::new(),
+            fact_watcher: None,
+            command_watcher: None,
+            entry_watcher: None,
+            commands,
+            votes: VecDeque::new(),
+            violations: Vec::new(),
+            chronicle: Chronicle::default(),
+        };
+        Self {
+            record: Rc::new(RefCell::new(record)),
+            monitor: monitor.map(|monitor| Rc::new(RefCell::new(monitor))),
+            metrics: None,
+        }
+    }
+
+    /// Calls `watcher` with everything that the monitor is told from now on, in place of an earlier
+    /// one.
+    ///
+    /// # Panics
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
+    fn watch_facts(&self, watcher: impl FnMut(Time, &Fact<'_>) + 'static) {
+        self.record.borrow_mut().fact_watcher = Some(Box::new(watcher));
+    }
+
+    /// Calls `watcher` with every command that a monitored server applies from now on, its answer,
+    /// and the store after it, in place of an earlier one.
+    ///
+    /// # Panics
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
+    fn watch_commands(&self, watcher: impl FnMut(Index, &Bytes, &[u8], &FileStore) + 'static) {
+        self.record.borrow_mut().command_watcher = Some(Box::new(watcher));
+    }
+
+    /// Calls `watcher` with the committed entries that any server hands to its state machine from
+    /// now on, and the index of the first, in place of an earlier one.
+    ///
+    /// # Panics
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
+    fn watch_committed(&self, watcher: impl FnMut(Index, &Entries) + 'static) {
+        self.record.borrow_mut().entry_watcher = Some(Box::new(watcher));
+    }
+
+    /// Returns the clock that times the events.
+    fn clock(&self) -> Clock {
+        self.record.borrow().clock
+    }
+
+    /// Records that an event happens now.
+    fn record(&self, kind: EventKind) {
+        let lost = kind.server_with_loss().filter(|_| self.has_monitor());
+        let lost = lost.map(|server| (server, kind.to_string()));
+        self.record.borrow_mut().add(kind);
+        if let Some((server, how)) = lost {
+            self.report(&Fact::Lost { server, how: &how });
+        }
+    }
+
+    /// Returns the latest votes and refusals, oldest first.
+    fn votes(&self) -> Vec<TraceEvent> {
+        self.record.borrow().votes.iter().cloned().collect()
+    }
+
+    /// Reports a fact to the monitor, if there is one.
+    #[inline]
+    fn report(&self, fact: &Fact<'_>) {
+        if self.monitor.is_some() {
+            self.report_to_monitor(fact);
+        }
+    }
+
+    /// Reports a fact about locks to the monitor, if there is one.
+    fn report_lock(&self, fact: &LockFact<'_>) {
+        if let Some(monitor) = &self.monitor
+            && let Err(violation) = monitor.borrow_mut().observe_lock(self.clock().now(), fact)
+        {
+            self.record.borrow_mut().add_violation(violation);
+        }
+    }
+
+    /// Returns the first violation of an invariant.
+    fn violation(&self) -> Option<Violation> {
+        self.record.borrow().violations.first().map(|(_, violation)| violation.clone())
+    }
+
+    /// Returns the first violation of each property, oldest first. The later ones may follow from
+    /// the first.
+    fn violations(&self) -> Vec<Violation> {
+        self.timed_violations().into_iter().map(|(_, violation)| violation).collect()
+    }
+
+    /// Returns the [violations](Self::violations), with the time of each.
+    fn timed_violations(&self) -> Vec<(Time, Violation)> {
+        self.record.borrow().violations.clone()
+    }
+
+    /// Looks at what has become of entries and elections; `None` without a monitor.
+    fn chronicle<T>(&self, look: impl FnOnce(&Chronicle) -> T) -> Option<T> {
+        self.has_monitor().then(|| look(&self.record.borrow().chronicle))
     }
 }
 
@@ -383,6 +375,7 @@ mod tests {
     use jangada_storage::StorageError;
 
     use super::*;
+    use crate::clock::ClockExt;
 
     #[test]
     fn loss_without_a_fault_of_the_disk_is_a_violation() {

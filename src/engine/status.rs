@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
+use easy_ext::ext;
 use jangada_net::LinkRule;
+use jangada_raft::internal::ConfigurationExt;
 use jangada_raft::{
     Configuration, Index, Position, RoleKind, ServerId, Status, Term, Time, Timing,
 };
@@ -112,16 +114,6 @@ pub struct LogLine {
 }
 
 impl ClusterStatus {
-    /// Combines the statuses of single servers into that of their cluster.
-    #[doc(hidden)]
-    pub fn new(at: Time, timing: Option<Timing>, mut servers: Vec<ServerStatus>) -> Self {
-        let latest = servers.iter().filter(|server| server.leads()).map(|server| server.term).max();
-        for server in &mut servers {
-            server.stale = server.leads() && Some(server.term) < latest;
-        }
-        Self { at, timing, servers }
-    }
-
     /// Returns the leader of the latest term that has one.
     pub fn leader(&self) -> Option<&ServerStatus> {
         self.servers.iter().find(|server| server.leads() && !server.stale)
@@ -177,10 +169,41 @@ impl ClusterStatus {
     }
 }
 
+/// The methods of [`ClusterStatus`] that are for the other crates, and not for programs.
+#[ext(ClusterStatusExt)]
+pub impl ClusterStatus {
+    /// Combines the statuses of single servers into that of their cluster.
+    fn new(at: Time, timing: Option<Timing>, mut servers: Vec<ServerStatus>) -> Self {
+        let latest = servers.iter().filter(|server| server.leads()).map(|server| server.term).max();
+        for server in &mut servers {
+            server.stale = server.leads() && Some(server.term) < latest;
+        }
+        Self { at, timing, servers }
+    }
+}
+
 impl ServerStatus {
+    /// Whether it is running and not paused.
+    pub fn is_up(&self) -> bool {
+        self.condition == Condition::Running
+    }
+
+    /// Whether it is down. A paused server is not.
+    pub fn is_down(&self) -> bool {
+        !matches!(self.condition, Condition::Running | Condition::Paused)
+    }
+
+    /// Whether it believes that it leads.
+    pub fn leads(&self) -> bool {
+        self.role == Some(RoleKind::Leader)
+    }
+}
+
+/// The methods of [`ServerStatus`] that are for the other crates, and not for programs.
+#[ext(ServerStatusExt)]
+pub impl ServerStatus {
     /// Returns the status of a server about which nothing else is known.
-    #[doc(hidden)]
-    pub fn new(id: ServerId, condition: Condition) -> Self {
+    fn new(id: ServerId, condition: Condition) -> Self {
         Self {
             id,
             condition,
@@ -205,32 +228,15 @@ impl ServerStatus {
         }
     }
 
-    /// Whether it is running and not paused.
-    pub fn is_up(&self) -> bool {
-        self.condition == Condition::Running
-    }
-
-    /// Whether it is down. A paused server is not.
-    pub fn is_down(&self) -> bool {
-        !matches!(self.condition, Condition::Running | Condition::Paused)
-    }
-
     /// Returns why nothing can be read from its log, if that is so: then `term`, `voted_for` and
     /// `last_log` are unknown, and not what their values say.
-    #[doc(hidden)]
-    pub fn lost_log(&self) -> Option<&StorageError> {
+    fn lost_log(&self) -> Option<&StorageError> {
         let unread = self.last_log.index == Index(0);
         self.failure.as_ref().filter(|failure| unread && failure.must_join_again())
     }
 
-    /// Whether it believes that it leads.
-    pub fn leads(&self) -> bool {
-        self.role == Some(RoleKind::Leader)
-    }
-
     /// Adds what the running server reports, and the time until its timer fires, if that is known.
-    #[doc(hidden)]
-    pub fn update(&mut self, raft: Status, applied: Index, timer: Option<Duration>) {
+    fn update(&mut self, raft: Status, applied: Index, timer: Option<Duration>) {
         self.role = Some(raft.role);
         self.term = raft.term;
         self.voted_for = raft.voted_for;
@@ -243,11 +249,12 @@ impl ServerStatus {
     }
 }
 
+/// The methods of [`ServerStatus`] that are for the other crates, and not for programs.
 #[cfg(any(test, feature = "testing"))]
-impl ServerStatus {
+#[ext(ServerStatusExampleExt)]
+pub impl ServerStatus {
     /// A running server in a cluster of five voters, with all 14 entries of the log.
-    #[doc(hidden)]
-    pub fn example(id: u64, role: RoleKind) -> Self {
+    fn example(id: u64, role: RoleKind) -> Self {
         let (id, term) = (ServerId(id), Term(2));
         let last_log = Position::new(term, Index(14));
         let raft = Status {
@@ -275,8 +282,7 @@ impl ServerStatus {
     }
 
     /// Returns the status that the same server has when it is down.
-    #[doc(hidden)]
-    pub fn down(self, condition: Condition) -> Self {
+    fn down(self, condition: Condition) -> Self {
         let (commit_index, applied_index) = (Index(0), Index(0));
         Self { condition, role: None, timer: None, raft: None, commit_index, applied_index, ..self }
     }

@@ -3,6 +3,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use easy_ext::ext;
 use jangada_raft::{AppendOutcome, Message, RoleKind, ServerId, Time};
 
 /// Counts of the messages between the servers of a sandbox, and a digest of them.
@@ -17,8 +18,7 @@ pub struct Traffic {
     /// Held back so that later ones could overtake them.
     pub overtaken: u64,
     /// Large commands that a leader refused because they would have filled the disks.
-    #[doc(hidden)]
-    pub without_room: u64,
+    pub(crate) without_room: u64,
     received: [[u64; Traffic::KINDS.len()]; Traffic::ROLES.len()],
     digest: DefaultHasher,
 }
@@ -74,6 +74,15 @@ impl Traffic {
         let mut fields = Fields { bytes: [0; _], length: 0, digest: &mut self.digest };
         (at, from, to, message).hash(&mut fields);
         fields.flush();
+    }
+}
+
+/// The methods of [`Traffic`] that are for the other crates, and not for programs.
+#[ext(TrafficExt)]
+pub impl Traffic {
+    /// Returns how many commands were refused for lack of room.
+    fn without_room(&self) -> u64 {
+        self.without_room
     }
 }
 

@@ -8,7 +8,8 @@ pub use crate::config::program::cluster_uuid;
 pub use crate::config::s3::S3Settings;
 pub use crate::config::values::{log_filter, toml_string};
 pub use crate::config::{
-    Config, ConfigError, HttpSettings, KEYS, Key, Layers, LogFormat, Settings, is_stream, read_text,
+    Config, ConfigError, ConfigErrorExt, HttpSettings, KEYS, Key, Layers, LogFormat, Settings,
+    is_stream, read_text,
 };
 pub use crate::environment::network::{
     Acceptor, ClientSocket, ConnectionService, Network, StopSignal, Workers,
@@ -20,7 +21,7 @@ pub use crate::founding::bootstrap::{
 };
 pub use crate::hosted::{Hosted, Services};
 pub use crate::http::access::auth::AuthContext;
-pub use crate::http::access::tokens::{Role, Token, Tokens, hash_token};
+pub use crate::http::access::tokens::{Role, Token, Tokens, TokensExt, hash_token};
 pub use crate::http::admin::{Admin, AdminFuture, HealthResult, Leader, MachineAdmin};
 pub use crate::http::config::HttpConfig;
 pub use crate::http::connection::{InFlight, RefusalFormat, RequestTracker, Waiting};

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use serde::{Deserialize, Serialize};
 
 use super::lock_calls::LockCall;
@@ -163,21 +164,6 @@ impl History {
         Ok(())
     }
 
-    /// Adds a recorded call on a lock.
-    ///
-    /// # Errors
-    /// If the call is answered before it is invoked.
-    #[doc(hidden)]
-    pub fn add_lock_call(&mut self, call: LockCall) -> Result<(), AnsweredBeforeInvoked> {
-        let answered = call.answer.as_ref().map_or(call.invoked, |answer| answer.at);
-        if answered < call.invoked {
-            return Err(AnsweredBeforeInvoked(Box::new(call.on_lock_file())));
-        }
-        self.latest = self.latest.max(answered);
-        self.lock_calls.push(call);
-        Ok(())
-    }
-
     /// Records an invocation, `now` nanoseconds after the beginning of the history. Events with the
     /// same time are recorded a nanosecond apart, in the order of the calls.
     pub fn invoke(&mut self, client: u64, operation: Operation, now: u64) -> PendingCall {
@@ -206,15 +192,32 @@ impl History {
         &self.lock_calls
     }
 
-    /// The number of all calls.
-    #[doc(hidden)]
-    pub fn count(&self) -> usize {
-        self.calls.len() + self.lock_calls.len()
-    }
-
     fn moment(&mut self, now: u64) -> u64 {
         self.latest = now.max(self.latest.saturating_add(1));
         self.latest
+    }
+}
+
+/// The methods of [`History`] that are for the other crates, and not for programs.
+#[ext(HistoryExt)]
+pub impl History {
+    /// Adds a recorded call on a lock.
+    ///
+    /// # Errors
+    /// If the call is answered before it is invoked.
+    fn add_lock_call(&mut self, call: LockCall) -> Result<(), AnsweredBeforeInvoked> {
+        let answered = call.answer.as_ref().map_or(call.invoked, |answer| answer.at);
+        if answered < call.invoked {
+            return Err(AnsweredBeforeInvoked(Box::new(call.on_lock_file())));
+        }
+        self.latest = self.latest.max(answered);
+        self.lock_calls.push(call);
+        Ok(())
+    }
+
+    /// The number of all calls.
+    fn count(&self) -> usize {
+        self.calls.len() + self.lock_calls.len()
     }
 }
 

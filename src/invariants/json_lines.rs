@@ -25,9 +25,10 @@
 use std::io::{self, BufRead, Read, Write};
 use std::path::Path;
 
+use easy_ext::ext;
 use jangada_text::{Limits, Line, Lines};
 
-use super::history::{Call, Content, History, Operation, Outcome};
+use super::history::{Call, Content, History, HistoryExt, Operation, Outcome};
 use super::lock_calls::{LockCall, LockOperation, LockOutcome};
 
 /// A line has room for a megabyte of content in which every byte is escaped.
@@ -74,13 +75,6 @@ impl History {
         Self::read_within(Lines::new(input, LIMITS), MAX_CALLS)
     }
 
-    /// Reads a history like [`read_lines`](Self::read_lines), from a file, or from standard input
-    /// for `-`.
-    #[doc(hidden)]
-    pub fn read_file(path: &Path) -> io::Result<Self> {
-        Self::read_within(Lines::open(path, LIMITS)?, MAX_CALLS)
-    }
-
     fn read_within(lines: Lines<impl Read>, max_calls: usize) -> io::Result<Self> {
         let (mut history, mut bytes) = (Self::new(), 0);
         for line in lines {
@@ -101,6 +95,16 @@ impl History {
             added.map_err(|error| failed(error.to_string()))?;
         }
         Ok(history)
+    }
+}
+
+/// The methods of [`History`] that are for the other crates, and not for programs.
+#[ext(HistoryJsonLinesExt)]
+pub impl History {
+    /// Reads a history like [`read_lines`](Self::read_lines), from a file, or from standard input
+    /// for `-`.
+    fn read_file(path: &Path) -> io::Result<History> {
+        Self::read_within(Lines::open(path, LIMITS)?, MAX_CALLS)
     }
 }
 

@@ -4,6 +4,8 @@
 use std::any::Any;
 use std::fmt;
 
+use easy_ext::ext;
+
 /// A property that must always hold, named as in figure 3 of the paper where it appears there.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[non_exhaustive]
@@ -64,29 +66,6 @@ pub struct Violation {
 pub(super) type Check = Result<(), Violation>;
 
 impl Property {
-    /// Every property.
-    #[doc(hidden)]
-    pub const ALL: &[Self] = &[
-        Self::ElectionSafety,
-        Self::LeaderAppendOnly,
-        Self::LogMatching,
-        Self::LeaderCompleteness,
-        Self::StateMachineSafety,
-        Self::OneVoteATerm,
-        Self::Monotonic,
-        Self::StableStorage,
-        Self::AcknowledgedIsKept,
-        Self::Configuration,
-        Self::CommittedIsFixed,
-        Self::SessionsApplyOnce,
-        Self::FreshReads,
-        Self::StateHash,
-        Self::MemoryBounds,
-        Self::Assertion,
-        Self::Fencing,
-        Self::NeverEarly,
-    ];
-
     /// The name of the property, which is also the name of its file.
     pub fn name(self) -> &'static str {
         match self {
@@ -115,6 +94,32 @@ impl Property {
     pub(super) fn holds(self, holds: bool, text: impl FnOnce() -> String) -> Check {
         if holds { Ok(()) } else { Err(Violation { property: self, text: text() }) }
     }
+}
+
+/// The methods of [`Property`] that are for the other crates, and not for programs.
+#[ext(PropertyExt)]
+pub impl Property {
+    /// Every property.
+    const ALL: &[Property] = &[
+        Self::ElectionSafety,
+        Self::LeaderAppendOnly,
+        Self::LogMatching,
+        Self::LeaderCompleteness,
+        Self::StateMachineSafety,
+        Self::OneVoteATerm,
+        Self::Monotonic,
+        Self::StableStorage,
+        Self::AcknowledgedIsKept,
+        Self::Configuration,
+        Self::CommittedIsFixed,
+        Self::SessionsApplyOnce,
+        Self::FreshReads,
+        Self::StateHash,
+        Self::MemoryBounds,
+        Self::Assertion,
+        Self::Fencing,
+        Self::NeverEarly,
+    ];
 }
 
 /// Returns the message of a panic, which tells how [`Property::Assertion`] is violated.

@@ -2,15 +2,20 @@
 //! programs, and may change in any release.
 
 pub use crate::replay::debugger::{Debugger, Submitted, Watcher};
+pub use crate::replay::replayer::ReplayerExt;
 pub use crate::replay::script::passing;
+pub use crate::replay::timeline::{StepExt, TimelineExt};
 pub use crate::replay::trace_sink::ReplayOutput;
+pub use crate::run::RunnerExt;
 pub use crate::run::flow::Flow;
-pub use crate::run::holders::Standing;
+pub use crate::run::holders::{RunnerHoldersExt, Standing};
 pub use crate::run::interventions::ONLY_IN_A_SANDBOX;
-pub use crate::run::machine::check_scenario;
+pub use crate::run::machine::{RunnerMachineExt, check_scenario};
+pub use crate::run::saving::RunnerSavingExt;
 pub use crate::run::scenario_file::read_scenario_for;
 pub use crate::run::screen::show_remarks;
 pub use crate::run::shown_calls::ShownCall;
+pub use crate::sim::own_machine::SimulationExt;
 pub use crate::sim::parallel::run_seeds;
 pub use crate::why::explanation::explain_unless;
 pub use crate::why::failure::explain_failure;

@@ -2,6 +2,7 @@
 //! types are the same in a sandbox and over TCP.
 
 use bytes::Bytes;
+use easy_ext::ext;
 use jangada_raft::{Index, Refusal};
 use serde::{Deserialize, Serialize};
 
@@ -58,11 +59,12 @@ pub enum CallError {
     Unknown,
 }
 
-impl Request {
+/// The methods of [`Request`] that are for the other crates, and not for programs.
+#[ext(RequestExt)]
+pub impl Request {
     /// The size of the command or query, in bytes.
-    #[doc(hidden)]
     #[expect(clippy::len_without_is_empty, reason = "a size, for the limits of queues")]
-    pub fn len(&self) -> usize {
+    fn len(&self) -> usize {
         match self {
             Request::Write(bytes) | Request::Read(bytes, _) => bytes.len(),
         }

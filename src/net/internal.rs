@@ -1,12 +1,18 @@
 //! The other crates of the workspace need these items of `jangada-net`. They are not promised to
 //! programs, and may change in any release.
 
+pub use crate::call::RequestExt;
 #[cfg(feature = "tcp")]
 pub use crate::hosts::host_of;
-pub use crate::link_rule::LinkOutcome;
+pub use crate::link_rule::{LinkOutcome, LinkRuleExt};
 pub use crate::mutex::lock;
+pub use crate::packet::PacketExt;
 #[cfg(feature = "tcp")]
-pub use crate::peers::{Founding, FoundingError, Levels, LogLimiter, Machines, NEWEST_LEVEL};
+pub use crate::peers::{
+    Founding, FoundingError, Levels, LogLimiter, Machines, NEWEST_LEVEL, PeersExt,
+};
 pub use crate::room::Room;
 #[cfg(feature = "tcp")]
-pub use crate::tls::{authority::is_host, https::Https};
+pub use crate::tls::files::TlsFilesExt;
+#[cfg(feature = "tcp")]
+pub use crate::tls::{TlsExt, authority::is_host, https::Https};

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use easy_ext::ext;
 use jangada_raft::RandomSource;
 
 /// The rule of one directed link. The default delivers every message at once.
@@ -41,16 +42,16 @@ pub enum LinkOutcome {
 /// The most that a reordered message or a second copy is delayed beyond the link's latency.
 const MAX_EXTRA_DELAY: Duration = Duration::from_millis(100);
 
-impl LinkRule {
+/// The methods of [`LinkRule`] that are for the other crates, and not for programs.
+#[ext(LinkRuleExt)]
+pub impl LinkRule {
     /// Whether the link delivers every message at once.
-    #[doc(hidden)]
-    pub fn is_clear(&self) -> bool {
+    fn is_clear(&self) -> bool {
         *self == Self::default()
     }
 
     /// The longest possible delay of a message.
-    #[doc(hidden)]
-    pub fn max_delay(&self) -> Duration {
+    fn max_delay(&self) -> Duration {
         let delayed = if self.reorder > 0.0 || self.duplicate > 0.0 {
             MAX_EXTRA_DELAY
         } else {
@@ -60,8 +61,7 @@ impl LinkRule {
     }
 
     /// Draws what happens to one message. Takes random numbers only for what the rule makes random.
-    #[doc(hidden)]
-    pub fn sample(&self, rng: &mut dyn RandomSource) -> LinkOutcome {
+    fn sample(&self, rng: &mut dyn RandomSource) -> LinkOutcome {
         if self.cut {
             return LinkOutcome::Dropped("the link is cut");
         }

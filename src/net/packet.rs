@@ -22,11 +22,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use jangada_raft::{Configuration, Entries, Entry, Index, Message, Payload, ServerId, Term};
 use serde::{Deserialize, Serialize};
 
 use super::handshake::Lane;
 use super::{Attachment, Audit, CallError, Consistency, Request, Response};
+use crate::call::RequestExt;
 
 /// What servers and clients send each other.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -119,10 +121,11 @@ enum EntryHeader {
     Configuration(Arc<Configuration>),
 }
 
-impl Packet {
+/// The methods of [`Packet`] that are for the other crates, and not for programs.
+#[ext(PacketExt)]
+pub impl Packet {
     /// The connection on which the packet travels between servers.
-    #[doc(hidden)]
-    pub fn lane(&self) -> Lane {
+    fn lane(&self) -> Lane {
         match self {
             Packet::Message { attachment: Attachment::SnapshotData(_), .. }
             | Packet::Audit(Audit::Chunk(_) | Audit::SnapshotList { .. })
@@ -133,8 +136,7 @@ impl Packet {
     }
 
     /// The approximate memory that the packet takes, for the limits of queues.
-    #[doc(hidden)]
-    pub fn size(&self) -> usize {
+    fn size(&self) -> usize {
         let payload = match self {
             Packet::Message { attachment, .. } => match attachment {
                 Attachment::Empty => 0,

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_client::internal::api::{MachineVersions, Restored};
-use jangada_client::internal::{FrameReader, FrameWriter};
+use jangada_client::internal::{FrameReader, FrameWriter, MachineVersionsExt, RestoredExt};
+use jangada_engine::internal::{ReplicaHandleBesideExt, ReplicaHandleExt, ReplicaHandleRoomExt};
 use jangada_engine::{Consistency, ReplicaHandle};
 use jangada_host::internal::{MachineAdmin, Missed};
 use jangada_machine::internal::{Export, ImportError, abandon_stalled_imports, wire};

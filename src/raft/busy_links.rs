@@ -9,30 +9,47 @@
 
 use std::time::Duration;
 
+use easy_ext::ext;
+
 use super::node::Node;
 use super::progress::Progress;
 use super::role::{Follower, Role};
 use super::{Input, Message, ServerId, Time};
 
 impl Node {
+    fn is_receiving_from_leader(&self, is_busy: impl Fn(ServerId, ServerId) -> bool) -> bool {
+        let Role::Follower(Follower { leader: Some(leader), .. }) = &self.role else {
+            return false;
+        };
+        !leader.gone && is_busy(leader.id, self.id)
+    }
+
+    /// How long a quorum may take to answer a round before the windows of the peers stop growing.
+    /// On a link whose round trip is longer than this, they never grow.
+    pub(super) fn late_reply_threshold(&self) -> Duration {
+        let shortest = self.options.timing.election_timeout_min;
+        if self.links_watched { shortest } else { shortest / 5 }
+    }
+}
+
+/// The methods of [`Node`] that are for the other crates, and not for programs.
+#[ext(NodeBusyLinksExt)]
+pub impl Node {
     /// Declares that the driver watches the links, as this module describes. A leader may then keep
     /// a long link full, because late answers no longer cost its leadership.
-    #[doc(hidden)]
-    pub fn set_links_watched(&mut self) {
+    fn set_links_watched(&mut self) {
         self.links_watched = true;
     }
 
     /// Whether the driver has declared that it watches the links.
-    #[doc(hidden)]
-    pub fn are_links_watched(&self) -> bool {
+    fn are_links_watched(&self) -> bool {
         self.links_watched
     }
 
     /// Returns the input that restarts the timers, if the one that is due would take a busy link
     /// for a failure: a follower is receiving from its leader, or a leader still hears a quorum,
     /// however late. `is_busy` says whether data is moving from one server to another.
-    #[doc(hidden)]
-    pub fn timer_restart_for_busy_link(
+    fn timer_restart_for_busy_link(
         &self,
         now: Time,
         is_busy: impl Fn(ServerId, ServerId) -> bool,
@@ -60,8 +77,7 @@ impl Node {
     /// Whether this message asks to replace a leader from which data is still arriving. The server
     /// would refuse the request if the leader's message had arrived completely (leader stickiness),
     /// but its promise to that leader may have expired in the meantime.
-    #[doc(hidden)]
-    pub fn disturbs_busy_leader(
+    fn disturbs_busy_leader(
         &self,
         from: ServerId,
         message: &Message,
@@ -70,19 +86,5 @@ impl Node {
         matches!(message, Message::RequestVote(it) if it.pre_vote && it.forced.is_none())
             && self.leader() != Some(from)
             && self.is_receiving_from_leader(is_busy)
-    }
-
-    fn is_receiving_from_leader(&self, is_busy: impl Fn(ServerId, ServerId) -> bool) -> bool {
-        let Role::Follower(Follower { leader: Some(leader), .. }) = &self.role else {
-            return false;
-        };
-        !leader.gone && is_busy(leader.id, self.id)
-    }
-
-    /// How long a quorum may take to answer a round before the windows of the peers stop growing.
-    /// On a link whose round trip is longer than this, they never grow.
-    pub(super) fn late_reply_threshold(&self) -> Duration {
-        let shortest = self.options.timing.election_timeout_min;
-        if self.links_watched { shortest } else { shortest / 5 }
     }
 }

@@ -3,12 +3,14 @@
 
 use std::fmt;
 
+use easy_ext::ext;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::{Change, ChangeRefusal, ServerId};
+use crate::ids::ServerIdExt;
 
 /// The members of a cluster. During a membership change, decisions need a majority of the old
 /// voters and a majority of the new ones (joint consensus, section 6).
@@ -50,25 +52,6 @@ impl Configuration {
             outgoing: sorted(outgoing),
             learners: sorted(learners),
             ..Self::default()
-        }
-    }
-
-    /// Creates a configuration as servers report it: its voters, its learners, during a change the
-    /// future voters, and the priority of each member.
-    #[doc(hidden)]
-    pub fn with_target(
-        voters: impl IntoIterator<Item = ServerId>,
-        learners: impl IntoIterator<Item = ServerId>,
-        target: impl IntoIterator<Item = ServerId>,
-        priorities: impl IntoIterator<Item = (ServerId, u8)>,
-    ) -> Self {
-        let given = priorities.into_iter().filter(|(_, priority)| *priority != DEFAULT_PRIORITY);
-        Self {
-            voters: sorted(voters),
-            outgoing: Vec::new(),
-            learners: sorted(learners),
-            target: sorted(target),
-            priorities: given.collect(),
         }
     }
 
@@ -120,12 +103,6 @@ impl Configuration {
     /// The future voters while new members catch up; otherwise empty.
     pub fn target(&self) -> &[ServerId] {
         &self.target
-    }
-
-    /// Everyone who votes once the change in progress is complete.
-    #[doc(hidden)]
-    pub fn future_voters(&self) -> &[ServerId] {
-        if self.target.is_empty() { &self.voters } else { &self.target }
     }
 
     /// The server's priority as a leader; see [`DEFAULT_PRIORITY`].
@@ -209,23 +186,6 @@ impl Configuration {
         self
     }
 
-    /// Renames the members. The explorer uses it to find states that differ only in the names of
-    /// servers.
-    #[doc(hidden)]
-    pub fn renamed(&self, name: impl Fn(ServerId) -> ServerId) -> Self {
-        let all = |servers: &[ServerId]| sorted(servers.iter().map(|server| name(*server)));
-        let named = |(server, priority): &(ServerId, u8)| (name(*server), *priority);
-        let mut priorities: Vec<_> = self.priorities.iter().map(named).collect();
-        priorities.sort_unstable();
-        Self {
-            voters: all(&self.voters),
-            outgoing: all(&self.outgoing),
-            learners: all(&self.learners),
-            target: all(&self.target),
-            priorities,
-        }
-    }
-
     /// The greatest value that a quorum has reached, given the `value` of each server. For match
     /// indexes, this is the index that is safely replicated (section 5.3); for votes, whether the
     /// election is won (section 5.2).
@@ -242,22 +202,50 @@ impl Configuration {
     }
 }
 
-/// The greatest value that a majority of `servers` has reached.
-fn reached_by_majority<T: Ord + Copy + Default>(
-    servers: &[ServerId],
-    value: impl Fn(ServerId) -> T,
-) -> T {
-    // Avoids an allocation for up to nine servers.
-    let mut values: SmallVec<[T; 9]> = servers.iter().map(|server| value(*server)).collect();
-    values.sort_unstable_by(|one, other| other.cmp(one));
-    let place = majority(servers.len()).checked_sub(1);
-    place.and_then(|place| values.get(place).copied()).unwrap_or_default()
-}
+/// The methods of [`Configuration`] that are for the other crates, and not for programs.
+#[ext(ConfigurationExt)]
+pub impl Configuration {
+    /// Creates a configuration as servers report it: its voters, its learners, during a change the
+    /// future voters, and the priority of each member.
+    fn with_target(
+        voters: impl IntoIterator<Item = ServerId>,
+        learners: impl IntoIterator<Item = ServerId>,
+        target: impl IntoIterator<Item = ServerId>,
+        priorities: impl IntoIterator<Item = (ServerId, u8)>,
+    ) -> Self {
+        let given = priorities.into_iter().filter(|(_, priority)| *priority != DEFAULT_PRIORITY);
+        Self {
+            voters: sorted(voters),
+            outgoing: Vec::new(),
+            learners: sorted(learners),
+            target: sorted(target),
+            priorities: given.collect(),
+        }
+    }
 
-impl Configuration {
+    /// Everyone who votes once the change in progress is complete.
+    fn future_voters(&self) -> &[ServerId] {
+        if self.target.is_empty() { &self.voters } else { &self.target }
+    }
+
+    /// Renames the members. The explorer uses it to find states that differ only in the names of
+    /// servers.
+    fn renamed(&self, name: impl Fn(ServerId) -> ServerId) -> Self {
+        let all = |servers: &[ServerId]| sorted(servers.iter().map(|server| name(*server)));
+        let named = |(server, priority): &(ServerId, u8)| (name(*server), *priority);
+        let mut priorities: Vec<_> = self.priorities.iter().map(named).collect();
+        priorities.sort_unstable();
+        Self {
+            voters: all(&self.voters),
+            outgoing: all(&self.outgoing),
+            learners: all(&self.learners),
+            target: all(&self.target),
+            priorities,
+        }
+    }
+
     /// Parses the format that `Display` writes, such as `voters S1 S2 learners S3`.
-    #[doc(hidden)]
-    pub fn parse(text: &str) -> Option<Self> {
+    fn parse(text: &str) -> Option<Configuration> {
         let (mut parsed, mut list) = (Self::default(), "");
         let mut words = text.split_whitespace();
         while let Some(word) = words.next() {
@@ -278,6 +266,18 @@ impl Configuration {
         }
         Some(parsed)
     }
+}
+
+/// The greatest value that a majority of `servers` has reached.
+fn reached_by_majority<T: Ord + Copy + Default>(
+    servers: &[ServerId],
+    value: impl Fn(ServerId) -> T,
+) -> T {
+    // Avoids an allocation for up to nine servers.
+    let mut values: SmallVec<[T; 9]> = servers.iter().map(|server| value(*server)).collect();
+    values.sort_unstable_by(|one, other| other.cmp(one));
+    let place = majority(servers.len()).checked_sub(1);
+    place.and_then(|place| values.get(place).copied()).unwrap_or_default()
 }
 
 /// Shows `voters S1 S2 S3`, followed by `from`, `learners`, `to` and `priority` where they apply.

@@ -11,6 +11,7 @@ use super::role::Role;
 use super::{
     ForcedBy, Position, RequestVote, RequestVoteReply, RoleChangeReason, ServerId, VoteRefusal,
 };
+use crate::rejoin::NodeRejoinExt;
 
 impl Node {
     /// Starts an election: as a follower that heard from no leader, or as a candidate that has not

@@ -5,6 +5,7 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
+use easy_ext::ext;
 use serde::{Deserialize, Serialize};
 
 /// The ID of a server in the cluster, from 1 to 99. Shown as `S1`.
@@ -51,24 +52,24 @@ pub struct Time(u64);
 
 impl ServerId {
     /// The highest server ID that users can assign.
-    #[doc(hidden)]
     pub const MAX_NUMBER: u64 = 99;
 
     /// The server with this number, if it is a valid ID.
-    #[doc(hidden)]
     pub fn from_number(number: u64) -> Option<Self> {
         (1..=Self::MAX_NUMBER).contains(&number).then_some(Self(number))
     }
+}
 
+/// The methods of [`ServerId`] that are for the other crates, and not for programs.
+#[ext(ServerIdExt)]
+pub impl ServerId {
     /// Parses the format that `Display` writes, such as `S1`.
-    #[doc(hidden)]
-    pub fn parse(text: &str) -> Option<Self> {
+    fn parse(text: &str) -> Option<ServerId> {
         text.strip_prefix('S')?.parse().ok().map(Self)
     }
 
     /// Formats IDs as in `S1, S2`.
-    #[doc(hidden)]
-    pub fn comma_separated<'a>(servers: impl IntoIterator<Item = &'a Self>) -> String {
+    fn comma_separated<'a>(servers: impl IntoIterator<Item = &'a ServerId>) -> String {
         servers.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     }
 }
@@ -85,7 +86,6 @@ impl Term {
     }
 
     /// The term after this one.
-    #[doc(hidden)]
     pub fn next(self) -> Self {
         Self(self.0 + 1)
     }

@@ -11,6 +11,7 @@ use super::{
     Configuration, EntryMeta, Fetched, Index, Message, Position, RoleKind, ServerId, SnapshotMeta,
     SnapshotPart, Term, Ticket, Timing,
 };
+use crate::ids::ServerIdExt;
 
 /// An event that a server reacts to, passed to [`Node::step`](super::Node::step).
 #[derive(Clone, Copy, Debug)]

@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use easy_ext::ext;
+
 use super::handover::StallDetector;
 use super::node::Node;
 use super::progress::{Progress, ProgressState};
@@ -51,12 +53,6 @@ impl Node {
         })
     }
 
-    /// The payload bytes after `after`, up to and including `last`.
-    #[doc(hidden)]
-    pub fn bytes_between(&self, after: Index, last: Index) -> u64 {
-        self.log.bytes_between(after, last)
-    }
-
     /// The part of the log up to `index` that the snapshot does not cover, in entries and in
     /// payload bytes.
     pub fn log_since_snapshot(&self, index: Index) -> (u64, u64) {
@@ -74,18 +70,25 @@ impl Node {
         };
         peers.iter().filter(move |peer| peer.is_alive(now, patience))
     }
+}
+
+/// The methods of [`Node`] that are for the other crates, and not for programs.
+#[ext(NodeInspectExt)]
+pub impl Node {
+    /// The payload bytes after `after`, up to and including `last`.
+    fn bytes_between(&self, after: Index, last: Index) -> u64 {
+        self.log.bytes_between(after, last)
+    }
 
     /// Whether entries can be committed with the help of this peer: this leader has heard from it
     /// within an election timeout, and it is not recovering.
-    #[doc(hidden)]
-    pub fn counts_on(&self, server: ServerId, now: Time) -> bool {
+    fn counts_on(&self, server: ServerId, now: Time) -> bool {
         self.live_peers(now).any(|peer| peer.id == server && peer.counts_for_quorum())
     }
 
     /// The payload bytes in this leader's log that a live peer has not acknowledged; 0 for any
     /// other server.
-    #[doc(hidden)]
-    pub fn unacknowledged_bytes(&self, server: ServerId, now: Time) -> u64 {
+    fn unacknowledged_bytes(&self, server: ServerId, now: Time) -> u64 {
         self.live_peers(now).find(|peer| peer.id == server).map_or(0, |peer| {
             let acknowledged = peer.match_index.max(self.log.base().index);
             self.log.bytes_between(acknowledged, self.log.last().index)
@@ -93,16 +96,14 @@ impl Node {
     }
 
     /// Whether a snapshot is being sent to any live peer for which `is_meant` returns true.
-    #[doc(hidden)]
-    pub fn sends_snapshot_to(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
+    fn sends_snapshot_to(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
         self.live_peers(now)
             .any(|peer| matches!(peer.state, ProgressState::Snapshot { .. }) && is_meant(peer.id))
     }
 
     /// Whether any live peer for which `is_meant` returns true is sent no more entries: it needs a
     /// snapshot, or has too many entries that it has not acknowledged.
-    #[doc(hidden)]
-    pub fn withholds_log_from(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
+    fn withholds_log_from(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
         let (last, limits) = (self.log.last().index, &self.options.limits);
         self.live_peers(now).any(|peer| {
             let saturated = peer.next_index <= last && peer.is_saturated(&self.log, limits);
@@ -111,76 +112,64 @@ impl Node {
     }
 
     /// The timings that the server runs with.
-    #[doc(hidden)]
-    pub fn timing(&self) -> super::Timing {
+    fn timing(&self) -> super::Timing {
         self.options.timing
     }
 
     /// The server's ID.
-    #[doc(hidden)]
-    pub fn id(&self) -> ServerId {
+    fn id(&self) -> ServerId {
         self.id
     }
 
     /// The candidate that this server has voted for in the current term.
-    #[doc(hidden)]
-    pub fn voted_for(&self) -> Option<ServerId> {
+    fn voted_for(&self) -> Option<ServerId> {
         self.voted_for
     }
 
     /// The entry before the first of the log.
-    #[doc(hidden)]
-    pub fn log_base(&self) -> Position {
+    fn log_base(&self) -> Position {
         self.log.base()
     }
 
     /// The last entry of the log.
-    #[doc(hidden)]
-    pub fn last_log(&self) -> Position {
+    fn last_log(&self) -> Position {
         self.log.last()
     }
 
     /// The term of the entry at `index`, which may be the base.
-    #[doc(hidden)]
-    pub fn term_at(&self, index: Index) -> Option<Term> {
+    fn term_at(&self, index: Index) -> Option<Term> {
         self.log.term_at(index)
     }
 
     /// The terms of the entries after the base.
-    #[doc(hidden)]
-    pub fn log_terms(&self) -> impl Iterator<Item = Term> + '_ {
+    fn log_terms(&self) -> impl Iterator<Item = Term> + '_ {
         let indexes = self.log.base().index.0 + 1..=self.log.last().index.0;
         indexes.filter_map(|index| self.log.term_at(Index(index)))
     }
 
     /// The configurations in the log, with the indexes of their entries; the first one applies at
     /// the base.
-    #[doc(hidden)]
-    pub fn log_configurations(&self) -> &[(Index, Arc<Configuration>)] {
+    fn log_configurations(&self) -> &[(Index, Arc<Configuration>)] {
         self.log.configurations()
     }
 
     /// What the snapshot on disk covers.
-    #[doc(hidden)]
-    pub fn snapshot(&self) -> &SnapshotMeta {
+    fn snapshot(&self) -> &SnapshotMeta {
         &self.snapshot
     }
 
     /// All entries up to this index are on disk.
-    #[doc(hidden)]
-    pub fn durable_index(&self) -> Index {
+    fn durable_index(&self) -> Index {
         self.durable_index
     }
 
     /// The last index that the state machine has reported as applied.
-    #[doc(hidden)]
-    pub fn applied(&self) -> Index {
+    fn applied(&self) -> Index {
         self.applied
     }
 
     /// Whether the server is recovering from the loss of its disk.
-    #[doc(hidden)]
-    pub fn is_recovering(&self) -> bool {
+    fn is_recovering(&self) -> bool {
         self.recovery.is_some()
     }
 
@@ -188,8 +177,7 @@ impl Node {
     /// leader's heartbeat rounds, who told a candidate to campaign, refused votes, and the order of
     /// votes. All peers count as alive. The explorer treats states that differ only in these as the
     /// same.
-    #[doc(hidden)]
-    pub fn normalize_for_exploration(&mut self) {
+    fn normalize_for_exploration(&mut self) {
         match &mut self.role {
             Role::Follower(follower) => {
                 follower.leader.iter_mut().for_each(|leader| leader.round = Round(0));

@@ -5,6 +5,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use easy_ext::ext;
+
 /// The name of a state machine: 1 to 32 ASCII letters, digits, `-`, `_` and `.`.
 ///
 /// A data directory records the name, and servers and clients exchange it when they connect, so
@@ -72,16 +74,18 @@ impl MachineName {
     pub const fn is_reserved(&self) -> bool {
         matches!(self.bytes.split_at(self.length as usize).0, b"files" | b"unnamed")
     }
+}
 
+/// The methods of [`MachineName`] that are for the other crates, and not for programs.
+#[ext(MachineNameExt)]
+pub impl MachineName {
     /// Whether a peer that gives the name `other`, or no name, may be running this machine.
-    #[doc(hidden)]
-    pub fn admits(&self, other: Option<Self>) -> bool {
+    fn admits(&self, other: Option<MachineName>) -> bool {
         other.map_or(self.is_reserved(), |other| other == *self)
     }
 
     /// Describes the machine in words that fit into a sentence.
-    #[doc(hidden)]
-    pub fn described(&self) -> String {
+    fn described(&self) -> String {
         match *self {
             Self::FILES => "the file store (`files`)".to_owned(),
             Self::UNNAMED => "a program's own state machine (`unnamed`)".to_owned(),

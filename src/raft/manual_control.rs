@@ -2,33 +2,33 @@
 //! that a scenario can stage a situation from the paper. They are not [`Input`](super::Input)s,
 //! because they never happen to a server of a real cluster.
 
+use easy_ext::ext;
+
 use super::node::{Context, Node, RandomSource};
 use super::{Options, Time};
 
-impl Node {
+/// The methods of [`Node`] that are for the other crates, and not for programs.
+#[ext(NodeManualControlExt)]
+pub impl Node {
     /// Replaces the options, except for the timings. Parts of the protocol may only be switched
     /// off, and on all servers at once: a lease relies on promises that the others made before.
-    #[doc(hidden)]
-    pub fn set_options(&mut self, options: Options) {
+    fn set_options(&mut self, options: Options) {
         self.options = Options { timing: self.options.timing, ..options };
     }
 
     /// Draws a new election timeout, which begins now. A leader has none.
-    #[doc(hidden)]
-    pub fn restart_election_timer(&mut self, now: Time, rng: &mut dyn RandomSource) {
+    fn restart_election_timer(&mut self, now: Time, rng: &mut dyn RandomSource) {
         let context = &mut Context { now, rng, effects: &mut Vec::new() };
         self.set_election_deadline(self.new_election_deadline(context));
     }
 
     /// Whether a leader's lease may rely on this server not standing for election now.
-    #[doc(hidden)]
-    pub fn backs_lease(&self, now: Time) -> bool {
+    fn backs_lease(&self, now: Time) -> bool {
         self.options.leases && self.promise_broken_by(self.id, now).is_some()
     }
 
     /// Makes the election timer due, unless the server [backs a lease](Self::backs_lease).
-    #[doc(hidden)]
-    pub fn expire_election_timer(&mut self, now: Time) {
+    fn expire_election_timer(&mut self, now: Time) {
         if !self.backs_lease(now) {
             self.set_election_deadline(now);
         }

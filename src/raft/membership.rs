@@ -19,7 +19,7 @@ use std::sync::Arc;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 
-use super::configuration::majority;
+use super::configuration::{ConfigurationExt, majority};
 use super::node::{Context, Node};
 use super::progress::Progress;
 use super::role::{Leader, Role};

@@ -1,6 +1,8 @@
 //! A server starts from the [`PersistentState`] that its disk has preserved: the term, the vote and
 //! the log of figure 2, and what its snapshot covers.
 
+use easy_ext::ext;
+
 use super::log::Log;
 use super::{Configuration, EntryMeta, Limits, Position, ServerId, SnapshotMeta, Term};
 
@@ -35,10 +37,20 @@ impl PersistentState {
         Self { recovering: true, ..Self::default() }
     }
 
+    /// Makes every member a voter. Only a bug of the museum calls this.
+    pub(super) fn make_learners_voters(&mut self) {
+        let entries = self.log.iter_mut().filter_map(|entry| entry.configuration.as_mut());
+        entries.for_each(|it| *it = std::sync::Arc::new(Configuration::new(it.members())));
+        self.snapshot.configuration = Configuration::new(self.snapshot.configuration.members());
+    }
+}
+
+/// The methods of [`PersistentState`] that are for the other crates, and not for programs.
+#[ext(PersistentStateExt)]
+pub impl PersistentState {
     /// Drops the entries that the snapshot covers, except for the tail that `limits` allows: the
     /// disk may have more of them.
-    #[doc(hidden)]
-    pub fn trim(&mut self, limits: &Limits) {
+    fn trim(&mut self, limits: &Limits) {
         let end = self.snapshot.last_included;
         let mut log = Log::new(self.base, &self.snapshot);
         log.append(&self.log);
@@ -48,13 +60,6 @@ impl PersistentState {
         let start = log.tail_start(end.index, limits.kept_entries, limits.kept_bytes);
         self.log.drain(..(start - self.base.index) as usize);
         self.base = Position::new(log.term_at(start).unwrap_or_default(), start);
-    }
-
-    /// Makes every member a voter. Only a bug of the museum calls this.
-    pub(super) fn make_learners_voters(&mut self) {
-        let entries = self.log.iter_mut().filter_map(|entry| entry.configuration.as_mut());
-        entries.for_each(|it| *it = std::sync::Arc::new(Configuration::new(it.members())));
-        self.snapshot.configuration = Configuration::new(self.snapshot.configuration.members());
     }
 }
 

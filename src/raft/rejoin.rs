@@ -34,6 +34,7 @@
 //! A server that starts late cannot be told from a reinitialized one. So it cannot replace a
 //! founder that fails before the late server has recovered.
 
+use easy_ext::ext;
 use serde::{Deserialize, Serialize};
 
 use super::node::{Context, Node};
@@ -65,14 +66,6 @@ impl Recovery {
 }
 
 impl Node {
-    /// Whether this server may take part in founding the cluster: its disk names it as a founding
-    /// member, and its log is empty.
-    #[doc(hidden)]
-    pub fn may_bootstrap(&self) -> bool {
-        let is_empty = self.log.last() == Position::default();
-        self.recovery.is_some() && is_empty && self.log.configuration().is_voter(self.id)
-    }
-
     /// Whether this server supports the candidate in founding the cluster. A vote ends its
     /// recovery, so only a candidate that has won pre-votes gets it: others do not know whether a
     /// majority has empty logs.
@@ -97,13 +90,6 @@ impl Node {
         if self.recovery.take().is_some() {
             context.effects.push(Effect::SaveRecovered);
         }
-    }
-
-    /// Whether the recovery that has just ended did so because the cluster is being founded.
-    /// Otherwise something would be committed.
-    #[doc(hidden)]
-    pub fn has_bootstrapped(&self) -> bool {
-        self.commit_index == Index(0)
     }
 
     /// Asks the leader for an entry, in response to each of its messages until there is one.
@@ -186,5 +172,22 @@ impl Node {
             self.end_recovery(context);
             self.reply_matched(context);
         }
+    }
+}
+
+/// The methods of [`Node`] that are for the other crates, and not for programs.
+#[ext(NodeRejoinExt)]
+pub impl Node {
+    /// Whether this server may take part in founding the cluster: its disk names it as a founding
+    /// member, and its log is empty.
+    fn may_bootstrap(&self) -> bool {
+        let is_empty = self.log.last() == Position::default();
+        self.recovery.is_some() && is_empty && self.log.configuration().is_voter(self.id)
+    }
+
+    /// Whether the recovery that has just ended did so because the cluster is being founded.
+    /// Otherwise something would be committed.
+    fn has_bootstrapped(&self) -> bool {
+        self.commit_index == Index(0)
     }
 }

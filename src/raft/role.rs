@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
+use easy_ext::ext;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use serde::{Deserialize, Serialize};
@@ -187,10 +188,11 @@ impl Campaign {
     }
 }
 
-impl RoleKind {
+/// The methods of [`RoleKind`] that are for the other crates, and not for programs.
+#[ext(RoleKindExt)]
+pub impl RoleKind {
     /// Parses the name that `Display` writes, such as `follower`.
-    #[doc(hidden)]
-    pub fn parse(text: &str) -> Option<Self> {
+    fn parse(text: &str) -> Option<RoleKind> {
         let all = [Self::Follower, Self::PreCandidate, Self::Candidate, Self::Leader];
         all.into_iter().find(|role| role.to_string() == text)
     }

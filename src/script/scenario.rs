@@ -4,6 +4,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::rc::Rc;
 
+use easy_ext::ext;
 use jangada_engine::SandboxOptions;
 use jangada_files::FileStore;
 use jangada_raft::ServerId;
@@ -103,24 +104,6 @@ impl Scenario {
         options
     }
 
-    /// Creates a scenario of these settings and statements, one per line.
-    #[doc(hidden)]
-    pub fn new(settings: &[Setting], statements: &[Statement]) -> Self {
-        let mut scenario = Self::default();
-        for setting in settings {
-            // If there are two of a kind, the last one counts.
-            scenario.set(*setting);
-        }
-        let numbers = scenario.settings().len() + 1..;
-        let step = |(number, statement): (usize, &Statement)| Step {
-            number,
-            text: statement.to_string(),
-            comment: String::new(),
-        };
-        scenario.steps = numbers.zip(statements).map(step).collect();
-        scenario
-    }
-
     /// Applies a setting. Returns whether it was set before.
     fn set(&mut self, setting: Setting) -> bool {
         match setting {
@@ -130,51 +113,6 @@ impl Scenario {
             Setting::Snapshots(snapshots) => self.snapshots.replace(snapshots).is_some(),
             Setting::FastFailover => std::mem::replace(&mut self.fast_failover, true),
         }
-    }
-
-    /// Returns the steps with their statements, in which placeholders stand for the values of
-    /// variables.
-    #[doc(hidden)]
-    pub fn statements(&self) -> Vec<(&Step, Statement)> {
-        let mut variables = Variables::new();
-        let mut statements = Vec::new();
-        for step in &self.steps {
-            if let Ok(statement) = step.statement(&variables) {
-                stand_in(&mut variables, &statement, step.number);
-                statements.push((step, statement));
-            }
-        }
-        statements
-    }
-
-    /// Checks that every line can run on a user's own state machine or, without one, on the file
-    /// store.
-    ///
-    /// # Errors
-    /// The lines that cannot. If the scenario names another machine, only that line.
-    #[doc(hidden)]
-    pub fn check_for(&self, machine: Option<&dyn Schema>) -> Result<(), ScenarioError> {
-        let mut mistakes = ScenarioError::default();
-        for (step, statement) in self.statements() {
-            if let Err(error) = statement.check_for(machine, &step.text) {
-                mistakes.push(step.number, step.text.clone(), error);
-                if let Statement::Machine(_) = statement {
-                    break;
-                }
-            }
-        }
-        if mistakes.errors.is_empty() { Ok(()) } else { Err(mistakes) }
-    }
-
-    /// Returns the settings, as they stand at the top of the file.
-    #[doc(hidden)]
-    pub fn settings(&self) -> Vec<Setting> {
-        let servers = self.servers.map(Setting::Servers);
-        let seed = self.seed.map(Setting::Seed);
-        let disks = self.disks.map(Setting::Disks);
-        let snapshots = self.snapshots.map(Setting::Snapshots);
-        let failover = self.fast_failover.then_some(Setting::FastFailover);
-        [servers, seed, disks, snapshots, failover].into_iter().flatten().collect()
     }
 
     /// Parses a whole file: UTF-8 or UTF-16, with any line ending.
@@ -206,6 +144,69 @@ impl Scenario {
     }
 }
 
+/// The methods of [`Scenario`] that are for the other crates, and not for programs.
+#[ext(ScenarioExt)]
+pub impl Scenario {
+    /// Creates a scenario of these settings and statements, one per line.
+    fn new(settings: &[Setting], statements: &[Statement]) -> Self {
+        let mut scenario = Self::default();
+        for setting in settings {
+            // If there are two of a kind, the last one counts.
+            scenario.set(*setting);
+        }
+        let numbers = scenario.settings().len() + 1..;
+        let step = |(number, statement): (usize, &Statement)| Step {
+            number,
+            text: statement.to_string(),
+            comment: String::new(),
+        };
+        scenario.steps = numbers.zip(statements).map(step).collect();
+        scenario
+    }
+
+    /// Returns the steps with their statements, in which placeholders stand for the values of
+    /// variables.
+    fn statements(&self) -> Vec<(&Step, Statement)> {
+        let mut variables = Variables::new();
+        let mut statements = Vec::new();
+        for step in &self.steps {
+            if let Ok(statement) = step.statement(&variables) {
+                stand_in(&mut variables, &statement, step.number);
+                statements.push((step, statement));
+            }
+        }
+        statements
+    }
+
+    /// Checks that every line can run on a user's own state machine or, without one, on the file
+    /// store.
+    ///
+    /// # Errors
+    /// The lines that cannot. If the scenario names another machine, only that line.
+    fn check_for(&self, machine: Option<&dyn Schema>) -> Result<(), ScenarioError> {
+        let mut mistakes = ScenarioError::default();
+        for (step, statement) in self.statements() {
+            if let Err(error) = statement.check_for(machine, &step.text) {
+                mistakes.push(step.number, step.text.clone(), error);
+                if let Statement::Machine(_) = statement {
+                    break;
+                }
+            }
+        }
+        if mistakes.errors.is_empty() { Ok(()) } else { Err(mistakes) }
+    }
+
+    /// Returns the settings, as they stand at the top of the file.
+    fn settings(&self) -> Vec<Setting> {
+        let servers = self.servers.map(Setting::Servers);
+        let seed = self.seed.map(Setting::Seed);
+        let disks = self.disks.map(Setting::Disks);
+        let snapshots = self.snapshots.map(Setting::Snapshots);
+        let failover = self.fast_failover.then_some(Setting::FastFailover);
+        [servers, seed, disks, snapshots, failover].into_iter().flatten().collect()
+    }
+}
+
 impl Display for Scenario {
     /// Writes the scenario as a file, without the blank lines and comment lines it may have been
     /// read from.
@@ -223,11 +224,12 @@ impl Default for Snapshots {
     }
 }
 
-impl Step {
+/// The methods of [`Step`] that are for the other crates, and not for programs.
+#[ext(StepExt)]
+pub impl Step {
     /// Parses the statement with the current values of the variables. They can make it wrong: a
     /// server may be in two groups of a partition.
-    #[doc(hidden)]
-    pub fn statement(&self, variables: &Variables) -> Result<Statement, LineError> {
+    fn statement(&self, variables: &Variables) -> Result<Statement, LineError> {
         let line_error = |error| LineError { number: self.number, text: self.text.clone(), error };
         match parse(&self.text, variables) {
             Ok(Some(statement)) => Ok(statement),

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use easy_ext::ext;
 use jangada_raft::{ChunkId, Index};
 
 use super::disk::{DiskError, FileId};
@@ -165,13 +166,6 @@ impl From<DiskError> for StorageError {
 }
 
 impl StorageError {
-    /// Returns whether somebody should look at the server before it serves again: its data is
-    /// damaged, or its state differs from that of the others.
-    #[doc(hidden)]
-    pub fn needs_operator(&self) -> bool {
-        self.must_join_again() || matches!(self, Self::Snapshot(_) | Self::Diverged(_))
-    }
-
     /// Returns whether the server can serve again only after its log is recreated
     /// ([`reformat_joining`](super::DataDir::reformat_joining)).
     pub fn must_join_again(&self) -> bool {
@@ -188,6 +182,16 @@ impl StorageError {
                 | Self::ReadFailed(_)
                 | Self::RecordLost { .. }
         )
+    }
+}
+
+/// The methods of [`StorageError`] that are for the other crates, and not for programs.
+#[ext(StorageErrorExt)]
+pub impl StorageError {
+    /// Returns whether somebody should look at the server before it serves again: its data is
+    /// damaged, or its state differs from that of the others.
+    fn needs_operator(&self) -> bool {
+        self.must_join_again() || matches!(self, Self::Snapshot(_) | Self::Diverged(_))
     }
 }
 

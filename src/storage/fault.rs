@@ -1,6 +1,8 @@
 //! Scenarios and simulations choose the kind of their disks ([`DiskKind`]), and inject faults into
 //! them ([`DiskFault`]). This module only names the faults; `server_disk.rs` applies them.
 
+use easy_ext::ext;
+
 /// Which kind of disk the servers of a sandbox have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum DiskKind {
@@ -51,10 +53,11 @@ pub enum DiskFault {
     Mend,
 }
 
-impl DiskFault {
+/// The methods of [`DiskFault`] that are for the other crates, and not for programs.
+#[ext(DiskFaultExt)]
+pub impl DiskFault {
     /// Whether the fault may make a server fail, or lose what was written.
-    #[doc(hidden)]
-    pub fn harms(self) -> bool {
+    fn harms(self) -> bool {
         match self {
             Self::FailSync
             | Self::Flip

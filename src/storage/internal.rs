@@ -3,11 +3,14 @@
 
 #[cfg(feature = "disk")]
 pub use crate::directory::{
-    Access, DataPath, DirectoryLock, DiskJob, Metadata, NEWEST_FORMAT, Simulator, Volume,
-    VolumeFile,
+    Access, DataDirExt, DataPath, DirectoryLock, DiskJob, Metadata, NEWEST_FORMAT, Simulator,
+    Volume, VolumeFile,
 };
-pub use crate::label::Label;
+pub use crate::error::StorageErrorExt;
+pub use crate::fault::DiskFaultExt;
+pub use crate::label::{Label, MachineMismatchExt};
 pub use crate::lists::{ChunkWalk, is_list, list_id, listed, matches_id};
+pub use crate::memory::MemoryDiskExt;
 pub use crate::salvage::SalvageError;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::segments::log_recovery;

@@ -3,7 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
+use easy_ext::ext;
 use jangada_raft::MachineName;
+use jangada_raft::internal::MachineNameExt;
 
 /// Why a state machine must not start from a data directory. Its data was not changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -81,13 +83,14 @@ pub trait Label {
     fn record(&self, machine: MachineName) -> Result<(), String>;
 }
 
-impl MachineMismatch {
+/// The methods of [`MachineMismatch`] that are for the other crates, and not for programs.
+#[ext(MachineMismatchExt)]
+pub impl MachineMismatch {
     /// Compares the name in a directory with that of the machine that is to start from it.
     ///
     /// # Errors
     /// If the names differ.
-    #[doc(hidden)]
-    pub fn compare(path: &Path, found: MachineName, runs: MachineName) -> Result<(), Self> {
+    fn compare(path: &Path, found: MachineName, runs: MachineName) -> Result<(), MachineMismatch> {
         let path = path.to_owned();
         match found {
             _ if found == runs => Ok(()),
@@ -98,8 +101,7 @@ impl MachineMismatch {
 
     /// Returns the error for a directory without a name, whose data is that of `found`, if that is
     /// known.
-    #[doc(hidden)]
-    pub fn of_contents(path: &Path, found: Option<MachineName>, runs: MachineName) -> Self {
+    fn of_contents(path: &Path, found: Option<MachineName>, runs: MachineName) -> Self {
         let path = path.to_owned();
         match found {
             Some(found) if found == MachineName::FILES || runs == MachineName::FILES => {

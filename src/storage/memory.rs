@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_raft::{
@@ -136,19 +137,22 @@ impl MemoryDisk {
         (disk.syncing, disk.sync_requested) = (None, false);
     }
 
+    /// Syncs everything immediately, as an orderly shutdown does.
+    pub fn flush(&self) {
+        self.0.borrow_mut().finish_all();
+    }
+}
+
+/// The methods of [`MemoryDisk`] that are for the other crates, and not for programs.
+#[ext(MemoryDiskExt)]
+pub impl MemoryDisk {
     /// Loses the chunks for which `is_lost` returns true, and returns how many there were.
     #[cfg(any(test, feature = "testing"))]
-    #[doc(hidden)]
-    pub fn lose_chunks(&self, is_lost: impl Fn(&ChunkId) -> bool) -> usize {
+    fn lose_chunks(&self, is_lost: impl Fn(&ChunkId) -> bool) -> usize {
         let disk = &mut *self.0.borrow_mut();
         let before = disk.chunks.len();
         disk.chunks.retain(|id, _| !is_lost(id));
         before - disk.chunks.len()
-    }
-
-    /// Syncs everything immediately, as an orderly shutdown does.
-    pub fn flush(&self) {
-        self.0.borrow_mut().finish_all();
     }
 }
 

@@ -2,3 +2,5 @@
 //! programs, and may change in any release.
 
 pub use crate::sandbox::talk::Talk;
+#[cfg(unix)]
+pub use crate::server::ServerExt;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
+use easy_ext::ext;
 use jangada_raft::{ServerId, Term, Time};
 
 use super::chain::ChainLink;
@@ -88,20 +89,21 @@ pub struct Cause {
     pub alone: bool,
 }
 
-impl Answer {
+/// The methods of [`Answer`] that are for the other crates, and not for programs.
+#[ext(AnswerExt)]
+pub impl Answer {
     /// Creates an answer that has no chain yet.
-    #[doc(hidden)]
-    pub fn of(symptom: Symptom, verdict: Verdict) -> Self {
+    fn of(symptom: Symptom, verdict: Verdict) -> Self {
         Self { statement: symptom.to_string(), symptom: Some(symptom), verdict, ..Self::default() }
     }
 
-    #[doc(hidden)]
-    pub fn not_true(statement: String) -> Self {
+    /// Answers a question whose premise is false with what is the case.
+    fn not_true(statement: String) -> Self {
         Self { statement, ..Self::default() }
     }
 
-    #[doc(hidden)]
-    pub fn not_yet(at: Time, now: Time) -> Self {
+    /// Answers a question about the future.
+    fn not_yet(at: Time, now: Time) -> Self {
         Self::not_true(format!("It is {now} s now; the state at {at} s is not known yet."))
     }
 }
@@ -117,9 +119,13 @@ impl Verdict {
             Self::NotTrue | Self::NoOrder | Self::Unconfirmed => &[],
         }
     }
+}
 
-    #[doc(hidden)]
-    pub fn causes_mut(&mut self) -> &mut [Cause] {
+/// The methods of [`Verdict`] that are for the other crates, and not for programs.
+#[ext(VerdictExt)]
+pub impl Verdict {
+    /// Returns the orders that the verdict names.
+    fn causes_mut(&mut self) -> &mut [Cause] {
         match self {
             Self::Because(cause) => std::slice::from_mut(cause),
             Self::EachNecessary(causes)

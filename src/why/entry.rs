@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use jangada_invariants::internal::{EntryDigest, Fact};
+use jangada_raft::internal::NodeInspectExt;
 use jangada_raft::{Index, Node, Position, ServerId, Term};
 
 use super::run_log::Event;

@@ -7,7 +7,7 @@ use jangada_engine::TraceEvent;
 use jangada_raft::{Time, Timing};
 use jangada_script::internal::{AnyInquiry, AnyQuestion};
 
-use super::answer::{Answer, Verdict};
+use super::answer::{Answer, AnswerExt, Verdict};
 use super::chain;
 use super::run_log::RunLog;
 use super::symptom::{Observation, Symptom};

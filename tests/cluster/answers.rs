@@ -8,6 +8,7 @@ use jangada::files::{
     IdempotencyKey, Multipart, PartLabel, Refusal, Request, Selection, Test,
 };
 use jangada::storage::{DiskFault, DiskKind};
+use jangada_actors::internal::{ClientSessionExt, ClientSettingsExt};
 
 use crate::support::*;
 

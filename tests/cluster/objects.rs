@@ -11,6 +11,7 @@ use jangada::files::{
     Selection, Span, Test,
 };
 use jangada::storage::{DiskFault, DiskKind};
+use jangada_actors::internal::ClientSettingsExt;
 
 use crate::support::*;
 

@@ -21,6 +21,8 @@ use jangada::raft::{Configuration, PersistentState, ServerId};
 use jangada::script::{Runner, Scenario};
 use jangada::storage::{Identity, MemoryDisk};
 use jangada::{console, sim};
+use jangada_files::internal::AnswerExt;
+use jangada_lab::internal::RunnerExt;
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 use tokio::sync::Notify;

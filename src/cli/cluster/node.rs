@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use jangada::daemon::Server;
 use jangada::raft::{RoleKind, ServerId, Term};
+use jangada_daemon::internal::ServerExt;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 

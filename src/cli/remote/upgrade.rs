@@ -4,6 +4,7 @@
 use clap::{Args, value_parser};
 use jangada::client::{Client, ClusterLevel, MachineVersions, MemberLevel, MemberVersion};
 use jangada::files::FeatureLevel;
+use jangada_client::internal::ClusterLevelExt;
 use serde_json::json;
 
 use super::failure::Failure;

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use easy_ext::ext;
 use jangada_files::{Attributes, Change, ChangeKind, FileDetails, FileInfo, JoinedPart};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -158,9 +159,11 @@ impl From<FileInfo> for File {
     }
 }
 
-impl Stat {
-    #[doc(hidden)]
-    pub fn new(file: File, ttl: Option<Duration>, attributes: Attributes) -> Self {
+/// The methods of [`Stat`] that are for the other crates, and not for programs.
+#[ext(StatExt)]
+pub impl Stat {
+    /// Describes a file, or a lock with this time to live.
+    fn new(file: File, ttl: Option<Duration>, attributes: Attributes) -> Self {
         Self { file, ttl_ms: ttl.map(|ttl| ttl.as_millis() as u64), attributes, parts: 0 }
     }
 }
@@ -178,9 +181,11 @@ impl From<JoinedPart> for FilePart {
     }
 }
 
-impl Deleted {
-    #[doc(hidden)]
-    pub fn new(deleted: Vec<bool>, index: u64) -> Self {
+/// The methods of [`Deleted`] that are for the other crates, and not for programs.
+#[ext(DeletedExt)]
+pub impl Deleted {
+    /// Says which of the names the entry at `index` has deleted.
+    fn new(deleted: Vec<bool>, index: u64) -> Self {
         Self { deleted, index }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use easy_ext::ext;
 use jangada_files::{Access, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -66,10 +67,13 @@ impl KeyRequest {
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), read: Vec::new(), write: Vec::new(), admin: Vec::new() }
     }
+}
 
+/// The methods of [`KeyRequest`] that are for the other crates, and not for programs.
+#[ext(KeyRequestExt)]
+pub impl KeyRequest {
     /// The highest right for each bucket.
-    #[doc(hidden)]
-    pub fn grants(&self) -> BTreeMap<String, Access> {
+    fn grants(&self) -> BTreeMap<String, Access> {
         let lists = [
             (&self.read, Access::Read),
             (&self.write, Access::Write),
@@ -83,8 +87,7 @@ impl KeyRequest {
     }
 
     /// Says why no such key can be made. A right that no bucket can match is a mistake, too.
-    #[doc(hidden)]
-    pub fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), String> {
         let fits = |it: u8| it.is_ascii_alphanumeric() || b"-._@".contains(&it);
         if !(1..=MAX_NAME_BYTES).contains(&self.name.len()) || !self.name.bytes().all(fits) {
             return Err(format!(
@@ -113,9 +116,11 @@ fn is_bucket(name: &str) -> bool {
     (3..=63).contains(&name.len()) && name.bytes().all(fits)
 }
 
-impl AccessKey {
-    #[doc(hidden)]
-    pub fn new(key: &jangada_files::AccessKey, secret: Option<String>) -> Self {
+/// The methods of [`AccessKey`] that are for the other crates, and not for programs.
+#[ext(AccessKeyExt)]
+pub impl AccessKey {
+    /// Describes a stored key. Only a new one comes with its secret.
+    fn new(key: &jangada_files::AccessKey, secret: Option<String>) -> Self {
         let [read, write, admin] = [Access::Read, Access::Write, Access::Admin].map(|access| {
             let granted = key.grants.iter().filter(|(_, it)| **it == access);
             granted.map(|(bucket, _)| bucket.clone()).collect()

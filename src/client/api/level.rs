@@ -1,6 +1,7 @@
 //! The JSON types that report the feature level of a cluster and raise it. The level says which
 //! commands all servers understand.
 
+use easy_ext::ext;
 use serde::{Deserialize, Serialize};
 
 /// The feature level of a cluster and what its members understand, as one server knows them.
@@ -42,15 +43,16 @@ pub struct NewLevel {
     pub level: u32,
 }
 
-impl ClusterLevel {
-    #[doc(hidden)]
-    pub fn new(level: u32, understands: u32, members: Vec<MemberLevel>) -> Self {
+/// The methods of [`ClusterLevel`] that are for the other crates, and not for programs.
+#[ext(ClusterLevelExt)]
+pub impl ClusterLevel {
+    /// Describes the level of a cluster of file servers.
+    fn new(level: u32, understands: u32, members: Vec<MemberLevel>) -> Self {
         Self { level, understands, members, machine: None }
     }
 
     /// Returns a reason for each member that keeps the cluster from rising to this level.
-    #[doc(hidden)]
-    pub fn obstacles(&self, level: u32) -> Vec<String> {
+    fn obstacles(&self, level: u32) -> Vec<String> {
         let obstacle = |&MemberLevel { id, understands, connected }| match understands {
             // It may have been downgraded since it was reached.
             _ if !connected => Some(format!("S{id} is unreachable")),
@@ -62,9 +64,11 @@ impl ClusterLevel {
     }
 }
 
-impl MemberLevel {
-    #[doc(hidden)]
-    pub fn new(id: u64, understands: Option<u32>, connected: bool) -> Self {
+/// The methods of [`MemberLevel`] that are for the other crates, and not for programs.
+#[ext(MemberLevelExt)]
+pub impl MemberLevel {
+    /// Describes what one member understands.
+    fn new(id: u64, understands: Option<u32>, connected: bool) -> Self {
         Self { id, understands, connected }
     }
 }

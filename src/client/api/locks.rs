@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use easy_ext::ext;
 use jangada_files::LockToken;
 use serde::{Deserialize, Serialize};
 
@@ -32,9 +33,11 @@ pub struct Holder {
     pub ttl_ms: u64,
 }
 
-impl Holder {
-    #[doc(hidden)]
-    pub fn new(name: String, value: &[u8], token: LockToken, ttl: Duration) -> Self {
+/// The methods of [`Holder`] that are for the other crates, and not for programs.
+#[ext(HolderExt)]
+pub impl Holder {
+    /// Describes a held lock. Bytes of its value that are not UTF-8 are replaced.
+    fn new(name: String, value: &[u8], token: LockToken, ttl: Duration) -> Self {
         let value = String::from_utf8_lossy(value).into_owned();
         Self { name, value, token, ttl_ms: ttl.as_millis() as u64 }
     }

@@ -1,6 +1,7 @@
 //! The paths and JSON types with which an operator upgrades, saves and restores a program's own
 //! state machine.
 
+use easy_ext::ext;
 use serde::{Deserialize, Serialize};
 
 /// The path of the versions.
@@ -58,9 +59,11 @@ pub struct Restored {
     pub version: u32,
 }
 
-impl MachineVersions {
-    #[doc(hidden)]
-    pub fn new(
+/// The methods of [`MachineVersions`] that are for the other crates, and not for programs.
+#[ext(MachineVersionsExt)]
+pub impl MachineVersions {
+    /// Describes the versions of a machine and of the members that run it.
+    fn new(
         machine: &str,
         in_force: u32,
         members: impl Iterator<Item = (u64, Option<u32>)>,
@@ -70,9 +73,11 @@ impl MachineVersions {
     }
 }
 
-impl Restored {
-    #[doc(hidden)]
-    pub fn new(index: u64, version: u32) -> Self {
+/// The methods of [`Restored`] that are for the other crates, and not for programs.
+#[ext(RestoredExt)]
+pub impl Restored {
+    /// Says at which entry a backup of this version has taken effect.
+    fn new(index: u64, version: u32) -> Self {
         Self { index, version }
     }
 }

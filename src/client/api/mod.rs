@@ -4,13 +4,13 @@
 pub mod attributes;
 pub mod blocks;
 mod cluster;
-mod files;
-mod keys;
-mod level;
+pub(crate) mod files;
+pub(crate) mod keys;
+pub(crate) mod level;
 mod limits;
-mod locks;
-mod machine;
-mod uploads;
+pub(crate) mod locks;
+pub(crate) mod machine;
+pub(crate) mod uploads;
 
 pub use cluster::{ChangeMembers, Member, Membership, NewMember, Priority, Progress, Status};
 pub(crate) use files::without_verbatim;

@@ -1,5 +1,6 @@
 //! The paths and JSON types of uploads in parts, by which a large file is sent in several requests.
 
+use easy_ext::ext;
 use jangada_files::{Attributes, MultipartInfo, PartInfo};
 use serde::{Deserialize, Serialize};
 use uuid::{Builder, Uuid};
@@ -93,9 +94,11 @@ impl Mark {
     }
 }
 
-impl Upload {
-    #[doc(hidden)]
-    pub fn begun(name: String, id: Uuid, attributes: Attributes) -> Self {
+/// The methods of [`Upload`] that are for the other crates, and not for programs.
+#[ext(UploadExt)]
+pub impl Upload {
+    /// Describes an upload that has no parts yet.
+    fn begun(name: String, id: Uuid, attributes: Attributes) -> Self {
         Self { name, id, began: None, parts: 0, bytes: 0, attributes }
     }
 }

@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::{env, thread};
 
+use easy_ext::ext;
 use jangada_engine::Consistency;
 use jangada_files::Capacity;
 use tar::{EntryType, Header};
@@ -177,11 +178,14 @@ impl BackupSource {
     pub fn archive(file: File, what: &str) -> Result<Self, Error> {
         Self::archive_after(&[], file, what)
     }
+}
 
+/// The methods of [`BackupSource`] that are for the other crates, and not for programs.
+#[ext(BackupSourceArchiveExt)]
+pub impl BackupSource {
     /// Reads an archive like [`archive`](Self::archive), from a pipe whose first bytes have been
     /// `consumed` already.
-    #[doc(hidden)]
-    pub fn archive_after(consumed: &[u8], file: File, what: &str) -> Result<Self, Error> {
+    fn archive_after(consumed: &[u8], file: File, what: &str) -> Result<BackupSource, Error> {
         let failed = |error| Error::Local { what: what.to_owned(), error };
         let (file, start, found) = if file.metadata().map_err(failed)?.is_file() {
             let start = (&file).stream_position().map_err(failed)?;

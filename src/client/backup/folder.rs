@@ -11,6 +11,7 @@ use std::panic::RefUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 
+use easy_ext::ext;
 use jangada_engine::Consistency;
 use tokio::task::yield_now;
 
@@ -103,10 +104,13 @@ impl Client {
     ) -> Result<Backup, Error> {
         self.backup_to(&Directory(folder.to_owned()), consistency, progress).await
     }
+}
 
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientFolderExt)]
+pub impl Client {
     /// Does what [`backup`](Self::backup) does, with any kind of folder.
-    #[doc(hidden)]
-    pub async fn backup_to(
+    async fn backup_to(
         &self,
         folder: &impl WriteFolder,
         consistency: Consistency,
@@ -156,10 +160,13 @@ impl BackupSource {
     pub async fn folder(folder: &Path) -> Result<Self, Error> {
         Self::read(Arc::new(Directory(folder.to_owned()))).await
     }
+}
 
+/// The methods of [`BackupSource`] that are for the other crates, and not for programs.
+#[ext(BackupSourceFolderExt)]
+pub impl BackupSource {
     /// Does what [`folder`](Self::folder) does, with any kind of folder.
-    #[doc(hidden)]
-    pub async fn read(folder: Arc<impl ReadFolder + 'static>) -> Result<Self, Error> {
+    async fn read(folder: Arc<impl ReadFolder + 'static>) -> Result<BackupSource, Error> {
         Ok(Self { manifest: Manifest::open(&*folder).await?, place: Place::Folder(folder) })
     }
 }
@@ -172,10 +179,13 @@ impl Verification {
     pub async fn of_folder(folder: &Path) -> Result<Self, Error> {
         Self::read(&Directory(folder.to_owned())).await
     }
+}
 
+/// The methods of [`Verification`] that are for the other crates, and not for programs.
+#[ext(VerificationExt)]
+pub impl Verification {
     /// Does what [`of_folder`](Self::of_folder) does, with any kind of folder.
-    #[doc(hidden)]
-    pub async fn read(folder: &impl ReadFolder) -> Result<Self, Error> {
+    async fn read(folder: &impl ReadFolder) -> Result<Verification, Error> {
         Manifest::open(folder).await.map(Self::of)
     }
 }

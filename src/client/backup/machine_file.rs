@@ -15,6 +15,7 @@ use std::iter;
 use std::path::{Path, PathBuf};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use easy_ext::ext;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
@@ -151,10 +152,6 @@ fn check_first_line(line: &[u8]) -> Result<(), &'static str> {
 const OF_FILES: &str = "it is a backup of the file store, not of a state machine";
 
 impl MachineBackup {
-    /// How such a backup begins, in any format.
-    #[doc(hidden)]
-    pub const BEGINNING: &[u8] = b"jangada-machine-backup-";
-
     /// Reads a backup to its end and checks it, without a cluster. Blocks until that is done.
     /// `what` names the input in errors.
     ///
@@ -189,19 +186,24 @@ impl MachineBackup {
         to.flush().map_err(failed)?;
         reader.finish().map_err(damaged)
     }
+}
+
+/// The methods of [`MachineBackup`] that are for the other crates, and not for programs.
+#[ext(MachineBackupExt)]
+pub impl MachineBackup {
+    /// How such a backup begins, in any format.
+    const BEGINNING: &[u8] = b"jangada-machine-backup-";
 
     /// Returns the file that a path stands for: itself, or the backup in that folder.
-    #[doc(hidden)]
-    pub fn file_at(path: &Path) -> PathBuf {
+    fn file_at(path: &Path) -> PathBuf {
         if path.is_dir() { path.join(FILE) } else { path.to_owned() }
     }
 
     /// Writes the pieces of a backup to a file, which is replaced only by a whole one. It blocks.
-    #[doc(hidden)]
-    pub fn save(
+    fn save(
         pieces: impl Iterator<Item = Result<Bytes, Error>>,
         path: &Path,
-    ) -> Result<Self, Error> {
+    ) -> Result<MachineBackup, Error> {
         let path = &Self::file_at(path);
         let failed = |error| Error::local(path, error);
         if path.metadata().is_ok_and(|there| !there.is_file()) {
@@ -244,10 +246,13 @@ impl MachineSource {
     pub fn backup(&self) -> &MachineBackup {
         &self.backup
     }
+}
 
+/// The methods of [`MachineSource`] that are for the other crates, and not for programs.
+#[ext(MachineSourceExt)]
+pub impl MachineSource {
     /// Reads the backup again, piece by piece. Each step of the iterator blocks.
-    #[doc(hidden)]
-    pub fn pieces(&self) -> impl Iterator<Item = Result<Bytes, Error>> {
+    fn pieces(&self) -> impl Iterator<Item = Result<Bytes, Error>> {
         pieces_of(&self.content)
     }
 }

@@ -196,6 +196,7 @@ mod tests {
 
     use super::*;
     use crate::FileInfo;
+    use crate::api::files::StatExt;
 
     /// The uuid, the revision and the index of the last change, by name.
     type State = BTreeMap<String, (Uuid, u64, u64)>;

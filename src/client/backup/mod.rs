@@ -11,13 +11,13 @@
 //! The backup of a program's own state machine is one [file](machine_file), which a node
 //! [writes and reads](machine).
 
-mod archive;
+pub(crate) mod archive;
 mod directory;
-mod folder;
+pub(crate) mod folder;
 mod gather;
 mod left_out;
 mod machine;
-mod machine_file;
+pub(crate) mod machine_file;
 mod manifest;
 mod mirror;
 mod one_piece;

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_LENGTH, EXPECT, HOST, USER_AGENT};
 use http::{HeaderName, HeaderValue, Method, Response};
 use jangada_files::LockToken;
@@ -33,7 +34,7 @@ use super::connection::ResponseBody;
 use super::connector::{self, Connector};
 use super::endpoint::Endpoint;
 use super::environment::{Environment, OperatingSystem};
-use super::error::{Error, FailureKind};
+use super::error::{Error, FailureKind, RefusalExt};
 use super::pool::Pool;
 use super::probe::{self, Prober};
 use super::request::Body;
@@ -205,13 +206,6 @@ impl Client {
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
-    }
-
-    /// Returns a client whose lists ask for this many files at a time.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_page_size(&self, page_size: usize) -> Self {
-        Self { page_size, ..self.clone() }
     }
 
     /// Returns the same client, which changes files only while the lock with this token is held.
@@ -595,6 +589,15 @@ impl Client {
             Error::Refused(_) => error,
             _ => error.or_unknown(kind == FailureKind::MaybeApplied && changes),
         })
+    }
+}
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientPagesExt)]
+pub impl Client {
+    /// Returns a client whose lists ask for this many files at a time.
+    fn with_page_size(&self, page_size: usize) -> Self {
+        Self { page_size, ..self.clone() }
     }
 }
 

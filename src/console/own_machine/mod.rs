@@ -15,7 +15,7 @@ use clap::Parser;
 use jangada_engine::{ClockKind, Sandbox};
 use jangada_files::escape_control;
 use jangada_lab::Simulation;
-use jangada_lab::internal::read_scenario_for;
+use jangada_lab::internal::{RunnerMachineExt, SimulationExt, TimelineExt, read_scenario_for};
 use jangada_lab::replay::{Timeline, header};
 use jangada_lab::run::{Failure, Runner, Screen};
 use jangada_machine::AnyMachine;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use jangada_lab::internal::{SimulationExt, TimelineExt};
 use jangada_machine::Machine;
 use serde::{Deserialize, Serialize};
 

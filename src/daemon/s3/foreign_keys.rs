@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use jangada_engine::internal::ClientExt;
 use jangada_engine::{Consistency, ReplicaHandle};
 
 use super::S3Port;

@@ -5,6 +5,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use easy_ext::ext;
+use jangada_net::internal::PeersExt;
 use jangada_net::{Delivery, Peers, PeersConfig, PeersError};
 use jangada_raft::{MachineName, ServerId};
 
@@ -12,7 +14,7 @@ use super::{
     BUSY_WITHIN, ClientTransport, NotDone, PortableTransport, Requester, StateMachineClient,
 };
 use crate::call::{Call, Proposer};
-use crate::clock::Clock;
+use crate::clock::{Clock, ClockExt};
 use crate::files::Client;
 use crate::pending_calls::PendingCalls;
 use crate::random::{RngStream, seeded_rng};
@@ -142,10 +144,13 @@ impl Connection {
     pub fn set_address(&self, id: ServerId, address: impl Into<String>) {
         self.transport.peers.set_address(id, address);
     }
+}
 
+/// The methods of [`Connection`] that are for the other crates, and not for programs.
+#[ext(ConnectionExt)]
+pub impl Connection {
     /// Sets how many voters are up, and how many there are, so that clients do not try in vain.
-    #[doc(hidden)]
-    pub fn set_voters_up(&self, up: usize, voters: usize) {
+    fn set_voters_up(&self, up: usize, voters: usize) {
         self.transport.up.set(Some((up, voters)));
     }
 }

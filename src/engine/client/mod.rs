@@ -5,8 +5,8 @@
 //! [`StateMachineClient`] and the file store's [`Client`](crate::Client) are both built on it.
 
 #[cfg(feature = "tcp")]
-mod connection;
-mod state_machine;
+pub(crate) mod connection;
+pub(crate) mod state_machine;
 mod transport;
 
 use std::cell::{Cell, RefCell};
@@ -16,7 +16,7 @@ use std::time::Duration;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_net::{CallError, Request, Response};
-use jangada_raft::internal::majority;
+use jangada_raft::internal::{MachineNameExt, majority};
 use jangada_raft::{MachineName, Refusal, ServerId};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;

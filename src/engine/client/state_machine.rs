@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use jangada_net::{CallError, Consistency, Request, Response};
 use jangada_raft::ServerId;
 use tokio::time::Instant;
@@ -69,17 +70,19 @@ impl StateMachineClient {
     ) -> Result<Response, RequestError> {
         self.requester.call(Request::Read(query, consistency), self.attempts, None).await.into_raw()
     }
+}
 
+/// The methods of [`StateMachineClient`] that are for the other crates, and not for programs.
+#[ext(StateMachineClientExt)]
+pub impl StateMachineClient {
     /// Sends one request in eight twice from now on, as a network might.
-    #[doc(hidden)]
-    pub fn duplicate_requests(&self) {
+    fn duplicate_requests(&self) {
         self.requester.duplicates_requests.set(true);
     }
 
     /// Sends a request that does no harm if it is repeated, to the leader unless it is `pinned`.
     /// Also returns whether an attempt that got no answer may have been applied.
-    #[doc(hidden)]
-    pub async fn repeat(
+    async fn repeat(
         &self,
         request: Request,
         pinned: Option<ServerId>,
@@ -91,8 +94,7 @@ impl StateMachineClient {
     }
 
     /// Sends a request to one server, once. That does not affect where other requests go.
-    #[doc(hidden)]
-    pub async fn ask_once(
+    async fn ask_once(
         &self,
         server: ServerId,
         request: &Request,
@@ -115,14 +117,12 @@ impl StateMachineClient {
     }
 
     /// Returns the servers that it can ask.
-    #[doc(hidden)]
-    pub fn servers(&self) -> Vec<ServerId> {
+    fn servers(&self) -> Vec<ServerId> {
         self.requester.transport.servers()
     }
 
     /// Returns who leads, if it runs beside a server that knows.
-    #[doc(hidden)]
-    pub fn leader(&self) -> Option<ServerId> {
+    fn leader(&self) -> Option<ServerId> {
         self.requester.known_leader()
     }
 }

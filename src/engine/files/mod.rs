@@ -10,7 +10,7 @@
 //! | `client` | is the [`Client`] of the file store |
 
 mod admission;
-mod client;
+pub(crate) mod client;
 mod damage;
 mod identity;
 mod level;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
+use jangada_files::internal::{FileStoreExt, FileStoreSnapshotExt};
 use jangada_files::{Answer, ChunkStore, ContentHash, FileStore};
 use jangada_raft::{ChunkId, Index, MachineName, Time};
 use jangada_storage::ChunkReader;
@@ -74,7 +75,7 @@ impl StateMachine for FileStore {
     }
 
     fn dismantle(&mut self) -> bool {
-        FileStore::dismantle(self)
+        FileStoreExt::dismantle(self)
     }
 
     fn release(&mut self) -> bool {

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_files::internal::{
-    LoggedRequest, awaited_turn, expire_multiparts, reports_ages, request_of, timed,
+    FileStoreCleanupExt, FileStoreExt, LoggedRequest, awaited_turn, expire_multiparts,
+    reports_ages, request_of, timed,
 };
 use jangada_files::{Answer, ChangeKind, Command, FileStore};
 use jangada_invariants::internal::LockFact;
@@ -20,7 +21,7 @@ use super::locks::{Countdown, Moment, Waiters, lock_events};
 use crate::call::Reply;
 use crate::machine::StateMachine;
 use crate::messages::Query;
-use crate::record::Recorder;
+use crate::record::{Recorder, RecorderExt};
 use crate::seam::{Treatment, Upkeep};
 use crate::shared_status::SharedStatus;
 use crate::state_machine::Owner;

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_net::internal::{LinkOutcome, Room};
+use jangada_net::internal::{LinkOutcome, LinkRuleExt, Room};
 use jangada_net::{Attachment, Audit, CallError, LinkRule};
 use jangada_raft::{
     Configuration, HandoverRefusal, Index, Message, Refusal, RoleKind, ServerId, Time,
@@ -33,7 +33,7 @@ use super::caller::try_quietly;
 use super::client::{BUSY_WITHIN, ClientTransport};
 use super::clock::Clock;
 use super::messages::{PeerAudit, PeerGone};
-use super::order::{OrderError, Servers};
+use super::order::{OrderError, Servers, ServersExt};
 use super::peer_transport::PeerTransport;
 use super::record::Recorder;
 use super::server::{Links, RunningServer, deliver_rpc};

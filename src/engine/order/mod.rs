@@ -8,6 +8,7 @@ pub mod text;
 
 use std::time::Duration;
 
+use easy_ext::ext;
 use jangada_raft::{ServerId, Timing};
 use jangada_storage::DiskFault;
 
@@ -32,11 +33,12 @@ pub enum Servers {
     Only(Vec<ServerId>),
 }
 
-impl Servers {
+/// The methods of [`Servers`] that are for the other crates, and not for programs.
+#[ext(ServersExt)]
+pub impl Servers {
     /// Returns the servers that are meant, each once: starting one twice would run two incarnations
     /// at a time. `all` are those that exist.
-    #[doc(hidden)]
-    pub fn resolve(
+    fn resolve(
         &self,
         all: Vec<ServerId>,
         leader: Option<ServerId>,
@@ -57,8 +59,7 @@ impl Servers {
 
     /// Returns what `get` has for each of the servers that are `meant`. Naming one that it has
     /// nothing for is an error, but `all` means only the others.
-    #[doc(hidden)]
-    pub fn select<T>(
+    fn select<T>(
         &self,
         meant: Vec<ServerId>,
         get: impl Fn(ServerId) -> Option<T>,
@@ -87,15 +88,6 @@ impl From<Vec<ServerId>> for Servers {
 pub struct Meant(pub(crate) Vec<(Servers, Vec<ServerId>)>);
 
 impl Meant {
-    /// Resolves the words now. One that cannot be resolved is left out: such an order is refused.
-    #[doc(hidden)]
-    pub fn by(
-        order: &Order,
-        resolve: impl Fn(&Servers) -> Result<Vec<ServerId>, OrderError>,
-    ) -> Self {
-        Self::of(order.clone().servers_mut(), resolve)
-    }
-
     pub(crate) fn of(
         words: Vec<&mut Servers>,
         resolve: impl Fn(&Servers) -> Result<Vec<ServerId>, OrderError>,
@@ -107,6 +99,15 @@ impl Meant {
         // Both sides of a link may be the followers.
         meant.dedup();
         Self(meant)
+    }
+}
+
+/// The methods of [`Meant`] that are for the other crates, and not for programs.
+#[ext(MeantExt)]
+pub impl Meant {
+    /// Resolves the words now. One that cannot be resolved is left out: such an order is refused.
+    fn by(order: &Order, resolve: impl Fn(&Servers) -> Result<Vec<ServerId>, OrderError>) -> Self {
+        Self::of(order.clone().servers_mut(), resolve)
     }
 }
 
@@ -284,13 +285,14 @@ pub enum Order {
     Salvage(ServerId),
 }
 
-impl Order {
+/// The methods of [`Order`] that are for the other crates, and not for programs.
+#[ext(OrderExt)]
+pub impl Order {
     /// Returns these timings with what the order changes in them.
     ///
     /// # Errors
     /// If the result is inconsistent.
-    #[doc(hidden)]
-    pub fn change_timing(&self, timing: Timing) -> Result<Timing, OrderError> {
+    fn change_timing(&self, timing: Timing) -> Result<Timing, OrderError> {
         let timing = match *self {
             Order::ElectionTimeout { min, max } => {
                 Timing { election_timeout_min: min, election_timeout_max: max, ..timing }
@@ -303,8 +305,7 @@ impl Order {
     }
 
     /// Returns every selection of servers in the order.
-    #[doc(hidden)]
-    pub fn servers_mut(&mut self) -> Vec<&mut Servers> {
+    fn servers_mut(&mut self) -> Vec<&mut Servers> {
         match self {
             Order::Speed { servers, .. }
             | Order::Crash(servers)

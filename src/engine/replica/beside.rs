@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::ThreadId;
 
 use actix::prelude::{Context, Handler, Message};
+use easy_ext::ext;
 
 use super::ReplicaHandle;
 use crate::server::Server;
@@ -22,23 +23,22 @@ impl Handler<Run> for Server {
     }
 }
 
-impl ReplicaHandle {
+/// The methods of [`ReplicaHandle`] that are for the other crates, and not for programs.
+#[ext(ReplicaHandleBesideExt)]
+pub impl ReplicaHandle {
     /// Calls a function on the server's thread, where it may spawn local tasks. If the server has
     /// ended, the function is dropped.
-    #[doc(hidden)]
-    pub fn run_beside(&self, function: impl FnOnce() + Send + 'static) {
+    fn run_beside(&self, function: impl FnOnce() + Send + 'static) {
         self.0.server.do_send(Run(Box::new(function)));
     }
 
     /// Returns the thread of the state machine, which is set if that has one of its own.
-    #[doc(hidden)]
-    pub fn machine_thread(&self) -> Arc<OnceLock<ThreadId>> {
+    fn machine_thread(&self) -> Arc<OnceLock<ThreadId>> {
         self.0.machine_thread.clone()
     }
 
     /// Whether the server has ended.
-    #[doc(hidden)]
-    pub fn has_ended(&self) -> bool {
+    fn has_ended(&self) -> bool {
         !self.0.server.connected()
     }
 }

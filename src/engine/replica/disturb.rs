@@ -6,10 +6,11 @@
 
 use jangada_raft::ServerId;
 
-use super::{ClusterView, Replica};
+use super::{ClusterView, Replica, ReplicaExt};
 use crate::event::EventKind;
 use crate::messages::{Campaign, SetApplyDelay, SetTiming};
-use crate::order::{Order, OrderError, Servers};
+use crate::order::{Order, OrderError, OrderExt, Servers, ServersExt};
+use crate::record::RecorderExt;
 
 /// Why a fault was not injected. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

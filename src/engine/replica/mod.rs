@@ -7,9 +7,9 @@
 //! call.
 
 mod batching;
-mod beside;
+pub(crate) mod beside;
 mod disturb;
-mod room;
+pub(crate) mod room;
 
 use std::cell::Cell;
 use std::path::Path;
@@ -20,6 +20,7 @@ use std::thread::ThreadId;
 use std::time::Duration;
 
 use actix::Addr;
+use easy_ext::ext;
 use jangada_files::{FeatureLevel, FileStore};
 use jangada_invariants::blackbox::BlackBox;
 use jangada_net::internal::lock;
@@ -36,7 +37,7 @@ use super::MetricsSink;
 use super::call::{Call, Proposer, Reply, answer};
 use super::caller::has_local_set;
 use super::client::{Requester, StateMachineClient};
-use super::clock::{Clock, LocalClock, WallClock};
+use super::clock::{Clock, ClockExt, LocalClock, WallClock};
 use super::event::EventKind;
 use super::files::{Client, UploadWindow, check_disk_is_unnamed, claim_disk, name_of};
 use super::machine::StateMachineFactory;
@@ -50,13 +51,14 @@ use super::panic::install_panic_hook;
 use super::peer_transport::PeerTransport;
 use super::pending_calls::PendingCalls;
 use super::random::{RngStream, seeded_rng};
-use super::record::Recorder;
+use super::record::{Recorder, RecorderExt};
 use super::sandbox::StartError;
 use super::server::{
     CallQueue, Launch, RunningServer, Server, SnapshotPace, SnapshotPolicy, deliver_rpc, launch,
 };
 use super::state_machine::{Gate, MachineHome, Spawner, StateMachineActor, spawn_thread};
 use super::watch;
+use crate::replica::beside::ReplicaHandleBesideExt;
 
 /// What a [`Replica`] is started with.
 pub struct ReplicaOptions {
@@ -174,12 +176,97 @@ impl Replica {
         Self::start_with_clock(options, Arc::new(now))
     }
 
+    /// Connects it to the other servers, once. Whatever it sends them before is lost. From now
+    /// on, [`Peers`](jangada_net::Peers) refuse the servers and clients of other state machines.
+    pub fn connect(&self, transport: Arc<dyn PeerTransport>) {
+        if let Some((machines, own)) = transport.machines().zip(self.handle.machine()) {
+            machines.set_own(own);
+        }
+        // If it is connected twice, only the network uses the new transport.
+        let _ = self.handle.0.transport.set(Arc::downgrade(&transport));
+        self.network.set_transport(self.handle.0.id, transport);
+    }
+
+    /// Sets the directory of a state machine that keeps its state on disk; others ignore it. Call
+    /// it right after [`start`](Self::start), before awaiting anything.
+    pub fn keep_machine_in(&self, directory: impl AsRef<Path>) {
+        self.host_machine(directory.as_ref(), Some(spawn_thread));
+    }
+
+    /// Returns a handle for other threads.
+    pub fn handle(&self) -> ReplicaHandle {
+        self.handle.clone()
+    }
+
+    /// Returns its number.
+    pub fn id(&self) -> ServerId {
+        self.handle.0.id
+    }
+
+    /// Returns the recorder of its events.
+    pub fn events(&self) -> &Recorder {
+        &self.recorder
+    }
+
+    /// Returns its clock.
+    pub fn clock(&self) -> Clock {
+        self.clock
+    }
+
+    /// Hands over if it leads, within `timeout` at most. The server keeps running.
+    pub async fn step_down(&self, timeout: Duration) {
+        // Whether it could hand over or not, it is about to end.
+        let _ = tokio::time::timeout(timeout, self.handle.ask(AdminRequest::StepDown)).await;
+    }
+
+    /// Ends the server when it no longer leads and its disk has synced everything, but after
+    /// `timeout` at the latest. From then on, nothing of it uses its disk. Its connections end when
+    /// they are [closed](jangada_net::Peers::close).
+    ///
+    /// A state machine on disk has what is left of the `timeout` for its last commit. If it blocks
+    /// for longer, its thread closes it later.
+    pub async fn end(&self, timeout: Duration) {
+        let began = tokio::time::Instant::now();
+        let in_order = async {
+            // It may lead again since it stepped down: others hand over to the highest priority.
+            self.step_down(timeout / 2).await;
+            while let Some(seen) = self.handle.observe().await
+                && seen.raft.durable_index < seen.raft.last_log.index
+            {
+                self.clock.sleep(POLL_INTERVAL).await;
+            }
+        };
+        // What has not been synced by then was never acknowledged.
+        let _ = tokio::time::timeout(timeout, in_order).await;
+        let id = self.handle.0.id;
+        let RunningServer { address, machine, .. } = &self.running;
+        if self.network.detach(id).is_some() {
+            address.do_send(End);
+            // The server does this itself, unless it died of a panic.
+            machine.do_send(End);
+            self.recorder.record(EventKind::Ended { server: id, orderly: true });
+        }
+        while address.connected() || machine.connected() {
+            tokio::task::yield_now().await;
+        }
+        let home = self.running.shared.machine_home();
+        if let Some(MachineHome::Inline(home)) = home {
+            home.close(true);
+        }
+        while home.is_some_and(MachineHome::is_in_use) && began.elapsed() < timeout {
+            self.clock.sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// The methods of [`Replica`] that are for the other crates, and not for programs.
+#[ext(ReplicaExt)]
+pub impl Replica {
     /// Starts a server whose entries get their dates from this clock.
-    #[doc(hidden)]
-    pub fn start_with_clock(
+    fn start_with_clock(
         options: ReplicaOptions,
         wall_clock: WallClock,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Replica, StartError> {
         let ReplicaOptions { id, seed, raft, .. } = options;
         raft.timing.check()?;
         if !has_local_set() {
@@ -237,116 +324,30 @@ impl Replica {
         Ok(Self { handle, network, recorder, clock, running, timing, leases })
     }
 
-    /// Connects it to the other servers, once. Whatever it sends them before is lost. From now
-    /// on, [`Peers`](jangada_net::Peers) refuse the servers and clients of other state machines.
-    pub fn connect(&self, transport: Arc<dyn PeerTransport>) {
-        if let Some((machines, own)) = transport.machines().zip(self.handle.machine()) {
-            machines.set_own(own);
-        }
-        // If it is connected twice, only the network uses the new transport.
-        let _ = self.handle.0.transport.set(Arc::downgrade(&transport));
-        self.network.set_transport(self.handle.0.id, transport);
-    }
-
     /// Makes a file server follow the feature level that is `recorded` on its disk. Call it once,
     /// before the server has had a turn.
-    #[doc(hidden)]
-    pub fn follow_level(&self, recorded: impl Fn() -> FeatureLevel + 'static) {
+    fn follow_level(&self, recorded: impl Fn() -> FeatureLevel + 'static) {
         self.running.shared.feature_level().follow(Box::new(recorded));
     }
 
     /// Says that each snapshot of its machine costs as much as the whole state. It then takes them
     /// at other times than its peers, and if it `may_wait`, less often the larger the state is.
-    #[doc(hidden)]
-    pub fn pace_snapshots(&self, may_wait: bool) {
+    fn pace_snapshots(&self, may_wait: bool) {
         self.running.shared.set_snapshot_pace(SnapshotPace::new(self.id(), may_wait));
-    }
-
-    /// Sets the directory of a state machine that keeps its state on disk; others ignore it. Call
-    /// it right after [`start`](Self::start), before awaiting anything.
-    pub fn keep_machine_in(&self, directory: impl AsRef<Path>) {
-        self.host_machine(directory.as_ref(), Some(spawn_thread));
     }
 
     /// Sets the directory of the state machine, and what starts its thread. Without a `spawner`,
     /// the machine runs on the thread of the server.
-    #[doc(hidden)]
-    pub fn host_machine(&self, directory: &Path, spawner: Option<Spawner>) {
+    fn host_machine(&self, directory: &Path, spawner: Option<Spawner>) {
         self.running.shared.set_machine_home(match spawner {
             Some(it) => MachineHome::Directory(directory.into(), self.handle.machine_thread(), it),
             None => MachineHome::inline(directory),
         });
     }
 
-    /// Returns a handle for other threads.
-    pub fn handle(&self) -> ReplicaHandle {
-        self.handle.clone()
-    }
-
-    /// Returns its number.
-    pub fn id(&self) -> ServerId {
-        self.handle.0.id
-    }
-
-    /// Returns the recorder of its events.
-    pub fn events(&self) -> &Recorder {
-        &self.recorder
-    }
-
-    /// Returns its clock.
-    pub fn clock(&self) -> Clock {
-        self.clock
-    }
-
     /// Returns the server's current election timeouts and heartbeat interval.
-    #[doc(hidden)]
-    pub fn timing(&self) -> Timing {
+    fn timing(&self) -> Timing {
         self.timing.get()
-    }
-
-    /// Hands over if it leads, within `timeout` at most. The server keeps running.
-    pub async fn step_down(&self, timeout: Duration) {
-        // Whether it could hand over or not, it is about to end.
-        let _ = tokio::time::timeout(timeout, self.handle.ask(AdminRequest::StepDown)).await;
-    }
-
-    /// Ends the server when it no longer leads and its disk has synced everything, but after
-    /// `timeout` at the latest. From then on, nothing of it uses its disk. Its connections end when
-    /// they are [closed](jangada_net::Peers::close).
-    ///
-    /// A state machine on disk has what is left of the `timeout` for its last commit. If it blocks
-    /// for longer, its thread closes it later.
-    pub async fn end(&self, timeout: Duration) {
-        let began = tokio::time::Instant::now();
-        let in_order = async {
-            // It may lead again since it stepped down: others hand over to the highest priority.
-            self.step_down(timeout / 2).await;
-            while let Some(seen) = self.handle.observe().await
-                && seen.raft.durable_index < seen.raft.last_log.index
-            {
-                self.clock.sleep(POLL_INTERVAL).await;
-            }
-        };
-        // What has not been synced by then was never acknowledged.
-        let _ = tokio::time::timeout(timeout, in_order).await;
-        let id = self.handle.0.id;
-        let RunningServer { address, machine, .. } = &self.running;
-        if self.network.detach(id).is_some() {
-            address.do_send(End);
-            // The server does this itself, unless it died of a panic.
-            machine.do_send(End);
-            self.recorder.record(EventKind::Ended { server: id, orderly: true });
-        }
-        while address.connected() || machine.connected() {
-            tokio::task::yield_now().await;
-        }
-        let home = self.running.shared.machine_home();
-        if let Some(MachineHome::Inline(home)) = home {
-            home.close(true);
-        }
-        while home.is_some_and(MachineHome::is_in_use) && began.elapsed() < timeout {
-            self.clock.sleep(POLL_INTERVAL).await;
-        }
     }
 }
 
@@ -395,15 +396,6 @@ impl ReplicaHandle {
         StateMachineClient::new(self.requester())
     }
 
-    /// Returns a client for the named state machine, which sends nothing if the server runs another
-    /// machine than this.
-    #[doc(hidden)]
-    pub fn client_for(&self, machine: &str) -> StateMachineClient {
-        // No server has an invalid name.
-        let machine = machine.parse().unwrap_or(MachineName::UNNAMED);
-        StateMachineClient::new(self.requester().only_for(machine))
-    }
-
     fn requester(&self) -> Requester {
         let number = self.0.clients.fetch_add(1, Ordering::Relaxed);
         let rng = seeded_rng(self.0.seed, &RngStream::Client(number));
@@ -450,18 +442,6 @@ impl ReplicaHandle {
         self.ask(AdminRequest::HandOver(to)).await
     }
 
-    /// Has a machine on its own thread check its state, and go on if its gate has moved.
-    #[doc(hidden)]
-    pub fn request_state_check(&self) {
-        self.0.state_machine.do_send(CheckState);
-    }
-
-    /// Returns why the gate of its machine is closed, if it is.
-    #[doc(hidden)]
-    pub fn closed_because(&self) -> Option<String> {
-        self.0.gate.as_ref().filter(|gate| !gate.is_open()).map(|gate| gate.reason())
-    }
-
     /// Makes the server take a snapshot.
     pub fn take_snapshot(&self) {
         self.0.server.do_send(TakeSnapshot);
@@ -505,6 +485,28 @@ impl ReplicaHandle {
                 _ => {}
             }
         });
+    }
+}
+
+/// The methods of [`ReplicaHandle`] that are for the other crates, and not for programs.
+#[ext(ReplicaHandleExt)]
+pub impl ReplicaHandle {
+    /// Returns a client for the named state machine, which sends nothing if the server runs another
+    /// machine than this.
+    fn client_for(&self, machine: &str) -> StateMachineClient {
+        // No server has an invalid name.
+        let machine = machine.parse().unwrap_or(MachineName::UNNAMED);
+        StateMachineClient::new(self.requester().only_for(machine))
+    }
+
+    /// Has a machine on its own thread check its state, and go on if its gate has moved.
+    fn request_state_check(&self) {
+        self.0.state_machine.do_send(CheckState);
+    }
+
+    /// Returns why the gate of its machine is closed, if it is.
+    fn closed_because(&self) -> Option<String> {
+        self.0.gate.as_ref().filter(|gate| !gate.is_open()).map(|gate| gate.reason())
     }
 }
 

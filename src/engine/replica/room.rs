@@ -1,6 +1,7 @@
 //! Tells whether a content can fit on the disks of a majority, so that an upload can be refused
 //! before it is sent. It goes by the room that each server has last reported (`server/room.rs`).
 
+use easy_ext::ext;
 use jangada_files::{ByteSize, CHUNK_BYTES};
 use jangada_net::internal::Room;
 use jangada_raft::ServerId;
@@ -15,11 +16,12 @@ const OVERHEAD_PART: u64 = 32;
 /// A disk with less room for contents counts as full.
 const MIN_ROOM: u64 = 1 << 20;
 
-impl ReplicaHandle {
+/// The methods of [`ReplicaHandle`] that are for the other crates, and not for programs.
+#[ext(ReplicaHandleRoomExt)]
+pub impl ReplicaHandle {
     /// Names the disks that are too full, if no majority has room for a content of this size. What
     /// they are about to free counts as room if `hopeful`. Contacts no other server.
-    #[doc(hidden)]
-    pub async fn lack_of_room(&self, bytes: u64, hopeful: bool) -> Option<String> {
+    async fn lack_of_room(&self, bytes: u64, hopeful: bool) -> Option<String> {
         let transport = self.transport()?;
         let room_of = |server| Some(largest_content(transport.room_of(server)?, hopeful));
         let is_short = |server: &ServerId| room_of(*server).is_some_and(|room| room < bytes);
@@ -38,8 +40,7 @@ impl ReplicaHandle {
     }
 
     /// Returns whether this server's disk counts as full, even with what it is about to free.
-    #[doc(hidden)]
-    pub fn has_no_room(&self) -> bool {
+    fn has_no_room(&self) -> bool {
         let room = self.transport().and_then(|transport| transport.room_of(self.id()));
         room.is_some_and(|room| largest_content(room, true) < MIN_ROOM)
     }

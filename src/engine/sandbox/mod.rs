@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 use actix::{Actor, Addr};
 use bytes::Bytes;
+use easy_ext::ext;
 use jangada_invariants::Violation;
 use jangada_invariants::internal::Monitor;
 use jangada_raft::internal::MAX_MEMBERS;
@@ -25,7 +26,7 @@ pub use virtual_time::VirtualTime;
 use super::call::Proposer;
 use super::caller::has_local_set;
 use super::client::{Requester, StateMachineClient};
-use super::clock::Clock;
+use super::clock::{Clock, ClockExt};
 use super::files::Client;
 use super::machine::StateMachine;
 use super::messages::{End, Peek};
@@ -33,7 +34,7 @@ use super::network::{InFlight, Network};
 use super::order::{Intervention, LinkSet, Meant, Order, OrderError, Rate, Servers};
 use super::panic::install_panic_hook;
 use super::random::{RngStream, seeded_rng};
-use super::record::Recorder;
+use super::record::{Recorder, RecorderExt};
 use super::status::{ClusterStatus, LogLine};
 use super::supervisor::{
     ExecuteOrder, GetLog, GetStates, GetStatus, Intervene, ServerOptions, Staging, Supervisor,
@@ -112,12 +113,6 @@ impl Sandbox {
         self.carry_out(order).await.map(drop)
     }
 
-    /// Has an [order](Self::order) carried out, and returns the servers that were meant.
-    #[doc(hidden)]
-    pub async fn carry_out(&self, order: Order) -> Result<Meant, OrderError> {
-        self.supervisor.send(ExecuteOrder(order)).await.unwrap_or(Err(OrderError::Ended))
-    }
-
     /// Limits what each link from one side to the other carries, as the order `rate` does; `None`
     /// or zero ends the limit, and so does [`Order::Heal`]. A message waits behind those before it,
     /// except that snapshots have a connection of their own, which shares the rate.
@@ -133,35 +128,6 @@ impl Sandbox {
         let links = LinkSet { from, to, both_ways: false };
         let rate = bits_per_second.and_then(Rate::new);
         self.intervene(Intervention::Rate { links, rate }).await.map(drop)
-    }
-
-    /// Carries out an intervention. Returns the servers that were meant, and the messages in flight
-    /// that it applied to.
-    #[doc(hidden)]
-    pub async fn intervene(
-        &self,
-        order: Intervention,
-    ) -> Result<(Meant, Vec<InFlight>), OrderError> {
-        self.supervisor.send(Intervene(order)).await.unwrap_or(Err(OrderError::Ended))
-    }
-
-    /// Returns the interventions that are in force.
-    #[doc(hidden)]
-    pub fn interventions(&self) -> Vec<Intervention> {
-        self.staging.borrow().interventions().chain(self.network.interventions()).collect()
-    }
-
-    /// Lets each server that starts from now on have the state machine that `choose` makes for it.
-    #[doc(hidden)]
-    pub fn choose_machines(&self, choose: impl Fn(ServerId) -> Box<dyn StateMachine> + 'static) {
-        self.staging.borrow_mut().machines = Some(Rc::new(choose));
-    }
-
-    /// Returns the time since the Unix epoch that the clock of a server shows.
-    #[doc(hidden)]
-    pub fn date(&self, server: ServerId) -> Option<std::time::Duration> {
-        let date = self.staging.borrow().clocks.get(&server)?.date(self.clock.now());
-        Some(std::time::Duration::from_nanos(date.nanos().unsigned_abs()))
     }
 
     /// Returns the messages in flight between servers, oldest first. On a link without latency
@@ -201,13 +167,6 @@ impl Sandbox {
         self.supervisor.send(GetStates).await.map_err(|_| OrderError::Ended)
     }
 
-    /// Asks the state machine of a server, past the protocol and the network. Returns its
-    /// `last_applied` and its answer, or `None` if the server is down.
-    #[doc(hidden)]
-    pub async fn peek(&self, server: ServerId, query: Bytes) -> Option<(Index, Bytes)> {
-        self.network.running(server)?.machine.send(Peek(query)).await.ok()
-    }
-
     /// Returns a new client of the file store, with its own session.
     pub fn client(&self) -> Client {
         Client::new(self.requester())
@@ -216,13 +175,6 @@ impl Sandbox {
     /// Returns a new client for a state machine other than the file store.
     pub fn state_machine_client(&self) -> StateMachineClient {
         StateMachineClient::new(self.requester())
-    }
-
-    /// Returns a function that tells whether this sandbox has ended.
-    #[doc(hidden)]
-    pub fn end_probe(&self) -> impl Fn() -> bool + use<> {
-        let supervisor = self.supervisor.downgrade();
-        move || supervisor.upgrade().is_none()
     }
 
     fn requester(&self) -> Requester {
@@ -295,15 +247,57 @@ impl Sandbox {
         self.snapshots
     }
 
-    /// Whether it was started with servers that are notified when the process of another one ends.
-    #[doc(hidden)]
-    pub fn announces_exits(&self) -> bool {
-        self.announces_exits
-    }
-
     /// Stops every server gracefully.
     pub async fn end(&self) {
         // A supervisor that is gone has stopped them already.
         let _ = self.supervisor.send(End).await;
+    }
+}
+
+/// The methods of [`Sandbox`] that are for the other crates, and not for programs.
+#[ext(SandboxExt)]
+pub impl Sandbox {
+    /// Has an [order](Self::order) carried out, and returns the servers that were meant.
+    async fn carry_out(&self, order: Order) -> Result<Meant, OrderError> {
+        self.supervisor.send(ExecuteOrder(order)).await.unwrap_or(Err(OrderError::Ended))
+    }
+
+    /// Carries out an intervention. Returns the servers that were meant, and the messages in flight
+    /// that it applied to.
+    async fn intervene(&self, order: Intervention) -> Result<(Meant, Vec<InFlight>), OrderError> {
+        self.supervisor.send(Intervene(order)).await.unwrap_or(Err(OrderError::Ended))
+    }
+
+    /// Returns the interventions that are in force.
+    fn interventions(&self) -> Vec<Intervention> {
+        self.staging.borrow().interventions().chain(self.network.interventions()).collect()
+    }
+
+    /// Lets each server that starts from now on have the state machine that `choose` makes for it.
+    fn choose_machines(&self, choose: impl Fn(ServerId) -> Box<dyn StateMachine> + 'static) {
+        self.staging.borrow_mut().machines = Some(Rc::new(choose));
+    }
+
+    /// Returns the time since the Unix epoch that the clock of a server shows.
+    fn date(&self, server: ServerId) -> Option<std::time::Duration> {
+        let date = self.staging.borrow().clocks.get(&server)?.date(self.clock.now());
+        Some(std::time::Duration::from_nanos(date.nanos().unsigned_abs()))
+    }
+
+    /// Asks the state machine of a server, past the protocol and the network. Returns its
+    /// `last_applied` and its answer, or `None` if the server is down.
+    async fn peek(&self, server: ServerId, query: Bytes) -> Option<(Index, Bytes)> {
+        self.network.running(server)?.machine.send(Peek(query)).await.ok()
+    }
+
+    /// Returns a function that tells whether this sandbox has ended.
+    fn end_probe(&self) -> Box<dyn Fn() -> bool> {
+        let supervisor = self.supervisor.downgrade();
+        Box::new(move || supervisor.upgrade().is_none())
+    }
+
+    /// Whether it was started with servers that are notified when the process of another one ends.
+    fn announces_exits(&self) -> bool {
+        self.announces_exits
     }
 }

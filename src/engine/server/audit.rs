@@ -17,13 +17,14 @@ use std::time::Duration;
 
 use actix::prelude::{Context, Handler};
 use jangada_net::Audit;
-use jangada_raft::internal::majority;
+use jangada_raft::internal::{NodeInspectExt, majority};
 use jangada_raft::{Index, RoleKind, ServerId, Time};
 use jangada_storage::StorageError;
 
 use super::Server;
 use crate::event::EventKind;
 use crate::messages::PeerAudit;
+use crate::record::RecorderExt;
 
 /// After this time, a state that has not changed is compared again: a server may have restarted, or
 /// have missed that it was outvoted. A comparison also waits at least this long for its answers.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use actix::Addr;
 use jangada_net::CallError;
-use jangada_net::internal::lock;
+use jangada_net::internal::{RequestExt, lock};
 use jangada_raft::Refusal;
 
 use super::Server;

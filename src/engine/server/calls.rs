@@ -8,11 +8,13 @@ use actix::prelude::{AsyncContext, Context, Handler};
 use bytes::Bytes;
 use jangada_invariants::internal::Fact;
 use jangada_net::{CallError, Consistency, Request, Response};
+use jangada_raft::internal::NodeInspectExt;
 use jangada_raft::{Entries, Entry, Index, Input, Payload, Refusal, RoleKind, Ticket};
 
 use super::{InputData, Server};
 use crate::call::{Call, Reply, answer};
 use crate::messages::{CallsQueued, Query};
+use crate::record::RecorderExt;
 
 /// Most calls taken from the queue in one turn, so that messages are not delayed.
 const MAX_CALLS_PER_TURN: usize = 4096;

@@ -4,10 +4,11 @@
 
 use std::sync::Arc;
 
-use jangada_invariants::internal::{EntryDigest, Fact};
+use jangada_invariants::internal::{BlackBoxExt, EntryDigest, Fact};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_net::{Attachment, CallError};
+use jangada_raft::internal::{NodeInspectExt, NodeRejoinExt};
 use jangada_raft::{
     Configuration, Effect, Entries, Entry, Index, Payload, Position, Refusal, RoleKind, ServerId,
     Term, Time,
@@ -20,6 +21,7 @@ use crate::TraceKind;
 use crate::call::answer;
 use crate::event::EventKind;
 use crate::order::OrderError;
+use crate::record::RecorderExt;
 
 impl Server {
     pub(super) fn perform(&mut self, effect: Effect, now: Time, data: &mut InputData<'_>) {

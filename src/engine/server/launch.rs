@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use actix::prelude::{Actor, Addr, AsyncContext, Context};
 use jangada_invariants::blackbox::BlackBox;
-use jangada_invariants::internal::{DiskState, EntryDigest, Fact};
+use jangada_invariants::internal::{BlackBoxExt, DiskState, EntryDigest, Fact};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
+use jangada_raft::internal::{NodeBusyLinksExt, NodeInspectExt, PersistentStateExt};
 use jangada_raft::{Index, Node, Options, PersistentState, ServerId, Ticket};
 use jangada_storage::{Durable, Recovered, Storage};
 use rand::Rng;
@@ -24,7 +25,7 @@ use super::{
 use crate::clock::{Clock, LocalClock};
 use crate::event::EventKind;
 use crate::machine::StateMachine;
-use crate::record::Recorder;
+use crate::record::{Recorder, RecorderExt};
 use crate::seam::Seam;
 use crate::shared_status::SharedStatus;
 use crate::state_machine::{Owner, StateMachineActor};

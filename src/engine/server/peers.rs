@@ -5,12 +5,14 @@
 use actix::prelude::{Addr, AsyncContext, Context, Handler};
 use jangada_invariants::internal::Fact;
 use jangada_net::Attachment;
+use jangada_raft::internal::{NodeBusyLinksExt, NodeInspectExt};
 use jangada_raft::{
     AppendEntries, AppendEntriesReply, Input, Message, RequestVote, RequestVoteReply, ServerId,
 };
 
 use super::{InputData, Server};
 use crate::messages::{PeerGone, Rpc, TakeOver};
+use crate::record::RecorderExt;
 
 /// A candidate asks for this server's vote (section 5.2).
 impl Handler<Rpc<RequestVote>> for Server {

@@ -24,6 +24,7 @@ use jangada_storage::internal::{is_list, list_id};
 
 use super::{InputData, Server};
 use crate::event::EventKind;
+use crate::record::RecorderExt;
 use crate::snapshot_transfer::BUSY_PATIENCE;
 
 /// How long to wait for an answer before asking the next server.

@@ -19,10 +19,10 @@ use jangada_storage::{DiskKind, Identity, StorageError};
 use uuid::Uuid;
 
 use super::{Launch, Links, Server, SnapshotPolicy, launch};
-use crate::clock::{Clock, LocalClock};
+use crate::clock::{Clock, ClockExt, LocalClock};
 use crate::messages::{AdminCall, Campaign, End, Observe, Rpc, SetTiming, TakeSnapshot, Wake};
 use crate::random::{RngStream, seeded_rng};
-use crate::record::Recorder;
+use crate::record::{Recorder, RecorderExt};
 use crate::{ClockKind, run};
 
 const S1: ServerId = ServerId(1);

@@ -2,6 +2,7 @@
 //! scrubber, and so drives elections, heartbeats and all periodic work.
 
 use actix::prelude::{AsyncContext, Context, Handler};
+use jangada_raft::internal::{NodeBusyLinksExt, NodeManualControlExt};
 use jangada_raft::{Input, RoleKind, Time};
 use rand::Rng;
 

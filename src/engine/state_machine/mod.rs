@@ -4,7 +4,7 @@
 //! `disk/` has the worker for machines that may block, and `controls.rs` has what a server can ask
 //! such a machine without waiting for it.
 
-mod actor;
+pub(crate) mod actor;
 mod controls;
 mod disk;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jangada_invariants::internal::Fact;
 use jangada_raft::Time;
 use jangada_storage::DiskFault;
-use jangada_storage::internal::ServerDiskError;
+use jangada_storage::internal::{DiskFaultExt, ServerDiskError};
 
 use super::Supervisor;
 use super::hosts::Host;
@@ -14,6 +14,7 @@ use crate::TraceKind;
 use crate::clock::LocalClock;
 use crate::messages::{SetApplyDelay, Wake};
 use crate::order::{OrderError, Servers};
+use crate::record::RecorderExt;
 
 impl Supervisor {
     pub(super) fn pause(&self, servers: &Servers) -> Result<(), OrderError> {

@@ -16,6 +16,7 @@ use crate::event::EventKind;
 use crate::messages::End;
 use crate::order::{Order, OrderError, Servers};
 use crate::random::{RngStream, seeded_rng};
+use crate::record::RecorderExt;
 use crate::server::{Launch, launch};
 use crate::state_machine::{MachineHome, SandboxHome};
 use crate::status::Condition;

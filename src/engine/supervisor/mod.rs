@@ -30,8 +30,8 @@ use super::event::EventKind;
 use super::machine::{StateMachineFactory, restorable_snapshot};
 use super::messages::{Campaign, End, SetTiming, TakeSnapshot};
 use super::network::Network;
-use super::order::{Meant, Order, OrderError, Servers};
-use super::record::Recorder;
+use super::order::{Meant, MeantExt, Order, OrderError, OrderExt, Servers};
+use super::record::{Recorder, RecorderExt};
 use super::server::SnapshotPolicy;
 use super::status::Condition;
 

@@ -2,13 +2,16 @@
 //! the digests of their states.
 
 use actix::prelude::{Context, Handler, Message as ActixMessage, MessageResult, ResponseFuture};
+use jangada_net::internal::LinkRuleExt;
 use jangada_raft::{Entry, Index, Payload, ServerId};
 
 use super::Supervisor;
 use super::hosts::Host;
 use crate::messages::{Inspect, Observe};
 use crate::order::OrderError;
-use crate::status::{ClusterStatus, Condition, LogLine, ServerStatus};
+use crate::status::{
+    ClusterStatus, ClusterStatusExt, Condition, LogLine, ServerStatus, ServerStatusExt,
+};
 
 /// Asks for the status of every server.
 #[derive(ActixMessage)]

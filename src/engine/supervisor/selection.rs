@@ -4,7 +4,7 @@
 use jangada_raft::ServerId;
 
 use super::Supervisor;
-use crate::order::{OrderError, Servers};
+use crate::order::{OrderError, Servers, ServersExt};
 use crate::server::RunningServer;
 
 impl Supervisor {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use jangada_raft::internal::ConfigurationExt;
 use jangada_raft::{
     ChunkId, Configuration, HandoverReason, Index, Position, RoleChangeReason, RoleKind, ServerId,
     Term,

@@ -11,6 +11,8 @@
 //! Every release answers it with [`Refusal::NoSuchFile`] and remembers that, so it needs no feature
 //! level. [`Answer::decode`](crate::Answer::decode) turns the name back into the refusal.
 
+use easy_ext::ext;
+
 use super::command::Command;
 use super::name::FileName;
 use super::refusal::Refusal;
@@ -22,23 +24,6 @@ const MAX_CODE: usize = 64;
 const MAX_DETAIL: usize = 400;
 
 impl Refusal {
-    /// Returns a command that changes nothing, and is answered with this refusal. If the refusal is
-    /// too long to be remembered, the answer is [`Declined`](Self::Declined) with a part of its
-    /// text.
-    #[doc(hidden)]
-    pub fn stand_in(&self) -> Command {
-        let mut name = self.to_name();
-        if name.len() > FileName::MAX_BYTES {
-            let cut = |text: &str, most| text[..text.floor_char_boundary(most)].to_owned();
-            let code = match self {
-                Self::Declined { code, .. } => cut(code, MAX_CODE),
-                _ => String::new(),
-            };
-            name = Self::Declined { code, detail: cut(&self.to_string(), MAX_DETAIL) }.to_name();
-        }
-        Command::Append { file: format!("/{name}") }
-    }
-
     /// Returns the refusal that a stand-in stood for, if this is the answer to one.
     pub(crate) fn resolve_stand_in(self) -> Self {
         match &self {
@@ -56,6 +41,26 @@ impl Refusal {
     fn from_name(name: &str) -> Option<Self> {
         let bytes = name.strip_prefix(PREFIX)?.chars().map(|char| u8::try_from(char).ok());
         postcard::from_bytes(&bytes.collect::<Option<Vec<_>>>()?).ok()
+    }
+}
+
+/// The methods of [`Refusal`] that are for the other crates, and not for programs.
+#[ext(RefusalExt)]
+pub impl Refusal {
+    /// Returns a command that changes nothing, and is answered with this refusal. If the refusal is
+    /// too long to be remembered, the answer is [`Declined`](Self::Declined) with a part of its
+    /// text.
+    fn stand_in(&self) -> Command {
+        let mut name = self.to_name();
+        if name.len() > FileName::MAX_BYTES {
+            let cut = |text: &str, most| text[..text.floor_char_boundary(most)].to_owned();
+            let code = match self {
+                Self::Declined { code, .. } => cut(code, MAX_CODE),
+                _ => String::new(),
+            };
+            name = Self::Declined { code, detail: cut(&self.to_string(), MAX_DETAIL) }.to_name();
+        }
+        Command::Append { file: format!("/{name}") }
     }
 }
 

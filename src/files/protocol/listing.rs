@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use serde::{Deserialize, Serialize};
 
 use super::attributes::FileDetails;
@@ -88,10 +89,11 @@ impl Selection {
     }
 }
 
-impl Folder {
+/// The methods of [`Folder`] that are for the other crates, and not for programs.
+#[ext(FolderExt)]
+pub impl Folder {
     /// Returns the folder with this prefix whose first file is this one.
-    #[doc(hidden)]
-    pub fn new(prefix: String, first: &FileDetails) -> Self {
+    fn new(prefix: String, first: &FileDetails) -> Self {
         Self { prefix, modified: first.attributes.modified }
     }
 }

@@ -2,6 +2,7 @@
 //! commands are kept for retries and written to snapshots, so the encoding is a stored format.
 
 use bytes::Bytes;
+use easy_ext::ext;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use uuid::Uuid;
@@ -238,13 +239,16 @@ impl Answer {
             _ => Err(Refusal::UnknownAnswer { bytes: reply.len() as u64 }),
         }
     }
+}
 
+/// The methods of [`Answer`] that are for the other crates, and not for programs.
+#[ext(AnswerExt)]
+pub impl Answer {
     /// Decodes a reply as [`decode`](Self::decode) does, without copying a page of a download.
     ///
     /// # Errors
     /// The refusal, if the reply is one; [`Refusal::UnknownAnswer`] if it cannot be decoded.
-    #[doc(hidden)]
-    pub fn decode_shared(reply: &Bytes) -> Reply {
+    fn decode_shared(reply: &Bytes) -> Reply {
         match reply.strip_prefix(&CONTENT).map(postcard::take_from_bytes::<(u64, u64, &[u8])>) {
             Some(Ok(((offset, size, page), []))) if page.len() >= MIN_SHARED_BYTES => {
                 Ok(Self::Content { offset, size, bytes: reply.slice_ref(page) })

@@ -46,13 +46,15 @@ mod fuzzing;
 mod order;
 mod parts;
 mod record;
-mod restore;
+pub(crate) mod restore;
 mod tree;
 
 #[cfg(test)]
 mod tests;
 
 use std::rc::Rc;
+
+use easy_ext::ext;
 
 use self::record::{Record, records};
 use self::tree::ListFormat;
@@ -72,14 +74,6 @@ impl FileStore {
     /// than a millisecond for a million files, and shares all content.
     pub fn freeze(&self) -> FrozenStore {
         FrozenStore::new(self, None)
-    }
-
-    /// Like [`freeze`](Self::freeze), for a chunk store that knows lists of chunks, with `length`
-    /// IDs on average, each named by `id`. If the store is large, lists are handed out right after
-    /// what is in them, and those of the last durable snapshot without what is in them.
-    #[doc(hidden)]
-    pub fn freeze_with_lists(&self, length: usize, id: fn(&[u8]) -> ContentHash) -> FrozenStore {
-        FrozenStore::new(self, Some(ListFormat { length, id }))
     }
 
     /// Evicts some of the small contents that a snapshot holds, now that it [is
@@ -106,5 +100,16 @@ impl FileStore {
         empty.files.cache = self.files.cache.clone();
         empty.files.max_rehash = self.files.max_rehash;
         Restore::new(empty)
+    }
+}
+
+/// The methods of [`FileStore`] that are for the other crates, and not for programs.
+#[ext(FileStoreSnapshotExt)]
+pub impl FileStore {
+    /// Like [`freeze`](Self::freeze), for a chunk store that knows lists of chunks, with `length`
+    /// IDs on average, each named by `id`. If the store is large, lists are handed out right after
+    /// what is in them, and those of the last durable snapshot without what is in them.
+    fn freeze_with_lists(&self, length: usize, id: fn(&[u8]) -> ContentHash) -> FrozenStore {
+        FrozenStore::new(self, Some(ListFormat { length, id }))
     }
 }

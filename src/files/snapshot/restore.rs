@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use thiserror::Error;
@@ -380,29 +381,6 @@ impl Restore {
         Ok(true)
     }
 
-    /// Goes on without the next chunk, which is lost and describes files or other content. They are
-    /// left out.
-    #[doc(hidden)]
-    pub fn skip_lost(&mut self) {
-        for pending in self.pending.drain(..) {
-            if let ContentOwner::File(_, file, _) = pending.owner {
-                self.damage.missing_names.push(file.name);
-            }
-        }
-        self.has_lost = true;
-        self.last = self.last.max(Position::Header);
-    }
-
-    /// Prepares to [finish](Self::finish) without the chunks that were [lost](Self::skip_lost).
-    /// Returns which files and uploads are missing; `None` if something else is, too.
-    #[doc(hidden)]
-    pub fn accept_losses(&mut self) -> Option<Damage> {
-        let missing = self.end?.missing(&self.totals());
-        let (missing_files, staged) = missing.filter(|_| !self.lacks_locks && !self.lacks_keys)?;
-        self.set_valid_end();
-        Some(Damage { missing_files, staged, ..self.damage.clone() })
-    }
-
     /// Adds the next chunk, whose bytes match this hash. If it is a piece of content, it stays in
     /// memory, unless there is a chunk store, which must have the chunk then. Takes as long as
     /// hashing it.
@@ -672,5 +650,30 @@ impl Restore {
             }
         }
         Ok(())
+    }
+}
+
+/// The methods of [`Restore`] that are for the other crates, and not for programs.
+#[ext(RestoreExt)]
+pub impl Restore {
+    /// Goes on without the next chunk, which is lost and describes files or other content. They are
+    /// left out.
+    fn skip_lost(&mut self) {
+        for pending in self.pending.drain(..) {
+            if let ContentOwner::File(_, file, _) = pending.owner {
+                self.damage.missing_names.push(file.name);
+            }
+        }
+        self.has_lost = true;
+        self.last = self.last.max(Position::Header);
+    }
+
+    /// Prepares to [finish](Self::finish) without the chunks that were [lost](Self::skip_lost).
+    /// Returns which files and uploads are missing; `None` if something else is, too.
+    fn accept_losses(&mut self) -> Option<Damage> {
+        let missing = self.end?.missing(&self.totals());
+        let (missing_files, staged) = missing.filter(|_| !self.lacks_locks && !self.lacks_keys)?;
+        self.set_valid_end();
+        Some(Damage { missing_files, staged, ..self.damage.clone() })
     }
 }

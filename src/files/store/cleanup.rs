@@ -2,6 +2,7 @@
 //! entry would really remove something, and so is worth the last space in the log.
 
 use bytes::Bytes;
+use easy_ext::ext;
 
 use super::FileStore;
 use super::execute::Files;
@@ -9,11 +10,12 @@ use crate::protocol::command::Command;
 use crate::protocol::locks::LockToken;
 use crate::protocol::operation::Operation;
 
-impl FileStore {
+/// The methods of [`FileStore`] that are for the other crates, and not for programs.
+#[ext(FileStoreCleanupExt)]
+pub impl FileStore {
     /// Returns about how many bytes of files, uploads and parts were dropped since the store was
     /// created or restored, modulo 2^64. A copy counts in full, although it may free less.
-    #[doc(hidden)]
-    pub fn freed_bytes(&self) -> u64 {
+    fn freed_bytes(&self) -> u64 {
         let Files { uploads, multiparts, .. } = &self.files;
         self.history.freed().wrapping_add(uploads.freed()).wrapping_add(multiparts.freed())
     }
@@ -21,8 +23,7 @@ impl FileStore {
     /// Returns whether a payload that [makes room](crate::makes_room) would remove anything if it
     /// were applied now, or has to be answered for its client to go on: it was applied before, or
     /// its session has expired.
-    #[doc(hidden)]
-    pub fn would_remove(&self, payload: &Bytes) -> bool {
+    fn would_remove(&self, payload: &Bytes) -> bool {
         let Ok((operation, _)) = Operation::decode(payload) else { return false };
         match (operation.request(), &operation) {
             (Some(request), _) if self.sessions.is_new(request, &self.files.limits) => {
@@ -71,6 +72,7 @@ impl Files {
 
 #[cfg(test)]
 mod tests {
+    use crate::store::cleanup::FileStoreCleanupExt;
     use crate::testing::objects::{complete, copy, label};
     use crate::testing::{Harness, delete, uuid};
     use crate::{Attributes, Command, Condition, Deletion, Test, close_session};

@@ -7,7 +7,7 @@
 
 mod batch;
 mod capacity;
-mod cleanup;
+pub(crate) mod cleanup;
 mod condition;
 pub(crate) mod execute;
 mod listing;
@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use blake3::Hasher;
 use bytes::Bytes;
+use easy_ext::ext;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use uuid::Uuid;
@@ -93,14 +94,6 @@ impl FileStore {
     /// Changes the limits of the history, which begins anew.
     pub fn with_history(self, limits: HistoryLimits) -> Self {
         Self { history: History::since(self.applied, limits), ..self }
-    }
-
-    /// Lowers [`MAX_REHASH`](crate::MAX_REHASH), so that the small files of a simulation can lack
-    /// a hash, too. It must be the same on all servers.
-    #[doc(hidden)]
-    pub fn with_max_rehash(mut self, bytes: u64) -> Self {
-        self.files.max_rehash = Some(bytes);
-        self
     }
 
     /// Sets where content is read from once its snapshot is durable, so that it need not stay in
@@ -217,24 +210,6 @@ impl FileStore {
         self.applied = self.applied.max(index);
     }
 
-    /// Frees part of a store that is no longer used. Returns whether there is more.
-    #[doc(hidden)]
-    pub fn dismantle(&mut self) -> bool {
-        self.files.catalogue.dismantle()
-    }
-
-    /// Adds a file that claims to have [`CHUNK_BYTES`] in each of these chunks of the chunk store,
-    /// and cannot be read. This is for measuring stores that no disk at hand would hold.
-    #[doc(hidden)]
-    pub fn add_hollow_file(&mut self, uuid: Uuid, name: FileName, chunks: &[ContentHash]) {
-        let mut content = Content::default();
-        for id in chunks {
-            content.restore_stored_piece(Piece::stored(*id, CHUNK_BYTES, 0));
-        }
-        content.set_hash_of_pieces(TreeHash::unknown());
-        self.files.catalogue.insert(uuid, File::new(name, content, self.applied));
-    }
-
     /// Forgets the files that were removed up to and including the entry at `index`, once no
     /// snapshot holds them any more. The changes can still be followed.
     pub fn prune_removed(&mut self, index: u64) {
@@ -300,51 +275,6 @@ impl FileStore {
     /// Returns the limits that are in force, and how full the store is.
     pub fn usage(&self) -> Usage {
         self.files.usage()
-    }
-
-    /// Returns whether any upload in parts is open.
-    #[doc(hidden)]
-    pub fn has_multiparts(&self) -> bool {
-        self.files.multiparts.counts().0 > 0
-    }
-
-    /// Returns whether [expiring](crate::protocol::operation::expire_multiparts) uploads in parts would do something.
-    #[doc(hidden)]
-    pub fn has_abandoned_multiparts(&self, now: Timestamp) -> bool {
-        self.files.multiparts.has_due(now)
-    }
-
-    /// Returns all locks.
-    #[doc(hidden)]
-    pub fn locks(&self) -> impl Iterator<Item = LockInfo> {
-        self.files.locks.iter().map(|lock| lock.info)
-    }
-
-    /// Returns the locks that the last command has changed: the index of each token, and the lock
-    /// if it still exists.
-    #[doc(hidden)]
-    pub fn touched_locks(&self) -> impl Iterator<Item = (u64, Option<LockInfo>)> {
-        let locks = &self.files.locks;
-        locks.touched().iter().map(|&index| (index, locks.get(index).map(|lock| lock.info)))
-    }
-
-    /// Returns the last [report](crate::protocol::operation::report_ages) of a leader.
-    #[doc(hidden)]
-    pub fn reported_ages(&self) -> &[(u64, u64)] {
-        self.files.locks.ages()
-    }
-
-    /// Returns the changes of the entries after this index that the history has, the latest first.
-    #[doc(hidden)]
-    pub fn changes_since(&self, index: u64) -> impl Iterator<Item = &Change> {
-        let changes = self.history.records().iter().rev().map(|record| &record.change);
-        changes.take_while(move |change| change.index > index)
-    }
-
-    /// Returns whether no file has this name.
-    #[doc(hidden)]
-    pub fn is_free(&self, name: &str) -> bool {
-        self.files.catalogue.named(name).is_none()
     }
 
     /// Returns the state hash that the store would have with these uploads and sessions.
@@ -453,6 +383,71 @@ impl FileStore {
         self.sessions.close(session)?;
         self.files.uploads.discard_all(session);
         Ok(Answer::SessionClosed)
+    }
+}
+
+/// The methods of [`FileStore`] that are for the other crates, and not for programs.
+#[ext(FileStoreExt)]
+pub impl FileStore {
+    /// Lowers [`MAX_REHASH`](crate::MAX_REHASH), so that the small files of a simulation can lack
+    /// a hash, too. It must be the same on all servers.
+    fn with_max_rehash(mut self, bytes: u64) -> Self {
+        self.files.max_rehash = Some(bytes);
+        self
+    }
+
+    /// Frees part of a store that is no longer used. Returns whether there is more.
+    fn dismantle(&mut self) -> bool {
+        self.files.catalogue.dismantle()
+    }
+
+    /// Adds a file that claims to have [`CHUNK_BYTES`] in each of these chunks of the chunk store,
+    /// and cannot be read. This is for measuring stores that no disk at hand would hold.
+    fn add_hollow_file(&mut self, uuid: Uuid, name: FileName, chunks: &[ContentHash]) {
+        let mut content = Content::default();
+        for id in chunks {
+            content.restore_stored_piece(Piece::stored(*id, CHUNK_BYTES, 0));
+        }
+        content.set_hash_of_pieces(TreeHash::unknown());
+        self.files.catalogue.insert(uuid, File::new(name, content, self.applied));
+    }
+
+    /// Returns whether any upload in parts is open.
+    fn has_multiparts(&self) -> bool {
+        self.files.multiparts.counts().0 > 0
+    }
+
+    /// Returns whether [expiring](crate::protocol::operation::expire_multiparts) uploads in parts would do something.
+    fn has_abandoned_multiparts(&self, now: Timestamp) -> bool {
+        self.files.multiparts.has_due(now)
+    }
+
+    /// Returns all locks.
+    fn locks(&self) -> impl Iterator<Item = LockInfo> {
+        self.files.locks.iter().map(|lock| lock.info)
+    }
+
+    /// Returns the locks that the last command has changed: the index of each token, and the lock
+    /// if it still exists.
+    fn touched_locks(&self) -> impl Iterator<Item = (u64, Option<LockInfo>)> {
+        let locks = &self.files.locks;
+        locks.touched().iter().map(|&index| (index, locks.get(index).map(|lock| lock.info)))
+    }
+
+    /// Returns the last [report](crate::protocol::operation::report_ages) of a leader.
+    fn reported_ages(&self) -> &[(u64, u64)] {
+        self.files.locks.ages()
+    }
+
+    /// Returns the changes of the entries after this index that the history has, the latest first.
+    fn changes_since(&self, index: u64) -> impl Iterator<Item = &Change> {
+        let changes = self.history.records().iter().rev().map(|record| &record.change);
+        changes.take_while(move |change| change.index > index)
+    }
+
+    /// Returns whether no file has this name.
+    fn is_free(&self, name: &str) -> bool {
+        self.files.catalogue.named(name).is_none()
     }
 }
 

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::FileStore;
 use super::execute::file_name;
+use super::{FileStore, FileStoreExt};
 use crate::content::Content;
 use crate::content::chunk_cache::LostChunk;
 use crate::protocol::limits::{MAX_PAGE, MAX_READ, bounded};

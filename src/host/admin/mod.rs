@@ -12,10 +12,13 @@ use std::time::Duration;
 use jangada_client::internal::api::{
     ChangeMembers, ClusterLevel, Member, Membership, Progress, Status,
 };
+use jangada_engine::internal::{ReplicaHandleExt, ReplicaHandleRoomExt};
 use jangada_engine::{
     ClusterView, Observation, Order, OrderError, Replica, ReplicaHandle, TraceEvent,
 };
 use jangada_net::Peers;
+use jangada_net::internal::PeersExt;
+use jangada_raft::internal::ConfigurationExt;
 use jangada_raft::{
     Change, ChangeRefusal, ChangeRequest, HandoverRefusal, Index, MachineName, ServerId,
 };

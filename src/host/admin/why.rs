@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use jangada_engine::internal::ReplicaExt;
 use jangada_engine::{Event, EventKind, Replica, ReplicaHandle, TraceEvent};
 use jangada_raft::{Index, Status, Time};
 use jangada_script::internal::{AnyInquiry, AnyQuestion};
@@ -112,6 +113,7 @@ pub(crate) fn initial_members(raft: &Status) -> TraceEvent {
 mod tests {
     use super::*;
     use jangada_engine::ServerStatus;
+    use jangada_engine::internal::ServerStatusExampleExt;
     use jangada_raft::RoleKind;
 
     #[test]

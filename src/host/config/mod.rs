@@ -18,6 +18,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use easy_ext::ext;
 use jangada_engine::SnapshotPolicy;
 use jangada_net::Role;
 use jangada_net::tls::{IdentityFiles, TlsFiles};
@@ -408,16 +409,19 @@ pub enum LogFormat {
 }
 
 impl ConfigError {
-    /// Reports what is wrong with the file at `path`.
-    #[doc(hidden)]
-    pub fn in_file(path: &Path, reason: impl fmt::Display) -> Self {
-        Self(format!("{}: {reason}", name(path)))
-    }
-
     pub(crate) fn https_without_certificate() -> Self {
         let why = "`https` needs certificates: give `tls` instead of `insecure`, or `https-cert` \
                    and `https-key`";
         Self(why.to_owned())
+    }
+}
+
+/// The methods of [`ConfigError`] that are for the other crates, and not for programs.
+#[ext(ConfigErrorExt)]
+pub impl ConfigError {
+    /// Reports what is wrong with the file at `path`.
+    fn in_file(path: &Path, reason: impl fmt::Display) -> Self {
+        Self(format!("{}: {reason}", name(path)))
     }
 }
 

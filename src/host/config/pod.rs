@@ -9,7 +9,7 @@ use jangada_text::trim;
 
 use super::peers::{PeerAddresses, parse_address};
 use super::values::path;
-use super::{ConfigError, Layers, read_text};
+use super::{ConfigError, ConfigErrorExt, Layers, read_text};
 use crate::environment::{Environment, FileSystem};
 
 /// Each pod has an address of its own, so all have the same ports.

@@ -524,6 +524,7 @@ pub(crate) fn unanswered() -> Problem {
 mod tests {
     use std::collections::BTreeSet;
 
+    use jangada_client::internal::RefusalExt;
     use uuid::Uuid;
 
     use super::*;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
+use jangada_client::internal::ClusterLevelExt;
 use jangada_client::internal::api::{ChangeMembers, ClusterLevel, Status};
 use jangada_files::FeatureLevel;
 use jangada_raft::ServerId;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use jangada_engine::{EventKind, MetricsSink, Recorder};
 use jangada_files::Capacity;
 use jangada_invariants::blackbox::RecordingMetrics;
-use jangada_net::internal::NEWEST_LEVEL;
+use jangada_net::internal::{NEWEST_LEVEL, PeersExt};
 use jangada_net::{PeerStats, Peers};
 use jangada_raft::{Refusal, RoleKind, ServerId};
 use jangada_storage::DiskMetrics;

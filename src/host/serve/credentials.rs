@@ -5,17 +5,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use jangada_net::Role;
-use jangada_net::internal::Https;
+use jangada_net::internal::{Https, TlsExt};
 use jangada_net::tls::Tls;
 use uuid::Uuid;
 
 use super::addresses::Reachability;
-use crate::config::{Config, ConfigError, Settings, read_text};
+use crate::config::{Config, ConfigError, ConfigErrorExt, Settings, read_text};
 use crate::environment::FileSystem;
 use crate::environment::network::Network;
 use crate::error::ServerError;
 use crate::hosted::Services;
-use crate::http::access::tokens::Tokens;
+use crate::http::access::tokens::{Tokens, TokensExt};
 
 /// What proves who a server is, and who its clients are. Clones share what is reloaded.
 #[derive(Clone)]

@@ -19,6 +19,7 @@ use std::time::Duration;
 use addresses::to_listen_at;
 use credentials::Credentials;
 use jangada_engine::{Recorder, Replica};
+use jangada_net::internal::PeersExt;
 use jangada_net::{BoxFuture, Peers};
 use jangada_storage::DataDir;
 use listeners::{advertised_http, listen_error, listen_for_http, peers_config, start_http};

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use jangada_net::internal::TlsExt;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::credentials::{Credentials, read_tokens};

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::rc::Rc;
 
-use jangada_engine::internal::claim_disk;
+use jangada_engine::internal::{ReplicaExt, claim_disk};
 use jangada_engine::{EventKind, Recorder, Replica, ReplicaOptions};
 use jangada_invariants::blackbox::{self, BlackBox};
 use jangada_raft::{Limits, MachineName, Options};

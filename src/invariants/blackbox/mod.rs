@@ -35,9 +35,9 @@ pub(crate) mod join;
 mod lookahead;
 mod reader;
 pub(crate) mod record;
-mod recorder;
+pub(crate) mod recorder;
 mod replayer;
-mod report;
+pub(crate) mod report;
 #[cfg(test)]
 mod tests;
 mod writer;

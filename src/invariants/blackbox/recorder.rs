@@ -5,6 +5,8 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use easy_ext::ext;
+use jangada_raft::internal::{NodeBusyLinksExt, NodeInspectExt};
 use jangada_raft::{Effect, Entries, Index, Input, Node, RandomSource, Time};
 use uuid::Uuid;
 
@@ -85,22 +87,6 @@ impl BlackBox {
         Ok(Self::new(writer, next_file, cluster, life, bytes))
     }
 
-    /// Opens a ring in a simulated folder at `path`. It uses neither a thread nor the wall clock.
-    #[doc(hidden)]
-    pub fn simulated(
-        folder: Box<dyn RingFolder>,
-        path: &Path,
-        cluster: Uuid,
-        life: u64,
-        bytes: u64,
-    ) -> io::Result<Self> {
-        let ring = Ring::open(folder, path, bytes)?;
-        let (next_file, writer) = (ring.next_number(), WriterHandle::inline(ring));
-        let mut black_box = Self::new(writer, next_file, cluster, life, bytes);
-        black_box.wall = Time::as_nanos;
-        Ok(black_box)
-    }
-
     fn new(writer: WriterHandle, next_file: u64, cluster: Uuid, life: u64, bytes: u64) -> Self {
         Self {
             writer,
@@ -131,94 +117,6 @@ impl BlackBox {
     /// Returns its metrics.
     pub fn metrics(&self) -> RecordingMetrics {
         self.writer.metrics()
-    }
-
-    /// Starts the recording with this core, whose log has these entries.
-    #[doc(hidden)]
-    pub fn begin(&mut self, now: Time, node: &Node, log: &Entries) {
-        let hashes = log.iter().map(|entry| PayloadDigest::of(&entry.payload).hash());
-        self.hashes = Hashes::new(node.log_base().index, hashes);
-        self.state = node.applied();
-        self.checkpoint(now, node);
-    }
-
-    /// Steps the core and records its input.
-    // Never inlined, so that a profile shows what recording costs.
-    #[inline(never)]
-    #[doc(hidden)]
-    pub fn step(
-        &mut self,
-        node: &mut Node,
-        now: Time,
-        input: Input<'_>,
-        payloads: &Payloads<'_>,
-        rng: &mut dyn RandomSource,
-        effects: &mut Vec<Effect>,
-    ) {
-        // All effects of the previous steps have been carried out.
-        let due = match self.broken {
-            true => self.writer.has_room(now),
-            false => self.bytes >= self.file_bytes,
-        };
-        if due {
-            self.checkpoint(now, node);
-        }
-        let before = self.block.len();
-        let delta = delta(now, self.before);
-        encode::step_begins(self.block.records(), delta, &input, payloads, &mut self.given);
-        self.draws.clear();
-        let already = effects.len();
-        let mut drawing = || {
-            let drawn = rng.next_u64();
-            self.draws.push(drawn);
-            drawn
-        };
-        // If the core panics, its input is recorded all the same.
-        self.stepping = true;
-        node.step(now, input, &mut drawing, effects);
-        self.stepping = false;
-        let asked = &effects[already..];
-        follow(&mut self.hashes, asked, &self.given, node);
-        encode::step_ends(self.block.records(), &self.draws, Some(digest(asked)));
-        if !self.broken {
-            self.before = now;
-        }
-        self.wrote_record(before, now, node);
-    }
-
-    /// Records that the core was told the applied index. `hash` returns the hashes of the state
-    /// machine's latest states.
-    #[doc(hidden)]
-    pub fn applied(&mut self, now: Time, node: &Node, hash: impl FnOnce(Index) -> Option<u64>) {
-        let applied = node.applied();
-        self.write(now, node, |out| encode::applied(out, applied));
-        let round = Index(applied.0 - applied.0 % STATE_HASH_INTERVAL);
-        if round > self.state {
-            self.state = round;
-            if let Some(hash) = hash(round) {
-                let record = Record::State(round, hash);
-                self.write(now, node, |out| encode::record(out, &record));
-            }
-        }
-    }
-
-    /// Records the number that the storage gave to a write of the core.
-    #[doc(hidden)]
-    pub fn wrote(&mut self, write: u64) {
-        self.writes += 1;
-        self.unsynced.push_back(write);
-    }
-
-    /// Records that every write up to the one with this number is durable.
-    #[doc(hidden)]
-    pub fn synced(&mut self, now: Time, node: &Node, write: u64) {
-        let done = self.unsynced.partition_point(|it| *it <= write);
-        if done > 0 {
-            self.unsynced.drain(..done);
-            self.durable += done as u64;
-            let durable = self.durable;
-            self.write(now, node, |out| encode::durable(out, durable));
-        }
     }
 
     fn write(&mut self, now: Time, node: &Node, encode: impl FnOnce(&mut Vec<u8>)) {
@@ -293,6 +191,108 @@ impl BlackBox {
         (self.broken, self.lost, self.before) = (false, 0, now);
         self.next_file += 1;
         self.part += 1;
+    }
+}
+
+/// The methods of [`BlackBox`] that are for the other crates, and not for programs.
+#[ext(BlackBoxExt)]
+pub impl BlackBox {
+    /// Opens a ring in a simulated folder at `path`. It uses neither a thread nor the wall clock.
+    fn simulated(
+        folder: Box<dyn RingFolder>,
+        path: &Path,
+        cluster: Uuid,
+        life: u64,
+        bytes: u64,
+    ) -> io::Result<BlackBox> {
+        let ring = Ring::open(folder, path, bytes)?;
+        let (next_file, writer) = (ring.next_number(), WriterHandle::inline(ring));
+        let mut black_box = Self::new(writer, next_file, cluster, life, bytes);
+        black_box.wall = Time::as_nanos;
+        Ok(black_box)
+    }
+
+    /// Starts the recording with this core, whose log has these entries.
+    fn begin(&mut self, now: Time, node: &Node, log: &Entries) {
+        let hashes = log.iter().map(|entry| PayloadDigest::of(&entry.payload).hash());
+        self.hashes = Hashes::new(node.log_base().index, hashes);
+        self.state = node.applied();
+        self.checkpoint(now, node);
+    }
+
+    /// Steps the core and records its input.
+    // Never inlined, so that a profile shows what recording costs.
+    #[inline(never)]
+    fn step(
+        &mut self,
+        node: &mut Node,
+        now: Time,
+        input: Input<'_>,
+        payloads: &Payloads<'_>,
+        rng: &mut dyn RandomSource,
+        effects: &mut Vec<Effect>,
+    ) {
+        // All effects of the previous steps have been carried out.
+        let due = match self.broken {
+            true => self.writer.has_room(now),
+            false => self.bytes >= self.file_bytes,
+        };
+        if due {
+            self.checkpoint(now, node);
+        }
+        let before = self.block.len();
+        let delta = delta(now, self.before);
+        encode::step_begins(self.block.records(), delta, &input, payloads, &mut self.given);
+        self.draws.clear();
+        let already = effects.len();
+        let mut drawing = || {
+            let drawn = rng.next_u64();
+            self.draws.push(drawn);
+            drawn
+        };
+        // If the core panics, its input is recorded all the same.
+        self.stepping = true;
+        node.step(now, input, &mut drawing, effects);
+        self.stepping = false;
+        let asked = &effects[already..];
+        follow(&mut self.hashes, asked, &self.given, node);
+        encode::step_ends(self.block.records(), &self.draws, Some(digest(asked)));
+        if !self.broken {
+            self.before = now;
+        }
+        self.wrote_record(before, now, node);
+    }
+
+    /// Records that the core was told the applied index. `hash` returns the hashes of the state
+    /// machine's latest states.
+    fn applied(&mut self, now: Time, node: &Node, hash: impl FnOnce(Index) -> Option<u64>) {
+        let applied = node.applied();
+        self.write(now, node, |out| encode::applied(out, applied));
+        let round = Index(applied.0 - applied.0 % STATE_HASH_INTERVAL);
+        if round > self.state {
+            self.state = round;
+            if let Some(hash) = hash(round) {
+                let record = Record::State(round, hash);
+                self.write(now, node, |out| encode::record(out, &record));
+            }
+        }
+    }
+
+    /// Records the number that the storage gave to a write of the core.
+    fn wrote(&mut self, write: u64) {
+        self.writes += 1;
+        self.unsynced.push_back(write);
+    }
+
+    /// Records that every write up to the one with this number is durable.
+    fn synced(&mut self, now: Time, node: &Node, write: u64) {
+        let done = self.unsynced.partition_point(|it| *it <= write);
+        if done > 0 {
+            self.unsynced.drain(..done);
+            self.durable += done as u64;
+            let durable = self.durable;
+            self.write(now, node, |out| encode::durable(out, durable));
+        }
     }
 }
 

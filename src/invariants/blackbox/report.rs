@@ -4,6 +4,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use easy_ext::ext;
 use jangada_raft::internal::Seconds;
 use jangada_raft::{ServerId, Time};
 
@@ -65,17 +66,20 @@ pub(super) struct Difference {
 }
 
 impl Report {
-    /// Returns when an invariant was first violated, and how.
-    #[doc(hidden)]
-    pub fn violation(&self) -> Option<(Time, &str)> {
-        self.violation.as_ref().map(|it| (it.at, it.text.as_str()))
-    }
-
     /// Whether everything that was recorded happened again, without violation or damage.
     pub fn is_equal(&self) -> bool {
         let damaged =
             self.server_reports.iter().any(|server_report| !server_report.damage.is_empty());
         self.differences.is_empty() && self.violation.is_none() && !damaged
+    }
+}
+
+/// The methods of [`Report`] that are for the other crates, and not for programs.
+#[ext(ReportExt)]
+pub impl Report {
+    /// Returns when an invariant was first violated, and how.
+    fn violation(&self) -> Option<(Time, &str)> {
+        self.violation.as_ref().map(|it| (it.at, it.text.as_str()))
     }
 }
 

@@ -23,7 +23,7 @@ use std::fmt;
 use self::locks::LockUse;
 use self::model::{Model, Recorded, touched};
 use self::search::{Multiplicity, Search};
-use super::history::{Call, Content, History, Outcome};
+use super::history::{Call, Content, History, HistoryExt, Outcome};
 
 /// Statistics of a history that is linearizable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

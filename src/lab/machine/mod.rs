@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_engine::Recorder;
+use jangada_engine::internal::RecorderExt;
 use jangada_machine::internal::Blueprint;
 use jangada_machine::internal::wire::{self, Item, Items, Message};
 use jangada_raft::{Index, Payload, ServerId};

@@ -7,15 +7,18 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use jangada_engine::internal::RecorderExt;
 use jangada_engine::{Event, Sandbox};
 use jangada_raft::Time;
 use jangada_script::internal::{Expectation, Statement, Variables};
 
 use super::replayer::{Replayer, StopReason, Until};
 use super::script;
-use super::timeline::{LONGEST, Timeline};
+use super::timeline::{LONGEST, StepExt, Timeline, TimelineExt};
 use super::trace_sink::ReplayOutput;
-use crate::run::{Failure, Flow, Screen, check_line};
+use crate::run::holders::RunnerHoldersExt;
+use crate::run::saving::RunnerSavingExt;
+use crate::run::{Failure, Flow, RunnerExt, Screen, check_line};
 
 /// Called with every event of a run, and whether it is shown or only replayed.
 pub type Watcher = Box<dyn FnMut(&Event, bool)>;

@@ -18,11 +18,11 @@ mod fingerprint;
 mod header;
 mod played;
 mod replay_screen;
-mod replayer;
+pub(crate) mod replayer;
 pub(crate) mod script;
 #[cfg(test)]
 mod tests;
-mod timeline;
+pub(crate) mod timeline;
 pub(crate) mod trace_sink;
 
 pub use fingerprint::Fingerprint;

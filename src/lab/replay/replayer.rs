@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
+use easy_ext::ext;
 use jangada_engine::internal::VirtualTime;
 use jangada_engine::{Clock, ClockKind, ClusterStatus, Event, Sandbox};
 use jangada_raft::Time;
@@ -25,7 +26,7 @@ use super::trace_sink::{TraceListener, TraceSink};
 use crate::confinement;
 use crate::run::holders::Standing;
 use crate::run::shown_calls::ShownCall;
-use crate::run::{Failure, Flow, Runner, Screen};
+use crate::run::{Failure, Flow, Runner, RunnerExt, Screen};
 
 /// A sandbox in virtual time, and how far it has followed its timeline.
 pub struct Replayer {
@@ -192,24 +193,6 @@ impl Replayer {
     pub fn status(&self) -> Option<ClusterStatus> {
         // A sandbox that has ended has no status.
         self.time.block_on(async { self.sandbox().status().await.ok() })
-    }
-
-    /// Waits for questions to the sandbox that change nothing in it.
-    #[doc(hidden)]
-    pub fn inspect<T>(&self, questions: impl Future<Output = T>) -> T {
-        self.time.block_on(questions)
-    }
-
-    /// Returns the latest file commands and their outcomes, oldest first.
-    #[doc(hidden)]
-    pub fn latest_calls(&self) -> Vec<ShownCall> {
-        self.observer.latest_calls()
-    }
-
-    /// Returns what the holders of locks know, by lock and by holder.
-    #[doc(hidden)]
-    pub fn standings(&self) -> Vec<Standing> {
-        self.observer.standings()
     }
 
     /// Returns the steps that have begun.
@@ -477,5 +460,24 @@ impl Replayer {
             () = reached => WakeReason::Reached,
             () = look => WakeReason::Seen,
         }
+    }
+}
+
+/// The methods of [`Replayer`] that are for the other crates, and not for programs.
+#[ext(ReplayerExt)]
+pub impl Replayer {
+    /// Waits for questions to the sandbox that change nothing in it.
+    fn inspect<T>(&self, questions: impl Future<Output = T>) -> T {
+        self.time.block_on(questions)
+    }
+
+    /// Returns the latest file commands and their outcomes, oldest first.
+    fn latest_calls(&self) -> Vec<ShownCall> {
+        self.observer.latest_calls()
+    }
+
+    /// Returns what the holders of locks know, by lock and by holder.
+    fn standings(&self) -> Vec<Standing> {
+        self.observer.standings()
     }
 }

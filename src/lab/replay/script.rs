@@ -16,7 +16,7 @@ use jangada_storage::DiskKind;
 
 use super::played::{Ending, Played};
 use super::replayer::Until;
-use super::timeline::{Step, Timeline};
+use super::timeline::{Step, StepExt, Timeline, TimelineExt};
 use crate::run::{Failure, readable, relocate, waits};
 
 /// Returns the scenario of a timeline that was `played` until `now`. If it is for a file in

@@ -8,17 +8,19 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use easy_ext::ext;
 use jangada_engine::SandboxOptions;
 use jangada_machine::internal::Blueprint;
 use jangada_raft::Time;
 use jangada_script::Scenario;
-use jangada_script::internal::Statement;
+use jangada_script::internal::{ScenarioExt, Statement};
 use jangada_storage::DiskKind;
 
 use super::fingerprint::TraceCheckpoints;
 use super::played::{Ending, Played};
 use super::replayer::{Replayer, StopReason, Until};
 use super::trace_sink::TraceListener;
+use crate::run::machine::RunnerMachineExt;
 use crate::run::{NoScreen, Runner, expects_violation};
 
 /// The settings of a run, and the lines that are executed in it: at most
@@ -118,31 +120,6 @@ impl Timeline {
         }
     }
 
-    /// Returns the same run on a user's own state machine.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_machine(self, blueprint: Blueprint) -> Self {
-        Self { machine: Some((blueprint, Runner::with_machine)), ..self }
-    }
-
-    /// Returns the user's own state machine, if it has one in place of the file store.
-    #[doc(hidden)]
-    pub fn machine(&self) -> Option<&Blueprint> {
-        self.machine.as_ref().map(|(blueprint, _)| blueprint)
-    }
-
-    /// Creates a run in which nothing has been done yet.
-    #[doc(hidden)]
-    pub fn interactive(servers: u64, seed: u64, disks: DiskKind) -> Self {
-        let scenario = Scenario {
-            servers: Some(servers),
-            seed: Some(seed),
-            disks: Some(disks),
-            ..Scenario::default()
-        };
-        Self::new(&scenario, Path::new(""))
-    }
-
     /// Creates a run of these lines, each of which begins at its time at the earliest. `None` if
     /// they are too long.
     pub(crate) fn recorded(
@@ -153,24 +130,9 @@ impl Timeline {
         lines.iter().all(|(at, line)| timeline.push(*at, line)).then_some(timeline)
     }
 
-    #[doc(hidden)]
-    pub fn servers(&self) -> u64 {
-        self.settings.servers.unwrap_or(Scenario::SERVERS)
-    }
-
-    #[doc(hidden)]
-    pub fn seed(&self) -> u64 {
-        self.settings.seed.unwrap_or(Scenario::SEED)
-    }
-
     /// Returns the steps.
     pub fn steps(&self) -> &[Step] {
         &self.steps
-    }
-
-    #[doc(hidden)]
-    pub fn end(&self) -> Time {
-        self.end
     }
 
     pub(super) fn options(&self) -> SandboxOptions {
@@ -211,16 +173,6 @@ impl Timeline {
         Replayer::new(self, None, listener, Rc::new(NoScreen), |_, _| {})
     }
 
-    /// Returns the run without these steps, which has not begun. Typed lines keep their moments.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn without(&self, steps: &BTreeSet<usize>) -> Self {
-        let kept = self.steps.iter().enumerate().filter(|(place, _)| !steps.contains(place));
-        let steps = kept.map(|(_, step)| Step { began: None, ..step.clone() }).collect();
-        let (settings, machine) = (self.settings.clone(), self.machine.clone());
-        Self { steps, checkpoints: Rc::default(), settings, machine, narrows_orders: true, ..*self }
-    }
-
     /// Returns the run as far as it was `played`, with every step pinned to the moments at which it
     /// began and ended, whatever happens to the others. A step that succeeded gets `patience` to do
     /// so again, because later ones may rely on it.
@@ -257,6 +209,54 @@ impl Timeline {
     }
 }
 
+/// The methods of [`Timeline`] that are for the other crates, and not for programs.
+#[ext(TimelineExt)]
+pub impl Timeline {
+    /// Returns the same run on a user's own state machine.
+    fn with_machine(self, blueprint: Blueprint) -> Self {
+        Self { machine: Some((blueprint, Runner::with_machine)), ..self }
+    }
+
+    /// Returns the user's own state machine, if it has one in place of the file store.
+    fn machine(&self) -> Option<&Blueprint> {
+        self.machine.as_ref().map(|(blueprint, _)| blueprint)
+    }
+
+    /// Creates a run in which nothing has been done yet.
+    fn interactive(servers: u64, seed: u64, disks: DiskKind) -> Self {
+        let scenario = Scenario {
+            servers: Some(servers),
+            seed: Some(seed),
+            disks: Some(disks),
+            ..Scenario::default()
+        };
+        Self::new(&scenario, Path::new(""))
+    }
+
+    /// Returns how many servers the run begins with.
+    fn servers(&self) -> u64 {
+        self.settings.servers.unwrap_or(Scenario::SERVERS)
+    }
+
+    /// Returns the seed of the run.
+    fn seed(&self) -> u64 {
+        self.settings.seed.unwrap_or(Scenario::SEED)
+    }
+
+    /// Returns the time at which the run ends.
+    fn end(&self) -> Time {
+        self.end
+    }
+
+    /// Returns the run without these steps, which has not begun. Typed lines keep their moments.
+    fn without(&self, steps: &BTreeSet<usize>) -> Self {
+        let kept = self.steps.iter().enumerate().filter(|(place, _)| !steps.contains(place));
+        let steps = kept.map(|(_, step)| Step { began: None, ..step.clone() }).collect();
+        let (settings, machine) = (self.settings.clone(), self.machine.clone());
+        Self { steps, checkpoints: Rc::default(), settings, machine, narrows_orders: true, ..*self }
+    }
+}
+
 impl Step {
     fn new(file: Rc<Path>) -> Self {
         Self {
@@ -272,16 +272,18 @@ impl Step {
             began: None,
         }
     }
+}
 
+/// The methods of [`Step`] that are for the other crates, and not for programs.
+#[ext(StepExt)]
+pub impl Step {
     /// Whether a person gave it, and it is not part of a scenario.
-    #[doc(hidden)]
-    pub fn was_typed(&self) -> bool {
+    fn was_typed(&self) -> bool {
         self.file.as_os_str().is_empty()
     }
 
     /// Returns when it is executed, if that is known.
-    #[doc(hidden)]
-    pub fn moment(&self) -> Option<Time> {
+    fn moment(&self) -> Option<Time> {
         self.at.or(self.began)
     }
 }

@@ -4,6 +4,7 @@
 //! A cluster is a [`Sandbox`] in virtual time, one in real time, or servers that are separate
 //! processes. The same scenario has the same verdict on each.
 
+use jangada_engine::internal::{RecorderExt, SandboxExt};
 use jangada_engine::{
     Client, Clock, ClusterStatus, LogLine, Meant, Order, OrderError, Recorder, Sandbox, Servers,
 };
@@ -150,7 +151,7 @@ impl Cluster for Sandbox {
     }
 
     fn announces_exits(&self) -> bool {
-        Sandbox::announces_exits(self)
+        SandboxExt::announces_exits(self)
     }
 
     fn as_sandbox(&self) -> Option<&Sandbox> {

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
 
-use jangada_engine::internal::{LockRequest, Tenure};
+use easy_ext::ext;
+use jangada_engine::internal::{ClientAcquireExt, ClientExt, ClientGuardExt, LockRequest, Tenure};
 use jangada_engine::{Client, ClientError, Loss};
 use jangada_files::{LockInfo, LockToken, Refusal};
 use jangada_raft::Time;
@@ -130,15 +131,18 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
-    /// Returns the names of the holders, for completion.
-    #[doc(hidden)]
-    pub fn known_holders(&self) -> Vec<String> {
-        let names: BTreeSet<_> = self.standings().into_iter().map(|it| it.claim.holder).collect();
-        names.into_iter().collect()
-    }
-
     pub(crate) fn standings(&self) -> Vec<Standing> {
         self.holders.borrow().all()
+    }
+}
+
+/// The methods of [`Runner`] that are for the other crates, and not for programs.
+#[ext(RunnerHoldersExt)]
+pub impl<C: Cluster> Runner<C> {
+    /// Returns the names of the holders, for completion.
+    fn known_holders(&self) -> Vec<String> {
+        let names: BTreeSet<_> = self.standings().into_iter().map(|it| it.claim.holder).collect();
+        names.into_iter().collect()
     }
 }
 

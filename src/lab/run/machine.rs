@@ -8,10 +8,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use easy_ext::ext;
+use jangada_engine::internal::SandboxExt;
 use jangada_engine::{Consistency, Sandbox, Servers};
 use jangada_machine::internal::{Blueprint, SessionClient, wire};
 use jangada_raft::{Index, ServerId, Time};
-use jangada_script::internal::{FileCommand, Json, Part, Program, Schema, Statement};
+use jangada_script::internal::{FileCommand, Json, Part, Program, ScenarioExt, Schema, Statement};
 use jangada_script::{LineError, Scenario};
 
 use super::caller::Caller;
@@ -132,26 +134,6 @@ struct MachineClients {
 }
 
 impl Runner {
-    /// Lets the runner call the machine of this blueprint. Its sandbox must have been started with
-    /// the same one.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_machine(mut self, blueprint: Blueprint) -> Self {
-        self.machine = Some(Rc::new(MachineClients {
-            blueprint,
-            sandbox: self.cluster.clone(),
-            committed_log: CommittedLog::of(self.cluster.events()),
-            programs: Programs::default(),
-            drawer: OnceCell::new(),
-            idle: Default::default(),
-            created: Cell::new(0),
-            ticks: Cell::new(0),
-            history: RefCell::default(),
-            bytes: Cell::new(0),
-        }));
-        self
-    }
-
     /// Returns the calls to a user's own state machine, in the order in which they began.
     pub(crate) fn machine_calls(&self) -> Vec<MachineCall> {
         self.machine.as_ref().map(|machine| machine.history()).unwrap_or_default()
@@ -173,6 +155,28 @@ impl Runner {
         if let Some(machine) = &self.machine {
             machine.drawer().get_or_init(|| drawer);
         }
+    }
+}
+
+/// The methods of [`Runner`] that are for the other crates, and not for programs.
+#[ext(RunnerMachineExt)]
+pub impl Runner {
+    /// Lets the runner call the machine of this blueprint. Its sandbox must have been started with
+    /// the same one.
+    fn with_machine(mut self, blueprint: Blueprint) -> Self {
+        self.machine = Some(Rc::new(MachineClients {
+            blueprint,
+            sandbox: self.cluster.clone(),
+            committed_log: CommittedLog::of(self.cluster.events()),
+            programs: Programs::default(),
+            drawer: OnceCell::new(),
+            idle: Default::default(),
+            created: Cell::new(0),
+            ticks: Cell::new(0),
+            history: RefCell::default(),
+            bytes: Cell::new(0),
+        }));
+        self
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) mod machine;
 mod programs;
 mod record;
 mod references;
-mod saving;
+pub(crate) mod saving;
 pub(crate) mod scenario_file;
 pub(crate) mod screen;
 pub(crate) mod shown_calls;
@@ -46,6 +46,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub use cluster::Cluster;
+use easy_ext::ext;
 pub use failure::{Failure, UnmetExpectation};
 pub(crate) use flow::Flow;
 use machine::check_scenario;
@@ -69,6 +70,8 @@ use self::machine::OwnMachine;
 use self::record::{CommandOutcome, Recording};
 use self::references::for_each_reference;
 use self::shown_calls::ShownCalls;
+use crate::run::saving::RunnerSavingExt;
+use jangada_engine::internal::{OrderExt, RecorderExt};
 use jangada_engine::{
     Client, ClockKind, Consistency, Event, EventKind, Membership, Order, OrderError, Sandbox,
     ServerStatus, Servers,
@@ -77,8 +80,8 @@ use jangada_invariants::History;
 use jangada_machine::internal::Blueprint;
 use jangada_raft::{Index, ServerId, Time};
 use jangada_script::internal::{
-    Binding, FileCall, FileCommand, OneServer, Reference, Statement, Value, Variables, Wait, help,
-    help_for, parse,
+    Binding, FileCall, FileCommand, OneServer, Reference, Statement, StepExt, Value, Variables,
+    Wait, help, help_for, parse,
 };
 use jangada_script::{LineError, Scenario};
 
@@ -214,13 +217,6 @@ impl<C: Cluster> Runner<C> {
         self.host_writes.set(host_writes);
     }
 
-    /// Returns the statements so far and when they started, or `None` if there were too many to
-    /// keep.
-    #[doc(hidden)]
-    pub fn recorded_lines(&self) -> Option<Vec<(Time, String)>> {
-        self.recording.borrow().lines()
-    }
-
     /// Returns the names and uuids of the files seen so far.
     pub(crate) fn known_files(&self) -> Vec<String> {
         self.calls.borrow().known_files()
@@ -238,11 +234,6 @@ impl<C: Cluster> Runner<C> {
     /// Counts the clients' calls so far by their outcome.
     pub(crate) fn tally_calls(&self) -> CallTally {
         self.calls.borrow().tally()
-    }
-
-    #[doc(hidden)]
-    pub fn variables(&self) -> &Variables {
-        &self.variables
     }
 
     /// Returns the history that `expect linearizable` checks: the first million file commands and
@@ -266,17 +257,6 @@ impl<C: Cluster> Runner<C> {
     pub async fn end(self) {
         self.dismiss_holders().await;
         self.cluster.end().await;
-    }
-
-    /// Executes one line as it was typed; a blank one does nothing. Dropping the future interrupts
-    /// it; a file command may then have been carried out or not.
-    #[doc(hidden)]
-    pub async fn run_line(&mut self, text: &str) -> Result<Flow, Failure> {
-        // An interrupted line may have left the directories of its scenarios.
-        self.scenario_dirs.clear();
-        self.current_line.clear();
-        self.as_typed = None;
-        self.parse_and_execute(text).await
     }
 
     /// Executes one line as part of a scenario in the working directory, as
@@ -693,11 +673,6 @@ impl<C: Cluster> Runner<C> {
         self.scenario_dirs.last().map(PathBuf::as_path)
     }
 
-    #[doc(hidden)]
-    pub fn founders(&self) -> u64 {
-        self.founders
-    }
-
     async fn show_logs(&self, servers: &Servers) -> Result<(), Failure> {
         let meant = self.cluster.resolve(servers)?;
         let status = self.cluster.status().await?;
@@ -712,6 +687,36 @@ impl<C: Cluster> Runner<C> {
         }
         self.screen.table(&Table::Logs(after, logs));
         Ok(())
+    }
+}
+
+/// The methods of [`Runner`] that are for the other crates, and not for programs.
+#[ext(RunnerExt)]
+pub impl<C: Cluster> Runner<C> {
+    /// Returns the statements so far and when they started, or `None` if there were too many to
+    /// keep.
+    fn recorded_lines(&self) -> Option<Vec<(Time, String)>> {
+        self.recording.borrow().lines()
+    }
+
+    /// Returns the variables that the commands have set.
+    fn variables(&self) -> &Variables {
+        &self.variables
+    }
+
+    /// Executes one line as it was typed; a blank one does nothing. Dropping the future interrupts
+    /// it; a file command may then have been carried out or not.
+    async fn run_line(&mut self, text: &str) -> Result<Flow, Failure> {
+        // An interrupted line may have left the directories of its scenarios.
+        self.scenario_dirs.clear();
+        self.current_line.clear();
+        self.as_typed = None;
+        self.parse_and_execute(text).await
+    }
+
+    /// Returns how many servers have founded the cluster.
+    fn founders(&self) -> u64 {
+        self.founders
     }
 }
 

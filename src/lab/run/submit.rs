@@ -3,7 +3,7 @@
 
 use std::mem::discriminant;
 
-use jangada_script::internal::Setting;
+use jangada_script::internal::{ScenarioExt, Setting};
 
 use super::{Cluster, Failure, Runner, scenario_file};
 

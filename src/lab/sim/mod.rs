@@ -30,7 +30,7 @@ mod faults;
 mod liveness;
 mod locks;
 mod operator;
-mod own_machine;
+pub(crate) mod own_machine;
 pub(crate) mod parallel;
 mod profile;
 mod run;

@@ -8,15 +8,18 @@ use std::rc::Rc;
 use std::time::Duration;
 use std::{fmt, io};
 
+#[cfg(test)]
+use jangada_engine::internal::TrafficExt;
 use jangada_engine::{ClockKind, Event, EventKind, Sandbox, SandboxOptions};
 use jangada_machine::internal::Blueprint;
 use jangada_raft::RoleKind;
-use jangada_script::internal::{Expectation, Statement, Variables};
+use jangada_script::internal::{Expectation, Statement, StepExt, Variables};
 use jangada_script::{Scenario, Step};
 use serde::Serialize;
 
 use super::tally::CallCounts;
 use super::{Fault, Tally, World};
+use crate::run::machine::RunnerMachineExt;
 use crate::run::{Drawer, Failure, Runner, Screen};
 
 /// The outcome of a world.
@@ -73,7 +76,7 @@ fn run_counting(
             commands,
             commands_done,
             #[cfg(test)]
-            without_room: runner.cluster().traffic().without_room,
+            without_room: runner.cluster().traffic().without_room(),
         }
     })
 }

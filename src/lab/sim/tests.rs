@@ -8,7 +8,7 @@ use jangada_engine::Order;
 use jangada_files::FeatureLevel;
 use jangada_invariants::Undecided;
 use jangada_script::Scenario;
-use jangada_script::internal::{ClusterState, Setting, Statement, Wait};
+use jangada_script::internal::{ClusterState, ScenarioExt, Setting, Statement, Wait};
 
 use super::faults::{FaultInjector, ScenarioBuilder};
 use super::world::SimRng;

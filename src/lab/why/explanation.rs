@@ -10,7 +10,7 @@ use jangada_script::Inquiry;
 use jangada_script::internal::{AnyInquiry, Statement};
 use jangada_why::Answer;
 use jangada_why::internal::{
-    RunLog, Suspect, Symptom, chain, compose_answer, observation_times, suspects,
+    AnswerExt, RunLog, Suspect, Symptom, chain, compose_answer, observation_times, suspects,
 };
 
 use super::cause;

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use jangada_engine::internal::RecorderExt;
 use jangada_raft::Time;
 use jangada_script::internal::{
     AnyInquiry, AnyQuestion, ClusterState, Expectation, Statement, pluralize,
@@ -11,6 +12,7 @@ use jangada_script::internal::{
 use jangada_why::Verdict;
 
 use super::explanation::{PATIENCE, explain_unless};
+use crate::replay::replayer::ReplayerExt;
 use crate::replay::{Ending, Played, Replayer, StopReason, Timeline, Until};
 use crate::run::Failure;
 use crate::run::shown_calls::ShownCall;

@@ -9,7 +9,7 @@ use jangada_engine::{ClusterStatus, Order, TraceEvent};
 use jangada_raft::{Time, VoteRefusal};
 use jangada_script::internal::{AnyInquiry, AnyQuestion, Statement, Variables};
 use jangada_storage::DiskKind;
-use jangada_why::internal::{Observation, RunLog, Symptom, compose_answer};
+use jangada_why::internal::{AnswerExt, Observation, RunLog, Symptom, VerdictExt, compose_answer};
 use jangada_why::{Answer, Verdict};
 
 use super::{explain_unless, restage};
@@ -164,7 +164,8 @@ mod tests {
     use std::rc::Rc;
 
     use super::*;
-    use crate::run::{NoScreen, Runner};
+    use crate::run::{NoScreen, Runner, RunnerExt};
+    use jangada_engine::internal::RecorderExt;
     use jangada_engine::{ClockKind, Sandbox, SandboxOptions};
     use jangada_raft::{Index, ServerId};
 

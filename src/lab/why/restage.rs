@@ -10,7 +10,7 @@ use jangada_engine::{TraceEvent, TraceKind};
 use jangada_raft::{RoleChangeReason, Time};
 use jangada_script::internal::{AnyInquiry, AnyQuestion, Statement, Variables};
 use jangada_why::Answer;
-use jangada_why::internal::RunLog;
+use jangada_why::internal::{AnswerExt, RunLog};
 
 use super::live::LiveRun;
 use super::{explain_unless, trial};

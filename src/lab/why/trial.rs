@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 
+use jangada_engine::internal::RecorderExt;
 use jangada_engine::{EventKind, OrderError};
 use jangada_raft::{Time, Timing};
 use jangada_why::Cause;
 use jangada_why::internal::{Examined, Observation, Reproduced, RunLog, Symptom};
 
+use crate::replay::timeline::TimelineExt;
 use crate::replay::{Replayer, Timeline, Until};
 
 /// A replay, and what was seen of it.

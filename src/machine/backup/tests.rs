@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{fs, iter};
 
 use bytes::Bytes;
-use jangada_engine::internal::{Checkpoint, OpenMachine};
+use jangada_engine::internal::{Checkpoint, OpenMachine, RecorderExt, SandboxExt};
 use jangada_engine::{ClockKind, Consistency, Order, Sandbox, SandboxOptions, Servers, run};
 use jangada_files::internal::checksum::mix;
 use jangada_raft::{Index, ServerId};

@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::ThreadId;
 use std::time::Duration;
 
+use jangada_engine::internal::{ReplicaHandleBesideExt, ReplicaHandleExt, SandboxExt};
 use jangada_engine::{Consistency, Response, Sandbox};
 use jangada_raft::ServerId;
 use serde::de::DeserializeOwned;

@@ -42,6 +42,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use std::{fmt, io};
 
+use easy_ext::ext;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::{AbortHandle, JoinHandle};
@@ -64,7 +65,7 @@ use self::outbox::{MAX_CLIENT_ANSWER_BYTES, Outbox};
 use self::stats::Counters;
 use super::handshake::{AdvertisedAddresses, FIRST_LEVEL, Hello, Lane, Role};
 use super::mutex::lock;
-use super::packet::Packet;
+use super::packet::{Packet, PacketExt};
 use super::tls::Tls;
 use super::{Attachment, Audit, CallError, Request, Response};
 use crate::room::Room;
@@ -290,17 +291,6 @@ impl Peers {
         Self::start_with_levels(config, Levels::new(FIRST_LEVEL, |_| Ok(())), inbound).await
     }
 
-    /// [Starts](Self::start) the connections of a server that keeps its feature level on a disk.
-    #[doc(hidden)]
-    pub async fn start_with_levels(
-        config: PeersConfig,
-        levels: Arc<Levels>,
-        inbound: impl Fn(Delivery) + Send + Sync + 'static,
-    ) -> Result<Self, PeersError> {
-        let founding = Founding::in_memory(&config.role);
-        Self::start_with(None, config, levels, founding, inbound).await
-    }
-
     /// Starts the connections like [`start`](Self::start), and refuses the servers and clients of
     /// other state machines. `Replica::connect` sees to that for a server.
     ///
@@ -316,52 +306,6 @@ impl Peers {
         Self::start_with(Some(machine), config, levels, founding, inbound).await
     }
 
-    /// [Starts](Self::start_for) the connections of a server that keeps its feature level and its
-    /// founding on a disk.
-    #[doc(hidden)]
-    pub async fn start_with(
-        machine: Option<MachineName>,
-        mut config: PeersConfig,
-        levels: Arc<Levels>,
-        founding: Arc<Founding>,
-        inbound: impl Fn(Delivery) + Send + Sync + 'static,
-    ) -> Result<Self, PeersError> {
-        let mut listener = None;
-        if let Some(address) = &config.listen {
-            let error = |error| PeersError::Listen { address: address.clone(), error };
-            listener = Some(config.transport.listen(address).await.map_err(error)?);
-        }
-        let local = listener.as_ref().and_then(|listener| listener.local_address().ok());
-        if config.advertise.peers.is_none() {
-            config.advertise.peers = local.map(|address| address.to_string());
-        }
-        let known = config.peers.clone();
-        let shared = Arc::new(Shared {
-            clients: Arc::new(Semaphore::new(MAX_CLIENTS)),
-            machines: Machines::new(machine, &config.role),
-            config,
-            levels,
-            founding,
-            runtime: Handle::current(),
-            local,
-            peers: Mutex::default(),
-            operator_addresses: Mutex::default(),
-            inbound: Box::new(inbound),
-            rejection_log: Mutex::default(),
-            large_frames: Arc::new(Semaphore::new(MAX_LARGE_FRAMES)),
-            room: Mutex::default(),
-            answer_memory: Arc::new(Semaphore::new(MAX_CLIENT_ANSWER_BYTES)),
-        });
-        let listener =
-            listener.map(|listener| tokio::spawn(accept::accept_loop(shared.clone(), listener)));
-        let guard = Arc::new(CloseGuard { shared: shared.clone(), listener: Mutex::new(listener) });
-        let peers = Self { shared, guard };
-        for (id, address) in known {
-            peers.set_address(id, address);
-        }
-        Ok(peers)
-    }
-
     /// Closes the listener and all connections, even if there are other handles. Whatever is sent
     /// from now on is lost. Afterwards another server can listen on the address.
     pub async fn close(&self) {
@@ -372,24 +316,6 @@ impl Peers {
             let _ = listener.await;
         }
         self.known().into_iter().for_each(|id| self.remove(id));
-    }
-
-    /// The feature level of this process, and the levels that its peers understand.
-    #[doc(hidden)]
-    pub fn levels(&self) -> &Levels {
-        &self.shared.levels
-    }
-
-    /// The founding of the cluster that this process belongs to.
-    #[doc(hidden)]
-    pub fn founding(&self) -> &Founding {
-        &self.shared.founding
-    }
-
-    /// The state machine of this process, and the machines that its peers have named.
-    #[doc(hidden)]
-    pub fn machines(&self) -> &Machines {
-        &self.shared.machines
     }
 
     /// The address it listens on.
@@ -475,25 +401,6 @@ impl Peers {
         Some(stats)
     }
 
-    /// Tells all servers how much room this one's disk has. The report may be lost.
-    #[doc(hidden)]
-    pub fn tell_room(&self, room: Room) {
-        *lock(&self.shared.room) = Some(room);
-        for peer in self.shared.peers().values() {
-            peer.lane(Lane::Consensus).outbox.tell_room(room.to_ping());
-        }
-    }
-
-    /// The room that this server, or a connected one, has last reported. Servers of releases
-    /// a9fd7c1e and cfe76432 report none.
-    #[doc(hidden)]
-    pub fn room_of(&self, id: ServerId) -> Option<Room> {
-        match self.shared.config.role == Role::Server(id) {
-            true => *lock(&self.shared.room),
-            false => *lock(&self.shared.peer(id)?.load.room),
-        }
-    }
-
     /// Whether there is a connection to a server.
     pub fn is_connected(&self, id: ServerId) -> bool {
         self.stats(id).is_some_and(|stats| stats.connected.is_some())
@@ -518,6 +425,97 @@ impl Peers {
         self.shared.machines.mismatch(id).or_else(|| {
             self.shared.peer(id)?.lanes.iter().find_map(|lane| lock(&lane.refusal).clone())
         })
+    }
+}
+
+/// The methods of [`Peers`] that are for the other crates, and not for programs.
+#[ext(PeersExt)]
+pub impl Peers {
+    /// [Starts](Self::start) the connections of a server that keeps its feature level on a disk.
+    async fn start_with_levels(
+        config: PeersConfig,
+        levels: Arc<Levels>,
+        inbound: impl Fn(Delivery) + Send + Sync + 'static,
+    ) -> Result<Peers, PeersError> {
+        let founding = Founding::in_memory(&config.role);
+        Self::start_with(None, config, levels, founding, inbound).await
+    }
+
+    /// [Starts](Self::start_for) the connections of a server that keeps its feature level and its
+    /// founding on a disk.
+    async fn start_with(
+        machine: Option<MachineName>,
+        mut config: PeersConfig,
+        levels: Arc<Levels>,
+        founding: Arc<Founding>,
+        inbound: impl Fn(Delivery) + Send + Sync + 'static,
+    ) -> Result<Peers, PeersError> {
+        let mut listener = None;
+        if let Some(address) = &config.listen {
+            let error = |error| PeersError::Listen { address: address.clone(), error };
+            listener = Some(config.transport.listen(address).await.map_err(error)?);
+        }
+        let local = listener.as_ref().and_then(|listener| listener.local_address().ok());
+        if config.advertise.peers.is_none() {
+            config.advertise.peers = local.map(|address| address.to_string());
+        }
+        let known = config.peers.clone();
+        let shared = Arc::new(Shared {
+            clients: Arc::new(Semaphore::new(MAX_CLIENTS)),
+            machines: Machines::new(machine, &config.role),
+            config,
+            levels,
+            founding,
+            runtime: Handle::current(),
+            local,
+            peers: Mutex::default(),
+            operator_addresses: Mutex::default(),
+            inbound: Box::new(inbound),
+            rejection_log: Mutex::default(),
+            large_frames: Arc::new(Semaphore::new(MAX_LARGE_FRAMES)),
+            room: Mutex::default(),
+            answer_memory: Arc::new(Semaphore::new(MAX_CLIENT_ANSWER_BYTES)),
+        });
+        let listener =
+            listener.map(|listener| tokio::spawn(accept::accept_loop(shared.clone(), listener)));
+        let guard = Arc::new(CloseGuard { shared: shared.clone(), listener: Mutex::new(listener) });
+        let peers = Self { shared, guard };
+        for (id, address) in known {
+            peers.set_address(id, address);
+        }
+        Ok(peers)
+    }
+
+    /// The feature level of this process, and the levels that its peers understand.
+    fn levels(&self) -> &Levels {
+        &self.shared.levels
+    }
+
+    /// The founding of the cluster that this process belongs to.
+    fn founding(&self) -> &Founding {
+        &self.shared.founding
+    }
+
+    /// The state machine of this process, and the machines that its peers have named.
+    fn machines(&self) -> &Machines {
+        &self.shared.machines
+    }
+
+    /// Tells all servers how much room this one's disk has. The report may be lost.
+    fn tell_room(&self, room: Room) {
+        *lock(&self.shared.room) = Some(room);
+        for peer in self.shared.peers().values() {
+            peer.lane(Lane::Consensus).outbox.tell_room(room.to_ping());
+        }
+    }
+
+    /// The room that this server, or a connected one, has last reported. Servers of releases
+    /// a9fd7c1e and cfe76432 report none.
+    fn room_of(&self, id: ServerId) -> Option<Room> {
+        match self.shared.config.role == Role::Server(id) {
+            true => *lock(&self.shared.room),
+            false => *lock(&self.shared.peer(id)?.load.room),
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::frame::MAX_FRAME;
 use crate::mutex::lock;
-use crate::packet::{Frame, Packet};
+use crate::packet::{Frame, Packet, PacketExt};
 use crate::{CallError, Request, Response};
 
 /// The most queued messages, and their approximate bytes: more than a leader has in flight to one

@@ -5,6 +5,7 @@ use std::fmt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use easy_ext::ext;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use uuid::Uuid;
@@ -86,23 +87,26 @@ impl TlsFiles {
         }
     }
 
-    /// The cluster in the process's own certificate, if it has one that names a cluster.
-    ///
-    /// # Errors
-    /// If the certificate cannot be read.
-    #[doc(hidden)]
-    pub fn cluster(&self) -> Result<Option<Uuid>, TlsError> {
-        let Some(identity) = &self.identity else { return Ok(None) };
-        let certificates = CertificateInfo::of_file(&identity.certificate)?;
-        Ok(certificates[0].names.iter().find_map(|name| cluster_in(name)))
-    }
-
     pub(super) fn read(&self) -> Result<LoadedFiles, TlsError> {
         let identity = self.identity.as_ref().map(IdentityFiles::read);
         Ok(LoadedFiles {
             authorities: certificates(&self.authority)?,
             identity: identity.transpose()?,
         })
+    }
+}
+
+/// The methods of [`TlsFiles`] that are for the other crates, and not for programs.
+#[ext(TlsFilesExt)]
+pub impl TlsFiles {
+    /// The cluster in the process's own certificate, if it has one that names a cluster.
+    ///
+    /// # Errors
+    /// If the certificate cannot be read.
+    fn cluster(&self) -> Result<Option<Uuid>, TlsError> {
+        let Some(identity) = &self.identity else { return Ok(None) };
+        let certificates = CertificateInfo::of_file(&identity.certificate)?;
+        Ok(certificates[0].names.iter().find_map(|name| cluster_in(name)))
     }
 }
 

@@ -12,13 +12,14 @@
 
 pub(crate) mod authority;
 mod chain;
-mod files;
+pub(crate) mod files;
 pub(crate) mod https;
 mod verifier;
 
 use std::io;
 use std::sync::{Arc, Mutex};
 
+use easy_ext::ext;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::client::{
     Resumption, VerifierBuilderError, WebPkiServerVerifier, verify_server_name,
@@ -185,15 +186,6 @@ impl Tls {
         Self::load_quietly(files, cluster, role).inspect(|tls| tls.warn())
     }
 
-    /// Reads the certificates like [`load`](Self::load), for a caller that logs the
-    /// [`warnings`](Self::warnings) itself.
-    #[doc(hidden)]
-    pub fn load_quietly(files: TlsFiles, cluster: Uuid, role: Role) -> Result<Arc<Self>, TlsError> {
-        let current = Current::read(&files, cluster, &role, UnixTime::now())?;
-        let current = Mutex::new(Arc::new(current));
-        Ok(Arc::new(Self { files, cluster, role, current }))
-    }
-
     /// Reads the files again. Existing connections continue; new ones use what was read.
     ///
     /// # Errors
@@ -203,27 +195,6 @@ impl Tls {
         log::info!(authority:% = self.files.authority.display(); "certificates reloaded");
         self.warn();
         Ok(())
-    }
-
-    /// Reads the files again like [`reload`](Self::reload), but logs nothing.
-    #[doc(hidden)]
-    pub fn reload_quietly(&self) -> Result<(), TlsError> {
-        let read = Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?;
-        *lock(&self.current) = Arc::new(read);
-        Ok(())
-    }
-
-    /// When its own certificate or one of its issuers expires, in seconds of Unix time.
-    #[doc(hidden)]
-    pub fn valid_until(&self) -> Option<i64> {
-        self.current().identity.as_ref().map(|own| own.chain.valid_until())
-    }
-
-    /// What an operator should mend, although the certificates can be used.
-    #[doc(hidden)]
-    pub fn warnings(&self) -> Vec<String> {
-        let own = self.current().identity.clone();
-        own.map(|own| own.chain.warnings(UnixTime::now())).unwrap_or_default()
     }
 
     fn warn(&self) {
@@ -267,6 +238,36 @@ impl Tls {
     /// Whether the certificate is for this server or client.
     pub(super) fn is_for(&self, certificate: Option<&CertificateDer<'_>>, role: &Role) -> bool {
         certificate.is_some_and(|it| check_name(it, role, self.cluster).is_ok())
+    }
+}
+
+/// The methods of [`Tls`] that are for the other crates, and not for programs.
+#[ext(TlsExt)]
+pub impl Tls {
+    /// Reads the certificates like [`load`](Self::load), for a caller that logs the
+    /// [`warnings`](Self::warnings) itself.
+    fn load_quietly(files: TlsFiles, cluster: Uuid, role: Role) -> Result<Arc<Tls>, TlsError> {
+        let current = Current::read(&files, cluster, &role, UnixTime::now())?;
+        let current = Mutex::new(Arc::new(current));
+        Ok(Arc::new(Self { files, cluster, role, current }))
+    }
+
+    /// Reads the files again like [`reload`](Self::reload), but logs nothing.
+    fn reload_quietly(&self) -> Result<(), TlsError> {
+        let read = Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?;
+        *lock(&self.current) = Arc::new(read);
+        Ok(())
+    }
+
+    /// When its own certificate or one of its issuers expires, in seconds of Unix time.
+    fn valid_until(&self) -> Option<i64> {
+        self.current().identity.as_ref().map(|own| own.chain.valid_until())
+    }
+
+    /// What an operator should mend, although the certificates can be used.
+    fn warnings(&self) -> Vec<String> {
+        let own = self.current().identity.clone();
+        own.map(|own| own.chain.warnings(UnixTime::now())).unwrap_or_default()
     }
 }
 

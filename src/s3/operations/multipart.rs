@@ -3,6 +3,7 @@
 
 use http::StatusCode;
 use jangada_engine::Client;
+use jangada_engine::internal::ClientStagedExt;
 use jangada_files::{
     Access, Answer, Command, Completion, MAX_LISTING, MAX_PARTS, Multipart, MultipartInfo,
     PartLabel, PartListing,

@@ -6,6 +6,7 @@
 //! only if the key has no other answer.
 
 use http::StatusCode;
+use jangada_engine::internal::{ClientAnswersExt, ClientExt};
 use jangada_engine::{Client, ClientError, ClientResponse, Source, Staged};
 use jangada_files::{Answer, CHUNK_BYTES, Command, IdempotencyKey, KEY_WINDOW, Refusal};
 use jangada_museum::Bug;

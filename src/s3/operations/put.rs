@@ -1,6 +1,7 @@
 //! The S3 operation `PutObject`, which writes an object or, with an offset, appends to one.
 
 use http::StatusCode;
+use jangada_engine::internal::{ClientExt, ClientStagedExt};
 use jangada_engine::{Client, ClientError, Staged};
 use jangada_files::{Access, Answer, Attributes, Command, Refusal, Test};
 use s3s::{S3Result, s3_error};

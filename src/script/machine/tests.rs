@@ -5,6 +5,7 @@ use crate::Scenario;
 use crate::help::help_for;
 use crate::json::Json;
 use crate::machine::{Part, Schema};
+use crate::scenario::ScenarioExt;
 use crate::tests::{canonical, completions, error, message_and_span, parsed};
 
 /// A machine that finds fault with the number 13, as `serde_json` would.

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use jangada_raft::MachineName;
+use jangada_raft::internal::MachineNameExt;
 use rustix::process::geteuid;
 
 use super::{DataPath, Identity};

@@ -8,7 +8,7 @@ use jangada_raft::MachineName;
 
 use super::{DataDir, DataDirError, DataPath, ExpectedIdentity, identity_file, lock_existing};
 use crate::MachineMismatch;
-use crate::label::Label;
+use crate::label::{Label, MachineMismatchExt};
 
 /// The line `machine` of the identity of an open directory.
 pub(super) struct DirectoryLabel {

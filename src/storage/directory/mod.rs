@@ -44,6 +44,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
+use easy_ext::ext;
 use jangada_raft::{ChunkId, PersistentState, ServerId, Time};
 use uuid::Uuid;
 
@@ -173,12 +174,6 @@ impl DataDir {
         DataPath::real(path).identify(expected)
     }
 
-    /// Returns the ID of the process that has a data directory open right now.
-    #[doc(hidden)]
-    pub fn holder(path: &Path) -> Option<u32> {
-        volume::SystemVolume.holder(path).flatten()
-    }
-
     /// Recreates the log of a server that cannot start from the one it has. The server is to join:
     /// it neither votes nor acknowledges anything until it has recovered from a quorum. The old log
     /// is not deleted but moved aside, to a directory whose path is returned, if there was one.
@@ -209,47 +204,6 @@ impl DataDir {
     /// it.
     pub fn founders(&self) -> Vec<ServerId> {
         self.founders.servers.clone()
-    }
-
-    /// Returns whether it takes all founders to found the cluster.
-    #[doc(hidden)]
-    pub fn is_unanimous(&self) -> bool {
-        self.founders.unanimous
-    }
-
-    /// Returns the charter, which records how the cluster was founded, as it was when the directory
-    /// was opened.
-    #[doc(hidden)]
-    pub fn charter(&self) -> Option<&str> {
-        self.founders.charter.as_deref()
-    }
-
-    /// Returns a function that durably replaces the charter with a line of text. Any thread may
-    /// call it.
-    #[doc(hidden)]
-    pub fn charter_writer(&self) -> impl Fn(&str) -> Result<(), DataDirError> + Send + use<> {
-        let data = self.data.clone();
-        move |charter| identity_file::set_charter(&data, charter)
-    }
-
-    /// Returns the feature level that a program had to understand to open the directory.
-    #[doc(hidden)]
-    pub fn level(&self) -> u32 {
-        self.levels.format
-    }
-
-    /// Returns the level that [`create_founder`](DataPath::create_founder) was given.
-    #[doc(hidden)]
-    pub fn founding_level(&self) -> Option<u32> {
-        self.levels.founding
-    }
-
-    /// Returns a function that durably closes the directory to programs that do not understand a
-    /// feature level. Any thread may call it.
-    #[doc(hidden)]
-    pub fn level_writer(&self) -> impl Fn(u32) -> Result<(), DataDirError> + Send + use<> {
-        let data = self.data.clone();
-        move |level| identity_file::set_format(&data, level)
     }
 
     /// Returns how much space the log and the chunks take.
@@ -287,6 +241,50 @@ impl DataDir {
         let folder = self.data.join(LOG);
         durable.map_err(|error| DataDirError::storage(&folder, self.identity, error))?;
         Ok(())
+    }
+}
+
+/// The methods of [`DataDir`] that are for the other crates, and not for programs.
+#[ext(DataDirExt)]
+pub impl DataDir {
+    /// Returns the ID of the process that has a data directory open right now.
+    fn holder(path: &Path) -> Option<u32> {
+        volume::SystemVolume.holder(path).flatten()
+    }
+
+    /// Returns whether it takes all founders to found the cluster.
+    fn is_unanimous(&self) -> bool {
+        self.founders.unanimous
+    }
+
+    /// Returns the charter, which records how the cluster was founded, as it was when the directory
+    /// was opened.
+    fn charter(&self) -> Option<&str> {
+        self.founders.charter.as_deref()
+    }
+
+    /// Returns a function that durably replaces the charter with a line of text. Any thread may
+    /// call it.
+    fn charter_writer(&self) -> Box<dyn Fn(&str) -> Result<(), DataDirError> + Send> {
+        let data = self.data.clone();
+        Box::new(move |charter| identity_file::set_charter(&data, charter))
+    }
+
+    /// Returns the feature level that a program had to understand to open the directory.
+    fn level(&self) -> u32 {
+        self.levels.format
+    }
+
+    /// Returns the level that [`create_founder`](DataPath::create_founder) was given.
+    fn founding_level(&self) -> Option<u32> {
+        self.levels.founding
+    }
+
+    /// Returns a function that durably closes the directory to programs that do not understand a
+    /// feature level. Any thread may call it.
+    fn level_writer(&self) -> Box<dyn Fn(u32) -> Result<(), DataDirError> + Send> {
+        let data = self.data.clone();
+        Box::new(move |level| identity_file::set_format(&data, level))
     }
 }
 

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 
 use jangada_engine::{ClusterStatus, TraceEvent, TraceKind};
+use jangada_raft::internal::ServerIdExt;
 use jangada_raft::{ServerId, Time};
 use jangada_script::internal::{AnyInquiry, AnyQuestion};
 use jangada_why::Answer;
-use jangada_why::internal::{Observation, RunLog, Symptom, TraceItem, compose_answer};
+use jangada_why::internal::{AnswerExt, Observation, RunLog, Symptom, TraceItem, compose_answer};
 
 use super::{DISTANCE, Incident, Item, RecordingEngine, WINDOW, is_routine, replay};
 

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_console::internal::{LineKind, Session, Transcript};
+use jangada_engine::internal::RecorderExt;
 use jangada_lab::internal::Debugger;
 use jangada_lab::internal::lesson::{Attempt, Lesson};
 use jangada_lab::replay::{StopReason, Timeline, Until};

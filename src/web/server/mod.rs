@@ -13,6 +13,7 @@ use actix_web::http::{Method, StatusCode, header};
 use actix_web::middleware::DefaultHeaders;
 use actix_web::web::{self, Data, Payload};
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer};
+use easy_ext::ext;
 use uuid::Uuid;
 
 pub use self::subject::Subject;
@@ -53,13 +54,6 @@ impl Server {
         Self::with_listener(subject, TcpListener::bind((Ipv4Addr::LOCALHOST, port))?)
     }
 
-    /// Takes a listener on the loopback interface.
-    #[doc(hidden)]
-    pub fn with_listener(subject: Subject, listener: TcpListener) -> io::Result<Self> {
-        let site = Site { secret: Uuid::new_v4().simple().to_string(), tabs: Tabs::new(subject) };
-        Ok(Self { address: listener.local_addr()?, listener, site })
-    }
-
     /// Returns the address of the page, which contains the secret.
     pub fn url(&self) -> String {
         format!("http://{}/{}/", self.address, self.site.secret)
@@ -86,6 +80,16 @@ impl Server {
             // A frame is small, and the page waits for each.
             server.tcp_nodelay(true).disable_signals().listen(self.listener)?.run().await
         })
+    }
+}
+
+/// The methods of [`Server`] that are for the other crates, and not for programs.
+#[ext(ServerExt)]
+pub impl Server {
+    /// Takes a listener on the loopback interface.
+    fn with_listener(subject: Subject, listener: TcpListener) -> io::Result<Server> {
+        let site = Site { secret: Uuid::new_v4().simple().to_string(), tabs: Tabs::new(subject) };
+        Ok(Self { address: listener.local_addr()?, listener, site })
     }
 }
 

@@ -28,6 +28,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use jangada_engine::Recorder;
+use jangada_engine::internal::RecorderExt;
 use jangada_raft::{Entry, Payload, ServerId};
 
 pub(crate) use self::call::Call;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_files::internal::keeps_time;
+use jangada_files::internal::{AnswerExt, FileStoreExt, keeps_time};
 use jangada_files::{
     Answer, ChangeKind, FileDetails, FileInfo, FileStore, PartListing, Query, Selection, Span,
 };

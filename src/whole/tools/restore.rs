@@ -5,6 +5,7 @@
 
 use std::rc::Rc;
 
+use jangada_client::internal::BackupSourceFolderExt;
 use jangada_client::{BackupSource, Error, FailedFile, RestoreReport};
 use jangada_engine::Consistency;
 use jangada_files::{FeatureLevel, FileName};

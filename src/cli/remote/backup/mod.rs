@@ -16,6 +16,7 @@ use jangada::actors::Consistency;
 use jangada::client::{
     self, BackupSource, Client, Content, Error, MachineBackup, MachineSource, Verification,
 };
+use jangada_client::internal::BackupSourceArchiveExt;
 use serde_json::{Value, json};
 
 use self::machine::Input;

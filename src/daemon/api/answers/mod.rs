@@ -10,6 +10,7 @@
 //! store answer the other with "key reused", and that is the sign to ask with the other.
 
 use blake3::Hash;
+use jangada_engine::internal::ClientAnswersExt;
 use jangada_engine::{Client, ClientError, ClientResponse};
 use jangada_files::{IdempotencyKey, Refusal};
 use jangada_host::internal::{Code, Problem};

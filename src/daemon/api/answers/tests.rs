@@ -7,6 +7,7 @@ use actix_web::body::to_bytes;
 use actix_web::http::Method;
 use actix_web::test::TestRequest;
 use bytes::Bytes;
+use jangada_engine::internal::ClientSettingsExt;
 use jangada_engine::{
     Client, ClientError, ClockKind, Order, Sandbox, SandboxOptions, Servers, run,
 };

@@ -12,6 +12,7 @@ use actix_web::http::header::{
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
+use jangada_client::internal::StatExt;
 use jangada_client::internal::api::attributes::PARTS;
 use jangada_client::internal::api::blocks::{self, Blocks};
 use jangada_client::internal::api::{File, FilePart, Page, Stat};

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use actix_web::HttpRequest;
 use jangada_engine::Client;
+use jangada_engine::internal::ClientExt;
 
 /// Returns the same client, which retries refusals no longer than the request prefers to wait.
 pub(crate) fn with_wait(client: Client, request: &HttpRequest) -> Client {

@@ -3,13 +3,15 @@
 
 use std::time::Duration;
 
+use easy_ext::ext;
 use jangada_files::{Answer, Command, IdempotencyKey, LockInfo, LockToken, Refusal};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Client, ClientError, Tenure};
+use super::{Client, ClientError, ClientExt, Tenure};
 use crate::client::{MAX_RETRY_DELAY, NotDone, Timeout};
+use crate::files::client::locks::ClientLocksExt;
 
 /// A request for a file with a time to live.
 #[derive(Clone, Copy, Debug)]
@@ -49,42 +51,6 @@ impl Client {
     /// [`Refusal::LockLost`] if it is gone already.
     pub async fn release(&self, token: LockToken) -> Result<(), ClientError> {
         self.change_after_idling(Command::Release { token }, &[]).await.map(drop)
-    }
-
-    /// Waits this long at most for a lock, also while the cluster cannot be reached. Its time is
-    /// not over when it is returned.
-    #[doc(hidden)]
-    pub async fn acquire(
-        &self,
-        request: LockRequest<'_>,
-        wait: Duration,
-    ) -> Result<(LockInfo, Tenure), ClientError> {
-        let (wait, mut place) = (Timeout { from: Instant::now(), length: wait }, None);
-        loop {
-            let turn = match wait.has_expired() {
-                true => Ok(()),
-                // One more attempt follows the time limit, and says why there is no lock.
-                false => {
-                    let turn = self.wait_for_turn(request.name, &mut place);
-                    timeout_at(wait.end(), turn).await.unwrap_or(Ok(()))
-                }
-            };
-            let error = match turn {
-                Ok(()) => match self.try_acquire(request, &wait).await {
-                    Ok(held) => return Ok(held),
-                    Err(error) => error,
-                },
-                Err(error) => error,
-            };
-            let pause = match error {
-                _ if wait.has_expired() => return Err(error),
-                // Another client was faster: join the queue.
-                ClientError::Refused(Refusal::NameExists { .. }) => Duration::from_millis(1),
-                ClientError::NotDone(_) => MAX_RETRY_DELAY,
-                _ => return Err(error),
-            };
-            sleep(pause).await;
-        }
     }
 
     /// Makes one request for a lock, and repeats it until its outcome is known. A new one would
@@ -156,5 +122,44 @@ impl Client {
             done => done,
         };
         Ok(done?.answer)
+    }
+}
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientAcquireExt)]
+pub impl Client {
+    /// Waits this long at most for a lock, also while the cluster cannot be reached. Its time is
+    /// not over when it is returned.
+    async fn acquire(
+        &self,
+        request: LockRequest<'_>,
+        wait: Duration,
+    ) -> Result<(LockInfo, Tenure), ClientError> {
+        let (wait, mut place) = (Timeout { from: Instant::now(), length: wait }, None);
+        loop {
+            let turn = match wait.has_expired() {
+                true => Ok(()),
+                // One more attempt follows the time limit, and says why there is no lock.
+                false => {
+                    let turn = self.wait_for_turn(request.name, &mut place);
+                    timeout_at(wait.end(), turn).await.unwrap_or(Ok(()))
+                }
+            };
+            let error = match turn {
+                Ok(()) => match self.try_acquire(request, &wait).await {
+                    Ok(held) => return Ok(held),
+                    Err(error) => error,
+                },
+                Err(error) => error,
+            };
+            let pause = match error {
+                _ if wait.has_expired() => return Err(error),
+                // Another client was faster: join the queue.
+                ClientError::Refused(Refusal::NameExists { .. }) => Duration::from_millis(1),
+                ClientError::NotDone(_) => MAX_RETRY_DELAY,
+                _ => return Err(error),
+            };
+            sleep(pause).await;
+        }
     }
 }

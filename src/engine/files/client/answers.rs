@@ -5,37 +5,17 @@
 //! key has an answer already. A failure that says "try again" may leave no room in the log, so the
 //! answer is only [recalled](Client::recall), with a query.
 
+use easy_ext::ext;
+use jangada_files::internal::RefusalExt;
 use jangada_files::{Answer, Query, Refusal};
 use jangada_net::{Consistency, Request};
 use jangada_raft::Refusal::DiskFull;
 
 use super::{Client, ClientError, ClientResponse};
 use crate::client::NotDone;
+use crate::files::client::session::ClientSessionExt;
 
 impl Client {
-    /// Refuses the change that has this client's key, so that no attempt at it is applied later. If
-    /// the key has an answer already, that stands, and is returned.
-    ///
-    /// # Errors
-    /// The refusal that stands. If none could be logged, an error that says to try again.
-    #[doc(hidden)]
-    pub async fn decline(&self, refusal: Refusal) -> Result<ClientResponse, ClientError> {
-        if self.key.is_none() {
-            return Err(refusal.into());
-        }
-        match self.request(refusal.stand_in(), [], self.key).await {
-            Err(error) => self.recall_or(self.never_sent(error)).await,
-            first => first,
-        }
-    }
-
-    /// Returns the answer that this client's key has; `None` if it has none, or if the cluster does
-    /// not say.
-    #[doc(hidden)]
-    pub async fn recall(&self) -> Option<Result<ClientResponse, ClientError>> {
-        self.recall_by(Query::RecallKey(self.key?)).await
-    }
-
     pub(super) async fn recall_by(
         &self,
         query: Query,
@@ -82,6 +62,31 @@ impl Client {
             ClientError::Unknown => ClientError::NotDone(NotDone::Timeout(self.timeout())),
             error => error,
         }
+    }
+}
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientAnswersExt)]
+pub impl Client {
+    /// Refuses the change that has this client's key, so that no attempt at it is applied later. If
+    /// the key has an answer already, that stands, and is returned.
+    ///
+    /// # Errors
+    /// The refusal that stands. If none could be logged, an error that says to try again.
+    async fn decline(&self, refusal: Refusal) -> Result<ClientResponse, ClientError> {
+        if self.key.is_none() {
+            return Err(refusal.into());
+        }
+        match self.request(refusal.stand_in(), [], self.key).await {
+            Err(error) => self.recall_or(self.never_sent(error)).await,
+            first => first,
+        }
+    }
+
+    /// Returns the answer that this client's key has; `None` if it has none, or if the cluster does
+    /// not say.
+    async fn recall(&self) -> Option<Result<ClientResponse, ClientError>> {
+        self.recall_by(Query::RecallKey(self.key?)).await
     }
 }
 

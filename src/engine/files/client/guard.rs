@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
+use easy_ext::ext;
 use jangada_files::{LockToken, Refusal};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::{Client, ClientError, LockRequest, Loss, Renewal, Tenure};
 use crate::client::Attempts;
+use crate::files::client::acquire::ClientAcquireExt;
 
 /// A lock that is held, an election that is won, or a presence that is announced. A task renews
 /// it in the background. If it is dropped, the task releases it.
@@ -107,15 +109,13 @@ impl Client {
         }
         Ok(Lock { name: request.name.to_owned(), token, client, standing, stop })
     }
+}
 
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientGuardExt)]
+pub impl Client {
     /// Renews a lock until it is lost; see [`Tenure::keep`].
-    #[doc(hidden)]
-    pub async fn keep(
-        &self,
-        token: LockToken,
-        tenure: Tenure,
-        confirmed: impl FnMut(Tenure),
-    ) -> Loss {
+    async fn keep(&self, token: LockToken, tenure: Tenure, confirmed: impl FnMut(Tenure)) -> Loss {
         // A leader that hangs must leave time to ask its successor.
         let half = (tenure.deadline() - tenure.renew_at()) / 2;
         let attempts = Attempts { per_server: self.attempts.per_server.min(half), ..self.attempts };

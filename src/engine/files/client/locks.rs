@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use easy_ext::ext;
 use jangada_files::{Answer, LockToken, Query};
 use jangada_net::{Consistency, Request};
 
@@ -25,19 +26,18 @@ impl Client {
     pub async fn renew(&self, token: LockToken) -> Result<ClientResponse, ClientError> {
         self.call(Request::Write(jangada_files::renew(token)), None).await.into_response()
     }
+}
 
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientLocksExt)]
+pub impl Client {
     /// Waits, without a time limit, until no file has this name and nobody has waited for it
     /// longer. Another client may still be first to acquire it: then call this again with the same
     /// `place`, which is `None` the first time.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
-    #[doc(hidden)]
-    pub async fn wait_for_turn(
-        &self,
-        name: &str,
-        place: &mut Option<u64>,
-    ) -> Result<(), ClientError> {
+    async fn wait_for_turn(&self, name: &str, place: &mut Option<u64>) -> Result<(), ClientError> {
         loop {
             // The first answer need not be confirmed by a majority. Later ones are, so that nobody
             // waits for ever at a server that is cut off.

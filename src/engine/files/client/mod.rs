@@ -5,23 +5,23 @@
 //! [`query`](Client::query). `session.rs` numbers the changes, `staged.rs` uploads contents, and
 //! the other modules add the methods for files, locks and settings.
 
-mod acquire;
+pub(crate) mod acquire;
 mod aliases;
-mod answers;
-mod guard;
+pub(crate) mod answers;
+pub(crate) mod guard;
 mod holders;
-mod locks;
+pub(crate) mod locks;
 mod multipart;
 mod objects;
-mod read;
-mod session;
-mod settings;
-mod staged;
+pub(crate) mod read;
+pub(crate) mod session;
+pub(crate) mod settings;
+pub(crate) mod staged;
 mod tasks;
 mod tenure;
 mod upload;
 mod upload_window;
-mod write;
+pub(crate) mod write;
 
 use std::cell::{Cell, OnceCell};
 use std::io;
@@ -29,6 +29,8 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use easy_ext::ext;
+use jangada_files::internal::AnswerExt;
 use jangada_files::{Access, Answer, Command, Condition, IdempotencyKey, LockToken, Query};
 use jangada_net::{Consistency, Request, Response};
 use jangada_raft::{Index, MachineName, ServerId};
@@ -47,6 +49,7 @@ pub(crate) use upload_window::{Permit, UploadWindow};
 pub use write::Source;
 
 use crate::client::{Attempts, NotDone, Outcome, RequestError, Requester};
+use crate::files::client::session::ClientSessionExt;
 
 /// Returns what a response holds, which must be the answer that its command or query has.
 macro_rules! answer {
@@ -194,30 +197,9 @@ impl Client {
         }
     }
 
-    /// Returns a client with the same transport and a session of its own.
-    #[doc(hidden)]
-    pub fn with_new_session(&self) -> Client {
-        Self::new(self.shared.requester.fork())
-    }
-
     /// Returns the same client, which asks only this server, and only once.
     pub fn at(&self, server: ServerId) -> Client {
         Client { attempts: Attempts { pinned: Some(server), ..self.attempts }, ..self.clone() }
-    }
-
-    /// Like [`at`](Self::at), but waits for the whole timeout: the server may have to read its
-    /// snapshot first.
-    #[doc(hidden)]
-    pub fn waiting_at(&self, server: ServerId) -> Client {
-        let attempts = Attempts { pinned: Some(server), at_most_once: true, ..self.attempts };
-        Client { attempts, ..self.clone() }
-    }
-
-    /// Returns the same client, which retries refusals only for this long. It still goes on to a
-    /// leader that is named, waits for its answer, and retries a write that may have been applied.
-    #[doc(hidden)]
-    pub fn with_patience(self, patience: Duration) -> Client {
-        Client { attempts: Attempts { patience, ..self.attempts }, ..self }
     }
 
     /// Returns the same client, with this consistency for its reads.
@@ -252,13 +234,6 @@ impl Client {
 
     fn timeout(&self) -> Duration {
         self.attempts.timeout.unwrap_or(self.shared.requester.timeout.get())
-    }
-
-    /// Sends one request in eight twice from now on, as an impatient program or a network that
-    /// duplicates packets would.
-    #[doc(hidden)]
-    pub fn duplicate_requests(&self) {
-        self.shared.requester.duplicates_requests.set(true);
     }
 
     /// Makes one change to the files, exactly once, however often it has to be tried. `data` is the
@@ -360,10 +335,37 @@ impl Client {
     ) -> impl Future<Output = Outcome> {
         self.shared.requester.call(request, self.attempts, permit)
     }
+}
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientExt)]
+pub impl Client {
+    /// Returns a client with the same transport and a session of its own.
+    fn with_new_session(&self) -> Client {
+        Self::new(self.shared.requester.fork())
+    }
+
+    /// Like [`at`](Self::at), but waits for the whole timeout: the server may have to read its
+    /// snapshot first.
+    fn waiting_at(&self, server: ServerId) -> Client {
+        let attempts = Attempts { pinned: Some(server), at_most_once: true, ..self.attempts };
+        Client { attempts, ..self.clone() }
+    }
+
+    /// Returns the same client, which retries refusals only for this long. It still goes on to a
+    /// leader that is named, waits for its answer, and retries a write that may have been applied.
+    fn with_patience(self, patience: Duration) -> Client {
+        Client { attempts: Attempts { patience, ..self.attempts }, ..self }
+    }
+
+    /// Sends one request in eight twice from now on, as an impatient program or a network that
+    /// duplicates packets would.
+    fn duplicate_requests(&self) {
+        self.shared.requester.duplicates_requests.set(true);
+    }
 
     /// Returns a random uuid.
-    #[doc(hidden)]
-    pub fn new_uuid(&self) -> Uuid {
+    fn new_uuid(&self) -> Uuid {
         let mut bytes = [0; 16];
         self.shared.requester.rng.borrow_mut().fill_bytes(&mut bytes);
         uuid::Builder::from_random_bytes(bytes).into_uuid()

@@ -9,7 +9,8 @@ use jangada_files::{
 };
 use uuid::Uuid;
 
-use super::{Client, ClientError, Staged, answer};
+use super::{Client, ClientError, ClientExt, Staged, answer};
+use crate::files::client::staged::ClientStagedExt;
 
 impl Client {
     /// Begins an upload in parts, of a file with this name and these attributes.

@@ -5,13 +5,15 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use jangada_files::internal::FolderExt;
 use jangada_files::{
     Access, Answer, Attributes, Command, Condition, Deletion, Excerpt, FileDetails, FileInfo,
     Folder, Listing, Query, Refusal, Removal, Selection, Span, Test, Written,
 };
 use uuid::Uuid;
 
-use super::{Client, ClientError, ClientResponse, Staged, answer};
+use super::{Client, ClientError, ClientExt, ClientResponse, Staged, answer};
+use crate::files::client::staged::ClientStagedExt;
 
 impl Client {
     /// Returns the same client, which makes a change only if the file with this name passes a test

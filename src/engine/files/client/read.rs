@@ -5,6 +5,7 @@ use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use jangada_files::{Answer, CHUNK_BYTES, Query};
 use jangada_raft::Index;
 use uuid::Uuid;
@@ -135,12 +136,13 @@ impl Client {
     pub async fn list(&self) -> Result<Vec<jangada_files::FileInfo>, ClientError> {
         self.list_with_index().await.map(|(_, files)| files)
     }
+}
 
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientReadExt)]
+pub impl Client {
     /// Returns every file, by name, and an index that every page includes.
-    #[doc(hidden)]
-    pub async fn list_with_index(
-        &self,
-    ) -> Result<(Index, Vec<jangada_files::FileInfo>), ClientError> {
+    async fn list_with_index(&self) -> Result<(Index, Vec<jangada_files::FileInfo>), ClientError> {
         let mut all: Vec<jangada_files::FileInfo> = Vec::new();
         let mut seen = None;
         loop {

@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Mutex;
 
+use easy_ext::ext;
+use jangada_files::internal::RefusalExt;
 use jangada_files::{Answer, Command, IdempotencyKey, Query, Refusal};
 use jangada_net::Request;
 use jangada_net::internal::lock;
@@ -37,13 +39,46 @@ const MAX_OPEN_REQUESTS: u64 = 192;
 const NO_SESSION: u64 = 0;
 
 impl Client {
+    async fn open_session(
+        &self,
+        mut session: MutexGuard<'_, Option<u64>>,
+    ) -> Result<u64, ClientError> {
+        if let Some(id) = *session {
+            return Ok(id);
+        }
+        // Opening a session twice is harmless, because an unused one expires. So the command that
+        // needed it has not happened, even if it is unknown whether the session is open.
+        let outcome = self.call(Request::Write(jangada_files::open_session()), None).await;
+        let done = decode(&outcome.answered.map_err(ClientError::NotDone)?)?;
+        let Answer::SessionOpened { session: id } = done.answer else {
+            return Err(Refusal::UnknownAnswer { bytes: 0 }.into());
+        };
+        *session = Some(id);
+        Ok(id)
+    }
+
+    /// Checks that the cluster accepts writes, with a command that changes nothing. A full disk
+    /// accepts it, as it accepts deletions, until what is left of its reserve is needed for those.
+    ///
+    /// # Errors
+    /// [`ClientError`] lists the ways in which this can fail.
+    pub async fn check_writable(&self) -> Result<(), ClientError> {
+        match self.close_session(NO_SESSION).await {
+            Err(ClientError::Refused(Refusal::SessionExpired { .. })) => Ok(()),
+            touched => touched.map(|_| ()),
+        }
+    }
+}
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientSessionExt)]
+pub impl Client {
     /// Sends a command as it is, without this client's conditions and key. An answer comes from the
     /// log, or from an earlier attempt of this very call.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
-    #[doc(hidden)]
-    pub async fn request(
+    async fn request(
         &self,
         command: Command,
         data: impl AsRef<[u8]>,
@@ -112,8 +147,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
-    #[doc(hidden)]
-    pub async fn session(&self) -> Result<u64, ClientError> {
+    async fn session(&self) -> Result<u64, ClientError> {
         if let Ok(session) = self.shared.session.id.try_lock() {
             return self.open_session(session).await;
         }
@@ -125,49 +159,17 @@ impl Client {
         opened.unwrap_or(Err(ClientError::NotDone(NotDone::Timeout(timeout))))
     }
 
-    async fn open_session(
-        &self,
-        mut session: MutexGuard<'_, Option<u64>>,
-    ) -> Result<u64, ClientError> {
-        if let Some(id) = *session {
-            return Ok(id);
-        }
-        // Opening a session twice is harmless, because an unused one expires. So the command that
-        // needed it has not happened, even if it is unknown whether the session is open.
-        let outcome = self.call(Request::Write(jangada_files::open_session()), None).await;
-        let done = decode(&outcome.answered.map_err(ClientError::NotDone)?)?;
-        let Answer::SessionOpened { session: id } = done.answer else {
-            return Err(Refusal::UnknownAnswer { bytes: 0 }.into());
-        };
-        *session = Some(id);
-        Ok(id)
-    }
-
     /// Closes a session, whoever opened it, and discards its uploads.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
-    #[doc(hidden)]
-    pub async fn close_session(&self, session: u64) -> Result<ClientResponse, ClientError> {
+    async fn close_session(&self, session: u64) -> Result<ClientResponse, ClientError> {
         self.call(Request::Write(jangada_files::close_session(session)), None).await.into_response()
-    }
-
-    /// Checks that the cluster accepts writes, with a command that changes nothing. A full disk
-    /// accepts it, as it accepts deletions, until what is left of its reserve is needed for those.
-    ///
-    /// # Errors
-    /// [`ClientError`] lists the ways in which this can fail.
-    pub async fn check_writable(&self) -> Result<(), ClientError> {
-        match self.close_session(NO_SESSION).await {
-            Err(ClientError::Refused(Refusal::SessionExpired { .. })) => Ok(()),
-            touched => touched.map(|_| ()),
-        }
     }
 
     /// Whether the session may soon have no space for another answer, because many requests are
     /// under way, or one for long. Every clone counts, because it may be about to send one.
-    #[doc(hidden)]
-    pub fn is_session_nearly_full(&self) -> bool {
+    fn is_session_nearly_full(&self) -> bool {
         let Serials { last, open } = &*lock(&self.shared.session.serials);
         Rc::strong_count(&self.shared) as u64 >= MAX_OPEN_REQUESTS
             || open.front().is_some_and(|first| last - first >= MAX_OPEN_REQUESTS)

@@ -1,10 +1,12 @@
 //! These methods of the file store's client read and change the settings that are replicated to all
 //! servers: the limits of the store, access keys, and the feature level.
 
+use easy_ext::ext;
 use jangada_files::{AccessKey, Answer, Command, FeatureLevel, Query, Usage};
 use jangada_net::Request;
 
 use super::{Client, ClientError, ClientResponse, answer};
+use crate::files::client::session::ClientSessionExt;
 
 impl Client {
     /// Returns the limits of the store, and how full it is.
@@ -74,13 +76,16 @@ impl Client {
     pub async fn access_keys(&self) -> Result<Vec<AccessKey>, ClientError> {
         answer!(self.query(Query::AccessKeys { id: None }).await?, Answer::AccessKeys(keys) => keys)
     }
+}
 
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientSettingsExt)]
+pub impl Client {
     /// Raises the cluster's feature level.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
-    #[doc(hidden)]
-    pub async fn raise_level(&self, level: FeatureLevel) -> Result<ClientResponse, ClientError> {
+    async fn raise_level(&self, level: FeatureLevel) -> Result<ClientResponse, ClientError> {
         self.call(Request::Write(jangada_files::internal::raise_level(level)), None)
             .await
             .into_response()

@@ -8,10 +8,12 @@ use std::collections::VecDeque;
 use std::{io, mem};
 
 use bytes::{Bytes, BytesMut};
+use easy_ext::ext;
 use jangada_files::{CHUNK_BYTES, Command};
 use uuid::Uuid;
 
 use super::{Client, ClientError, ClientResponse, Source};
+use crate::files::client::write::ClientWriteExt;
 
 /// Content that was [uploaded](Client::upload), and that nobody sees yet. It can be used once, by a
 /// clone of the client that has uploaded it. If it is dropped, the cluster drops it a while later.
@@ -101,19 +103,6 @@ impl Client {
         self.upload_after(None, size, source).await
     }
 
-    /// Uploads content that is to be appended to the file with the uuid `onto`, which comes from
-    /// [`append_target`](Self::append_target). With `None`, this is [`upload`](Self::upload).
-    #[doc(hidden)]
-    pub async fn upload_after(
-        &self,
-        onto: Option<Uuid>,
-        size: Option<u64>,
-        source: &mut impl Source,
-    ) -> Result<Staged, ClientError> {
-        let chunk = move |upload, offset| Command::Stage { upload, offset, onto };
-        self.upload_chunks(size, source, async || Ok(chunk)).await
-    }
-
     /// [Uploads](Self::upload) content for [`put_part`](Self::put_part). `at` is the offset that
     /// the part is expected to have in the file: see [`Command::PutPart`].
     ///
@@ -149,10 +138,45 @@ impl Client {
         self.upload_chunks(size, source, chunks).await
     }
 
+    /// Cuts a source into full chunks, and sends them if there are several. Only then is `commands`
+    /// called, which says how to stage each chunk.
+    async fn upload_chunks<F: Fn(Uuid, u64) -> Command>(
+        &self,
+        size: Option<u64>,
+        source: &mut impl Source,
+        commands: impl AsyncFnOnce() -> Result<F, ClientError>,
+    ) -> Result<Staged, ClientError> {
+        let expected = size.unwrap_or(u64::MAX).min(CHUNK_BYTES as u64) as usize;
+        let mut chunks =
+            Chunks { source, cut: VecDeque::new(), rest: Bytes::new(), has_ended: false, expected };
+        let data = chunks.cut_next().await.map_err(ClientError::Source)?;
+        let second = chunks.cut_next().await.map_err(ClientError::Source)?;
+        if second.is_empty() {
+            return Staged::inline(self, data, size);
+        }
+        chunks.cut.extend([data, second]);
+        self.send_chunks(size, commands().await?, chunks, |_| {}).await
+    }
+}
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientStagedExt)]
+pub impl Client {
+    /// Uploads content that is to be appended to the file with the uuid `onto`, which comes from
+    /// [`append_target`](Self::append_target). With `None`, this is [`upload`](Self::upload).
+    async fn upload_after(
+        &self,
+        onto: Option<Uuid>,
+        size: Option<u64>,
+        source: &mut impl Source,
+    ) -> Result<Staged, ClientError> {
+        let chunk = move |upload, offset| Command::Stage { upload, offset, onto };
+        self.upload_chunks(size, source, async || Ok(chunk)).await
+    }
+
     /// Makes the change that uses content. `command` is given its size, and its upload if it is
     /// one. If the change is not made, the upload is discarded.
-    #[doc(hidden)]
-    pub async fn commit(
+    async fn commit(
         &self,
         mut content: Staged,
         command: impl FnOnce(u64, Option<Uuid>) -> Command,
@@ -173,26 +197,6 @@ impl Client {
             content.upload = None;
         }
         done
-    }
-
-    /// Cuts a source into full chunks, and sends them if there are several. Only then is `commands`
-    /// called, which says how to stage each chunk.
-    async fn upload_chunks<F: Fn(Uuid, u64) -> Command>(
-        &self,
-        size: Option<u64>,
-        source: &mut impl Source,
-        commands: impl AsyncFnOnce() -> Result<F, ClientError>,
-    ) -> Result<Staged, ClientError> {
-        let expected = size.unwrap_or(u64::MAX).min(CHUNK_BYTES as u64) as usize;
-        let mut chunks =
-            Chunks { source, cut: VecDeque::new(), rest: Bytes::new(), has_ended: false, expected };
-        let data = chunks.cut_next().await.map_err(ClientError::Source)?;
-        let second = chunks.cut_next().await.map_err(ClientError::Source)?;
-        if second.is_empty() {
-            return Staged::inline(self, data, size);
-        }
-        chunks.cut.extend([data, second]);
-        self.send_chunks(size, commands().await?, chunks, |_| {}).await
     }
 }
 

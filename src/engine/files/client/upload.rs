@@ -15,8 +15,9 @@ use tokio::task::{JoinHandle, LocalSet};
 use uuid::Uuid;
 
 use super::write::Source;
-use super::{Client, ClientError, ClientResponse, Shared, Staged};
+use super::{Client, ClientError, ClientExt, ClientResponse, Shared, Staged};
 use crate::client::NotDone;
+use crate::files::client::session::ClientSessionExt;
 
 /// Uploads that nobody will use, but that may be in the cluster.
 #[derive(Default)]

@@ -5,10 +5,12 @@
 use std::io;
 
 use bytes::Bytes;
+use easy_ext::ext;
 use jangada_files::{Answer, CHUNK_BYTES, Command, Query};
 use uuid::Uuid;
 
-use super::{Client, ClientError, ClientResponse, Staged};
+use super::{Client, ClientError, ClientExt, ClientResponse, Staged};
+use crate::files::client::staged::ClientStagedExt;
 
 /// Provides the content to load, chunk by chunk.
 pub trait Source {
@@ -90,22 +92,6 @@ impl Client {
         self.append(file, content.len() as u64, content, |_| {}).await
     }
 
-    /// Returns the uuid of the file that an upload is to be appended to. If the change is `keyed`,
-    /// the file may be gone: it may have existed when the change was first made.
-    #[doc(hidden)]
-    pub async fn append_target(
-        &self,
-        file: &str,
-        keyed: bool,
-    ) -> Result<Option<Uuid>, ClientError> {
-        match self.query(Query::Stat { file: file.to_owned() }).await {
-            Ok(ClientResponse { answer: Answer::Stat(info), .. }) => Ok(Some(info.uuid)),
-            Ok(_) => Ok(None),
-            Err(ClientError::Refused(_)) if keyed => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
     /// Appends content to a file, which is given by its name or its uuid.
     pub(super) async fn commit_append(
         &self,
@@ -138,6 +124,21 @@ impl Client {
         };
         let chunk = |upload, offset| Command::Stage { upload, offset, onto };
         self.send_chunks(Some(size), chunk, source, progress).await
+    }
+}
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientWriteExt)]
+pub impl Client {
+    /// Returns the uuid of the file that an upload is to be appended to. If the change is `keyed`,
+    /// the file may be gone: it may have existed when the change was first made.
+    async fn append_target(&self, file: &str, keyed: bool) -> Result<Option<Uuid>, ClientError> {
+        match self.query(Query::Stat { file: file.to_owned() }).await {
+            Ok(ClientResponse { answer: Answer::Stat(info), .. }) => Ok(Some(info.uuid)),
+            Ok(_) => Ok(None),
+            Err(ClientError::Refused(_)) if keyed => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use jangada_files::internal::Damage;
+use jangada_files::internal::{Damage, RestoreExt};
 use jangada_files::{Answer, ContentHash, FileStore, Refusal, RestoreError, close_session};
 use jangada_raft::{ChunkId, Index, Payload, Position, SnapshotMeta, Time};
 use jangada_storage::internal::{ChunkWalk, is_list, listed};

@@ -2,7 +2,7 @@
 //! from the command and its answer, because the store's table of locks is what the monitor checks.
 
 use bytes::Bytes;
-use jangada_files::internal::command_of;
+use jangada_files::internal::{FileStoreExt, command_of};
 use jangada_files::{Answer, ChangeKind, Command, FileStore};
 use jangada_invariants::internal::LockEvent;
 use jangada_raft::Index;

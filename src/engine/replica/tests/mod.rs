@@ -16,7 +16,7 @@ use jangada_net::{Attachment, Audit, CallError, Consistency, LinkRule, Request};
 use jangada_raft::{
     Change, ChunkId, Configuration, HandoverRefusal, Index, Message, PersistentState,
 };
-use jangada_storage::internal::{ChunkWalk, ServerDisk, is_list};
+use jangada_storage::internal::{ChunkWalk, MemoryDiskExt, ServerDisk, is_list};
 use jangada_storage::{ChunkReader, DiskFault, DiskKind, DiskSpeed, MemoryDisk};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::call::Call;
+use crate::files::client::ClientExt;
 use crate::messages::SnapshotRequest;
 use crate::{
     ClientError, ClockKind, DisturbError, NotDone, Order, Servers, Source, StateMachine,

@@ -10,6 +10,7 @@ use jangada_storage::Snapshot;
 
 use crate::event::EventKind;
 use crate::messages::SnapshotRequest;
+use crate::record::RecorderExt;
 use crate::server::Server;
 
 impl Server {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use jangada_raft::internal::NodeInspectExt;
 use jangada_raft::{ChunkId, Index, Input, ServerId, Time};
 use jangada_storage::Snapshot;
 use jangada_storage::internal::{is_list, listed};
@@ -11,6 +12,7 @@ use jangada_storage::internal::{is_list, listed};
 use super::{BuildState, FULL_PEER_INTERVAL, IDLE_AFTER, MAX_UNSYNCED, SaveState, Snapshots};
 use crate::event::EventKind;
 use crate::messages::SnapshotRequest;
+use crate::record::RecorderExt;
 use crate::server::{InputData, Server, SnapshotPolicy};
 
 impl Server {

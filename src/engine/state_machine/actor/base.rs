@@ -19,7 +19,7 @@ use crate::clock::{Clock, LocalClock};
 use crate::event::EventKind;
 use crate::machine::StateMachine;
 use crate::messages::{Applied, Apply, End, Query, SnapshotReply};
-use crate::record::Recorder;
+use crate::record::{Recorder, RecorderExt};
 use crate::server::CallQueue;
 use crate::shared_status::SharedStatus;
 

@@ -9,7 +9,7 @@ mod alarm;
 mod base;
 mod disk;
 mod memory;
-mod polls;
+pub(crate) mod polls;
 
 use std::collections::VecDeque;
 use std::time::Duration;

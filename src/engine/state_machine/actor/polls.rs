@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use actix::prelude::AsyncContext;
 use bytes::Bytes;
+use easy_ext::ext;
 use jangada_net::{CallError, Response};
 use jangada_raft::{Index, Refusal};
 
@@ -45,11 +46,12 @@ impl Polls {
     }
 }
 
-impl StateMachineActor {
+/// The methods of [`StateMachineActor`] that are for the other crates, and not for programs.
+#[ext(StateMachineActorExt)]
+pub impl StateMachineActor {
     /// Returns the query that a server of a typed machine holds until it has applied a later entry
     /// than this, or for a second. The answer is empty, and has the index of a committed entry.
-    #[doc(hidden)]
-    pub fn poll_after(index: Index) -> Bytes {
+    fn poll_after(index: Index) -> Bytes {
         [&HEAD[..], &index.0.to_le_bytes()].concat().into()
     }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::content::pieces::RUN_PIECES;
 use crate::protocol::operation::raise_level;
+use crate::store::FileStoreExt;
 use crate::{BatchPart, FeatureLevel, FileName, Multipart, PartLabel};
 
 /// A chunk store that keeps only what its snapshot reaches.

@@ -10,6 +10,7 @@ use super::*;
 use crate::protocol::limits::MAX_EXPIRED;
 use crate::protocol::operation::{expire_locks, report_ages, reports_ages, with_cluster};
 use crate::protocol::query::awaited_turn;
+use crate::store::FileStoreExt;
 use crate::testing::{
     Harness, acquire, append, cases, create_from, delete, name, rename, replace, uuid,
 };

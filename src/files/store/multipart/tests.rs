@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::protocol::operation::expire_multiparts;
+use crate::store::FileStoreExt;
 use crate::testing::objects::{at, complete, completion, label, typed, written};
 use crate::testing::{Harness, MemoryChunkStore, append, pattern, uuid};
 use crate::{

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
+use easy_ext::ext;
 use jangada_net::internal::lock;
 use ring::digest::{SHA256, digest};
 use tokio::sync::Semaphore;
@@ -121,10 +122,6 @@ pub fn hash_token(token: &str) -> String {
 }
 
 impl Tokens {
-    /// The largest token file.
-    #[doc(hidden)]
-    pub const MAX_FILE_BYTES: u64 = 1 << 20;
-
     /// Parses a token file. Each line is `NAME ROLES HASH [RATE/s]`, with commas between roles.
     /// Empty lines are ignored, and so is everything from a word that begins with `#`.
     ///
@@ -190,6 +187,13 @@ impl Tokens {
         }
         found
     }
+}
+
+/// The methods of [`Tokens`] that are for the other crates, and not for programs.
+#[ext(TokensExt)]
+pub impl Tokens {
+    /// The largest token file.
+    const MAX_FILE_BYTES: u64 = 1 << 20;
 }
 
 impl Token {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use jangada_raft::internal::{NodeBusyLinksExt, NodeInspectExt};
 use jangada_raft::{
     Configuration, Effect, Entries, Entry, Index, Input, Message, Node, Options, Payload,
     PersistentState, ServerId, SnapshotMeta, Term, Time,
@@ -16,6 +17,7 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 use crate::blackbox::record::Payloads;
+use crate::blackbox::recorder::BlackBoxExt;
 use crate::blackbox::{BlackBox, Recording, Report, replay};
 
 pub(super) const SERVERS: [ServerId; 3] = [ServerId(1), ServerId(2), ServerId(3)];

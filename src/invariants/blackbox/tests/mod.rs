@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cluster::{SERVERS, TestCluster, replayed};
+use jangada_raft::internal::NodeBusyLinksExt;
 use jangada_raft::{
     AppendEntries, AppendEntriesReply, AppendOutcome, Configuration, Entries, Entry, Index, Input,
     Message, Payload, Position, Round, ServerId, Term, TimeoutNow,
@@ -18,6 +19,7 @@ use tempfile::TempDir;
 use super::file::{FileError, HEADER_BYTES, Header, Records, file_of};
 use super::record::{PayloadDigest, Record, RecordedInput, Step};
 use super::*;
+use crate::blackbox::recorder::BlackBoxExt;
 use crate::internal::{Payloads, fuzz};
 
 mod cluster;

@@ -2,6 +2,7 @@
 //! with those of a checker that tries every order and every moment of expiry.
 
 use super::*;
+use crate::history::HistoryExt;
 use crate::lock_calls::LockOutcome::{LockLost, Other, Token};
 use crate::lock_calls::{LockAnswer, LockCall, LockOperation, LockOutcome};
 

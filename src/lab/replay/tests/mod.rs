@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_engine::internal::VirtualTime;
+use jangada_engine::internal::{RecorderExt, VirtualTime};
 use jangada_engine::{ClockKind, Event, EventKind, Sandbox, SandboxOptions, TraceEvent, TraceKind};
 use jangada_invariants::internal::Fact;
 use jangada_raft::{ServerId, Time};
@@ -18,6 +18,7 @@ use jangada_storage::DiskKind;
 
 use super::*;
 use crate::internal::{Debugger, ReplayOutput, Submitted, passing};
+use crate::replay::timeline::TimelineExt;
 use crate::run::{NoScreen, Runner};
 
 /// Elections, writes, losses and delays: everything that draws random numbers.

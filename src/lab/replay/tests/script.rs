@@ -8,6 +8,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
+use crate::replay::timeline::TimelineExt;
 
 /// Many of these fail, depending on what came before. `NOTES` is a file on the host.
 const LINES: [&str; 34] = [

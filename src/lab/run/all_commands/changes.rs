@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use jangada_engine::internal::ClientExt;
 use jangada_files::{
     Access, AccessKey, Attributes, Command, Completion, Condition, Deletion, IdempotencyKey,
     KEY_WINDOW, Multipart, PartLabel, Test, Timestamp,

@@ -11,6 +11,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use jangada_engine::internal::{ClientSessionExt, RecorderExt};
 use jangada_engine::{ClientError, ClientResponse, Consistency};
 use jangada_files::{Capacity, Command, IdempotencyKey, Query};
 

@@ -1,8 +1,11 @@
 //! These tests cover the expectations that lessons use as goals. Each is seen both to hold and to
 //! fail.
 
+use jangada_engine::internal::RecorderExt;
+
 use super::interventions::{STAGE, attempt, played, refusal, staged};
 use super::*;
+use crate::run::RunnerExt;
 
 /// S1 leads term 1, and `notes` is entry 3.
 const LED: &str = "timer 1 expire\nwait leader\nwrite notes \"one\"\nwait 100ms\n";

@@ -8,6 +8,7 @@ use jangada_script::Scenario;
 
 use super::*;
 use crate::replay::{StopReason, Timeline, Until};
+use crate::run::RunnerExt;
 
 /// Three servers with the Raft of the paper, none of which does anything by itself.
 pub(super) const STAGE: &str = "servers 3\nraft paper\nlatency 10ms\ntimer all hold\n";

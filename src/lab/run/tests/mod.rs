@@ -21,7 +21,7 @@ use jangada_raft::Index;
 use tempfile::TempDir;
 
 use super::caller::ReadResult;
-use super::{Failure, Flow, Progress, Runner, Screen, Table, read_scenario};
+use super::{Failure, Flow, Progress, Runner, RunnerExt, Screen, Table, read_scenario};
 
 /// A screen that records what is shown.
 #[derive(Default)]

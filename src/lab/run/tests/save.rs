@@ -1,6 +1,7 @@
 //! These tests save sessions, and check that the saved scenarios pass.
 
 use super::*;
+use crate::run::RunnerExt;
 
 /// Executes these lines at the prompt, saves them, and runs the saved scenario on other clusters.
 /// Returns the scenario.

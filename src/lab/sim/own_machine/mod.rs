@@ -34,10 +34,11 @@ use std::time::Duration;
 use std::{env, fmt, fs, io, panic, thread};
 
 use bytes::Bytes;
+use easy_ext::ext;
 use jangada_machine::AnyMachine;
 use jangada_machine::internal::{Blueprint, Shapes};
 use jangada_script::Scenario;
-use jangada_script::internal::{Json, MAX_LINE, Statement};
+use jangada_script::internal::{Json, MAX_LINE, ScenarioExt, Statement};
 use serde::Serialize;
 
 pub use counterexample::Counterexample;
@@ -433,16 +434,6 @@ impl<M: AnyMachine> Simulation<M> {
         }
     }
 
-    /// Returns the machine with its invariants: a copy that breaks one panics.
-    #[doc(hidden)]
-    pub fn blueprint(&self) -> Blueprint {
-        let check = self.check_invariants();
-        match &self.upgrade {
-            Some(upgrade) => Blueprint::upgraded::<M>(upgrade.old.clone(), check),
-            None => Blueprint::observed::<M>(check),
-        }
-    }
-
     fn check_invariants(&self) -> impl Fn(&M::State) + Send + Sync + use<M> {
         let invariants = self.invariants.clone();
         move |state| {
@@ -570,6 +561,19 @@ impl<M: AnyMachine> Simulation<M> {
         let shrunk = shrink::shrink(&subject, &generators, failed, record)?;
         let origin = Origin::World { seed: failed.world.seed, scenario: &failed.world.scenario };
         Ok(Err(Counterexample::new(M::NAME, shrunk.scenario, shrunk.violation, &origin, test)))
+    }
+}
+
+/// The methods of [`Simulation`] that are for the other crates, and not for programs.
+#[ext(SimulationExt)]
+pub impl<M: AnyMachine> Simulation<M> {
+    /// Returns the machine with its invariants: a copy that breaks one panics.
+    fn blueprint(&self) -> Blueprint {
+        let check = self.check_invariants();
+        match &self.upgrade {
+            Some(upgrade) => Blueprint::upgraded::<M>(upgrade.old.clone(), check),
+            None => Blueprint::observed::<M>(check),
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use jangada_machine::internal::Blueprint;
 use jangada_machine::internal::specimen::{self, Input};
 use jangada_raft::{Index, ServerId};
 use jangada_script::internal::{
-    Expectation, FileCall, FileCommand, Json, Program, Setting, Statement, Wait,
+    Expectation, FileCall, FileCommand, Json, Program, ScenarioExt, Setting, Statement, Wait,
 };
 use jangada_script::{Scenario, Snapshots};
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use jangada::net::{Peers, PeersConfig, Role};
 use jangada::raft::ServerId;
+use jangada_net::internal::PeersExt;
 use serde_json::{Value, json};
 
 use self::raw_client::{ask, get};

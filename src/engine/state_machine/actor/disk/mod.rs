@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use super::{Base, Context, DIGEST_EVERY, Driver, MAX_ANSWER, StateMachineActor};
 use crate::call::{Reply, answer};
 use crate::messages::{Applied, Apply, CheckState, Inspection, Query, SnapshotReply};
+use crate::record::RecorderExt;
 use crate::state_machine::disk::{
     Checkpoint, Job, MachineOpener, Report, Runner, Worker, fingerprint,
 };

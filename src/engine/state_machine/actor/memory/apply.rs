@@ -13,6 +13,7 @@ use jangada_raft::{Entry, Index, Payload, RoleKind};
 use super::{Context, InMemory, TIME_SLICE, YIELD_DELAY};
 use crate::call::answer;
 use crate::messages::{Applied, Apply};
+use crate::record::RecorderExt;
 use crate::seam::Treatment;
 use crate::state_machine::actor::DIGEST_EVERY;
 

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::{Context, InMemory, TIME_SLICE, YIELD_DELAY};
 use crate::machine::{StateMachine, restorable_snapshot};
 use crate::messages::{SnapshotReply, SnapshotRequest};
+use crate::record::RecorderExt;
 
 /// One message has this many chunks at most, and no further one after this many bytes. Each message
 /// waits for the other work of a busy server, and most chunks are small or have no bytes.
