@@ -63,8 +63,6 @@ pub(super) async fn try_backup(
         match outcome {
             Some(Ok(backup)) => return check(&run, oldest, &backup, folder).await.map(Some),
             Some(Err(error)) if run.is_healed => return Err(run.unexplained(error)),
-            // The server belonged to no founding when it gave its first answer, and has joined one.
-            Some(Err(error)) if is_stale && error.code() == "other_cluster" => run.note(error),
             Some(Err(error)) => run.excuse(&error)?,
             None => {}
         }
