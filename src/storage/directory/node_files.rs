@@ -18,6 +18,8 @@ const HASHES: &str = "applied/hashes-1";
 /// The file with the index of the last entry that was salvaged, as text. The node drops the hashes
 /// of later entries, which were lost, and then removes this file.
 const SALVAGED: &str = "applied/salvaged";
+/// The limit for each file. The hashes take 1 MiB, and the others less.
+const MAX_BYTES: u64 = 64 << 20;
 
 /// Durably copies those of the node's files that exist in `old` to `new`. The salvaged log ends
 /// with the entry `last`.
@@ -25,7 +27,7 @@ pub(super) fn copy(old: &DataPath, new: &DataPath, last: Index) -> Result<(), Da
     let is_there = |name: &&str| old.join(name).metadata().is_ok_and(|it| it.is_file);
     for name in [SKIP, PROGRAM, HASHES, SALVAGED].into_iter().filter(is_there) {
         let from = old.join(name);
-        let copied = from.read().and_then(|bytes| create(&new.join(name), &bytes));
+        let copied = read(&from).and_then(|bytes| create(&new.join(name), &bytes));
         copied.map_err(|error| DataDirError::io("copy", &from.path, &error))?;
     }
     if is_there(&HASHES) && !is_there(&SALVAGED) {
@@ -41,6 +43,15 @@ pub(super) fn remove(new: &DataPath) {
     let _ = (new.join(SKIP).remove_file(), new.join(APPLIED).remove_dir_all());
 }
 
+fn read(file: &DataPath) -> io::Result<Vec<u8>> {
+    if file.metadata()?.bytes > MAX_BYTES {
+        return Err(io::Error::other(format!(
+            "it has over {MAX_BYTES} bytes, so it is damaged: move it away"
+        )));
+    }
+    file.read()
+}
+
 fn create(to: &DataPath, content: &[u8]) -> io::Result<()> {
     let folder = to.parent();
     folder.ensure_dir()?;
@@ -53,6 +64,14 @@ fn create(to: &DataPath, content: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_huge_file_is_not_read() {
+        let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        std::fs::File::create(old.path().join(SKIP)).unwrap().set_len(MAX_BYTES + 1).unwrap();
+        let copied = copy(&DataPath::real(old.path()), &DataPath::real(new.path()), Index(1));
+        assert!(copied.unwrap_err().to_string().contains("move it away"));
+    }
 
     /// Reading a pipe or a device may never end.
     #[test]
