@@ -34,16 +34,24 @@ pub(crate) struct Allocator;
 unsafe impl GlobalAlloc for Allocator {
     #[inline(always)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        count(layout, 1);
         unsafe { MiMalloc.alloc(layout) }
     }
 
     #[inline(always)]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        count(layout, 1);
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     #[inline(always)]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        if cfg!(feature = "museum")
+            && let Ok(new) = Layout::from_size_align(size, layout.align())
+        {
+            count(layout, -1);
+            count(new, 1);
+        }
         unsafe { MiMalloc.realloc(block, layout, size) }
     }
 
@@ -52,7 +60,16 @@ unsafe impl GlobalAlloc for Allocator {
         if layout.size() >= jangada::files::CHUNK_BYTES {
             FREED_CHUNKS.fetch_add(1, Ordering::Relaxed);
         }
+        count(layout, -1);
         unsafe { MiMalloc.dealloc(block, layout) }
+    }
+}
+
+/// Lets the simulation of whole servers find leaks, in a program that is built to find bugs.
+#[inline(always)]
+fn count(layout: Layout, change: i64) {
+    if cfg!(feature = "museum") {
+        jangada_whole::internal::count_block(layout, change);
     }
 }
 

@@ -32,6 +32,7 @@ pub(crate) const USES: &[Activity] = table! {
     "http-upload", 4, users::http::uploader;
     "http-mistakes", 2, users::http::blunderer;
     "s3", 8, users::s3::user;
+    "native", 3, users::native::program;
     "locks", 4, users::locks::rivals;
     "watch", 2, users::watch::program;
     "event-source", 2, users::watch::page;
@@ -59,6 +60,7 @@ pub(crate) const DISTURBANCES: &[Activity] = table! {
     "raise-level", 3, chores::raise_level;
     "lower-limits", 3, chores::lower_limits;
     "edit-tokens", 1, chores::edit_tokens;
+    "chaos", 2, chores::chaos;
     "change-members", 3, members::change;
     "wipe-disk", 2, members::wipe_disk;
 };

@@ -4,9 +4,11 @@
 use tokio::runtime::Handle;
 
 use crate::cluster::Cluster;
+use crate::heap::Heap;
 use crate::machine::{Machine, Signal};
 use crate::operator::eventually;
-use crate::violation::{Check, Violation};
+use crate::random::Rng;
+use crate::violation::{Check, Violation, ensure};
 
 /// The values of gauges on an idle server. The request for the metrics counts, too.
 const GAUGES: [(&str, u64); 4] = [
@@ -15,14 +17,18 @@ const GAUGES: [(&str, u64); 4] = [
     ("jangada_http_watches", 0),
     ("jangada_http_reserved_bytes", 0),
 ];
+/// The most that an idle server without files may hold. A new one has up to 29 tasks and channels.
+/// The bytes are for its caches and the end of its log, which have limits of their own.
+const IDLE: Heap = Heap { bytes: 24 << 20, tasks: 30 };
 /// Each server opens two connections to each other one, and accepts as many.
 const SOCKETS_PER_PEER: usize = 4;
 
-pub(crate) async fn check(cluster: &Cluster) -> Check {
+pub(crate) async fn check(cluster: &Cluster, rng: &mut Rng) -> Check {
     let machines = cluster.machines();
     for machine in &machines {
         eventually("nothing_leaks", async || is_idle(cluster, machine).await).await?;
     }
+    check_heap(&cluster.any_machine(rng)).await?;
     for machine in &machines {
         machine.signal(Signal::Terminate);
     }
@@ -38,6 +44,15 @@ pub(crate) async fn check(cluster: &Cluster) -> Check {
         tasks => Err(format!("{tasks} tasks outlive the servers and the clients")),
     })
     .await
+}
+
+/// Kills an idle server, and checks how much it has held.
+async fn check_heap(machine: &Machine) -> Check {
+    machine.retire(Signal::Kill).await;
+    let Heap { bytes, tasks } = machine.last_heap.get();
+    ensure!(tasks <= IDLE.tasks, "nothing_leaks", "{machine} has {tasks} tasks and channels");
+    ensure!(bytes <= IDLE.bytes, "nothing_leaks", "{machine} holds {bytes} bytes of memory");
+    Ok(())
 }
 
 async fn is_idle(cluster: &Cluster, machine: &Machine) -> Result<(), String> {

@@ -13,7 +13,7 @@
 //! | `users`, `tools` | those of HTTP, S3, locks and watches, and of `backup`, `restore` and `sync` |
 //! | `faults`, `operator` | those that disturb the cluster, and those that look after it |
 //! | `nodes` | a second cluster, whose nodes replicate a state machine of their own |
-//! | `history`, `idle` | the checks of every answer, and of a cluster that is left alone |
+//! | `history`, `idle`, `heap` | the checks of every answer, and of a cluster that is left alone |
 //! | `cluster`, `setup`, `machine` | the servers of an era, their settings, and their processes |
 //! | `environment`, `network`, `drive` | what stands in for the operating system |
 //!
@@ -26,6 +26,7 @@ mod cluster;
 mod drive;
 mod environment;
 mod faults;
+mod heap;
 mod history;
 mod idle;
 #[doc(hidden)]

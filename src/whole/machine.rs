@@ -23,6 +23,7 @@ use tokio::time::sleep;
 use crate::cluster::Cluster;
 use crate::drive::Drive;
 use crate::environment::{Computer, skewed_clock};
+use crate::heap::{Heap, held_by};
 use crate::history::empty_store;
 use crate::network::{Effect, Hosts, ip_of};
 use crate::random::Rng;
@@ -46,6 +47,8 @@ pub(crate) struct Machine {
     pub(crate) is_damaged: Cell<bool>,
     /// Whether the drive is short of space. The server may then fail to start.
     pub(crate) is_full: Cell<bool>,
+    /// What its last process held when it ended.
+    pub(crate) last_heap: Cell<Heap>,
     is_retired: Cell<bool>,
     leads: Cell<bool>,
     /// No process is started while this has other owners.
@@ -86,6 +89,7 @@ impl Machine {
             skew: Arc::default(),
             is_damaged: Cell::new(false),
             is_full: Cell::new(false),
+            last_heap: Cell::default(),
             is_retired: Cell::new(false),
             leads: Cell::new(false),
             downtime: Rc::default(),
@@ -216,7 +220,7 @@ impl Machine {
             self.drive.crash();
         }
         interface.close();
-        drop(tasks);
+        self.last_heap.set(held_by(tasks));
         self.leads.set(false);
         cluster.note(format_args!("{self} has ended"));
         let ended =

@@ -65,7 +65,7 @@ impl Plan {
                 uses.chain(faults).map(|it| (rng.millis(0..length), it)).collect();
             actions.sort_by_key(|(at, _)| *at);
             if era + 1 < eras {
-                actions.push((Duration::ZERO, Action::Destroy(rng.pick(DISASTERS))));
+                actions.push((Duration::ZERO, Action::Destroy(draw(DISASTERS, 1, rng)[0])));
             }
             for (at, action) in actions {
                 steps.push(Step { number: steps.len() + 1, era, at, seed: rng.seed(), action });
@@ -137,7 +137,7 @@ impl Plan {
 
 /// Draws activities by their weights, from a part of the table. A run with few kinds has more of
 /// each, and so reaches states that an even mixture would not.
-fn draw(table: &'static [Activity], count: u64, rng: &mut Rng) -> Vec<&'static Activity> {
+fn draw<T>(table: &'static [Activity<T>], count: u64, rng: &mut Rng) -> Vec<&'static Activity<T>> {
     let kinds: Vec<_> =
         [rng.pick(table)].into_iter().chain(table.iter().filter(|_| rng.chance(0.6))).collect();
     let lots: Vec<_> = kinds.into_iter().flat_map(|it| vec![it; it.weight as usize]).collect();

@@ -59,7 +59,7 @@ impl Plan {
             users::delete_everything(&cluster, rng).await?;
             faults::disk::check_space(&cluster, rng).await?;
             faults::disk::check_scrub(&cluster, rng).await?;
-            idle::check(&cluster).await
+            idle::check(&cluster, rng).await
         };
         in_time("cleaning up", clean_up).await?;
         cluster.history.check()

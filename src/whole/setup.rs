@@ -18,6 +18,7 @@ pub(crate) const TOKEN: &str = "token-of-the-operator";
 pub(crate) const READ_TOKEN: &str = "token-of-a-reader";
 pub(crate) const SETTINGS: &str = "/etc/jangada/jangada.toml";
 pub(crate) const TOKENS: &str = "/etc/jangada/tokens";
+pub(crate) const REPLICAS: &str = "/etc/jangada/replicas";
 const S3_SECRET: &str = "/etc/jangada/s3-secret";
 pub(crate) const API_PORT: u16 = 3000;
 pub(crate) const S3_PORT: u16 = 3500;
@@ -32,6 +33,8 @@ pub(crate) struct Setup {
     /// The feature level with which `jangada init` creates the directories. Without one, the
     /// servers create them, because of the setting `founders`.
     pub(crate) init_level: Option<u32>,
+    /// Whether the members follow the setting `replicas-file`, as they do on Kubernetes.
+    pub(crate) has_replicas_file: bool,
     /// The lines of the settings that are the same on all servers.
     tuning: Vec<String>,
 }
@@ -52,7 +55,8 @@ impl Setup {
             ("http-silence", &["2s", "15s"]),
         ];
         let tuning = choices.map(|(key, values)| format!("{key} = {:?}", rng.pick(values))).into();
-        Self { uuid: rng.uuid(), founders, init_level, tuning }
+        let has_replicas_file = init_level.is_none() && rng.chance(0.2);
+        Self { uuid: rng.uuid(), founders, init_level, has_replicas_file, tuning }
     }
 
     pub(crate) fn scrubs_often(&self) -> bool {
@@ -61,6 +65,7 @@ impl Setup {
 
     /// Writes the settings, tokens and secret of a server that knows these `peers`.
     pub(crate) fn install(&self, drive: &Drive, id: ServerId, data: &str, peers: &[ServerId]) {
+        drive.write_text(REPLICAS, &peers.iter().max().unwrap_or(&id).0.to_string());
         let peers: Vec<_> =
             peers.iter().map(|it| format!("{}={}:{PEER_PORT}", it.0, ip_of(it.0))).collect();
         let (id, ip, uuid, tuning) = (id.0, ip_of(id.0), self.uuid, self.tuning.join("\n"));
@@ -71,6 +76,7 @@ impl Setup {
             cluster = "{uuid}"
             peers = {peers:?}
             insecure = true
+            chaos = true
             http = "{ip}:{API_PORT}"
             http-origins = "https://example.org"
             tokens = "{TOKENS}"
@@ -80,6 +86,9 @@ impl Setup {
             {tuning}
             "#
         );
+        if self.has_replicas_file {
+            settings += &format!("replicas-file = {REPLICAS:?}\n");
+        }
         if self.init_level.is_none() {
             settings +=
                 &format!("founders = {:?}", Vec::from_iter(self.founders.iter().map(|it| it.0)));
@@ -93,7 +102,7 @@ impl Setup {
 /// Returns the text of the file with the tokens.
 pub(crate) fn tokens() -> String {
     let [operator, reader] = [TOKEN, READ_TOKEN].map(hash_token);
-    format!("operator read,write,admin {operator}\nreader read {reader}\n")
+    format!("operator read,write,admin,chaos {operator}\nreader read {reader}\n")
 }
 
 impl fmt::Display for Setup {
@@ -101,6 +110,9 @@ impl fmt::Display for Setup {
         write!(f, "founders: {}, ", self.founders.len())?;
         if let Some(level) = self.init_level {
             write!(f, "made by `init` at level {level}, ")?;
+        }
+        if self.has_replicas_file {
+            f.write_str("with a replicas-file, ")?;
         }
         f.write_str(&self.tuning.join(", "))
     }

@@ -95,6 +95,10 @@ impl History {
     /// Returns the state after the entry at `index`, or the first one if the era began later.
     pub(crate) fn state_at(&self, index: u64) -> Rc<State> {
         let timeline = self.0.borrow();
+        if index == 0 && timeline.first.index > 0 {
+            // A server that joins a salvaged cluster is empty at first.
+            return Reference::new(empty_store(), 0).state();
+        }
         let (earlier, _) = timeline.split_after(index);
         Rc::clone(earlier.last().map_or(&timeline.first, |it| &it.after))
     }
@@ -102,7 +106,8 @@ impl History {
     /// Returns the state at `index`, and all later ones.
     pub(crate) fn states_since(&self, index: u64) -> Vec<Rc<State>> {
         let later = self.transitions_since(index).into_iter().map(|it| Rc::clone(&it.after));
-        once(self.state_at(index)).chain(later).collect()
+        let first = Some(self.0.borrow().first.clone()).filter(|it| it.index > index);
+        once(self.state_at(index)).chain(first).chain(later).collect()
     }
 
     /// Returns the transitions of the entries after `index`.

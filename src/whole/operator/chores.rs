@@ -43,14 +43,47 @@ pub(crate) async fn monitor(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = client(cluster, rng);
     note(cluster, "status", &client.status().await.map(|it| it.leader))?;
     note(cluster, "upgrade", &client.level().await.map(|it| it.level))?;
-    let question = format!("{} leads", cluster.any_machine(rng));
-    note(cluster, "why", &client.why(&question).await.map(drop))?;
+    let (server, index) = (cluster.any_machine(rng), cluster.history.committed() + rng.below(3));
+    for question in
+        ["no-leader", &format!("{server} lost leadership"), &format!("{index} is not committed")]
+    {
+        note(cluster, "why", &client.why(&format!("why {question}")).await.map(drop))?;
+    }
     for path in ["/livez", "/readyz", "/metrics", "/version", "/"] {
         let was_healed = cluster.is_healed();
         if let Err(why) = cluster.get(&cluster.any_machine(rng), path).await {
             ensure!(!was_healed || path == "/readyz", "commands_work", "{why}");
         }
         sleep(rng.millis(0..500)).await;
+    }
+    Ok(())
+}
+
+/// Rehearses a fault with `jangada chaos`, and takes it back. Unlike the faults of connections,
+/// these lose, repeat and reorder single messages, and hold up the state machine.
+pub(crate) async fn chaos(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let (fault, cure) = *rng.pick(&[
+        ("loss 30%", "heal"),
+        ("duplicate 50%", "heal"),
+        ("reorder 50%", "heal"),
+        ("delay all -> all 40ms jitter 40ms", "heal"),
+        ("timeout all", "heal"),
+        ("apply all 50ms", "apply all fast"),
+        ("apply all stall", "apply all fast"),
+    ]);
+    let machine = cluster.any_machine(rng);
+    let client = cluster.client_of(std::slice::from_ref(&machine), rng);
+    let mut is_cured = true;
+    for command in [fault, cure] {
+        let injected = client.inject_fault(command).await;
+        note(cluster, &format!("chaos {command} at {machine}"), &injected)?;
+        is_cured &= injected.is_ok();
+        sleep(rng.millis(0..3000)).await;
+    }
+    if is_cured {
+        cluster.count("faults rehearsed");
+    } else {
+        machine.stop(Signal::Kill).await;
     }
     Ok(())
 }

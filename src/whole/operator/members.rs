@@ -7,12 +7,13 @@ use jangada_raft::ServerId;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-use super::{chores, eventually, expendable, voters};
+use super::{chores, eventually, expendable, health, voters};
 use crate::cluster::Cluster;
 use crate::drive::Drive;
 use crate::faults::duration;
 use crate::machine::{CAPACITY, DATA, Machine, Signal};
 use crate::random::Rng;
+use crate::setup::REPLICAS;
 use crate::violation::Check;
 
 /// The operator sees one change of members through before it begins the next.
@@ -24,6 +25,9 @@ pub(crate) async fn change(cluster: &Cluster, rng: &mut Rng) -> Check {
     let turn = cluster.shared::<Turn>();
     let _turn = turn.0.lock().await;
     let (machines, old) = (cluster.machines(), cluster.any_machine(rng));
+    if cluster.setup.has_replicas_file {
+        return scale(cluster, rng).await;
+    }
     if machines.len() < 5 && rng.chance(0.6) {
         return add(cluster, rng).await.map(drop);
     }
@@ -42,12 +46,37 @@ pub(crate) async fn change(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Adds a voter on a new machine.
+/// Starts one more replica or ends the last one, and leaves the rest to the servers.
+async fn scale(cluster: &Cluster, rng: &mut Rng) -> Check {
+    // A founder that is ended before the founding would be waited for.
+    eventually("heals", async || health(cluster).await).await?;
+    match &cluster.machines()[..] {
+        [_, _, _, .., last] => last.retire(Signal::Terminate).await,
+        _ => drop(set_up(cluster, rng).await),
+    }
+    let ids: Vec<_> = cluster.machines().iter().map(|it| it.id.0).collect();
+    for machine in cluster.machines() {
+        sleep(rng.millis(0..500)).await;
+        machine.drive.write_text(REPLICAS, &ids[ids.len() - 1].to_string());
+    }
+    eventually("members_change", async || {
+        let now = voters(&health(cluster).await?);
+        if now == ids { Ok(()) } else { Err(format!("the voters are {now:?}, not {ids:?}")) }
+    })
+    .await
+}
+
+/// Adds a voter on a new machine, sometimes as a learner first.
 pub(super) async fn add(cluster: &Cluster, rng: &mut Rng) -> Check<Rc<Machine>> {
     let machine = set_up(cluster, rng).await;
-    let add = NewMember { id: machine.id.0, learner: false };
-    let change = ChangeMembers { add: Some(add), ..ChangeMembers::default() };
-    carry_out(cluster, rng, change, |now| voters(now).contains(&machine.id.0)).await?;
+    let id = machine.id.0;
+    let add =
+        |learner| ChangeMembers { add: Some(NewMember { id, learner }), ..Default::default() };
+    if rng.chance(0.3) {
+        carry_out(cluster, rng, add(true), |now| now.members.iter().any(|it| it.id == id)).await?;
+        sleep(duration(rng)).await;
+    }
+    carry_out(cluster, rng, add(false), |now| voters(now).contains(&id)).await?;
     Ok(machine)
 }
 

@@ -77,7 +77,12 @@ impl User<'_> {
         let history = &self.cluster.history;
         match (view.at, answer) {
             (None, _) => call.saw(answer, |state| explains(state, answer)),
-            (Some(_), Err("history_gone" | "http_410")) => Ok(()),
+            // A server may lack what it has got from a snapshot, and the contents of removed files.
+            (Some(at), Err("history_gone" | "http_410")) => call.saw(answer, |now| {
+                let is_kept = |uuid| now.files.values().any(|it| it.uuid == uuid);
+                history.was_skipped(at + 1)
+                    || !history.state_at(at).files.values().all(|it| is_kept(it.uuid))
+            }),
             (Some(at), Err("not_yet" | "http_404")) if at > call.began => Ok(()),
             (Some(at), _) => {
                 let is_right = at <= history.committed() && explains(&history.state_at(at), answer);

@@ -64,6 +64,8 @@ impl User<'_> {
                         self.download_anything().await?;
                     }
                 }
+                // The user goes home, and leaves the upload unfinished.
+                7..9 if !sent.is_empty() => break,
                 _ => {
                     let (number, content) =
                         (*self.rng.pick(&[1, 2, 3, 10_000]), self.draw_content());
