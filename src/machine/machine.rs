@@ -66,12 +66,13 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
     const USES_TIME: bool = false;
 
     /// Whether a node records the fields and variants of the machine's types, and refuses a program
-    /// whose types would misread its data.
+    /// whose types would misread its data. They also tell it which commands the previous program
+    /// could not read.
     ///
     /// A node learns them by letting each `Deserialize` fail. With `panic = "abort"`, a hand-written
     /// one that unwraps its errors would then end the program. Such a program therefore has to set
-    /// this to `true` itself, and its nodes warn until it does.
-    const CHECKS_TYPES: bool = cfg!(panic = "unwind");
+    /// this to `true` itself while its version is 1, and its nodes warn until it does.
+    const CHECKS_TYPES: bool = cfg!(panic = "unwind") || <Self as Machine>::VERSION > 1;
 
     /// What changes the state.
     type Command: Serialize + DeserializeOwned + Send + 'static;

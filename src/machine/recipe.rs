@@ -51,7 +51,7 @@ impl<M: AnyMachine> Recipe<M> {
             controls: Controls::of::<M>(),
             rebuilds: false,
             spawner: Some(spawn_thread),
-            temporary_files: Arc::new(|_| Ok(Box::new(tempfile::tempfile()?))),
+            temporary_files: Arc::new(temporary_file),
             arguments,
             observer: None,
         }
@@ -78,6 +78,12 @@ impl<M: AnyMachine> Recipe<M> {
             observer(state);
         }
     }
+}
+
+/// Creates a temporary file on the same disk as a machine's directory, which need not exist.
+fn temporary_file(directory: &Path) -> io::Result<Box<dyn TemporaryFile>> {
+    let folder = directory.ancestors().find(|it| it.is_dir());
+    Ok(Box::new(folder.map_or_else(tempfile::tempfile, tempfile::tempfile_in)?))
 }
 
 impl<S> Default for Arguments<S> {

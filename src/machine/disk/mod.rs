@@ -70,7 +70,7 @@ pub trait DiskMachine: Sized + 'static {
     const USES_TIME: bool = false;
     /// Whether changes of its types are noticed. See
     /// [`Machine::CHECKS_TYPES`](crate::Machine::CHECKS_TYPES).
-    const CHECKS_TYPES: bool = cfg!(panic = "unwind");
+    const CHECKS_TYPES: bool = cfg!(panic = "unwind") || <Self as DiskMachine>::VERSION > 1;
 
     /// What changes the state.
     type Command: Serialize + DeserializeOwned + Send + 'static;

@@ -343,8 +343,18 @@ impl<M: AnyMachine> Records<M> {
 
     fn write_program(&mut self) {
         let Self { controls, proof, .. } = self;
-        let fallback = self.types.take().map(|types| types.fallback);
-        let types = Types::of::<M>(controls.version(), controls.examples.all(), fallback);
+        let mut types = Types::of::<M>(
+            controls.version(),
+            controls.examples.all(),
+            self.types.as_ref().map(|it| it.fallback.clone()),
+        );
+        // A program that cannot trace its types leaves the known ones for the next that can.
+        if let Some(known) =
+            self.types.take().filter(|it| !M::CHECKS_TYPES && it.in_force == types.in_force)
+        {
+            let examples = std::mem::replace(&mut types.shapes, known.shapes).examples;
+            types.shapes.examples = examples;
+        }
         let (fingerprint, predecessor) =
             proof.rollout.fingerprints.get().cloned().unwrap_or_default();
         let same = self.program.as_ref().filter(|it| it.fingerprint == fingerprint);

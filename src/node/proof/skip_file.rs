@@ -1,6 +1,7 @@
 //! An operator lists the commands that make the machine panic in the file `skip` of the data
 //! directory. This module reads that file when the node starts.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use jangada_host::internal::FileSystem;
@@ -12,7 +13,7 @@ const MAX_BYTES: u64 = 64 << 10;
 
 /// Reads the file, if there is one. It has a command on each line, and comments after `#`.
 pub(super) fn read(files: &dyn FileSystem, path: &Path) -> Result<Vec<Skip>, String> {
-    if files.status(path).is_none() {
+    if files.locate(path).metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
         return Ok(Vec::new());
     }
     let text = files.read_text(path, MAX_BYTES);
@@ -48,5 +49,7 @@ mod tests {
         let saved = read_as(b"\xef\xbb\xbf# 1 May\r\n 17.1.C0DE \r\n\r\n`20.2.00aa` # twice");
         assert_eq!(saved.unwrap(), ["17.1.c0de", "20.2.00aa"]);
         assert!(read_as(b"\n17\n").unwrap_err().contains("line 2: \"17\" names no command"));
+        let error = read(&*Environment::system().files, &path.join("below a file")).unwrap_err();
+        assert!(error.starts_with("cannot read"), "{error}");
     }
 }

@@ -112,7 +112,8 @@ impl DataPath {
         }
     }
 
-    pub(super) fn metadata(&self) -> io::Result<Metadata> {
+    /// Describes what is at the path, following links.
+    pub fn metadata(&self) -> io::Result<Metadata> {
         self.volume.metadata(&self.path)
     }
 
