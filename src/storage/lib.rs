@@ -258,8 +258,9 @@ pub trait Storage: ChunkReader {
         None
     }
 
-    /// Returns whether the disk has little room, and gains much if a snapshot is saved now and the
-    /// whole log is compacted. `unsaved` is the size of the entries after the latest snapshot.
+    /// Returns whether a snapshot should be saved now and the whole log compacted: because a disk
+    /// with little room gains much, or because a replaced chunk was a part of the log. `unsaved` is
+    /// the size of the entries after the latest snapshot.
     #[doc(hidden)]
     fn prepare_to_shrink_log(&mut self, _unsaved: u64) -> bool {
         false

@@ -11,6 +11,9 @@
 //! a chunk again. A chunk that the newest snapshot does not have is not needed, even if a client
 //! reads it: it holds deleted data, which the state forgets when it is restored.
 //!
+//! The damaged copy may be an entry of the log, from which the server could not start again. So
+//! after a repair, it replaces the log by a snapshot if the storage asks for that.
+//!
 //! A lost list of chunks is not repaired, because it also said where in the log they are. The
 //! snapshot is replaced at once.
 
@@ -37,6 +40,8 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
 /// server started. A disk that loses more should be replaced.
 const MAX_LOST_CHUNKS: usize = 64;
 const MAX_REPAIRED_CHUNKS: usize = 1024;
+/// How often to try to get rid of a damaged log. A leader keeps it while a follower needs it.
+const LOG_ATTEMPTS: u32 = 30;
 
 /// The state of repairs.
 #[derive(Default)]
@@ -47,6 +52,8 @@ pub(super) struct Repairs {
     /// Whether the state machine has stopped because it could not read a chunk. It is restored when
     /// all chunks that something needs are repaired.
     pub(super) state_needs_restore: bool,
+    /// When to try next to get rid of a damaged log, and how many attempts are left.
+    pub(super) log_cleanup: Option<(Time, u32)>,
 }
 
 struct LostChunk {
@@ -204,6 +211,18 @@ impl Server {
             self.hand_over_without_state(now);
         }
         self.poll_replacement(now);
+        self.drop_damaged_log(now);
+    }
+
+    fn drop_damaged_log(&mut self, now: Time) {
+        if let Some((at, left)) = self.repairs.log_cleanup
+            && now >= at
+            && !self.snapshots.is_busy()
+            && !self.repairs.state_needs_restore
+        {
+            let goes_on = left > 0 && self.shrink_log();
+            self.repairs.log_cleanup = goes_on.then(|| (now + RETRY_AFTER, left - 1));
+        }
     }
 
     /// Makes a leader without a state hand over: it could commit writes, but not answer them.
@@ -259,6 +278,7 @@ impl Server {
         }
         self.repairs.repaired.insert(chunk);
         let (size, now) = (bytes.len(), self.clock.now());
+        self.repairs.log_cleanup = Some((now + RETRY_AFTER, LOG_ATTEMPTS));
         let write = self.storage.replace_chunk(chunk, bytes);
         self.snapshots.add_unsynced(write, size, now);
         self.needs_sync = true;

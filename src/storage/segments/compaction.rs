@@ -8,8 +8,8 @@
 //! removed. So whatever a crash leaves of them, the last readable header tells removed segments
 //! from lost ones.
 //!
-//! A new segment is created for this alone only if that frees two or more. A disk that can tell how
-//! much room it has follows further rules (`room.rs`).
+//! A new segment is created for this alone only if that frees two or more, or a damaged one. A disk
+//! that can tell how much room it has follows further rules (`room.rs`).
 
 use std::collections::VecDeque;
 
@@ -50,11 +50,13 @@ pub(super) struct Segments {
     /// The header that states [`stated`](Self::stated): when it is synced, the segments before that
     /// may be removed.
     header: u64,
+    /// The last segment in which a damaged chunk has been found.
+    damaged: Option<u64>,
 }
 
 impl Segments {
     pub(super) fn new(files: Vec<SegmentFile>, stated: Beginning, snapshot: u64) -> Self {
-        Self { snapshot, files: files.into(), stated, planned: None, header: 0 }
+        Self { snapshot, files: files.into(), stated, planned: None, header: 0, damaged: None }
     }
 
     #[cfg(test)]
@@ -156,6 +158,16 @@ impl Segments {
     /// Returns whether the planned beginning of the log would free two segments or more.
     pub(super) fn frees_several(&self) -> bool {
         self.planned.is_some_and(|(beginning, _)| beginning.file >= self.stated.file + 2)
+    }
+
+    /// Records that a segment has a damaged record. While the log needs it, no server could start.
+    pub(super) fn note_damage(&mut self, number: u64) {
+        self.damaged = self.damaged.max(Some(number));
+    }
+
+    /// Returns the last damaged segment, if a recovery would still read it.
+    pub(super) fn damaged(&self) -> Option<u64> {
+        self.damaged.filter(|number| *number >= self.stated.file)
     }
 
     /// Returns the segments that the planned beginning of the log would free.

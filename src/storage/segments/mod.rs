@@ -552,6 +552,9 @@ impl<D: Disk> Storage for SegmentLog<D> {
     }
 
     fn replace_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite {
+        if let Some(segment) = self.packs.segment_of(&id) {
+            self.segments.note_damage(segment);
+        }
         let write = self.packs.replace(id, bytes, self.snapshots.generation());
         self.check_backlog(self.packs.waiting_bytes(), self.options.backlog_bytes);
         write
@@ -671,7 +674,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
     }
 
     fn prepare_to_shrink_log(&mut self, unsaved: u64) -> bool {
-        self.leave_wasteful_segments(unsaved)
+        self.leave_damaged_segment() || self.leave_wasteful_segments(unsaved)
     }
 
     fn use_reserve(&mut self) -> bool {

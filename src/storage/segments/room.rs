@@ -81,6 +81,12 @@ impl<D: Disk> SegmentLog<D> {
     /// Returns whether to begin a segment only to state a later beginning of the log. That gives up
     /// the rest of the current one, so it has to free more than that.
     pub(super) fn is_new_segment_worthwhile(&self) -> bool {
+        if let Some(damaged) = self.segments.damaged()
+            && !self.is_out_of_space()
+            && self.segments.unneeded().any(|it| it.number == damaged)
+        {
+            return true;
+        }
         if self.room.is_none() || self.is_out_of_space() {
             return self.segments.frees_several();
         }
@@ -98,8 +104,7 @@ impl<D: Disk> SegmentLog<D> {
         };
         let whole = self.options.segment_bytes;
         let gain = self.gain_from(self.segments.all()).saturating_sub(self.rest() + unsaved);
-        // The snapshot's record may have grown since the last one.
-        let short = (whole / SHORT_FILE_PART + 2 * self.snapshot_bytes).next_multiple_of(8);
+        let short = self.short_segment_bytes();
         // Without space for the short segment, a pack and the next segment, writes would have to
         // wait.
         let fits = self.disk.space().is_some_and(|(free, _)| free >= 3 * short);
@@ -112,6 +117,22 @@ impl<D: Disk> SegmentLog<D> {
             self.batch_requested = true;
         }
         true
+    }
+
+    /// Continues the log beyond a damaged segment that it still needs, if there is one. Returns
+    /// whether a snapshot is needed to get rid of that.
+    pub(super) fn leave_damaged_segment(&mut self) -> bool {
+        let damaged = self.segments.damaged().filter(|_| !self.is_out_of_space());
+        if damaged == Some(self.segment.number) {
+            self.begin_segment_of(self.short_segment_bytes());
+            self.batch_requested = true;
+        }
+        damaged.is_some()
+    }
+
+    fn short_segment_bytes(&self) -> u64 {
+        // The snapshot's record may have grown since the last one.
+        (self.options.segment_bytes / SHORT_FILE_PART + 2 * self.snapshot_bytes).next_multiple_of(8)
     }
 
     /// Returns how many bytes become free when the log no longer needs these segments.

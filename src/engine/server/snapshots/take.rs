@@ -83,8 +83,8 @@ impl Server {
         self.take_snapshot();
     }
 
-    /// Replaces the whole log by a snapshot, if that gives much space back to a disk with little.
-    /// Returns whether it has begun to.
+    /// Replaces the whole log by a snapshot, if that gives much space back to a disk with little,
+    /// or if the log is damaged. Returns whether it has begun to.
     pub(in crate::server) fn shrink_log(&mut self) -> bool {
         let applied = self.shared.applied();
         let is_possible = self.snapshots.are_automatic()
@@ -201,6 +201,10 @@ impl Server {
         self.machine.do_send(SnapshotRequest::Saved { outdated });
         self.step_once(now, Input::Snapshotted(&meta), InputData::Nothing);
         self.drop_first_entries(now);
+        if self.snapshots.replaces_log && self.repairs.log_cleanup.is_some() {
+            // The damage may be in the tail of the log, which goes if the snapshot is reported again.
+            self.step_once(now, Input::Snapshotted(&meta), InputData::Nothing);
+        }
         // A full peer had no space for the previous snapshot, or for the log.
         if std::mem::take(&mut self.snapshots.replaces_log) || self.full_peer_needs_snapshot(now) {
             self.snapshots.retire_previous();

@@ -265,6 +265,12 @@ impl Packs {
         StorageError::ChunkLost { chunk, unreadable: place.or(self.unreadable) }
     }
 
+    /// Returns the segment that holds a chunk, unless a pack does.
+    pub(super) fn segment_of(&self, chunk: &ChunkId) -> Option<u64> {
+        let FileId::Log(segment) = self.chunks.place(chunk)?.pack else { return None };
+        Some(segment)
+    }
+
     /// Stores a chunk. If it is in the log already, it stays there. The record of the next snapshot
     /// comes after it, so the chunk is durable when the snapshot is.
     pub(super) fn put(

@@ -134,6 +134,11 @@ pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
         if has_all_chunks(cluster, &machine).is_err() {
             within(2 * FREQUENT_SCRUB, PROPERTY, || has_all_chunks(cluster, &machine)).await?;
             cluster.count("repaired by the scrub");
+            // The server has to get rid of the damaged copy, too, or it could not start again.
+            within(2 * FREQUENT_SCRUB, PROPERTY, || machine.drive.verify(machine.data)).await?;
+            machine.is_damaged.set(false);
+            machine.stop(Signal::Terminate).await;
+            heal(cluster, rng).await?;
         }
     }
     ballast.delete(PROPERTY).await
