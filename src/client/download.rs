@@ -48,6 +48,10 @@ pub struct Download<'a> {
     lifetime: PhantomData<&'a Client>,
     name: String,
     options: ReadOptions,
+    /// These three are of the first answer, because a later revision may supply the rest.
+    modified: Option<Timestamp>,
+    mode: Option<u32>,
+    is_joined: bool,
     answer: Answer,
     /// How the body of that answer is verified.
     proof: Proof,
@@ -132,6 +136,9 @@ impl Client {
             expected: expected.map(str::to_owned),
             hasher: blake3::Hasher::new(),
             broken: 0,
+            modified: answer.header(MODIFIED).and_then(|it| parse_time(it).ok()),
+            mode: answer.header(MODE).and_then(|it| parse_mode(it).ok()),
+            is_joined: answer.number(PARTS).is_some_and(|parts| parts > 0),
             options,
             answer,
             proof,
@@ -175,17 +182,17 @@ impl Download<'_> {
 
     /// The time of the file's last change, if it has one.
     pub fn modified(&self) -> Option<Timestamp> {
-        parse_time(self.answer.header(MODIFIED)?).ok()
+        self.modified
     }
 
     /// The file's Unix permissions, if it has some.
     pub fn mode(&self) -> Option<u32> {
-        parse_mode(self.answer.header(MODE)?).ok()
+        self.mode
     }
 
     /// Whether the file was joined from parts.
     pub(super) fn is_joined(&self) -> bool {
-        self.answer.number(PARTS).is_some_and(|parts| parts > 0)
+        self.is_joined
     }
 
     /// The hash of the bytes received so far.

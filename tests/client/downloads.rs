@@ -166,6 +166,24 @@ fn a_download_of_a_file_that_has_grown_goes_on_without_the_history() {
     }
 }
 
+#[test]
+fn a_download_that_is_continued_keeps_the_mode_of_its_first_answer() {
+    let first = ("200 OK\r\nX-Jangada-Mode: 0600", 10, "0123");
+    let rest = "206 Partial Content\r\nContent-Range: bytes 4-9/10\r\nX-Jangada-Mode: 0644";
+    let (endpoint, _) = answering(headers_of("0123456789"), [first, (rest, 6, "456789")]);
+    let options = jangada::client::Options {
+        endpoints: vec![endpoint.parse().unwrap()],
+        ..Default::default()
+    };
+    let mode = jangada::client::run(async {
+        let client = jangada::client::Client::new(options).unwrap();
+        let mut download = client.read("a", Default::default()).await.unwrap();
+        while download.next().await.unwrap().is_some() {}
+        download.mode()
+    });
+    assert_eq!(mode, Some(0o600));
+}
+
 /// Such a server says nothing of parts once a file without a hash has been appended to.
 #[test]
 fn a_file_without_a_hash_is_read_from_an_older_server() {

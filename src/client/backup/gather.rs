@@ -23,7 +23,7 @@ use super::manifest::Saved;
 use super::mirror::{Files, Known, Mirror, Version};
 use super::{Manifest, PASSES, Target};
 use crate::api::FilePart;
-use crate::call::{Client, OTHER_CLUSTER, Request};
+use crate::call::{Client, Request};
 use crate::concurrent::{for_each_index, locked};
 use crate::download::ReadOptions;
 use crate::error::Error;
@@ -70,37 +70,19 @@ impl Client {
         progress: impl Fn(usize, usize),
     ) -> Result<Manifest, Error> {
         // If the cluster is founded again meanwhile, the same log indexes mean other states.
-        let (client, progress) = (self.in_one_cluster(), Mutex::new(progress));
-        match client.gather_once(target, consistency, &progress).await {
-            // A server answers stale reads even before it knows its founding, and has just learned it.
-            Err(error)
-                if error.code() == OTHER_CLUSTER
-                    && client.founding().is_none()
-                    && consistency == Consistency::Stale =>
-            {
-                self.in_one_cluster().gather_once(target, consistency, &progress).await
-            }
-            gathered => gathered,
-        }
-    }
-
-    async fn gather_once(
-        &self,
-        target: &impl Target,
-        consistency: Consistency,
-        progress: &Mutex<impl Fn(usize, usize)>,
-    ) -> Result<Manifest, Error> {
+        let all = self.in_one_cluster();
         // Stale reads of different servers need not be of the same state.
         let one = match consistency {
-            Consistency::Stale => Some(self.pinned_to_one().await?),
+            Consistency::Stale => Some(all.pinned_to_one().await?),
             _ => None,
         };
-        let client = one.as_ref().unwrap_or(self);
+        let client = one.as_ref().unwrap_or(&all);
         let incomplete = match &one {
             Some(one) => one.unready_reason().await?,
             None => None,
         };
-        let (failures, mut files) = (AtomicU32::new(0), Files::new());
+        let (progress, failures, mut files) =
+            (Mutex::new(progress), AtomicU32::new(0), Files::new());
         let index = loop {
             let mut list = client.list("", consistency);
             let first = list.next_page().await?;
@@ -108,7 +90,7 @@ impl Client {
                 client,
                 target,
                 consistency,
-                progress,
+                progress: &progress,
                 failures: &failures,
                 mirror: Mutex::new(Mirror::new(index_of(&list))),
                 trouble: Mutex::default(),

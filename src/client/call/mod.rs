@@ -223,7 +223,10 @@ impl Client {
     /// A client that uses only one server: the first that answers.
     pub(super) async fn pinned_to_one(&self) -> Result<Self, Error> {
         let first = self.call(Request::get("/v1/files?limit=1&consistency=stale")).await?;
+        // A server that has yet to join names no founding, and begins to at any moment.
+        let is_joining = self.founding().is_none() && first.number("x-jangada-index") == Some(0);
         Ok(Self {
+            founding: self.founding.clone().filter(|_| !is_joining),
             endpoints: Arc::new([first.endpoint]),
             next_server: Arc::default(),
             ..self.clone()
