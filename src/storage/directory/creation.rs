@@ -104,6 +104,12 @@ pub(super) fn create_directory<T>(
     if let Some(link) = written.into_iter().find(|name| volume.is_symlink(&path.join(name))) {
         return Err(DataDirError::NotEmpty { path: path.clone(), entry: link.to_owned() });
     }
+    // Locking writes a file, so a folder that is somebody else's is refused before.
+    if let Err(error) = ensure_unused(data)
+        && volume.holder(path).is_none()
+    {
+        return Err(error);
+    }
     let _lock = volume.lock(path)?;
     ensure_unused(data)?;
     // This fails for a volume that belongs to root, or whose modes are fixed. The files in it are
@@ -184,7 +190,8 @@ fn ensure_unused(data: &DataPath) -> Result<(), DataDirError> {
     let cut_short = data.join(NEW_LOG).is_dir();
     for name in data.read_dir().map_err(|error| DataDirError::io("read", &data.path, &error))? {
         let harmless = match name.to_str() {
-            Some(LOCK | NEW_LOG | NEW_IDENTITY_FILE)
+            Some(LOCK) => cut_short || is_own_lock(&data.join(LOCK)),
+            Some(NEW_LOG | NEW_IDENTITY_FILE)
             // A new volume of ext4, NetApp or ZFS has these.
             | Some("lost+found" | ".snapshot" | ".zfs") => true,
             Some(IDENTITY_FILE | node_files::SKIP | node_files::APPLIED) => cut_short,
@@ -196,6 +203,14 @@ fn ensure_unused(data: &DataPath) -> Result<(), DataDirError> {
         }
     }
     Ok(())
+}
+
+/// Whether a file has no more than the ID of a process, or the zeros that a crash may leave of it.
+fn is_own_lock(file: &DataPath) -> bool {
+    let is_of_id = |byte: &u8| matches!(byte, b'0'..=b'9' | b'\n' | 0);
+    // If it cannot be read, locking it will say why.
+    file.metadata().is_ok_and(|it| it.is_file && it.bytes <= 16)
+        && file.read().unwrap_or_default().iter().all(is_of_id)
 }
 
 /// Returns the first name for a damaged log that is not taken.

@@ -273,7 +273,11 @@ fn create_refuses_non_empty_directory() {
     fs::write(other.join("letters"), "dear").unwrap();
     let refused = DataDir::create(&other, &identity(), &founding()).err();
     let entry = "letters".to_owned();
-    assert_eq!(refused, Some(DataDirError::NotEmpty { path: other, entry }));
+    assert_eq!(refused, Some(DataDirError::NotEmpty { path: other.clone(), entry }));
+    assert!(!other.join("lock").exists());
+    fs::rename(other.join("letters"), other.join("lock")).unwrap();
+    assert!(DataDir::create(&other, &identity(), &founding()).is_err());
+    assert_eq!(fs::read(other.join("lock")).unwrap(), b"dear");
     let missing = folder.path().join("missing");
     assert_eq!(open(&missing).err(), Some(DataDirError::NotFound { path: missing.clone() }));
     assert!(!missing.exists());
