@@ -76,7 +76,14 @@ impl FileList<'_> {
     /// Returns the next files with their attributes, and the next folders; `None` at the end.
     pub async fn next_page(&mut self) -> Result<Option<ListPage>, Error> {
         while !self.over {
-            let Page { mut files, folders, next, index } = self.request_page().await?;
+            let mut page = self.request_page(self.consistency).await?;
+            // A stale list may go on at a server that lags behind the last one, or is still empty.
+            if self.consistency == Consistency::Stale
+                && self.indices.is_some_and(|(_, latest)| page.index < latest)
+            {
+                page = self.request_page(Consistency::Linearizable).await?;
+            }
+            let Page { mut files, folders, next, index } = page;
             self.indices = Some((self.indices.map_or(index, |(first, _)| first), index));
             let prefix = self.prefix.as_str();
             let beyond = |name: &str| name > prefix && !name.starts_with(prefix);
@@ -90,11 +97,11 @@ impl FileList<'_> {
         Ok(None)
     }
 
-    async fn request_page(&self) -> Result<Page, Error> {
+    async fn request_page(&self, consistency: Consistency) -> Result<Page, Error> {
         let parameters = [
             ("after", self.after.clone()),
             ("limit", Some(self.client.page_size.to_string())),
-            consistency_parameter(self.consistency),
+            consistency_parameter(consistency),
             ("prefix", self.is_one_level.then(|| self.prefix.clone())),
             ("delimiter", self.is_one_level.then(|| "/".to_owned())),
         ];

@@ -40,6 +40,8 @@ impl Client {
         let Some(expected) = &self.founding else { return Ok(()) };
         let found = answer.header("x-jangada-founding").and_then(|id| id.parse().ok());
         let expected = match answer.status.is_success() {
+            // A server that has yet to join is empty, as every founding is at index 0.
+            true if found.is_none() && answer.number("x-jangada-index") == Some(0) => found,
             true => *expected.get_or_init(|| found),
             // A refusal without an id may be that of a proxy, or of a server that has yet to join.
             false if found.is_none() || answer.status.is_server_error() => found,
