@@ -170,6 +170,8 @@ fn what_does_not_fit_is_refused_with_the_way_out() {
         "{refusal}"
     );
     assert_eq!(desk.cluster("status"), "S1 down\nS2 down\n");
+    desk.run("rm -r cluster/2/data");
+    assert!(desk.refusal("start 2").contains("run `jangada join --id 2 --cluster "));
     desk.run("rm -r cluster/*/data");
     assert!(desk.refusal("up").contains("has its data"));
 }

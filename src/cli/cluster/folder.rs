@@ -127,6 +127,20 @@ impl Folder {
     /// The server with this number.
     pub(super) fn server(&self, number: &str) -> Result<&ServerFolder> {
         let ids: Vec<_> = self.servers.iter().map(ServerFolder::id).collect();
+        if let [id] = server_ids(number).unwrap_or_default()[..]
+            && let server = ServerFolder::new(&self.path, id)
+            && server.config().is_file()
+            && !ids.contains(&id)
+        {
+            let cluster = fs::read_to_string(self.path.join(FOUNDED)).map_err(at(&self.path))?;
+            let (data, cluster) = (server.data(), cluster.trim());
+            return Err(format!(
+                "{id} has lost its data directory: run `jangada join --id {} --cluster {cluster} \
+                 --data {}`, and then start it",
+                id.0,
+                data.display()
+            ));
+        }
         Ok(&self.servers[position(number, &ids)?])
     }
 
