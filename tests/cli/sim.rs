@@ -146,6 +146,26 @@ fn whole_servers_run_the_steps_that_are_named_and_repeat_them_exactly() {
 }
 
 #[test]
+fn steps_that_a_seed_does_not_have_are_refused() {
+    for flags in [&["--steps", "1,99"][..], &["--steps", "0", "--only", "kill"]] {
+        let output = jangada(&[&["sim", "--whole", "--seeds", "7"], flags].concat());
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert!(text(&output.stderr).contains("no step"), "{output:?}");
+    }
+}
+
+#[test]
+fn printing_and_tracing_end_when_nobody_reads() {
+    for (flag, code) in [("--print", 0), ("--trace", 141)] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let mut sim = std::process::Command::new(env!("CARGO_BIN_EXE_jangada"));
+        sim.args(["sim", "--whole", "--seeds", "0..1000000000", flag]).stdout(writer);
+        assert_eq!(sim.status().unwrap().code(), Some(code));
+    }
+}
+
+#[test]
 fn the_flags_of_one_simulation_are_refused_in_the_other() {
     for flags in [&["--trace"][..], &["--whole", "--servers", "3"], &["--whole", "--only", "nap"]] {
         assert_eq!(jangada(&[&["sim"], flags].concat()).status.code(), Some(2), "{flags:?}");

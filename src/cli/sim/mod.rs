@@ -18,7 +18,7 @@ use jangada::sim::{
 use jangada_text::{expand_home, is_standard};
 use serde_json::json;
 
-use super::{Outcome, failed, invalid, print, print_error, stopwatch, streams};
+use super::{Outcome, escape_control, failed, invalid, print_error, stopwatch, streams};
 
 /// The most runs for shrinking a scenario.
 const RUNS: u64 = 600;
@@ -69,13 +69,22 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let Arguments { seeds, world, whole, .. } = arguments;
     let options = world.options();
+    whole.check_selection(seeds).map_err(invalid)?;
     if arguments.print {
+        if whole.whole && arguments.json.is_some() {
+            return Err(invalid(
+                "`--print` runs nothing, so there is no report: leave out `--json`",
+            ));
+        }
         for seed in seeds.clone() {
-            if whole.whole {
-                print(format!("# seed {seed}\n{}", whole.plan(seed).describe()));
+            let text = if whole.whole {
+                format!("# seed {seed}\n{}", whole.plan(seed).describe())
             } else {
                 let world = World::expand(seed, options);
-                print(format!("# {world}\n{}", world.scenario));
+                format!("# {world}\n{}", world.scenario)
+            };
+            if !is_read(&text) {
+                break;
             }
         }
         return Ok(ExitCode::SUCCESS);
@@ -86,7 +95,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     }
     // If a file is written to standard output, messages must stay out of it.
     let say = |text: String| match arguments.piped_files() {
-        0 => print(text),
+        0 => _ = is_read(&text),
         _ => print_error(&text.trim_end()),
     };
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -119,6 +128,17 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     }
     let well = report.violations == 0 && missing.is_empty();
     Ok(if well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Prints a text, and returns whether anybody still reads. Any other error ends the program.
+fn is_read(text: &str) -> bool {
+    match write!(io::stdout(), "{}", escape_control(text)) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            print_error(&format!("jangada: cannot write to standard output: {error}"));
+            std::process::exit(1)
+        }
+        written => written.is_ok(),
+    }
 }
 
 /// Shrinks the scenario of the first failed seed, if one failed.

@@ -2,6 +2,7 @@
 //! them, and shrinks the first failure.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -11,13 +12,18 @@ use indicatif::ProgressBar;
 use jangada::sim::Batch;
 use jangada_lab::internal::run_seeds;
 use jangada_museum::Bug;
+use jangada_script::internal::pluralize;
 use jangada_whole::internal::{self as whole, Plan, Violation, activity_names};
 use serde_json::{Value, json};
 
-use crate::cli::{Outcome, failed, invalid, print, stopwatch};
+use crate::cli::{Outcome, failed, invalid, stopwatch};
 
 /// How long one seed may take, in real time.
 const PATIENCE: Duration = Duration::from_secs(300);
+/// No further seed is begun while so many outcomes wait for that of a seed that seems to hang.
+const MAX_EARLY: usize = 100_000;
+/// The exit code that a shell shows for a program whose reader has gone.
+const BROKEN_PIPE: i32 = 141;
 
 #[derive(Args, Clone)]
 #[command(next_help_heading = "Options for whole servers")]
@@ -61,8 +67,27 @@ impl WholeArguments {
         plan.retain(|number, _| self.steps.is_empty() || self.steps.contains(&number));
         plan.retain(|_, name| self.only.is_empty() || self.only.iter().any(|it| it == name));
         plan.bug = self.bug.or_else(enabled_bug);
-        plan.trace = self.trace.then_some(print as fn(String));
+        plan.trace = self.trace.then_some(|line| {
+            if !super::is_read(&line) {
+                std::process::exit(BROKEN_PIPE);
+            }
+        });
         plan
+    }
+
+    /// Refuses a choice of steps that the seeds do not have, whose run would seem to be clean.
+    pub(super) fn check_selection(&self, seeds: &Range<u64>) -> Result<(), String> {
+        let mut sample = seeds.clone().take(1000);
+        let last = self.steps.iter().max().copied();
+        if let Some(last) = last
+            && sample.clone().all(|it| Plan::new(it).step_count() < last)
+        {
+            return Err(format!("there is no step {last}: `--print` without `--steps` lists them"));
+        }
+        if !self.only.is_empty() && sample.all(|it| self.plan(it).step_count() == 0) {
+            return Err("`--only` leaves no step: `--print` without it lists them".to_owned());
+        }
+        Ok(())
     }
 
     /// Runs the seeds of a batch, and gives its report to `save`. Exits with 1 if a property was
@@ -84,15 +109,21 @@ impl WholeArguments {
         let describe = |plan: &Plan, violation: &Violation| {
             format!("{violation}\nagain: {} --trace\n\n", plan.command())
         };
+        // Outcomes count in the order of their seeds, so the report does not depend on the threads.
+        let mut early = BTreeMap::new();
         let mut take = |seed, outcome: whole::Outcome| {
-            if let Some(violation) = &outcome.violation {
-                bar.suspend(|| {
-                    say(format!("seed {seed}: {}", describe(&self.plan(seed), violation)));
-                });
-            }
+            early.insert(seed, outcome);
             bar.inc(1);
-            totals.add(seed, outcome);
-            totals.violation_count == 0 || batch.keep_going
+            while totals.violation_count == 0 || batch.keep_going {
+                let seed = batch.seeds.start + totals.seeds;
+                let Some(outcome) = early.remove(&seed) else { return early.len() < MAX_EARLY };
+                if let Some(violation) = &outcome.violation {
+                    let text = format!("seed {seed}: {}", describe(&self.plan(seed), violation));
+                    bar.suspend(|| say(text));
+                }
+                totals.add(seed, outcome);
+            }
+            false
         };
         let run = move |seed| Ok(this.plan(seed).run());
         let endless = run_seeds(batch.seeds.clone(), jobs, PATIENCE, run, &mut take)
@@ -143,13 +174,15 @@ impl Totals {
 
     fn summary(&self, wall: Duration, jobs: usize) -> String {
         let counts: Vec<_> =
-            self.counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
+            self.counts.iter().map(|(name, count)| format!("{count:>9} {name:<30}")).collect();
+        let rows: String =
+            counts.chunks(2).map(|it| it.concat().trim_end().to_owned() + "\n").collect();
         let (seconds, wall) = (self.virtual_time.as_secs_f64(), wall.as_secs_f64());
         format!(
-            "counts: {}\n{} seeds in {wall:.1} s on {jobs} threads: {seconds:.0} virtual s, {:.0} a \
-             second; digest {:016x}\n{}\n",
-            counts.join(", "),
-            self.seeds,
+            "{rows}{} in {wall:.1} s on {}: {seconds:.0} virtual s, {:.0} a second; \
+             digest {:016x}\n{}\n",
+            pluralize(self.seeds as usize, "seed"),
+            pluralize(jobs, "thread"),
             seconds / wall.max(1e-9),
             self.digest,
             super::verdict(self.violation_count),
