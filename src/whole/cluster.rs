@@ -13,6 +13,8 @@ use http::{Request, Response};
 use jangada_client::internal::{ResponseBody, client_in};
 use jangada_client::{Client, Options};
 pub(crate) use jangada_host::internal::Port;
+use tokio::task::spawn_local;
+use tokio::time::sleep;
 
 use crate::environment::Computer;
 use crate::history::History;
@@ -22,7 +24,7 @@ pub(crate) use crate::network::NoAnswer;
 use crate::network::{CLIENTS, Network};
 use crate::random::Rng;
 use crate::setup::{Setup, TOKEN};
-use crate::violation::Check;
+use crate::violation::{Check, Violation};
 
 /// A handle to an [`Era`].
 #[derive(Clone)]
@@ -35,6 +37,8 @@ pub(crate) struct Era {
     pub(crate) history: History,
     pub(crate) machines: RefCell<Vec<Rc<Machine>>>,
     pub(crate) healed: Cell<bool>,
+    /// When a server last became the leader.
+    pub(crate) last_election: Cell<Duration>,
     journal: Rc<Journal>,
     shared: ValuesByType,
     lasting: Rc<ValuesByType>,
@@ -69,8 +73,18 @@ impl Cluster {
         lasting: Rc<ValuesByType>,
     ) -> Self {
         journal.note(format_args!("a cluster is set up: {setup}"));
-        let (history, machines, healed, shared) = Default::default();
-        Self(Rc::new(Era { setup, network, history, machines, healed, journal, shared, lasting }))
+        let (history, machines, healed, last_election, shared) = Default::default();
+        Self(Rc::new(Era {
+            setup,
+            network,
+            history,
+            machines,
+            healed,
+            last_election,
+            journal,
+            shared,
+            lasting,
+        }))
     }
 
     /// Returns the time since the run began.
@@ -87,6 +101,23 @@ impl Cluster {
     /// been ready since.
     pub(crate) fn is_healed(&self) -> bool {
         self.healed.get()
+    }
+
+    /// Takes note of a call that began in a healed cluster and has failed all the same. Only damage
+    /// that was hidden can explain that, or a client that knows only removed servers, or a change
+    /// of leader, as priorities cause.
+    pub(crate) fn doubt_outage(&self, what: String) {
+        const AROUND: Duration = Duration::from_secs(1);
+        if self.machines.borrow().iter().any(|it| it.is_unreliable.get() || it.is_retired()) {
+            return;
+        }
+        let (cluster, failed_at) = (self.clone(), self.now());
+        spawn_local(async move {
+            sleep(AROUND).await;
+            if cluster.last_election.get() + AROUND < failed_at {
+                cluster.report(Err(Violation::new("healed_cluster_answers", what)));
+            }
+        });
     }
 
     /// Adds a line to the trace.

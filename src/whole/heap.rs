@@ -7,12 +7,15 @@ use std::cell::Cell;
 
 /// tokio aligns each task and each channel to a cache line, and little else is so aligned.
 const TASK_ALIGNMENT: usize = 128;
+const SMALL: i64 = 64 << 10;
 
-thread_local!(static IN_USE: Cell<Heap> = const { Cell::new(Heap { bytes: 0, tasks: 0 }) });
+thread_local!(static IN_USE: Cell<Heap> = const { Cell::new(Heap { bytes: 0, small_bytes: 0, tasks: 0 }) });
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Heap {
     pub(crate) bytes: i64,
+    /// The part of them in blocks below [`SMALL`], which leaves out contents and buffers.
+    pub(crate) small_bytes: i64,
     /// The number of tasks and channels.
     pub(crate) tasks: i64,
 }
@@ -20,9 +23,10 @@ pub(crate) struct Heap {
 /// Counts a block that this thread has allocated (`change` is 1) or freed (-1).
 #[inline]
 pub fn count_block(layout: Layout, change: i64) {
-    let Heap { bytes, tasks } = IN_USE.get();
+    let (Heap { bytes, small_bytes, tasks }, size) = (IN_USE.get(), layout.size() as i64);
     IN_USE.set(Heap {
-        bytes: bytes + change * layout.size() as i64,
+        bytes: bytes + change * size,
+        small_bytes: small_bytes + if size < SMALL { change * size } else { 0 },
         tasks: tasks + change * i64::from(layout.align() == TASK_ALIGNMENT),
     });
 }
@@ -32,5 +36,9 @@ pub(crate) fn held_by<T>(value: T) -> Heap {
     let before = IN_USE.get();
     drop(value);
     let after = IN_USE.get();
-    Heap { bytes: before.bytes - after.bytes, tasks: before.tasks - after.tasks }
+    Heap {
+        bytes: before.bytes - after.bytes,
+        small_bytes: before.small_bytes - after.small_bytes,
+        tasks: before.tasks - after.tasks,
+    }
 }

@@ -19,7 +19,7 @@ const GAUGES: [(&str, u64); 4] = [
 ];
 /// The most that an idle server without files may hold. A new one has up to 29 tasks and channels.
 /// The bytes are for its caches and the end of its log, which have limits of their own.
-const IDLE: Heap = Heap { bytes: 24 << 20, tasks: 30 };
+const IDLE: Heap = Heap { bytes: 24 << 20, small_bytes: 2 << 20, tasks: 30 };
 /// Each server opens two connections to each other one, and accepts as many.
 const SOCKETS_PER_PEER: usize = 4;
 
@@ -28,7 +28,16 @@ pub(crate) async fn check(cluster: &Cluster, rng: &mut Rng) -> Check {
     for machine in &machines {
         eventually("nothing_leaks", async || is_idle(cluster, machine).await).await?;
     }
-    check_heap(&cluster.any_machine(rng)).await?;
+    // A server listens, has a task for each socket, and goes on dialing the servers that have left.
+    let (running, gone) = (machines.len(), cluster.machines.borrow().len() - machines.len());
+    check_runtime_tasks(
+        running * (1 + SOCKETS_PER_PEER * (running - 1) + SOCKETS_PER_PEER / 2 * gone),
+    )
+    .await?;
+    let _downtimes: Vec<_> = machines.iter().map(|it| it.prevent_starts()).collect();
+    if rng.chance(0.5) {
+        check_heap(&cluster.any_machine(rng)).await?;
+    }
     for machine in &machines {
         machine.signal(Signal::Terminate);
     }
@@ -39,20 +48,28 @@ pub(crate) async fn check(cluster: &Cluster, rng: &mut Rng) -> Check {
             machine.drive.verify(machine.data).map_err(unsound)?;
         }
     }
-    eventually("nothing_leaks", async || match Handle::current().metrics().num_alive_tasks() {
-        0 => Ok(()),
-        tasks => Err(format!("{tasks} tasks outlive the servers and the clients")),
-    })
-    .await
+    check_runtime_tasks(0).await
 }
 
 /// Kills an idle server, and checks how much it has held.
 async fn check_heap(machine: &Machine) -> Check {
     machine.retire(Signal::Kill).await;
-    let Heap { bytes, tasks } = machine.last_heap.get();
-    ensure!(tasks <= IDLE.tasks, "nothing_leaks", "{machine} has {tasks} tasks and channels");
-    ensure!(bytes <= IDLE.bytes, "nothing_leaks", "{machine} holds {bytes} bytes of memory");
+    let held = machine.last_heap.get();
+    let fits = held.tasks <= IDLE.tasks
+        && held.small_bytes <= IDLE.small_bytes
+        && held.bytes <= IDLE.bytes;
+    ensure!(fits, "nothing_leaks", "{machine} holds {held:?}, and the limit is {IDLE:?}");
     Ok(())
+}
+
+/// Waits until the runtime has no more tasks than this. Those of connections run there, and all
+/// others in the `LocalSet` of their process.
+async fn check_runtime_tasks(most: usize) -> Check {
+    eventually("nothing_leaks", async || match Handle::current().metrics().num_alive_tasks() {
+        tasks if tasks <= most => Ok(()),
+        tasks => Err(format!("connections have {tasks} tasks, and need {most}")),
+    })
+    .await
 }
 
 async fn is_idle(cluster: &Cluster, machine: &Machine) -> Result<(), String> {

@@ -45,6 +45,8 @@ pub(crate) struct Machine {
     pub(crate) skew: Arc<AtomicI64>,
     /// Whether stored bytes have rotted. The server may then fail, and has to join again.
     pub(crate) is_damaged: Cell<bool>,
+    /// Whether it may be out of service for that reason. This lasts until the cluster has healed.
+    pub(crate) is_unreliable: Cell<bool>,
     /// Whether the drive is short of space. The server may then fail to start.
     pub(crate) is_full: Cell<bool>,
     /// What its last process held when it ended.
@@ -88,6 +90,7 @@ impl Machine {
             data: Path::new(data),
             skew: Arc::default(),
             is_damaged: Cell::new(false),
+            is_unreliable: Cell::new(false),
             is_full: Cell::new(false),
             last_heap: Cell::default(),
             is_retired: Cell::new(false),
@@ -171,6 +174,7 @@ impl Machine {
                     // If this fails, so does the next start, and it is tried again.
                     let joined = self.drive.rejoin(self.data, &self.identity(cluster));
                     cluster.note(format_args!("{self} runs `join --damaged`: {joined:?}"));
+                    self.is_damaged.set(joined.is_err());
                     self.drive.kill();
                 }
             }
@@ -243,6 +247,7 @@ impl Machine {
             self.leads.set(role == RoleKind::Leader);
             if self.leads() {
                 cluster.note(format_args!("{self} leads in term {term}"));
+                cluster.last_election.set(cluster.now());
                 cluster.count("elections");
             }
         };

@@ -8,6 +8,7 @@ use jangada_museum::Bug;
 use crate::activities::{Activity, DISASTERS, DISTURBANCES, USES};
 use crate::cluster::Cluster;
 use crate::random::Rng;
+use crate::setup::Setup;
 use crate::violation::Violation;
 
 /// The most runs for shrinking a plan.
@@ -84,7 +85,7 @@ impl Plan {
         self.steps.len()
     }
 
-    /// Returns a line for each step.
+    /// Returns a line for the cluster, and one for each step.
     pub fn describe(&self) -> String {
         let line = |step: &Step| {
             let time = match step.action {
@@ -93,7 +94,8 @@ impl Plan {
             };
             format!("step {}: {} {time}\n", step.number, step.name())
         };
-        self.steps.iter().map(line).collect()
+        let setup = format!("{}\n", Setup::draw(&mut Rng::new(self.seed)));
+        [setup].into_iter().chain(self.steps.iter().map(line)).collect()
     }
 
     /// Returns the command that runs this plan.

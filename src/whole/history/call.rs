@@ -22,9 +22,9 @@ pub(crate) struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// Extends the window back to the beginning of the era, as a stale read may.
-    pub(crate) fn stale(self) -> Self {
-        Self { began: 0, ..self }
+    /// Extends the window back to this index, as a stale read may.
+    pub(crate) fn since(self, began: u64) -> Self {
+        Self { began, ..self }
     }
 
     /// Returns the states of the window, the oldest first.
@@ -88,7 +88,9 @@ impl Call<'_> {
         let mut text = format!(
             "{what} got {answer:.1000}, which nothing explains from index {began} to {ended}"
         );
-        let window = self.history.transitions_since(began);
+        let mut window = self.history.transitions_since(began);
+        // The changes of the call's own files come first.
+        window.sort_by_key(|it| !it.names.iter().any(|name| what.contains(name)));
         for transition in window.iter().filter(|it| !it.names.is_empty()).take(SHOWN) {
             let _ = write!(text, "\n  {transition}");
         }

@@ -24,11 +24,10 @@ mod tests;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::iter::once;
-use std::ops::Range;
 use std::rc::Rc;
 
-use jangada_engine::Recorder;
 use jangada_engine::internal::RecorderExt;
+use jangada_engine::{EventKind, Recorder};
 use jangada_raft::{Entry, Payload, ServerId};
 
 pub(crate) use self::call::Call;
@@ -50,8 +49,8 @@ struct Timeline {
     /// What those entries did that changed the state.
     transitions: Vec<Rc<Transition>>,
     claims: Vec<Claim>,
-    /// For each process, the entries that it has committed since it last restored a snapshot.
-    runs: Vec<Range<u64>>,
+    /// For each process, the last index that it may know only from a snapshot.
+    restored: Vec<u64>,
     /// How a server first disagreed with the log.
     divergence: Option<String>,
 }
@@ -65,13 +64,25 @@ impl Default for History {
 impl History {
     /// Observes what a server commits. Its actors must not have run yet.
     pub(crate) fn follow(&self, server: ServerId, events: &Recorder) {
-        let (history, process) = (self.clone(), self.0.borrow().runs.len());
-        self.0.borrow_mut().runs.push(0..0);
+        let (process, committed) = (self.0.borrow().restored.len(), self.committed());
+        // Until it applies an entry, nothing tells from which snapshot the process has started.
+        self.0.borrow_mut().restored.push(committed);
+        let history = self.clone();
+        events.watch(move |event| {
+            let index = match event.kind {
+                EventKind::Installed { last_included, .. }
+                | EventKind::Replaced { last_included, .. } => last_included.index.0,
+                EventKind::Repaired { .. } => history.committed(),
+                _ => return,
+            };
+            history.0.borrow_mut().restored[process] = index;
+        });
+        let (history, mut next) = (self.clone(), 0);
         events.watch_committed(move |first, entries| {
             let timeline = &mut *history.0.borrow_mut();
-            let run = &mut timeline.runs[process];
-            let start = if run.end == first.0 { run.start } else { first.0 };
-            *run = start..first.0 + entries.len() as u64;
+            if std::mem::replace(&mut next, first.0 + entries.len() as u64) != first.0 {
+                timeline.restored[process] = first.0 - 1;
+            }
             for (index, entry) in (first.0..).zip(entries.iter()) {
                 timeline.commit(server, index, entry);
             }
@@ -86,6 +97,11 @@ impl History {
     /// Returns the highest index that any server knows to be committed.
     pub(crate) fn committed(&self) -> u64 {
         self.0.borrow().committed()
+    }
+
+    /// Returns the index at which the era has begun.
+    pub(crate) fn first_index(&self) -> u64 {
+        self.0.borrow().first.index
     }
 
     pub(crate) fn latest(&self) -> Rc<State> {
@@ -117,7 +133,7 @@ impl History {
 
     /// Returns whether some process may know the entry at `index` only from a snapshot.
     pub(crate) fn was_skipped(&self, index: u64) -> bool {
-        self.0.borrow().runs.iter().any(|run| !run.contains(&index))
+        self.0.borrow().restored.iter().any(|last| index <= *last)
     }
 
     /// Checks that all servers have committed the same entries so far.
@@ -146,7 +162,7 @@ impl Timeline {
             log: BTreeMap::new(),
             transitions: Vec::new(),
             claims: Vec::new(),
-            runs: Vec::new(),
+            restored: Vec::new(),
             divergence: None,
         }
     }

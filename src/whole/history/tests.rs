@@ -44,7 +44,7 @@ fn only_a_stale_read_may_see_what_was_replaced_before_it_began() {
     put(&history, "3");
     read.saw((), has("2")).and(read.saw((), has("3"))).unwrap();
     assert_eq!(violated(read.saw((), has("1"))), "answer_matches_a_state");
-    read.stale().saw((), has("1")).unwrap();
+    read.since(0).saw((), has("1")).unwrap();
 }
 
 #[test]

@@ -152,6 +152,10 @@ impl Service<'_> {
         let build = format!("build {}", rng.below(2));
         for program in programs {
             self.cluster.note(format_args!("node {} gets {signal:?}, and {build}", program.id));
+            if signal == Signal::PowerOff {
+                program.drive.fail_after(rng.below(20));
+                sleep(rng.millis(0..200)).await;
+            }
             program.stop(signal).await?;
             program.drive.write_text(Drive::PROGRAM, &build);
         }

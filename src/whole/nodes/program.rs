@@ -80,13 +80,14 @@ impl Program {
         Ok(())
     }
 
-    /// Ends the process, if there is one. Its node must not have failed.
+    /// Ends the process, if there is one. Its node must not have failed while it had power.
     pub(super) async fn stop(&self, signal: Signal) -> Check {
         let Some(Process { node, interface, tasks }) = self.process.take() else { return Ok(()) };
         let ended = match signal {
             Signal::Terminate => node.stop().await,
             _ => node.status().await.map(drop),
         };
+        let ended = if self.drive.has_failed() { Ok(()) } else { ended };
         match signal {
             Signal::PowerOff => self.drive.crash(),
             _ => self.drive.kill(),

@@ -126,6 +126,7 @@ pub(crate) async fn wipe_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.note(format_args!("{machine} loses its disk"));
     cluster.count("disks lost");
     machine.drive.wipe(machine.data);
+    machine.is_damaged.set(false);
     // A sole founder would found a second cluster, which is a disaster of its own.
     let is_set_up = setup.founders != [machine.id]
         && rng.chance(0.7)

@@ -59,7 +59,9 @@ pub(crate) fn found(cluster: &Cluster, rng: &mut Rng) -> Check {
 
 /// Waits until the cluster is healthy, which it must become once nothing disturbs it.
 pub(crate) async fn heal(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let sound: Vec<_> = cluster.machines().into_iter().filter(|it| !it.is_damaged.get()).collect();
     eventually("heals", async || health(cluster).await).await?;
+    sound.iter().for_each(|it| it.is_unreliable.set(false));
     chores::restore_limits(cluster, rng).await?;
     cluster.note("the cluster is healthy");
     cluster.healed.set(true);
@@ -71,16 +73,29 @@ async fn health(cluster: &Cluster) -> Result<Status, String> {
     let mut all = Vec::new();
     for machine in cluster.machines() {
         cluster.get(&machine, "/readyz").await?;
-        let text = cluster.get(&machine, "/v1/cluster").await?;
-        let status: Status = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+        let status = status(cluster, &machine).await?;
         let is_connected = status.members.iter().all(|it| it.connected || it.id == status.id);
         if status.recovering || status.changing || status.disk_full || !is_connected {
-            return Err(format!("{machine} has not settled: {text}"));
+            return Err(format!("{machine} has not settled: {status:?}"));
         }
         all.push(status);
     }
     let leader = all.iter().find(|one| all.iter().all(|it| it.leader == Some(one.id)));
     leader.cloned().ok_or_else(|| "the servers name different leaders".to_owned())
+}
+
+/// Waits until a server has applied all that is committed by now.
+pub(crate) async fn catch_up(cluster: &Cluster, machine: &Machine) -> Check {
+    let committed = cluster.history.committed();
+    eventually("heals", async || match status(cluster, machine).await?.last_applied {
+        applied if applied >= committed => Ok(()),
+        applied => Err(format!("{machine} has applied {applied} of {committed} entries")),
+    })
+    .await
+}
+
+async fn status(cluster: &Cluster, machine: &Machine) -> Result<Status, String> {
+    serde_json::from_str(&cluster.get(machine, "/v1/cluster").await?).map_err(|it| it.to_string())
 }
 
 fn voters(status: &Status) -> Vec<u64> {

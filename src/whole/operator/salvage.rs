@@ -2,6 +2,7 @@
 //! operator salvages it, removes what the command names as damaged, and lets another server join.
 //! That server needs every chunk, so it cannot join if the command has left something out.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::time::Duration;
 
@@ -26,8 +27,13 @@ const PROPERTY: &str = "salvage_works";
 const FROM_SOUND: &str = "/var/lib/salvaged";
 const FROM_ROTTEN: &str = "/var/lib/salvaged-later";
 
+/// The states before this index have damaged files, whose contents the history does not know.
+#[derive(Default)]
+pub(crate) struct DamagedBefore(pub(crate) Cell<u64>);
+
 pub(crate) async fn salvage(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
-    let machines: Vec<_> = old.machines().into_iter().filter(|it| !it.is_damaged.get()).collect();
+    let machines: Vec<_> =
+        old.machines().into_iter().filter(|it| !it.is_unreliable.get()).collect();
     let (survivor, uuid, rots) = (rng.pick(&machines), rng.uuid(), rng.chance(0.7));
     // Only what a snapshot covers can be damaged without making the salvage fail.
     if rots && rng.chance(0.8) {
@@ -50,6 +56,7 @@ pub(crate) async fn salvage(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     heal(&new, rng).await?;
     if damage_remedy(&damage).is_some() {
         remove_damaged(&new, rng, &damage).await?;
+        new.shared::<DamagedBefore>().0.set(new.history.committed());
     }
     members::add(&new, rng).await?;
     Ok(new)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jangada_engine::{Client, ClientError, Connection};
-use jangada_files::Refusal;
+use jangada_files::{FileName, Refusal};
 use jangada_net::{PeersConfig, Role, Security};
 use tokio::time::sleep;
 
@@ -24,41 +24,57 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     let (client, leaves_at) = (connect(cluster, rng).await, cluster.now() + STAY);
     while cluster.now() < leaves_at && rng.chance(0.95) {
         sleep(rng.millis(0..300)).await;
-        let (name, verb) =
-            (names::name(rng), *rng.pick(&["load", "append", "delete", "read", "list"]));
-        let call = cluster.history.begin(format!("native {verb} {name}"));
-        cluster.note(format_args!("{:.80} begins at index {}", call.what, call.began));
-        cluster.count("native calls");
-        match verb {
-            "load" => {
-                let content = names::content(rng);
-                let done = client.load_bytes(&name, content.clone()).await;
-                account(&call, name, done, move |it, name| it.writes(name, &content).is_some())?;
-            }
-            "append" => {
-                let added = names::content(rng);
-                let done = client.append_bytes(&name, added.clone()).await;
-                account(&call, name, done, move |it, name| appended(it, name) == Some(&added))?;
-            }
-            "delete" => {
-                let done = client.delete(&name).await;
-                account(&call, name, done, |it, name| it.deletes(name).is_some())?;
-            }
-            "read" => match client.read_bytes(&name).await {
-                Ok(read) => {
-                    call.saw(&read, |it| it.file(&name).is_some_and(|it| it.content == read))?
-                }
-                Err(error) => explain(&call, &name, &error)?,
-            },
-            _ => match client.list().await {
-                Ok(all) => {
-                    call.saw(&all, |it| it.files.keys().eq(all.iter().map(|it| it.name.as_str())))?
-                }
-                Err(error) => explain(&call, &name, &error)?,
-            },
+        let was_healed = cluster.is_healed();
+        if let Some(error) = make_call(cluster, &client, rng).await?.filter(|_| was_healed) {
+            cluster.doubt_outage(format!("a native call: {error}"));
         }
     }
     Ok(())
+}
+
+/// Makes any call, and accounts for it. Returns its error, unless the store has answered.
+async fn make_call(
+    cluster: &Cluster,
+    client: &Client,
+    rng: &mut Rng,
+) -> Check<Option<ClientError>> {
+    let (name, verb) = (names::name(rng), *rng.pick(&["load", "append", "delete", "read", "list"]));
+    // Without the slash, a name such as `cafe` could be the beginning of a uuid.
+    let (file, call) = (format!("/{name}"), cluster.history.begin(format!("native {verb} {name}")));
+    cluster.note(format_args!("{:.80} begins at index {}", call.what, call.began));
+    cluster.count("native calls");
+    let checked = match verb {
+        "load" => {
+            let content = names::content(rng);
+            let done = client.load_bytes(&name, content.clone()).await;
+            account(&call, &name, done, move |it, name| it.writes(name, &content).is_some())
+        }
+        "append" => {
+            let added = names::content(rng);
+            let done = client.append_bytes(&file, added.clone()).await;
+            account(&call, &name, done, move |it, name| appended(it, name) == Some(&added))
+        }
+        "delete" => {
+            account(&call, &name, client.delete(&name).await, |it, name| it.deletes(name).is_some())
+        }
+        "read" => client
+            .read_bytes(&file)
+            .await
+            .map(|read| call.saw(&read, |it| it.file(&name).is_some_and(|it| it.content == read))),
+        _ => client.list().await.map(|all| {
+            call.saw(&all, |it| it.files.keys().eq(all.iter().map(|it| it.name.as_str())))
+        }),
+    };
+    match checked {
+        Ok(check) => check.map(|()| None),
+        Err(ClientError::Refused(refusal)) => {
+            explain(cluster, &call, &name, &refusal).map(|()| None)
+        }
+        Err(error @ (ClientError::NotDone(_) | ClientError::Unknown)) => Ok(Some(error)),
+        Err(error) => {
+            Err(Violation::new("client_accepts_the_answer", format!("{}: {error}", call.what)))
+        }
+    }
 }
 
 async fn connect(cluster: &Cluster, rng: &mut Rng) -> Client {
@@ -81,30 +97,31 @@ fn appended<'a>(transition: &'a Transition, name: &str) -> Option<&'a [u8]> {
 /// Enters the outcome of a change into the history.
 fn account(
     call: &Call<'_>,
-    name: String,
+    name: &str,
     done: Result<impl Debug, ClientError>,
     is_meant: impl Fn(&Transition, &str) -> bool + 'static,
-) -> Check {
-    match done {
-        Ok(response) => call.changed(response, |it| is_meant(it, &name))?,
-        Err(ClientError::Unknown) => call.may_change(move |it| is_meant(it, &name)),
-        Err(error) => explain(call, &name, &error)?,
+) -> Result<Check, ClientError> {
+    if let Err(ClientError::Unknown) = done {
+        let name = name.to_owned();
+        call.may_change(move |it| is_meant(it, &name));
+        return Err(ClientError::Unknown);
     }
-    Ok(())
+    done.map(|response| call.changed(response, |it| is_meant(it, name)))
 }
 
-/// Checks what an error says about a file. The history checks that the call had no effect.
-fn explain(call: &Call<'_>, name: &str, error: &ClientError) -> Check {
+/// Checks that a state justifies a refusal.
+fn explain(cluster: &Cluster, call: &Call<'_>, name: &str, refusal: &Refusal) -> Check {
     let first = call.states()[0].file(name).map(|it| it.uuid);
-    match error {
+    call.saw(refusal, |state| match refusal {
         // The client looks the file up by its name, and then goes on by its uuid.
-        ClientError::Refused(Refusal::NoSuchFile { .. }) => {
-            call.saw(error, |state| state.file(name).is_none_or(|it| Some(it.uuid) != first))
+        Refusal::NoSuchFile { .. } | Refusal::Gone { .. } => {
+            state.file(name).is_none_or(|it| Some(it.uuid) != first)
         }
-        ClientError::Refused(Refusal::NameExists { .. }) => {
-            call.saw(error, |state| state.file(name).is_some())
+        Refusal::NameExists { .. } => state.file(name).is_some(),
+        Refusal::BadName { .. } => FileName::new(name).is_err(),
+        Refusal::FileTooLarge { .. } | Refusal::StoreFull { .. } | Refusal::TooManyFiles { .. } => {
+            cluster.has_happened("lower-limits")
         }
-        ClientError::Refused(_) | ClientError::NotDone(_) => Ok(()),
-        _ => Err(Violation::new("client_accepts_the_answer", format!("{}: {error}", call.what))),
-    }
+        _ => false,
+    })
 }

@@ -89,6 +89,7 @@ pub(crate) fn rot(cluster: &Cluster, rng: &mut Rng, machine: &Machine) {
 
 fn note_damage(cluster: &Cluster, machine: &Machine, damage: &str) {
     machine.is_damaged.set(true);
+    machine.is_unreliable.set(true);
     cluster.note(format_args!("on {machine}, {damage}"));
     cluster.count("sectors damaged");
 }

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::note_damage;
 use crate::cluster::Cluster;
 use crate::machine::{CAPACITY, Machine, Signal};
-use crate::operator::{expendable, heal};
+use crate::operator::{catch_up, expendable, heal};
 use crate::random::Rng;
 use crate::setup::FREQUENT_SCRUB;
 use crate::violation::{Check, Violation, ensure};
@@ -38,7 +38,7 @@ struct Ballast<'a> {
 
 pub(crate) async fn check_space(cluster: &Cluster, rng: &mut Rng) -> Check {
     // A server that finds damage drops out for a while, which these checks do not allow for.
-    if cluster.machines().iter().any(|it| it.is_damaged.get()) {
+    if cluster.machines().iter().any(|it| it.is_unreliable.get()) {
         return Ok(());
     }
     match rng.below(40) {
@@ -55,6 +55,10 @@ async fn check_large_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
     let mut ballast = Ballast::new(cluster, rng);
     // Of several files, the last ones might be left over after the others have added up.
     succeeds(PROPERTY, ballast.put(rng.bytes((WORTH_FREEING + MIB) as usize)).await?)?;
+    // A server that gets only a part of the file has too little to free.
+    for machine in cluster.machines() {
+        catch_up(cluster, &machine).await?;
+    }
     ballast.delete(PROPERTY).await?;
     within(FREEING_TIME, PROPERTY, || {
         cluster.machines().iter().try_for_each(|machine| {
@@ -119,7 +123,7 @@ pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
     if !cluster.setup.scrubs_often() || !rng.chance(0.2) {
         return Ok(());
     }
-    let machine = expendable(cluster, rng).await.filter(|it| !it.is_damaged.get());
+    let machine = expendable(cluster, rng).await.filter(|it| !it.is_unreliable.get());
     let Some(machine) = machine else { return Ok(()) };
     let (mut ballast, copied, content) =
         (Ballast::new(cluster, rng), rng.bytes(20_000), rng.bytes(20_000));

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::User;
 use super::change::{Action, Change, Condition};
-use super::outcome::{self, Failure, Outcome};
+use super::outcome::{self, DROPPED, Failure, Outcome};
 use super::reads::details_of;
 use crate::violation::Check;
 
@@ -35,8 +35,8 @@ impl User<'_> {
         let client = self.cluster.client(self.rng);
         match timeout(patience, call(&client, change)).await {
             Ok(result) => outcome::of_call(result),
-            Err(_) if client.is_in_doubt() => Ok(Err(Failure::Unknown("dropped".to_owned()))),
-            Err(_) => Ok(Err(Failure::Outage("dropped".to_owned()))),
+            Err(_) if client.is_in_doubt() => Ok(Err(Failure::Unknown(DROPPED.to_owned()))),
+            Err(_) => Ok(Err(Failure::Outage(DROPPED.to_owned()))),
         }
     }
 }

@@ -10,6 +10,7 @@ use jangada_files::{Attributes, CHUNK_BYTES, FeatureLevel, Timestamp};
 use super::change::{Action, Change, Condition};
 use super::{Tool, User};
 use crate::history::{File, State};
+use crate::operator::salvage::DamagedBefore;
 use crate::users::names;
 
 /// Noon of 1 May 2020 in Unix time: the second around which files are dated and dates compared.
@@ -101,7 +102,8 @@ impl User<'_> {
 
     /// Draws a log index of this era, or one that the log has not reached.
     pub(super) fn draw_index(&mut self) -> u64 {
-        self.draw_state().index + self.rng.pick(&[0, 0, 0, 1, 2, 1000])
+        self.draw_state().index.max(self.cluster.shared::<DamagedBefore>().0.get())
+            + self.rng.pick(&[0, 0, 0, 1, 2, 1000])
     }
 
     pub(super) fn draw_version(&mut self, name: &str) -> Version {

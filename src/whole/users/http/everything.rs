@@ -1,4 +1,4 @@
-//! Reads and deletes all that a healed cluster has. No fault excuses an error here.
+//! Reads and deletes all that a healed cluster has. Only a damaged disk excuses an error here.
 
 use std::time::Duration;
 
@@ -9,23 +9,42 @@ use super::change::{Action, Change};
 use super::outcome::{self, Failure, Outcome};
 use super::{Tool, User, client};
 use crate::cluster::Cluster;
+use crate::operator::{catch_up, heal};
 use crate::random::Rng;
 use crate::violation::{Check, Violation};
 
 /// Lists and reads all files: from the leader, and then from the copy that each server has.
 pub(crate) async fn read_everything(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let mut readers = vec![(cluster.client(rng), Consistency::Linearizable)];
+    let user = User { client: cluster.client(rng), ..User::new(cluster, rng, Tool::Client) };
+    answered(user.read_all(Consistency::Linearizable).await?)?;
     for machine in cluster.machines() {
-        readers.push((cluster.client_of(&[machine], rng), Consistency::Stale));
-    }
-    for (client, consistency) in readers {
-        let user = User { client, ..User::new(cluster, rng, Tool::Client) };
-        for listed in answered(user.list("", false, consistency).await?)? {
-            let options = ReadOptions { consistency, ..ReadOptions::default() };
-            answered(user.download(&listed.file.name, options, Duration::ZERO).await?)?;
+        // A server that finds damage goes back to its snapshot, or has to join again.
+        let is_reliable = !machine.is_unreliable.get();
+        let oldest = if is_reliable { cluster.history.committed() } else { 0 };
+        catch_up(cluster, &machine).await?;
+        let client = cluster.client_of(&[machine], rng);
+        let user = User { client, oldest, ..User::new(cluster, rng, Tool::Client) };
+        match user.read_all(Consistency::Stale).await? {
+            Err(Failure::Outage(_)) if !is_reliable => heal(cluster, rng).await?,
+            outcome => answered(outcome)?,
         }
     }
     Ok(())
+}
+
+impl User<'_> {
+    /// Reads each file, up to the first outage.
+    async fn read_all(&self, consistency: Consistency) -> Check<Outcome<()>> {
+        let files = self.list("", false, consistency).await?;
+        for listed in files.iter().flatten() {
+            let options = ReadOptions { consistency, ..ReadOptions::default() };
+            match self.download(&listed.file.name, options, Duration::ZERO).await? {
+                outage @ Err(Failure::Outage(_)) => return Ok(outage),
+                outcome => answered(outcome)?,
+            }
+        }
+        Ok(files.map(drop))
+    }
 }
 
 /// Aborts all uploads, and deletes all files.

@@ -15,6 +15,7 @@ mod outcome;
 mod reads;
 mod uploads;
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use jangada_client::Client;
@@ -51,6 +52,10 @@ struct User<'a> {
     /// The name that it last used, and is likely to use again.
     last_name: Option<String>,
     leaves_at: Duration,
+    /// The oldest index whose state a stale read may see.
+    oldest: u64,
+    /// Whether its current call began in a healed cluster.
+    began_healed: Cell<bool>,
 }
 
 /// Changes and reads files with the real client.
@@ -117,7 +122,17 @@ impl<'a> User<'a> {
         let timeout = Duration::from_secs(*rng.pick(&[1, 3, 10, 10]));
         let client = cluster.client(rng).with_timeout(timeout);
         let leaves_at = cluster.now() + STAY;
-        Self { cluster, rng, tool, client, answered: Vec::new(), last_name: None, leaves_at }
+        Self {
+            cluster,
+            rng,
+            tool,
+            client,
+            answered: Vec::new(),
+            last_name: None,
+            leaves_at,
+            oldest: 0,
+            began_healed: Cell::default(),
+        }
     }
 
     /// Pauses between two calls. Returns whether to make another.

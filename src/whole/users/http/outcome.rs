@@ -13,6 +13,9 @@ use crate::cluster::NoAnswer;
 use crate::history::Call;
 use crate::violation::{Check, Violation, ensure};
 
+/// The reason of a failure for which the user has not waited.
+pub(super) const DROPPED: &str = "dropped";
+
 pub(super) type Outcome<T> = Result<T, Failure>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,12 +67,20 @@ impl<'a> User<'a> {
     pub(super) fn begin(&self, what: impl Display) -> Call<'a> {
         let call = self.cluster.history.begin(what.to_string());
         self.cluster.note(format_args!("{:.300} begins at index {}", call.what, call.began));
+        self.began_healed.set(self.cluster.is_healed());
         call
     }
 
     /// Ends a call in the trace.
     pub(super) fn note(&self, call: &Call<'_>, outcome: &Outcome<impl Debug>) {
         self.cluster.note(format_args!("{:.80}: {:.400}", call.what, format!("{outcome:?}")));
+        if let Err(Failure::Outage(why) | Failure::Unknown(why)) = outcome
+            // A request may have asked to be redirected.
+&& ![DROPPED, "not_leader"].contains(&why.as_str())
+            && self.began_healed.get()
+        {
+            self.cluster.doubt_outage(format!("{:.80}: {why}", call.what));
+        }
         self.cluster.count(match outcome {
             Ok(_) => "HTTP calls answered",
             Err(Failure::Refused(_)) => "HTTP calls refused",

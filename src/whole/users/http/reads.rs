@@ -73,7 +73,8 @@ impl User<'_> {
             Err(Failure::Refused(code)) => Err(code.as_str()),
             Err(Failure::Outage(_) | Failure::Unknown(_)) => return Ok(()),
         };
-        let call = if view.consistency == Consistency::Stale { call.stale() } else { call };
+        let call =
+            if view.consistency == Consistency::Stale { call.since(self.oldest) } else { call };
         let history = &self.cluster.history;
         match (view.at, answer) {
             (None, _) => call.saw(answer, |state| explains(state, answer)),

@@ -108,5 +108,5 @@ fn draw_prefix(rng: &mut Rng) -> String {
 /// Draws an index of this era to watch from, or `None` for now.
 fn draw_start(cluster: &Cluster, rng: &mut Rng) -> Option<u64> {
     let history = &cluster.history;
-    rng.chance(0.5).then(|| rng.range(history.state_at(0).index..history.committed() + 1))
+    rng.chance(0.5).then(|| rng.range(history.first_index()..history.committed() + 1))
 }

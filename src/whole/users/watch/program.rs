@@ -32,7 +32,11 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
 
     let (prefix, from, began) = (draw_prefix(rng), draw_start(cluster, rng), history.committed());
-    let Ok(mut watch) = client.watch(from, &prefix).await else { return Ok(()) };
+    let opening = Audit::new(cluster, &prefix, [from.unwrap_or(began)]);
+    let mut watch = match client.watch(from, &prefix).await {
+        Ok(watch) => watch,
+        Err(error) => return explain(error, &opening),
+    };
     let starts = from.map_or(began..=history.committed(), |from| from..=from);
     cluster.note(format_args!("a program watches `{prefix}` from {starts:?}"));
     let mut audit = Audit::new(cluster, &prefix, starts);
@@ -65,10 +69,14 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
 
 /// Waits for the next change, and checks it. Returns whether the watch goes on.
 async fn advance(watch: &mut Watch<'_>, audit: &mut Audit<'_>) -> Check<bool> {
-    let error = match watch.next().await {
-        Ok(change) => return audit.report(&change).map(|()| true),
-        Err(error) => error,
-    };
+    match watch.next().await {
+        Ok(change) => audit.report(&change).map(|()| true),
+        Err(error) => explain(error, audit).map(|()| false),
+    }
+}
+
+/// Checks that a watch has reason to fail with this error.
+fn explain(error: Error, audit: &Audit<'_>) -> Check {
     audit.cluster.note(format_args!("a watch of `{}` ends: {error}", audit.prefix));
     match error {
         Error::Gone { first } => audit.check_gone(Some(first))?,
@@ -81,7 +89,7 @@ async fn advance(watch: &mut Watch<'_>, audit: &mut Audit<'_>) -> Check<bool> {
             );
         }
     }
-    Ok(false)
+    Ok(())
 }
 
 /// Watches from a position that is not in this cluster's log. Accepting that would hide changes.
