@@ -184,6 +184,26 @@ fn a_download_that_is_continued_keeps_the_mode_of_its_first_answer() {
     assert_eq!(mode, Some(0o600));
 }
 
+#[test]
+fn a_stale_list_does_not_end_at_a_server_that_has_yet_to_join() {
+    let id = "4f4c0f3a-0000-4000-8000-000000000001";
+    let page = |name: &str, next: Option<&str>| {
+        let file =
+            serde_json::json!({ "uuid": id, "name": name, "size": 1, "revision": 1, "index": 1 });
+        &*serde_json::json!({ "files": [file], "next": next, "index": 5 }).to_string().leak()
+    };
+    let member = &*format!("200 OK\r\nX-Jangada-Founding: {id}").leak();
+    let answers = [
+        (member, page("a", Some("a"))),
+        ("200 OK\r\nX-Jangada-Index: 0", r#"{"files":[],"index":0}"#),
+        (member, page("b", None)),
+    ];
+    let (endpoint, _) =
+        answering("Server: any".to_owned(), answers.map(|(head, it)| (head, it.len(), it)));
+    let listed = run_anywhere(&endpoint, &["ls", "--consistency", "stale"], b"");
+    assert_eq!(listed.good().text(), "a\nb\n");
+}
+
 /// Such a server says nothing of parts once a file without a hash has been appended to.
 #[test]
 fn a_file_without_a_hash_is_read_from_an_older_server() {

@@ -16,6 +16,13 @@ pub(super) type Expected = Arc<OnceLock<Option<Uuid>>>;
 /// The code of the error for an answer from another founding.
 pub(crate) const OTHER_CLUSTER: &str = "other_cluster";
 
+const FOUNDING: &str = "x-jangada-founding";
+
+/// Whether an answer is from a server that has yet to join. It is empty, as every founding was.
+pub(super) fn is_before_founding(answer: &Answer) -> bool {
+    answer.header(FOUNDING).is_none() && answer.number("x-jangada-index") == Some(0)
+}
+
 impl Client {
     /// Returns the same client, which takes answers only from this founding of the cluster, and
     /// fails with `other_cluster` at any other. Use it to go on with a watch from a log index that
@@ -38,10 +45,9 @@ impl Client {
     /// Fails if an answer is from another founding than the expected one.
     pub(super) fn check_founding(&self, answer: &Answer) -> Result<(), Error> {
         let Some(expected) = &self.founding else { return Ok(()) };
-        let found = answer.header("x-jangada-founding").and_then(|id| id.parse().ok());
+        let found = answer.header(FOUNDING).and_then(|id| id.parse().ok());
         let expected = match answer.status.is_success() {
-            // A server that has yet to join is empty, as every founding is at index 0.
-            true if found.is_none() && answer.number("x-jangada-index") == Some(0) => found,
+            true if is_before_founding(answer) => found,
             true => *expected.get_or_init(|| found),
             // A refusal without an id may be that of a proxy, or of a server that has yet to join.
             false if found.is_none() || answer.status.is_server_error() => found,

@@ -224,7 +224,7 @@ impl Client {
     pub(super) async fn pinned_to_one(&self) -> Result<Self, Error> {
         let first = self.call(Request::get("/v1/files?limit=1&consistency=stale")).await?;
         // A server that has yet to join names no founding, and begins to at any moment.
-        let is_joining = self.founding().is_none() && first.number("x-jangada-index") == Some(0);
+        let is_joining = founding::is_before_founding(&first);
         Ok(Self {
             founding: self.founding.clone().filter(|_| !is_joining),
             endpoints: Arc::new([first.endpoint]),

@@ -7,7 +7,8 @@ use std::rc::Rc;
 
 use actix_web::body::BodySize;
 use actix_web::http::header::{
-    ACCEPT, ACCEPT_RANGES, ByteRangeSpec, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, RANGE, Range,
+    ACCEPT, ACCEPT_RANGES, ByteRangeSpec, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, HeaderName,
+    RANGE, Range,
 };
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
@@ -28,7 +29,7 @@ use jangada_museum::internal::is_on;
 use serde::{Deserialize, Serialize};
 
 use super::locks::query_with_locks;
-use super::writes::{By, file_reference, insert_version_headers, unexpected};
+use super::writes::{By, INDEX, file_reference, insert_version_headers, unexpected};
 use crate::api::FileApi;
 use crate::api::download::{ContentSource, DOWNLOAD_MEMORY, PagedBody, in_blocks};
 use crate::api::headers::attributes;
@@ -293,7 +294,9 @@ impl FileApi {
             }
             other => return Err(other.map_or_else(Problem::from, |_| unexpected())),
         };
-        self.large_json(token, &page)
+        let mut response = self.large_json(token, &page)?;
+        response.headers_mut().insert(HeaderName::from_static(INDEX), page.index.into());
+        Ok(response)
     }
 
     /// Answers with JSON that counts towards the memory for bodies.

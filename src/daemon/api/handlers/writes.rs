@@ -81,7 +81,7 @@ pub(crate) struct Sender {
 /// The revision of a file, as in its ETag.
 const REVISION: &str = "x-jangada-revision";
 /// The log index up to which a response is current.
-const INDEX: &str = "x-jangada-index";
+pub(super) const INDEX: &str = "x-jangada-index";
 /// The largest JSON body with a list of names or of parts.
 const MAX_LIST_BODY: usize = 4 << 20;
 
