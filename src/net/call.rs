@@ -63,8 +63,7 @@ pub enum CallError {
 #[ext(RequestExt)]
 pub impl Request {
     /// The size of the command or query, in bytes.
-    #[expect(clippy::len_without_is_empty, reason = "a size, for the limits of queues")]
-    fn len(&self) -> usize {
+    fn size(&self) -> usize {
         match self {
             Request::Write(bytes) | Request::Read(bytes, _) => bytes.len(),
         }

@@ -151,7 +151,7 @@ pub impl Packet {
             Packet::PeerAddresses(all) => {
                 all.iter().map(|(_, address)| ENTRY_BYTES + address.len()).sum()
             }
-            Packet::Call { request, .. } => request.len(),
+            Packet::Call { request, .. } => request.size(),
             Packet::Answer { answer, .. } => answer.as_ref().map_or(0, |it| it.answer.len()),
         };
         PACKET_BYTES + payload

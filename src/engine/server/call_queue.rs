@@ -64,7 +64,7 @@ impl CallQueue {
         }
         while queue.calls.len() < MAX_CALLS && queue.bytes < MAX_BYTES {
             let Some(call) = calls.next() else { break };
-            queue.bytes += call.request.len();
+            queue.bytes += call.request.size();
             queue.calls.push_back(call);
         }
         let notify = !queue.calls.is_empty() && !std::mem::replace(&mut queue.notified, true);
@@ -81,7 +81,7 @@ impl CallQueue {
         let mut queue = lock(&self.queue);
         let count = limit.min(queue.calls.len());
         into.extend(queue.calls.drain(..count));
-        let taken: usize = into.iter().map(|call| call.request.len()).sum();
+        let taken: usize = into.iter().map(|call| call.request.size()).sum();
         queue.bytes -= taken;
         queue.notified = !queue.calls.is_empty();
         queue.notified

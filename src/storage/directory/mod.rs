@@ -244,6 +244,8 @@ impl DataDir {
     }
 }
 
+type CharterWriter = Box<dyn Fn(&str) -> Result<(), DataDirError> + Send>;
+
 /// The methods of [`DataDir`] that are for the other crates, and not for programs.
 #[ext(DataDirExt)]
 pub impl DataDir {
@@ -265,7 +267,7 @@ pub impl DataDir {
 
     /// Returns a function that durably replaces the charter with a line of text. Any thread may
     /// call it.
-    fn charter_writer(&self) -> Box<dyn Fn(&str) -> Result<(), DataDirError> + Send> {
+    fn charter_writer(&self) -> CharterWriter {
         let data = self.data.clone();
         Box::new(move |charter| identity_file::set_charter(&data, charter))
     }

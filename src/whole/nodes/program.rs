@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use jangada_node::internal::start_in;
-use jangada_node::{Builder, Node};
+use jangada_node::{Builder, Node, NodeError};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
@@ -75,7 +75,7 @@ impl Program {
         tasks.spawn_local(async { drop(done.send(starting.await)) });
         let tasks = spawn_local(tasks);
         let node = started.await.expect("invariant: the start of a node does not panic");
-        let node = Rc::new(node.map_err(|error| self.failure(error))?);
+        let node = Rc::new(node.map_err(|error| self.failure(&error))?);
         self.process.replace(Some(Process { node, interface, tasks }));
         Ok(())
     }
@@ -95,10 +95,10 @@ impl Program {
         interface.close();
         tasks.abort();
         _ = tasks.await;
-        ended.map_err(|error| self.failure(error))
+        ended.map_err(|error| self.failure(&error))
     }
 
-    fn failure(&self, error: jangada_node::NodeError) -> Violation {
+    fn failure(&self, error: &NodeError) -> Violation {
         Violation::new("server_runs", format!("node {} has failed: {error}", self.id))
     }
 }
