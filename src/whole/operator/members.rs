@@ -7,7 +7,7 @@ use jangada_raft::ServerId;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-use super::{chores, eventually, expendable, health, voters};
+use super::{Expendable, chores, eventually, expendable, health, voters};
 use crate::cluster::Cluster;
 use crate::drive::Drive;
 use crate::faults::duration;
@@ -51,7 +51,11 @@ async fn scale(cluster: &Cluster, rng: &mut Rng) -> Check {
     // A founder that is ended before the founding would be waited for.
     eventually("heals", async || health(cluster).await).await?;
     match &cluster.machines()[..] {
-        [_, _, _, .., last] => last.retire(Signal::Terminate).await,
+        // The replica counts as failed until it is removed, so no other may lose its disk.
+        [_, _, _, .., last] => match cluster.shared::<Expendable>().0.set(last.clone()) {
+            Ok(()) => last.retire(Signal::Terminate).await,
+            Err(_) => return Ok(()),
+        },
         _ => drop(set_up(cluster, rng).await),
     }
     let ids: Vec<_> = cluster.machines().iter().map(|it| it.id.0).collect();

@@ -195,7 +195,12 @@ fn claim_stored_changes(
         let Some(path) = name.strip_prefix(&rules.command.job.prefix) else { return false };
         let version = before.map(File::version);
         let [before, after] = [before, after].map(|file| file.map(|it| Item::stored(name, it)));
-        while_listed.iter().any(|state| state.file(name).map(File::version) == version)
+        // A listing leaves locks out, and one may have expired since.
+        let was_listed = |it: Option<&File>| {
+            it.map(File::version) == version
+                || version.is_none() && it.is_some_and(|it| it.lock.is_some())
+        };
+        while_listed.iter().any(|state| was_listed(state.file(name)))
             && rules.allows(path, before.as_ref(), after.as_ref())
     });
 }
