@@ -35,7 +35,6 @@ macro_rules! catalogue {
 
             /// Whether the bug is in code that no sandbox runs, so that only `jangada sim --whole`
             /// can show it.
-            #[doc(hidden)]
             #[inline(always)]
             pub const fn needs_whole_server(self) -> bool {
                 match self {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use jangada_raft::internal::ConfigurationExt;
+use jangada_raft::internal::{ConfigurationExt, RoleKindExt, ServerIdExt};
 use jangada_raft::{
     ChunkId, Configuration, HandoverReason, Index, Position, RoleChangeReason, RoleKind, ServerId,
     Term,
@@ -46,8 +46,8 @@ fields! {
     u64: |text| text.parse().ok(),
     Index: |text| text.parse().ok().map(Index),
     Term: |text| text.parse().ok().map(Term),
-    ServerId: ServerId::parse,
-    RoleKind: RoleKind::parse,
+    ServerId: <Self as ServerIdExt>::parse,
+    RoleKind: <Self as RoleKindExt>::parse,
     Arc<Configuration>: |text| Configuration::parse(text).map(Arc::new),
 }
 
@@ -109,5 +109,5 @@ pub(super) fn role_change_reasons(server: ServerId) -> impl Iterator<Item = Role
 /// Returns the server that a reason names, or any if it names none. A reason is found by printing
 /// them all, so that its words stand in its `Display` alone.
 pub(super) fn named_server(text: &str) -> ServerId {
-    text.split(' ').find_map(ServerId::parse).unwrap_or(ServerId(0))
+    text.split(' ').find_map(<ServerId as Field>::parse).unwrap_or(ServerId(0))
 }
