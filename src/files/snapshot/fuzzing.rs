@@ -28,7 +28,7 @@ pub fn snapshot(data: &[u8]) {
     let disk = Disk::default();
     let disk = (mode & 4 != 0).then_some(&disk);
     if let Ok(store) = restore_from(&chunks, mode & 2 != 0, disk) {
-        check_usable(store, disk);
+        check_usable(store, mode & 2 != 0, disk);
     }
 }
 
@@ -165,7 +165,7 @@ fn restore_from(
 
 /// Checks that a store answers, accepts commands, and makes a snapshot from which it can be
 /// restored.
-fn check_usable(mut store: FileStore, disk: Option<&Disk>) {
+fn check_usable(mut store: FileStore, is_forged: bool, disk: Option<&Disk>) {
     store.query(&Query::List { after: None, limit: 10 }.encode());
     store.query(&Query::Checksum.encode());
     store.query(&Query::Browse(Selection::new("")).encode());
@@ -184,8 +184,14 @@ fn check_usable(mut store: FileStore, disk: Option<&Disk>) {
     store.apply(INDEX + 9, &request.encode(b""));
     store.apply(INDEX + 10, &renew(LockToken::new(Uuid::nil(), 8)));
     store.apply(INDEX + 11, &expire_locks(vec![(Uuid::from_u128(5), 9)]));
-    let again = restore_from(&chunks(&store, disk), false, disk).expect("it is a sound snapshot");
-    assert_eq!(again.state_hash(), store.state_hash());
+    match restore_from(&chunks(&store, disk), false, disk) {
+        // Only the totals protect the hash of a part. If they were forged to fit a wrong one, it is
+        // noticed once the part belongs to a file.
+        Err(error) if is_forged && error.to_string().contains("not have the expected hash") => {}
+        again => {
+            assert_eq!(again.expect("it is a sound snapshot").state_hash(), store.state_hash())
+        }
+    }
 }
 
 #[cfg(test)]
@@ -201,6 +207,13 @@ mod tests {
             // A single byte that is changed is noticed.
             assert!(restore_from(&corrupted_chunks(&[1, 0, 40, 0xee]), false, disk).is_err());
         }
+    }
+
+    #[test]
+    fn a_wrong_hash_of_a_part_passes_only_with_forged_totals() {
+        let edit = [0x3b, 0x3b, 0x91, 0x29];
+        assert!(restore_from(&corrupted_chunks(&edit), false, None).is_err());
+        check_usable(restore_from(&corrupted_chunks(&edit), true, None).unwrap(), true, None);
     }
 
     proptest! {
