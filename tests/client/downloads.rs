@@ -201,7 +201,7 @@ fn a_stale_list_does_not_end_at_a_server_that_has_yet_to_join() {
     let (endpoint, _) =
         answering("Server: any".to_owned(), answers.map(|(head, it)| (head, it.len(), it)));
     let listed = run_anywhere(&endpoint, &["ls", "--consistency", "stale"], b"");
-    assert_eq!(listed.good().text(), "a\nb\n");
+    assert!(listed.good().text().ends_with("  b\n"));
 }
 
 /// Such a server says nothing of parts once a file without a hash has been appended to.

@@ -248,7 +248,11 @@ fn with_headers(operation: &Operation, answer: ResponseBuilder, status: &str) ->
     let of_version = operation.takes(&IF_MATCH) && matches!(status, "200" | "201" | "206" | "304");
     let has = |name: &str| match name {
         "ETag" | "X-Jangada-Revision" => of_version,
-        "X-Jangada-Index" => of_version || (status == "204" && operation.path.starts_with(FILE)),
+        "X-Jangada-Index" => {
+            of_version
+                || (status == "200" && operation.name == "list")
+                || (status == "204" && operation.path.starts_with(FILE))
+        }
         "X-Jangada-Hash" => of_version && only_reads(operation) && status != "304",
         "X-Jangada-Body-Hash" => {
             operation.name == "get" && operation.method == "GET" && status.starts_with('2')
