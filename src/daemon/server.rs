@@ -81,7 +81,7 @@ impl Server {
 /// The methods of [`Server`] that are for the other crates, and not for programs.
 #[ext(ServerExt)]
 pub impl Server {
-    /// Does what [`start_with`](Self::start_with) does. The server's thread calls `on_role` with
+    /// Does what [`start_with`](Server::start_with) does. The server's thread calls `on_role` with
     /// its role, its term and its leader: once it serves, and whenever they change.
     fn start_observed(
         config: Config,

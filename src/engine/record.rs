@@ -217,7 +217,7 @@ pub impl Recorder {
     /// one.
     ///
     /// # Panics
-    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Recorder::watch).
     fn watch_facts(&self, watcher: impl FnMut(Time, &Fact<'_>) + 'static) {
         self.record.borrow_mut().fact_watcher = Some(Box::new(watcher));
     }
@@ -226,7 +226,7 @@ pub impl Recorder {
     /// and the store after it, in place of an earlier one.
     ///
     /// # Panics
-    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Recorder::watch).
     fn watch_commands(&self, watcher: impl FnMut(Index, &Bytes, &[u8], &FileStore) + 'static) {
         self.record.borrow_mut().command_watcher = Some(Box::new(watcher));
     }
@@ -235,7 +235,7 @@ pub impl Recorder {
     /// now on, and the index of the first, in place of an earlier one.
     ///
     /// # Panics
-    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Recorder::watch).
     fn watch_committed(&self, watcher: impl FnMut(Index, &Entries) + 'static) {
         self.record.borrow_mut().entry_watcher = Some(Box::new(watcher));
     }

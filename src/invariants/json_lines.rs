@@ -101,7 +101,7 @@ impl History {
 /// The methods of [`History`] that are for the other crates, and not for programs.
 #[ext(HistoryJsonLinesExt)]
 pub impl History {
-    /// Reads a history like [`read_lines`](Self::read_lines), from a file, or from standard input
+    /// Reads a history like [`read_lines`](History::read_lines), from a file, or from standard input
     /// for `-`.
     fn read_file(path: &Path) -> io::Result<History> {
         Self::read_within(Lines::open(path, LIMITS)?, MAX_CALLS)

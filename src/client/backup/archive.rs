@@ -183,7 +183,7 @@ impl BackupSource {
 /// The methods of [`BackupSource`] that are for the other crates, and not for programs.
 #[ext(BackupSourceArchiveExt)]
 pub impl BackupSource {
-    /// Reads an archive like [`archive`](Self::archive), from a pipe whose first bytes have been
+    /// Reads an archive like [`archive`](BackupSource::archive), from a pipe whose first bytes have been
     /// `consumed` already.
     fn archive_after(consumed: &[u8], file: File, what: &str) -> Result<BackupSource, Error> {
         let failed = |error| Error::Local { what: what.to_owned(), error };

@@ -109,7 +109,7 @@ impl Client {
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientFolderExt)]
 pub impl Client {
-    /// Does what [`backup`](Self::backup) does, with any kind of folder.
+    /// Does what [`backup`](Client::backup) does, with any kind of folder.
     async fn backup_to(
         &self,
         folder: &impl WriteFolder,
@@ -165,7 +165,7 @@ impl BackupSource {
 /// The methods of [`BackupSource`] that are for the other crates, and not for programs.
 #[ext(BackupSourceFolderExt)]
 pub impl BackupSource {
-    /// Does what [`folder`](Self::folder) does, with any kind of folder.
+    /// Does what [`folder`](BackupSource::folder) does, with any kind of folder.
     async fn read(folder: Arc<impl ReadFolder + 'static>) -> Result<BackupSource, Error> {
         Ok(Self { manifest: Manifest::open(&*folder).await?, place: Place::Folder(folder) })
     }
@@ -184,7 +184,7 @@ impl Verification {
 /// The methods of [`Verification`] that are for the other crates, and not for programs.
 #[ext(VerificationExt)]
 pub impl Verification {
-    /// Does what [`of_folder`](Self::of_folder) does, with any kind of folder.
+    /// Does what [`of_folder`](Verification::of_folder) does, with any kind of folder.
     async fn read(folder: &impl ReadFolder) -> Result<Verification, Error> {
         Manifest::open(folder).await.map(Self::of)
     }

@@ -257,7 +257,7 @@ impl Sandbox {
 /// The methods of [`Sandbox`] that are for the other crates, and not for programs.
 #[ext(SandboxExt)]
 pub impl Sandbox {
-    /// Has an [order](Self::order) carried out, and returns the servers that were meant.
+    /// Has an [order](Sandbox::order) carried out, and returns the servers that were meant.
     async fn carry_out(&self, order: Order) -> Result<Meant, OrderError> {
         self.supervisor.send(ExecuteOrder(order)).await.unwrap_or(Err(OrderError::Ended))
     }

@@ -48,7 +48,7 @@ impl Refusal {
 #[ext(RefusalExt)]
 pub impl Refusal {
     /// Returns a command that changes nothing, and is answered with this refusal. If the refusal is
-    /// too long to be remembered, the answer is [`Declined`](Self::Declined) with a part of its
+    /// too long to be remembered, the answer is [`Declined`](Refusal::Declined) with a part of its
     /// text.
     fn stand_in(&self) -> Command {
         let mut name = self.to_name();

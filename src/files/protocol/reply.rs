@@ -244,7 +244,7 @@ impl Answer {
 /// The methods of [`Answer`] that are for the other crates, and not for programs.
 #[ext(AnswerExt)]
 pub impl Answer {
-    /// Decodes a reply as [`decode`](Self::decode) does, without copying a page of a download.
+    /// Decodes a reply as [`decode`](Answer::decode) does, without copying a page of a download.
     ///
     /// # Errors
     /// The refusal, if the reply is one; [`Refusal::UnknownAnswer`] if it cannot be decoded.

@@ -189,7 +189,7 @@ fn check_usable(mut store: FileStore, is_forged: bool, disk: Option<&Disk>) {
         // noticed once the part belongs to a file.
         Err(error) if is_forged && error.to_string().contains("not have the expected hash") => {}
         again => {
-            assert_eq!(again.expect("it is a sound snapshot").state_hash(), store.state_hash())
+            assert_eq!(again.expect("it is a sound snapshot").state_hash(), store.state_hash());
         }
     }
 }

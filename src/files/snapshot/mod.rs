@@ -106,7 +106,7 @@ impl FileStore {
 /// The methods of [`FileStore`] that are for the other crates, and not for programs.
 #[ext(FileStoreSnapshotExt)]
 pub impl FileStore {
-    /// Like [`freeze`](Self::freeze), for a chunk store that knows lists of chunks, with `length`
+    /// Like [`freeze`](FileStore::freeze), for a chunk store that knows lists of chunks, with `length`
     /// IDs on average, each named by `id`. If the store is large, lists are handed out right after
     /// what is in them, and those of the last durable snapshot without what is in them.
     fn freeze_with_lists(&self, length: usize, id: fn(&[u8]) -> ContentHash) -> FrozenStore {

@@ -431,7 +431,7 @@ impl Peers {
 /// The methods of [`Peers`] that are for the other crates, and not for programs.
 #[ext(PeersExt)]
 pub impl Peers {
-    /// [Starts](Self::start) the connections of a server that keeps its feature level on a disk.
+    /// [Starts](Peers::start) the connections of a server that keeps its feature level on a disk.
     async fn start_with_levels(
         config: PeersConfig,
         levels: Arc<Levels>,
@@ -441,7 +441,7 @@ pub impl Peers {
         Self::start_with(None, config, levels, founding, inbound).await
     }
 
-    /// [Starts](Self::start_for) the connections of a server that keeps its feature level and its
+    /// [Starts](Peers::start_for) the connections of a server that keeps its feature level and its
     /// founding on a disk.
     async fn start_with(
         machine: Option<MachineName>,

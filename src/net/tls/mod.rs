@@ -244,7 +244,7 @@ impl Tls {
 /// The methods of [`Tls`] that are for the other crates, and not for programs.
 #[ext(TlsExt)]
 pub impl Tls {
-    /// Reads the certificates like [`load`](Self::load), for a caller that logs the
+    /// Reads the certificates like [`load`](Tls::load), for a caller that logs the
     /// [`warnings`](Self::warnings) itself.
     fn load_quietly(files: TlsFiles, cluster: Uuid, role: Role) -> Result<Arc<Tls>, TlsError> {
         let current = Current::read(&files, cluster, &role, UnixTime::now())?;
@@ -252,7 +252,7 @@ pub impl Tls {
         Ok(Arc::new(Self { files, cluster, role, current }))
     }
 
-    /// Reads the files again like [`reload`](Self::reload), but logs nothing.
+    /// Reads the files again like [`reload`](Tls::reload), but logs nothing.
     fn reload_quietly(&self) -> Result<(), TlsError> {
         let read = Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?;
         *lock(&self.current) = Arc::new(read);

@@ -345,7 +345,7 @@ pub impl Client {
         Self::new(self.shared.requester.fork())
     }
 
-    /// Like [`at`](Self::at), but waits for the whole timeout: the server may have to read its
+    /// Like [`at`](Client::at), but waits for the whole timeout: the server may have to read its
     /// snapshot first.
     fn waiting_at(&self, server: ServerId) -> Client {
         let attempts = Attempts { pinned: Some(server), at_most_once: true, ..self.attempts };
