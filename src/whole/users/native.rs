@@ -22,9 +22,11 @@ const STAY: Duration = Duration::from_secs(8);
 
 pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     let (client, leaves_at) = (connect(cluster, rng).await, cluster.now() + STAY);
+    let known = cluster.machines().len();
     while cluster.now() < leaves_at && rng.chance(0.95) {
         sleep(rng.millis(0..300)).await;
-        let was_healed = cluster.is_healed();
+        // The client cannot follow to a leader whose address it was not given.
+        let was_healed = cluster.is_healed() && cluster.machines().len() == known;
         if let Some(error) = make_call(cluster, &client, rng).await?.filter(|_| was_healed) {
             cluster.doubt_outage(format!("a native call: {error}"));
         }

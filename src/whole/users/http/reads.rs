@@ -78,11 +78,11 @@ impl User<'_> {
         let history = &self.cluster.history;
         match (view.at, answer) {
             (None, _) => call.saw(answer, |state| explains(state, answer)),
-            // A server may lack what it has got from a snapshot, and the contents of removed files.
+            // A server may lack what it has got from a snapshot, and versions that were replaced.
             (Some(at), Err("history_gone" | "http_410")) => call.saw(answer, |now| {
-                let is_kept = |uuid| now.files.values().any(|it| it.uuid == uuid);
+                let is_kept = |version| now.files.values().any(|it| it.version() == version);
                 history.was_skipped(at + 1)
-                    || !history.state_at(at).files.values().all(|it| is_kept(it.uuid))
+                    || !history.state_at(at).files.values().all(|it| is_kept(it.version()))
             }),
             (Some(at), Err("not_yet" | "http_404")) if at > call.began => Ok(()),
             (Some(at), _) => {
