@@ -668,7 +668,7 @@ pub impl Restore {
         self.last = self.last.max(Position::Header);
     }
 
-    /// Prepares to [finish](Self::finish) without the chunks that were [lost](Self::skip_lost).
+    /// Prepares to [finish](Restore::finish) without the chunks that were [lost](Self::skip_lost).
     /// Returns which files and uploads are missing; `None` if something else is, too.
     fn accept_losses(&mut self) -> Option<Damage> {
         let missing = self.end?.missing(&self.totals());

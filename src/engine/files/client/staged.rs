@@ -163,7 +163,7 @@ impl Client {
 #[ext(ClientStagedExt)]
 pub impl Client {
     /// Uploads content that is to be appended to the file with the uuid `onto`, which comes from
-    /// [`append_target`](Self::append_target). With `None`, this is [`upload`](Client::upload).
+    /// `append_target`. With `None`, this is [`upload`](Client::upload).
     async fn upload_after(
         &self,
         onto: Option<Uuid>,

@@ -58,7 +58,7 @@ pub trait OpenMachine {
     }
 
     /// Checks whether its state, which is that after this entry, is right. This is called between
-    /// two jobs, [on request](crate::ReplicaHandle::request_state_check).
+    /// two jobs, when `request_state_check` asks for it.
     fn check_state(&mut self, _applied: Index) -> Result<(), String> {
         Ok(())
     }
