@@ -29,13 +29,12 @@ use std::sync::Arc;
 
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
-use jangada_engine::{Client, Consistency};
+use jangada_engine::Client;
 use jangada_files::FeatureLevel;
 use jangada_host::internal::{
-    AuthContext, Call, LocalFuture, Problem, Responder, Shared, Worker, is_verbatim,
+    AuthContext, Call, LocalFuture, Responder, Shared, Worker, is_verbatim,
 };
 use watch::feed::Feed;
-use watch::freshness::NOTHING;
 
 use crate::clients::StoreClients;
 use crate::s3::S3Port;
@@ -78,15 +77,6 @@ impl FileApi {
             }
         };
         self.worker.respond(request, operation, handle).await
-    }
-
-    /// Waits for a leader if the server knows none. Until it has had one, a new server knows
-    /// neither the founding of its cluster nor its feature level.
-    async fn await_founding(&self) -> Result<(), Problem> {
-        if self.shared.admin.leader().is_none() {
-            self.store.reader(Consistency::Linearizable).query(NOTHING).await?;
-        }
-        Ok(())
     }
 }
 
@@ -142,7 +132,8 @@ mod tests {
     fn stale_read_waits_for_a_paused_server() {
         let files = run(ClockKind::Virtual, async {
             let sandbox = testing::sandbox();
-            let reader = testing::api(sandbox.client()).store.reader(Consistency::Stale);
+            let reader =
+                testing::api(sandbox.client()).store.reader(jangada_engine::Consistency::Stale);
             sandbox.order(Order::Pause(Servers::All)).await.unwrap();
             let read = actix_web::rt::spawn(async move { reader.list().await });
             tokio::time::sleep(Duration::from_secs(4)).await;

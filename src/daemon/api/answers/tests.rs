@@ -224,6 +224,17 @@ fn an_answer_outlasts_a_raise_of_the_feature_level() {
 }
 
 #[test]
+fn a_server_that_has_missed_a_raise_of_the_feature_level_refuses_nothing() {
+    for (line, body) in WRITES {
+        with_world(FeatureLevel::NEWEST, async |world| {
+            world.set("server behind", true).await;
+            let (status, answer) = world.send(line, body, None).await;
+            assert!(status < 300, "{line}: {answer}");
+        });
+    }
+}
+
+#[test]
 fn a_request_that_was_told_that_a_lock_is_held_never_takes_it() {
     for line in ["PUT /v1/locks/lock?ttl=1h", "PUT /v1/locks/lock?ttl=1h&wait=2s"] {
         with_world(FeatureLevel::NEWEST, async |world| {

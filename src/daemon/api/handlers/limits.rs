@@ -84,10 +84,26 @@ impl FileApi {
     /// Whether the cluster is at the feature level of attributes.
     pub(crate) async fn keeps_attributes(&self) -> Result<bool, Problem> {
         if self.level.get() < FeatureLevel::ATTRIBUTES {
-            self.await_founding().await?;
-            self.level.set(FeatureLevel::new(self.shared.admin.level().await?.level));
+            self.level.set(self.recorded_level().await?);
+        }
+        if self.level.get() < FeatureLevel::ATTRIBUTES {
+            // This server may not have heard of a raise that is complete, or of its first leader.
+            let asked = self.store.reader(Consistency::Linearizable).query(Query::Level).await;
+            let applied = match asked.map(|done| done.answer) {
+                Ok(Answer::Level(level)) => level,
+                // A server of the first release does not know the query.
+                Ok(_) | Err(ClientError::Refused(_)) => FeatureLevel::FIRST,
+                Err(error) => return Err(error.into()),
+            };
+            // A new cluster records its level at once, and applies it with its first session.
+            self.level.set(self.recorded_level().await?.max(applied));
         }
         Ok(self.level.get() >= FeatureLevel::ATTRIBUTES)
+    }
+
+    /// Returns the highest feature level that this server has heard of.
+    async fn recorded_level(&self) -> Result<FeatureLevel, Problem> {
+        Ok(FeatureLevel::new(self.shared.admin.level().await?.level).max(self.level.get()))
     }
 
     /// Fails unless the cluster is at the feature level of attributes. Handlers call this before

@@ -30,6 +30,7 @@ use crate::api::FileApi;
 use crate::api::answers::to_refusal;
 use crate::api::headers::fence;
 use crate::api::headers::prefer::with_wait;
+use crate::api::watch::freshness::NOTHING;
 use crate::api::watch::subscription::Subscription;
 
 /// A request for a lock.
@@ -183,8 +184,9 @@ impl FileApi {
     /// Mixes the founding id into a uuid that was derived from a request. The uuid becomes part of
     /// an ETag, which must not recur if the cluster is founded again.
     async fn in_own_founding(&self, uuid: Uuid) -> Result<Uuid, Problem> {
-        if self.shared.admin.founding().is_none() {
-            self.await_founding().await?;
+        if self.shared.admin.founding().is_none() && self.shared.admin.leader().is_none() {
+            // A new server learns the founding from its first leader, for which this waits.
+            self.store.reader(Consistency::Linearizable).query(NOTHING).await?;
         }
         let bits = uuid.as_u128() ^ self.shared.admin.founding().unwrap_or_default().as_u128();
         Ok(uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid())
