@@ -44,8 +44,21 @@ pub(crate) async fn check_space(cluster: &Cluster, rng: &mut Rng) -> Check {
     match rng.below(40) {
         0 => check_large_disks(cluster, rng).await,
         1..=5 => check_small_disks(cluster, rng).await,
+        6..=9 => check_sudden_shortage(cluster, rng).await,
         _ => Ok(()),
     }
+}
+
+/// If another program takes all space at once, a write may be accepted and then wait for space. Its
+/// client must not hear that it has failed, which the history checks once there is space again.
+async fn check_sudden_shortage(cluster: &Cluster, rng: &mut Rng) -> Check {
+    cluster.count("disks filled at once");
+    let (mut ballast, size) = (Ballast::new(cluster, rng), rng.range(5_000..200_000) as usize);
+    cluster.machines().iter().for_each(|it| it.drive.set_free(0));
+    while ballast.names.len() < 20 && ballast.put(rng.bytes(size)).await?.is_ok() {}
+    cluster.machines().iter().for_each(|it| it.drive.set_capacity(CAPACITY));
+    heal(cluster, rng).await?;
+    ballast.delete("space_returns").await
 }
 
 /// Deleted contents must leave the disks of an idle cluster.
