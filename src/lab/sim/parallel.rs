@@ -49,7 +49,7 @@ pub fn run_seeds<T: Send + 'static>(
     drop(sender);
     let mut running = BTreeSet::new();
     loop {
-        match news.recv_timeout(patience) {
+        match wait_in_steps(patience, |step| news.recv_timeout(step)) {
             Ok((seed, None)) => drop(running.insert(seed)),
             Ok((seed, Some(result))) => {
                 running.remove(&seed);
@@ -66,5 +66,35 @@ pub fn run_seeds<T: Send + 'static>(
                 return Ok(running);
             }
         }
+    }
+}
+
+/// Waits for news. A process that is suspended, as by Ctrl-Z, loses only one step of its patience.
+fn wait_in_steps<T>(
+    patience: Duration,
+    mut wait: impl FnMut(Duration) -> Result<T, RecvTimeoutError>,
+) -> Result<T, RecvTimeoutError> {
+    const STEPS: u32 = 10;
+    let mut results = (0..STEPS).map(|_| wait(patience / STEPS));
+    let news = results.find(|result| !matches!(result, Err(RecvTimeoutError::Timeout)));
+    news.unwrap_or(Err(RecvTimeoutError::Timeout))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suspended_process_does_not_take_its_runs_for_endless() {
+        let patience = Duration::from_secs(60);
+        let mut results = [Err(RecvTimeoutError::Timeout), Ok(7)].into_iter();
+        assert_eq!(wait_in_steps(patience, |_| results.next().unwrap()), Ok(7));
+
+        let mut waited = Duration::ZERO;
+        let silence = wait_in_steps::<()>(patience, |step| {
+            waited += step;
+            Err(RecvTimeoutError::Timeout)
+        });
+        assert_eq!((silence, waited), (Err(RecvTimeoutError::Timeout), patience));
     }
 }
