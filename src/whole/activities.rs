@@ -33,6 +33,7 @@ pub(crate) const USES: &[Activity] = table! {
     "http-mistakes", 2, users::http::blunderer;
     "s3", 8, users::s3::user;
     "native", 3, users::native::program;
+    "native-lock", 2, users::native::rival;
     "locks", 4, users::locks::rivals;
     "watch", 2, users::watch::program;
     "event-source", 2, users::watch::page;
@@ -54,6 +55,7 @@ pub(crate) const DISTURBANCES: &[Activity] = table! {
     "slow-disk", 2, faults::disk::slow_disk;
     "fill-disk", 2, faults::disk::fill_disk;
     "damage-disk", 2, faults::disk::damage_disk;
+    "damage-snapshot", 2, faults::disk::damage_snapshot;
     "restart", 2, chores::restart;
     "transfer", 2, chores::transfer;
     "snapshot", 2, chores::snapshot;

@@ -232,7 +232,7 @@ impl Machine {
         Ok(ended.err().filter(|_| has_power))
     }
 
-    /// Does what `jangada serve --config FILE` does.
+    /// Does what `jangada serve --config FILE` does, and on one machine `--check` before.
     async fn serve(
         self: Rc<Self>,
         cluster: Cluster,
@@ -252,6 +252,10 @@ impl Machine {
             }
         };
         let store = file_store_from(empty_store);
+        // The others are not checked first, so that the server itself has to find what is wrong.
+        if id == ServerId(2) {
+            config.check(&environment, &store)?;
+        }
         run_server(environment, config, store, observe, on_role, drop, stopped).await
     }
 }

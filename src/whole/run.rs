@@ -55,6 +55,7 @@ impl Plan {
                 self.run_era(1, &cluster, rng).await?;
             }
         }
+        users::native::check_abandoned_upload(&cluster, rng).await?;
         let clean_up = async {
             users::delete_everything(&cluster, rng).await?;
             faults::disk::check_space(&cluster, rng).await?;

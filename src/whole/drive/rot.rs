@@ -32,6 +32,14 @@ impl Drive {
         Some(file.rot(sector, rng))
     }
 
+    /// Damages one of the last sectors of the newest pack, which the latest snapshot has written.
+    pub(crate) fn damage_last_pack(&self, rng: &mut Rng, data: &Path) -> Option<String> {
+        let pack = self.exposed(data)?.into_iter().rfind(|it| it.name.ends_with(".pack"))?;
+        let used = pack.sectors.iter().filter(|at| pack.read(at).iter().any(|byte| *byte != 0));
+        let last: Vec<_> = used.rev().take(4).cloned().collect();
+        (!last.is_empty()).then(|| pack.rot(rng.pick(&last), rng))
+    }
+
     /// Damages many of the large contents in a data directory, and little else.
     pub(crate) fn damage_contents(&self, rng: &mut Rng, data: &Path) -> Vec<String> {
         let (mut damages, probability) = (Vec::new(), *rng.pick(&[0.05, 0.3, 0.6]));

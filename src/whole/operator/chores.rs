@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 use std::fmt::Debug;
 use std::time::Duration;
 
+use http::Request;
 use jangada_client::{ChangeMembers, Client, Error, NewLimits, Priority, StoreLimits};
 use jangada_files::CHUNK_BYTES;
 use jangada_raft::internal::NEWEST_LEVEL;
@@ -14,8 +15,9 @@ use super::eventually;
 use crate::cluster::Cluster;
 use crate::faults::duration;
 use crate::machine::Signal;
+use crate::network::ip_of;
 use crate::random::Rng;
-use crate::setup::{TOKENS, tokens};
+use crate::setup::{PEER_PORT, TOKENS, tokens};
 use crate::violation::{Check, ensure};
 
 /// The limits of an era before they were first lowered.
@@ -55,6 +57,11 @@ pub(crate) async fn monitor(cluster: &Cluster, rng: &mut Rng) -> Check {
             ensure!(!was_healed || path == "/readyz", "commands_work", "{why}");
         }
         sleep(rng.millis(0..500)).await;
+    }
+    // Sooner or later, somebody points a browser at the port of the servers.
+    let wrong_port = (ip_of(server.id.0), PEER_PORT).into();
+    if let Ok(response) = cluster.network.send(wrong_port, |_| Request::default()).await {
+        ensure!(response.status() == 421, "mistake_is_refused", "{wrong_port}: {response:?}");
     }
     Ok(())
 }

@@ -167,10 +167,13 @@ fn keeps_attributes(state: &State) -> bool {
 }
 
 /// Whether a file has the saved content and, if the cluster `keeps_all`, everything else. A file
-/// that was saved without a time gets one.
+/// that was saved without a time gets one, and one from parts that had no ETag gets that.
 fn is_restored(saved: &File, file: &File, keeps_all: bool) -> bool {
     let mut attributes = saved.attributes.clone();
     attributes.modified = attributes.modified.or(file.attributes.modified);
+    if !saved.parts.is_empty() {
+        attributes.etag = attributes.etag.or_else(|| file.attributes.etag.clone());
+    }
     let has_all = file.attributes == attributes && layout_of(file) == layout_of(saved);
     file.content == saved.content && (has_all || !keeps_all)
 }

@@ -95,7 +95,7 @@ impl Program<'_> {
                         && (replaces || it.before.file(name).is_none())
                         && it.after.file(name).is_some_and(|it| is_own(it) && has_token(it, token))
                 })?;
-                self.record(token)?;
+                record(cluster, token)?;
             }
             Err(Error::Unknown(_)) => {}
             Err(error) => {
@@ -115,19 +115,6 @@ impl Program<'_> {
             changed == name && (replaces || before.is_none()) && after.is_some_and(&is_own)
         });
         Ok(taken.ok())
-    }
-
-    /// Checks that a token is new, and is above those of earlier eras that name the same cluster.
-    fn record(&self, token: LockToken) -> Check {
-        let (all, of_era) = (self.cluster.lasting::<Tokens>(), self.cluster.shared::<Tokens>());
-        let (mut all, mut of_era) = (all.0.borrow_mut(), of_era.0.borrow_mut());
-        for old in all.difference(&of_era).filter(|old| old.cluster() == token.cluster()) {
-            ensure!(old.index() < token.index(), "tokens_grow", "{token} is given out after {old}");
-        }
-        ensure!(all.insert(token), "tokens_grow", "{token} is given out twice");
-        of_era.insert(token);
-        self.cluster.count("locks taken");
-        Ok(())
     }
 
     /// Works under a lock for a while, and then lets go of it in one of three ways.
@@ -161,17 +148,7 @@ impl Program<'_> {
             }
             _ => self.judge(&call, token, &lock.release().await, releases)?,
         }
-        let Some(end) = self.end_of(token) else { return Ok(()) };
-        // A guard cannot know at once that somebody has deleted its lock.
-        let limit = if end.is_expiry { end.at } else { end.at + self.ttl };
-        ensure!(
-            believed <= limit,
-            "one_holder_at_a_time",
-            "entry {} has ended {token}, and its guard counts on it for {:?} longer",
-            end.index,
-            believed - end.at
-        );
-        Ok(())
+        check_belief(self.cluster, token, self.ttl, believed)
     }
 
     async fn await_expiry(&self, token: LockToken) -> Check {
@@ -223,7 +200,7 @@ impl Program<'_> {
     ) -> Check {
         self.note(call, outcome.as_ref())?;
         let is_of_era = self.cluster.shared::<Tokens>().0.borrow().contains(&token);
-        let last = self.end_of(token).map_or(u64::MAX, |end| end.index);
+        let last = end_of(self.cluster, token).map_or(u64::MAX, |end| end.index);
         let is_fenced = move |it: &Transition| {
             is_of_era
                 && it.after.index <= last
@@ -268,14 +245,8 @@ impl Program<'_> {
         call.saw(&next, |state| is_news && shows(state, Some(&next)))
     }
 
-    /// Returns the state in which a lock was deleted, replaced, renamed or has expired.
-    fn end_of(&self, token: LockToken) -> Option<Rc<State>> {
-        let states = self.cluster.history.states_since(token.index());
-        states.iter().find(|it| name_of(it, token) != name_of(&states[0], token)).cloned()
-    }
-
     fn has_ended(&self, token: LockToken) -> bool {
-        self.end_of(token).is_some()
+        end_of(self.cluster, token).is_some()
     }
 
     /// Ends a call in the trace. Some errors only a faulty server can cause.
@@ -287,7 +258,46 @@ impl Program<'_> {
     }
 }
 
-fn has_token(file: &File, token: LockToken) -> bool {
+/// Checks that a token is new, and is above those of earlier eras that name the same cluster.
+pub(super) fn record(cluster: &Cluster, token: LockToken) -> Check {
+    let (all, of_era) = (cluster.lasting::<Tokens>(), cluster.shared::<Tokens>());
+    let (mut all, mut of_era) = (all.0.borrow_mut(), of_era.0.borrow_mut());
+    for old in all.difference(&of_era).filter(|old| old.cluster() == token.cluster()) {
+        ensure!(old.index() < token.index(), "tokens_grow", "{token} is given out after {old}");
+    }
+    ensure!(all.insert(token), "tokens_grow", "{token} is given out twice");
+    of_era.insert(token);
+    cluster.count("locks taken");
+    Ok(())
+}
+
+/// Returns the state in which a lock was deleted, replaced, renamed or has expired.
+pub(super) fn end_of(cluster: &Cluster, token: LockToken) -> Option<Rc<State>> {
+    let states = cluster.history.states_since(token.index());
+    states.iter().find(|it| name_of(it, token) != name_of(&states[0], token)).cloned()
+}
+
+/// Checks that a lock has not ended before the time until which its guard `believed` in it.
+pub(super) fn check_belief(
+    cluster: &Cluster,
+    token: LockToken,
+    ttl: Duration,
+    believed: Instant,
+) -> Check {
+    let Some(end) = end_of(cluster, token) else { return Ok(()) };
+    // A guard cannot know at once that somebody has deleted its lock.
+    let limit = if end.is_expiry { end.at } else { end.at + ttl };
+    ensure!(
+        believed <= limit,
+        "one_holder_at_a_time",
+        "entry {} has ended {token}, and its guard counts on it for {:?} longer",
+        end.index,
+        believed - end.at
+    );
+    Ok(())
+}
+
+pub(super) fn has_token(file: &File, token: LockToken) -> bool {
     file.lock.is_some_and(|lock| lock.token == token)
 }
 

@@ -6,11 +6,13 @@ mod upkeep;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use http::Request;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use super::duration;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Port};
 use crate::drive::Drive;
 use crate::machine::{CAPACITY, Machine, Signal};
 use crate::operator::expendable;
@@ -73,6 +75,24 @@ pub(crate) async fn damage_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     if rng.chance(0.5) {
         sleep(duration(rng)).await;
         machine.stop(Signal::Kill).await;
+    }
+    Ok(())
+}
+
+/// Has that machine alone take a snapshot, and lets it rot. No other server has the chunks that
+/// describe this state, so the machine needs a whole snapshot from one of them.
+pub(crate) async fn damage_snapshot(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let Some(machine) = expendable(cluster, rng).await else { return Ok(()) };
+    let path = "/v1/cluster/snapshot";
+    let request =
+        Request::post(path).header("authorization", format!("Bearer {}", cluster.token()));
+    let request = request.body(Bytes::new()).expect("invariant: the path is valid");
+    _ = cluster.send_to(&machine, Port::Api, |_| request).await;
+    sleep(rng.millis(100..1000)).await;
+    let _downtime =
+        if rng.chance(0.7) { Some(machine.stop(Signal::Terminate).await) } else { None };
+    if let Some(damage) = machine.drive.damage_last_pack(rng, machine.data) {
+        note_damage(cluster, &machine, &damage);
     }
     Ok(())
 }

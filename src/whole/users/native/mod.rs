@@ -1,22 +1,44 @@
 //! A program uses the store through the servers' own protocol, on the port of their peers.
 
+mod abandoned;
+mod locks;
+
 use std::fmt::Debug;
+use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use jangada_engine::{Client, ClientError, Connection};
-use jangada_files::{FileName, Refusal};
+use jangada_files::{Attributes, Completion, FileName, PartLabel, Refusal, Written};
 use jangada_net::{PeersConfig, Role, Security};
+use jangada_raft::Index;
 use tokio::time::sleep;
 
 use super::names;
 use crate::cluster::Cluster;
-use crate::history::{Call, Transition};
+use crate::history::{Call, File, Transition};
 use crate::network::{CLIENTS, ip_of};
 use crate::random::Rng;
 use crate::setup::{PEER_PORT, TOKEN};
 use crate::violation::{Check, Violation};
 
+pub(crate) use abandoned::check_abandoned_upload;
+pub(crate) use locks::rival;
+
+const VERBS: [&str; 11] = [
+    "load",
+    "put",
+    "join",
+    "append",
+    "copy",
+    "rename",
+    "delete",
+    "read",
+    "read-range",
+    "read-at",
+    "list",
+];
 /// After this time, the program begins nothing new.
 const STAY: Duration = Duration::from_secs(8);
 
@@ -40,21 +62,55 @@ async fn make_call(
     client: &Client,
     rng: &mut Rng,
 ) -> Check<Option<ClientError>> {
-    let (name, verb) = (names::name(rng), *rng.pick(&["load", "append", "delete", "read", "list"]));
+    let (name, verb) = (names::name(rng), *rng.pick(&VERBS));
     // Without the slash, a name such as `cafe` could be the beginning of a uuid.
     let (file, call) = (format!("/{name}"), cluster.history.begin(format!("native {verb} {name}")));
     cluster.note(format_args!("{:.80} begins at index {}", call.what, call.began));
     cluster.count("native calls");
     let checked = match verb {
-        "load" => {
+        "load" | "put" | "join" => {
             let content = names::content(rng);
-            let done = client.load_bytes(&name, content.clone()).await;
+            let done = match verb {
+                "load" => client.load_bytes(&name, content.clone()).await.map(drop),
+                "put" => {
+                    client.put_bytes(&name, content.clone(), Attributes::default()).await.map(drop)
+                }
+                _ => put_in_parts(client, &name, content.clone()).await.map(drop),
+            };
             account(&call, &name, done, move |it, name| it.writes(name, &content).is_some())
         }
         "append" => {
             let added = names::content(rng);
             let done = client.append_bytes(&file, added.clone()).await;
             account(&call, &name, done, move |it, name| appended(it, name) == Some(&added))
+        }
+        "copy" | "rename" => {
+            let to = if name == "top" { "shared/a" } else { "top" };
+            let done = match verb {
+                "copy" => client.copy(&name, to, None).await.map(drop),
+                _ => client.rename_over(&name, to).await,
+            };
+            account(&call, &name, done, move |it, from| {
+                it.before.file(from).is_some_and(|old| match verb {
+                    "copy" => it.writes(to, &old.content).is_some(),
+                    _ => {
+                        it.changes_exactly([from, to])
+                            && it.after.file(to).is_some_and(|new| new.uuid == old.uuid)
+                    }
+                })
+            })
+        }
+        "read-range" => {
+            let (start, length, mut read) = (names::size(rng), names::size(rng), Vec::new());
+            let range = start as u64..(start + length) as u64;
+            let done = client.read_range(&file, range, None, |it| read.write_all(it)).await;
+            let has_it = |file: &File| file.content.iter().skip(start).take(length).eq(&read);
+            done.map(|_| call.saw(&read, |it| it.file(&name).is_some_and(has_it)))
+        }
+        "read-at" => {
+            let (then, mut read) = (call.states()[0].clone(), Vec::new());
+            let done = client.read_at(&file, Index(call.began), |it| read.write_all(it)).await;
+            done.map(|_| call.saw(&read, |_| then.file(&name).is_some_and(|it| it.content == read)))
         }
         "delete" => {
             account(&call, &name, client.delete(&name).await, |it, name| it.deletes(name).is_some())
@@ -77,6 +133,22 @@ async fn make_call(
             Err(Violation::new("client_accepts_the_answer", format!("{}: {error}", call.what)))
         }
     }
+}
+
+/// Writes a file by an upload of two parts.
+async fn put_in_parts(
+    client: &Client,
+    name: &str,
+    mut content: Bytes,
+) -> Result<Written, ClientError> {
+    let upload = client.begin_upload(name, Attributes::default()).await?;
+    let (half, mut parts) = (content.len() / 2, Vec::new());
+    for (number, at, mut bytes) in [(2, half, content.split_off(half)), (1, 0, content)] {
+        let staged = client.upload_part(at as u64, None, &mut bytes).await?;
+        client.put_part(&upload, PartLabel::new(number, "native"), staged).await?;
+        parts.insert(0, (number, "native".to_owned()));
+    }
+    client.complete_upload(&upload, Completion::new(parts)).await
 }
 
 async fn connect(cluster: &Cluster, rng: &mut Rng) -> Client {
@@ -124,6 +196,9 @@ fn explain(cluster: &Cluster, call: &Call<'_>, name: &str, refusal: &Refusal) ->
         Refusal::FileTooLarge { .. } | Refusal::StoreFull { .. } | Refusal::TooManyFiles { .. } => {
             cluster.has_happened("lower-limits")
         }
+        Refusal::NeedsLevel { needed, .. } => state.level < *needed,
+        // Other users abort the uploads that they find, and a server may have restarted.
+        Refusal::NoSuchMultipart { .. } | Refusal::HistoryGone { .. } => true,
         _ => false,
     })
 }

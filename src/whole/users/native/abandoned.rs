@@ -1,0 +1,44 @@
+//! An upload that nobody commits takes space on every server. A program that lives on must discard
+//! it, and after one that has died, the leader must. That takes minutes, so few runs check it.
+
+use std::time::Duration;
+
+use jangada_files::{Answer, CHUNK_BYTES, Query};
+use tokio::time::sleep;
+
+use super::connect;
+use crate::cluster::Cluster;
+use crate::operator::eventually;
+use crate::random::Rng;
+use crate::violation::Check;
+
+/// How long the leader waits for a silent client, and one more round of its checks.
+const LEADERS_PATIENCE: Duration = Duration::from_secs(11 * 60);
+
+pub(crate) async fn check_abandoned_upload(cluster: &Cluster, rng: &mut Rng) -> Check {
+    // One server idles much faster than several, and stays the leader unless it finds damage.
+    if !matches!(&cluster.machines()[..], [only] if !only.is_unreliable.get()) || !rng.chance(0.1) {
+        return Ok(());
+    }
+    let (observer, program) = (connect(cluster, rng).await, connect(cluster, rng).await);
+    let size = CHUNK_BYTES as u64 + rng.range(1..CHUNK_BYTES as u64);
+    let Ok(staged) = program.upload(None, &mut rng.bytes(size as usize)).await else {
+        return Ok(());
+    };
+    cluster.count("uploads abandoned");
+    drop(staged);
+    if rng.chance(0.5) {
+        drop(program);
+        sleep(LEADERS_PATIENCE).await;
+    } else {
+        // A client sees to its abandoned uploads when it makes its next change.
+        _ = program.delete("no such file").await;
+    }
+    eventually("space_returns", async || {
+        match observer.query(Query::Uploads).await.map(|it| it.answer) {
+            Ok(Answer::Uploads(all)) if all.iter().all(|it| it.bytes != size) => Ok(()),
+            other => Err(format!("an upload of {size} bytes was abandoned, and is in {other:?}")),
+        }
+    })
+    .await
+}

@@ -1,0 +1,86 @@
+//! A native program competes for a lock with those that use HTTP. `users/locks.rs` says why these
+//! checks show that the lock never has two holders.
+
+use jangada_engine::{Client, ClientError, Holder, Lock};
+use jangada_files::{Attributes, LockToken, Refusal};
+use tokio::time::timeout;
+
+use super::{account, connect};
+use crate::cluster::Cluster;
+use crate::history::{File, State};
+use crate::random::Rng;
+use crate::users::locks::{check_belief, end_of, has_token, record};
+use crate::users::names;
+use crate::violation::{Check, ensure};
+
+const NAME: &str = "locks/master";
+
+pub(crate) async fn rival(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let client = connect(cluster, rng).await.with_timeout(rng.millis(1000..5000));
+    for _ in 0..rng.range(1..3) {
+        let (value, ttl) = (rng.uuid().to_string(), rng.millis(1000..4000));
+        let call = cluster.history.begin(format!("native locking `{NAME}` as {value}"));
+        let taken = client.lock(NAME, &value, ttl, rng.millis(0..4000)).await;
+        cluster.note(format_args!("{}: {:?}", call.what, taken.as_ref().map(Lock::token)));
+        let is_own = move |it: &File| it.content == value;
+        let is_refused = !matches!(taken, Ok(_) | Err(ClientError::Unknown));
+        let is_held = cluster.history.latest().file(NAME).is_some_and(&is_own);
+        ensure!(!is_refused || !is_held, "failed_call_holds_no_lock", "{}", call.what);
+        call.may_change_many(is_refused, move |name, before, after| {
+            name == NAME && before.is_none() && after.is_some_and(&is_own)
+        });
+        let Ok(lock) = taken else { continue };
+        let token = lock.token();
+        call.changed(token, |it| it.after.index == token.index() && holds(&it.after, token))?;
+        record(cluster, token)?;
+        observe(cluster, &client, rng).await?;
+        _ = timeout(rng.millis(0..2500), lock.lost()).await;
+        write_fenced(cluster, &client, token, rng).await?;
+        let believed = lock.deadline();
+        call.may_change(move |it| it.deletes(NAME).is_some_and(|it| has_token(it, token)));
+        if rng.chance(0.7) && lock.release().await.is_ok() {
+            let is_gone = end_of(cluster, token).is_some();
+            ensure!(is_gone, "acknowledged_change_is_made", "{token} is held after its release");
+        }
+        check_belief(cluster, token, ttl, believed)?;
+    }
+    Ok(())
+}
+
+async fn write_fenced(
+    cluster: &Cluster,
+    client: &Client,
+    token: LockToken,
+    rng: &mut Rng,
+) -> Check {
+    let (name, bytes) = (names::name(rng), names::content(rng));
+    let call = cluster.history.begin(format!("native put `{name:.60}` if {token}"));
+    let done = client.if_lock(token).put_bytes(&name, bytes.clone(), Attributes::default()).await;
+    let checked = account(&call, &name, done, move |it, name| {
+        holds(&it.before, token) && it.writes(name, &bytes).is_some()
+    });
+    checked.unwrap_or_else(|error| match error {
+        ClientError::Refused(Refusal::LockLost { .. }) => call.saw(error, |it| !holds(it, token)),
+        _ => Ok(()),
+    })
+}
+
+/// Asks who holds the lock, or all locks. Each answer must have been true during the call.
+async fn observe(cluster: &Cluster, client: &Client, rng: &mut Rng) -> Check {
+    let call = cluster.history.begin("natively reading the holders".to_owned());
+    let holders = match rng.chance(0.5) {
+        true => client.holders("locks/").await.unwrap_or_default(),
+        false => {
+            let next = timeout(rng.millis(0..1000), client.next_holder(NAME, None)).await;
+            next.into_iter().flatten().collect()
+        }
+    };
+    holders.iter().try_for_each(|holder @ Holder { name, value, token, .. }| {
+        let is_shown = |it: &File| has_token(it, *token) && it.content.starts_with(value);
+        call.saw(holder, |state| state.file(name.as_str()).is_some_and(is_shown))
+    })
+}
+
+fn holds(state: &State, token: LockToken) -> bool {
+    state.file(NAME).is_some_and(|file| has_token(file, token))
+}
