@@ -7,6 +7,7 @@
 //! [`poll`](Disk::poll) returns the outcome when the thread has reported it; the simulated disk
 //! knows the time in advance. Until a batch is done, a crash may leave any part of it.
 
+use std::ops::Deref;
 use std::path::Path;
 use std::{fmt, io};
 
@@ -32,10 +33,36 @@ pub(crate) enum Change {
     /// it is never shorter. If it is `urgent`, it may take its space from the disk's reserve.
     Create { file: FileId, bytes: u64, urgent: bool },
     /// Overwrites the bytes at offset `at`.
-    Write { file: FileId, at: u64, bytes: Vec<u8> },
+    Write { file: FileId, at: u64, bytes: Buffer },
     /// Removes the file; does nothing if it does not exist. A crash before the batch is done may
     /// leave the file, regardless of the other changes.
     Remove { file: FileId },
+}
+
+/// The bytes of a write.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Buffer {
+    /// Bytes that were encoded for the disk. More can be added while the write waits for its batch.
+    Owned(Vec<u8>),
+    /// The large payload of an entry, which is written from where it is.
+    Shared(Bytes),
+}
+
+impl From<Vec<u8>> for Buffer {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self::Owned(bytes)
+    }
+}
+
+impl Deref for Buffer {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Owned(bytes) => bytes,
+            Self::Shared(bytes) => bytes,
+        }
+    }
 }
 
 impl Change {
@@ -151,6 +178,9 @@ pub(crate) trait Disk: DiskFiles {
     fn deadline(&self) -> Option<Time> {
         None
     }
+
+    /// Says whether what is streamed to the disk from now on is likely to be read soon.
+    fn expect_reads(&mut self, _is_likely: bool) {}
 
     /// Returns how many bytes are left of the disk's reserve, if it keeps one. A full reserve has
     /// the size of a segment. After a batch, even an empty one, the disk replenishes the reserve if

@@ -136,6 +136,10 @@ pub trait Storage: ChunkReader {
     /// that lags will read them again.
     fn evict_entries(&mut self, _to: Index) {}
 
+    /// Says whether the large entries that are written from now on are likely to be read soon.
+    #[doc(hidden)]
+    fn expect_reads(&mut self, _is_likely: bool) {}
+
     /// Stores a chunk whose bytes, at most [`MAX_CHUNK_BYTES`], have this hash. Writes nothing if
     /// the chunk is already stored and can be read. Chunk writes have a sequence of their own, so
     /// the log never waits for them.
@@ -383,6 +387,10 @@ impl<S: Storage + 'static> Storage for Rc<RefCell<S>> {
 
     fn evict_entries(&mut self, to: Index) {
         self.borrow_mut().evict_entries(to);
+    }
+
+    fn expect_reads(&mut self, is_likely: bool) {
+        self.borrow_mut().expect_reads(is_likely);
     }
 
     fn put_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite {

@@ -78,6 +78,8 @@ impl Server {
         if now < self.room.due && self.room.bytes_until_due > 0 {
             return;
         }
+        // Most clients read from the leader.
+        self.storage.expect_reads(self.node.role() == RoleKind::Leader);
         let measured = self.storage.measure_room();
         (self.room.measured, self.room.due) = (measured, now + INTERVAL);
         self.room.bytes_until_due = measured.map_or(u64::MAX, |it| GROWTH.1.max(it / GROWTH.0));

@@ -31,11 +31,18 @@ pub(crate) struct FileDisk {
     outcomes: Receiver<Outcome>,
     sizes: Arc<Sizes>,
     folder: DataPath,
+    expects_reads: bool,
+}
+
+/// A batch on its way to the [`Worker`].
+struct Job {
+    changes: Vec<Change>,
+    expects_reads: bool,
 }
 
 /// What runs the [`Worker`] of a disk.
 enum Runner {
-    Thread(SyncSender<Vec<Change>>, JoinHandle<()>),
+    Thread(SyncSender<Job>, JoinHandle<()>),
     Simulator(Arc<dyn Simulator>, Arc<Mutex<Worker>>),
 }
 
@@ -60,7 +67,7 @@ struct Sizes {
 
 impl Worker {
     /// Applies a batch, and reports its outcome. A simulator says how long that takes.
-    fn apply(&mut self, changes: Vec<Change>, simulated: Option<Duration>) {
+    fn apply(&mut self, Job { changes, expects_reads }: Job, simulated: Option<Duration>) {
         let bytes = bytes_written(&changes);
         let outcome = self.metrics.time(bytes, simulated, || self.writer.apply(changes));
         let is_small = matches!(outcome, Outcome::Done) && bytes <= LARGE_BATCH_BYTES;
@@ -70,6 +77,9 @@ impl Worker {
         }
         if let Some(wake) = self.wake.get() {
             wake();
+        }
+        if !expects_reads {
+            self.writer.drop_streamed_pages();
         }
         if is_small {
             self.writer.preallocate();
@@ -84,7 +94,7 @@ impl Worker {
 
     fn spawn(mut self) -> io::Result<Runner> {
         let (orders, batches) = sync_channel(1);
-        let work = move || batches.into_iter().for_each(|changes| self.apply(changes, None));
+        let work = move || batches.into_iter().for_each(|job| self.apply(job, None));
         let thread = thread::Builder::new().name("jangada-disk".to_owned()).spawn(work)?;
         Ok(Runner::Thread(orders, thread))
     }
@@ -109,7 +119,14 @@ impl FileDisk {
             None => worker.spawn().map_err(failed)?,
             Some(simulator) => Runner::Simulator(simulator, Arc::new(Mutex::new(worker))),
         };
-        Ok(Self { reader, runner: Some(runner), outcomes, sizes, folder: folder.clone() })
+        Ok(Self {
+            reader,
+            runner: Some(runner),
+            outcomes,
+            sizes,
+            folder: folder.clone(),
+            expects_reads: true,
+        })
     }
 }
 
@@ -143,15 +160,20 @@ impl Disk for FileDisk {
         Some((free.saturating_add(self.sizes.spare.load(Ordering::Relaxed)), size))
     }
 
+    fn expect_reads(&mut self, is_likely: bool) {
+        self.expects_reads = is_likely;
+    }
+
     fn submit(&mut self, changes: Vec<Change>, _: Time) {
+        let job = Job { changes, expects_reads: self.expects_reads };
         match &self.runner {
             // If the thread has ended, `poll` returns an error.
-            Some(Runner::Thread(orders, _)) => _ = orders.send(changes),
+            Some(Runner::Thread(orders, _)) => _ = orders.send(job),
             Some(Runner::Simulator(simulator, worker)) => {
                 let worker = worker.clone();
                 simulator.start(Box::new(move |took| {
                     let mut worker = worker.lock().expect("invariant: no batch follows a panic");
-                    worker.apply(changes, Some(took));
+                    worker.apply(job, Some(took));
                 }));
             }
             None => {}

@@ -31,6 +31,9 @@ pub(super) trait Vfs {
     /// Waits until the bytes of the file, and its size, are durable (`fdatasync`).
     fn sync(&mut self, file: &Self::File) -> io::Result<()>;
 
+    /// Drops about the first `length` bytes of a synced file from the page cache.
+    fn drop_cached_pages(&mut self, _name: &str, _length: u64) {}
+
     /// Renames a file, and replaces an existing one.
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
 
@@ -89,6 +92,12 @@ impl Vfs for LogFolder {
 
     fn sync(&mut self, file: &Self::File) -> io::Result<()> {
         file.sync_data()
+    }
+
+    fn drop_cached_pages(&mut self, name: &str, length: u64) {
+        if let Ok(file) = self.folder.join(name).open_file(Access::Read) {
+            file.drop_cached_pages(length);
+        }
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {

@@ -5,9 +5,9 @@
 //! renamed: whatever a crash leaves, no file with a number is shorter than it should be. The zeros
 //! of a segment are written in advance to a spare file, a piece after each small batch. A sync of
 //! data written over zeros changes only the contents of the file, whereas one of data written to
-//! merely allocated space also updates the journal of the file system. Large batches do not wait
-//! for zeros. After a segment was removed, the next one overwrites its contents and needs no zeros,
-//! so that a log under constant load is written only once.
+//! merely allocated space also updates the journal of the file system. No zeros are written
+//! while large batches come. After a segment was removed, the next one overwrites its contents and
+//! needs no zeros, so that a log under constant load is written only once.
 //!
 //! **Removals come first**: they free space, and no other change depends on them.
 //!
@@ -25,7 +25,7 @@ use std::path::PathBuf;
 
 use super::DataPath;
 use super::vfs::{LogFolder, Vfs};
-use crate::disk::{Change, DiskError, FileId, Outcome, bytes_written};
+use crate::disk::{Buffer, Change, DiskError, FileId, Outcome, bytes_written};
 
 /// The name of a new file until it is complete.
 const UNFINISHED: &str = "unfinished.new";
@@ -40,6 +40,13 @@ pub(super) const TEMPORARY_SUFFIX: &str = ".new";
 const ZERO_FILL_BYTES: usize = 256 << 10;
 /// Batches that write more than this do not wait for zeros.
 pub(super) const LARGE_BATCH_BYTES: usize = 256 << 10;
+/// Zeros are written again after this many small batches. Snapshots and small writes make a few of
+/// those in the midst of an upload.
+const BATCHES_WITHOUT_ZEROS: u32 = 32;
+/// Only a large file that is streamed has payloads of this size.
+const STREAMED_BYTES: usize = 512 << 10;
+/// The end of what was streamed stays in the page cache, because the next write continues its page.
+const CACHED_END_BYTES: u64 = 128 << 10;
 /// How many removed segments are kept for reuse at most: usually what a snapshot frees.
 const MAX_RECYCLED: usize = 2;
 
@@ -54,6 +61,10 @@ pub(super) struct Writer<F: Vfs> {
     recycled: Vec<FileId>,
     /// The size of the reserve: that of a segment, or less if some of it was needed.
     reserve: u64,
+    /// How many more small batches it takes until zeros are written again.
+    zeros_wait: u32,
+    /// The files to which the last batch has streamed a content, and where that ends in each.
+    streamed: BTreeMap<FileId, u64>,
 }
 
 enum Spare<T> {
@@ -86,7 +97,17 @@ impl Writer<LogFolder> {
 impl<F: Vfs> Writer<F> {
     pub(super) fn new(vfs: F, path: PathBuf, segment_bytes: u64) -> Self {
         let (open, spare, recycled) = (BTreeMap::new(), Spare::Wanted, Vec::new());
-        Self { vfs, path, segment_bytes, open, spare, recycled, reserve: 0 }
+        Self {
+            vfs,
+            path,
+            segment_bytes,
+            open,
+            spare,
+            recycled,
+            reserve: 0,
+            zeros_wait: 0,
+            streamed: BTreeMap::new(),
+        }
     }
 
     /// Applies a batch, and syncs it.
@@ -117,7 +138,7 @@ impl<F: Vfs> Writer<F> {
 
     /// Replenishes the reserve if it is incomplete, and writes some of the next segment's zeros.
     pub(super) fn preallocate(&mut self) {
-        if self.replenish_reserve().is_err() {
+        if self.replenish_reserve().is_err() || self.zeros_wait > 0 {
             return;
         }
         if matches!(self.spare, Spare::Wanted) || self.unwritten() > 0 {
@@ -133,6 +154,14 @@ impl<F: Vfs> Writer<F> {
         }
     }
 
+    /// Drops what the last batch has streamed from the page cache. The next one gets the same pages
+    /// again, which costs less than fresh ones, and displaces nothing that is being read.
+    pub(super) fn drop_streamed_pages(&mut self) {
+        for (file, end) in std::mem::take(&mut self.streamed) {
+            self.vfs.drop_cached_pages(&file.to_string(), end - CACHED_END_BYTES);
+        }
+    }
+
     /// Returns how many zeros are yet to be written to the spare file.
     fn unwritten(&self) -> u64 {
         match self.spare {
@@ -142,7 +171,11 @@ impl<F: Vfs> Writer<F> {
     }
 
     fn try_apply(&mut self, changes: &[Change]) -> Result<(), BatchError> {
-        let large = bytes_written(changes) > LARGE_BATCH_BYTES;
+        self.zeros_wait = match bytes_written(changes) > LARGE_BATCH_BYTES {
+            true => BATCHES_WITHOUT_ZEROS,
+            false => self.zeros_wait.saturating_sub(1),
+        };
+        self.streamed.clear();
         let (mut dirty, mut renamed) = (BTreeSet::new(), false);
         // A new file must not overwrite a segment that is removed in the same batch: until the
         // directory is synced, a crash may bring that back.
@@ -157,12 +190,15 @@ impl<F: Vfs> Writer<F> {
         for change in changes {
             match change {
                 Change::Create { file, bytes, urgent } => {
-                    self.create(*file, (*bytes, *urgent), large)?;
+                    self.create(*file, *bytes, *urgent)?;
                     renamed = true;
                 }
                 Change::Write { file, at, bytes } => {
                     self.write(*file, *at, bytes)?;
                     dirty.insert(*file);
+                    if matches!(bytes, Buffer::Shared(payload) if payload.len() >= STREAMED_BYTES) {
+                        self.streamed.insert(*file, at + bytes.len() as u64);
+                    }
                 }
                 Change::Remove { .. } => {}
             }
@@ -206,12 +242,7 @@ impl<F: Vfs> Writer<F> {
     }
 
     /// Creates a file of this size, which is durable except for its name.
-    fn create(
-        &mut self,
-        id: FileId,
-        (bytes, urgent): (u64, bool),
-        large: bool,
-    ) -> Result<(), BatchError> {
+    fn create(&mut self, id: FileId, bytes: u64, urgent: bool) -> Result<(), BatchError> {
         let is_segment = matches!(id, FileId::Log(_)) && bytes == self.segment_bytes && !urgent;
         let name = if is_segment { SPARE } else { UNFINISHED };
         let made = (|| {
@@ -220,7 +251,7 @@ impl<F: Vfs> Writer<F> {
             }
             if is_segment {
                 let (file, written) = self.spare()?;
-                if !large {
+                if self.zeros_wait == 0 {
                     self.write_zeros(&file, written, bytes)?;
                 }
                 return Ok(file);

@@ -11,9 +11,10 @@ use jangada_museum::internal::is_on;
 use jangada_raft::Time;
 
 use super::disk_full::Purpose;
-use super::record::{self, CrcSeed, HEADER_BYTES, LINK_BYTES, RecordKind};
+use super::payload::MIN_UNCOPIED;
+use super::record::{self, CrcSeed, Gap, HEADER_BYTES, LINK_BYTES, RecordKind};
 use super::{Batch, MARK_DELAY, RELEASE_INTERVAL, RETRY, Segment, SegmentLog};
-use crate::disk::{Change, Disk, Outcome};
+use crate::disk::{Buffer, Change, Disk, Outcome};
 use crate::{Durable, FileId, Reserve, Snapshot, Storage, StorageError, WriteId};
 
 /// The maximum number of bytes that are merged into one write.
@@ -77,7 +78,7 @@ impl<D: Disk> SegmentLog<D> {
     fn protect(&mut self) {
         (self.batch_requested, self.mark_at) = (true, None);
         if self.protected < self.written.0 {
-            self.write(RecordKind::SyncMark, 0, |_| {});
+            self.write(RecordKind::SyncMark, 0, |_, _| {});
         }
     }
 
@@ -233,7 +234,7 @@ impl<D: Disk> SegmentLog<D> {
         &mut self,
         kind: RecordKind,
         length: usize,
-        payload: impl FnOnce(&mut Vec<u8>),
+        payload: impl FnOnce(&mut Vec<u8>, &mut Vec<Gap>),
     ) -> u64 {
         if self.failure.is_some() {
             return 0;
@@ -264,7 +265,7 @@ impl<D: Disk> SegmentLog<D> {
         let header = segment.header(&self.identity, self.options.salt, beginning);
         self.segment = segment;
         self.queue.push(create);
-        self.push(RecordKind::Header, HEADER_BYTES, |out| header.encode(out));
+        self.push(RecordKind::Header, HEADER_BYTES, |out, _| header.encode(out));
     }
 
     pub(super) fn check_backlog(&mut self, bytes: u64, limit: u64) {
@@ -273,7 +274,13 @@ impl<D: Disk> SegmentLog<D> {
         }
     }
 
-    fn push(&mut self, kind: RecordKind, size: usize, payload: impl FnOnce(&mut Vec<u8>)) {
+    /// Adds a record of this size to the queue.
+    fn push(
+        &mut self,
+        kind: RecordKind,
+        size: usize,
+        payload: impl FnOnce(&mut Vec<u8>, &mut Vec<Gap>),
+    ) {
         self.sequence += 1;
         if kind.is_data() {
             self.written = WriteId(self.sequence);
@@ -281,25 +288,39 @@ impl<D: Disk> SegmentLog<D> {
         let numbers = (kind, self.sequence, self.synced);
         let Segment { number, crc_seed, at, .. } = self.segment;
         let file = FileId::Log(number);
-        let before = self.queue.last_mut();
-        let mut fresh = Vec::new();
-        let bytes = match before {
+        let (from, mut bytes) = match self.queue.pop() {
             // A large record gets a write of its own, so that it is not copied when others follow.
-            Some(Change::Write { file: last, bytes, .. })
-                if *last == file && bytes.len() + size <= MAX_MERGED_WRITE_BYTES =>
+            Some(Change::Write { file: last, at, bytes: Buffer::Owned(bytes) })
+                if last == file && bytes.len() + size <= MAX_MERGED_WRITE_BYTES =>
             {
-                bytes
+                (at, bytes)
             }
-            _ => &mut fresh,
+            other => {
+                self.queue.extend(other);
+                (at, Vec::new())
+            }
         };
-        bytes.reserve(size);
-        let length = bytes.len();
-        record::write(bytes, crc_seed, at, numbers, payload);
-        let added = (bytes.len() - length) as u64;
-        if !fresh.is_empty() {
-            self.queue.push(Change::Write { file, at, bytes: fresh });
+        bytes.reserve(size.min(MIN_UNCOPIED));
+        let gaps = record::write_with_gaps(&mut bytes, crc_seed, at, numbers, payload);
+        self.segment.at = self.queue_writes(from, bytes, gaps);
+        self.queued_bytes += self.segment.at - at;
+    }
+
+    /// Queues writes of `bytes` and of their gaps to the current segment. Returns where they end.
+    fn queue_writes(&mut self, mut at: u64, bytes: Vec<u8>, gaps: Vec<Gap>) -> u64 {
+        let file = FileId::Log(self.segment.number);
+        let mut write = |bytes: Buffer| {
+            let length = bytes.len() as u64;
+            self.queue.extend((length > 0).then_some(Change::Write { file, at, bytes }));
+            at += length;
+        };
+        let mut from = 0;
+        for gap in gaps {
+            write(bytes[from..gap.place].to_vec().into());
+            write(Buffer::Shared(gap.bytes));
+            from = gap.place;
         }
-        self.segment.at += added;
-        self.queued_bytes += added;
+        write(if from == 0 { bytes } else { bytes[from..].to_vec() }.into());
+        at
     }
 }

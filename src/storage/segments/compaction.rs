@@ -121,7 +121,11 @@ impl Segments {
                         out.extend(number.to_le_bytes());
                     },
                 );
-                links.push(Change::Write { file: FileId::Log(file.number), at, bytes });
+                links.push(Change::Write {
+                    file: FileId::Log(file.number),
+                    at,
+                    bytes: bytes.into(),
+                });
             }
             next = Some((file.number, header));
         }

@@ -10,7 +10,7 @@ use jangada_raft::Time;
 
 use super::record::{self, CrcSeed, Header, LINK_BYTES, ParsedHeader, RecordKind};
 use super::{Batch, RETRY, SegmentLog};
-use crate::disk::{Change, Disk, bytes_written};
+use crate::disk::{Buffer, Change, Disk, bytes_written};
 use crate::{FileId, Reserve, Storage};
 
 /// The maximum number of files that are removed from a full disk in one batch.
@@ -206,7 +206,9 @@ fn leaves_enough((left, whole): (u64, u64), bytes: u64, part: u64) -> bool {
 fn rewrite_header(changes: &mut [Change], number: u64, bytes: u64) {
     let file = FileId::Log(number);
     let written = changes.iter_mut().find_map(|change| match change {
-        Change::Write { file: to, at: 0, bytes } if *to == file => Some(bytes),
+        Change::Write { file: to, at: 0, bytes: Buffer::Owned(bytes) } if *to == file => {
+            Some(bytes)
+        }
         _ => None,
     });
     let Some(written) = written else { return };

@@ -137,7 +137,7 @@ fn recover_arbitrary_records(mut data: &[u8]) {
             break;
         }
         let next = at + bytes.len() as u64;
-        disk.submit(vec![Change::Write { file, at, bytes }], Time::default());
+        disk.submit(vec![Change::Write { file, at, bytes: bytes.into() }], Time::default());
         assert!(matches!(disk.wait(), Outcome::Done));
         at = next;
     }

@@ -273,7 +273,7 @@ impl<D: Disk> SegmentLog<D> {
         record::write(&mut written, segment.crc_seed, at, (RecordKind::Snapshot, 2, 0), |out| {
             out.extend(saved);
         });
-        let write = Change::Write { file: FileId::Log(1), at: 0, bytes: written };
+        let write = Change::Write { file: FileId::Log(1), at: 0, bytes: written.into() };
         disk.submit(vec![create, write], Time::default());
         match disk.wait() {
             Outcome::Done => Ok(()),
@@ -417,7 +417,7 @@ impl<D: Disk> SegmentLog<D> {
 
     fn write_vote(&mut self, vote: Vote) -> WriteId {
         self.vote = vote;
-        self.write(RecordKind::Vote, payload::VOTE_LENGTH, |out| vote.encode(out));
+        self.write(RecordKind::Vote, payload::VOTE_LENGTH, |out, _| vote.encode(out));
         self.written
     }
 
@@ -498,8 +498,8 @@ impl<D: Disk> Storage for SegmentLog<D> {
             self.append(first, entries.slice(0, count / 2));
             return self.append(Index(first.0 + count as u64 / 2), entries.slice(count / 2, count));
         }
-        let at = self.write(RecordKind::Entries, length, |out| {
-            payload::encode_entries(out, first, &entries);
+        let at = self.write(RecordKind::Entries, length, |out, gaps| {
+            payload::encode_entries(out, gaps, first, &entries);
         });
         self.purpose.has_entries = true;
         self.log.truncate(first);
@@ -535,7 +535,14 @@ impl<D: Disk> Storage for SegmentLog<D> {
 
     fn evict_entries(&mut self, to: Index) {
         let to = to.min(self.extents.synced(self.synced));
-        self.log.evict_entries(to, self.options.cached_bytes);
+        // The index keeps large payloads in memory anyway. Evicting them would free nothing, and a
+        // follower that lags by a few chunks would have them read from the disk.
+        let kept_anyway = self.payloads.uncopied_bytes_from(self.log.first());
+        self.log.evict_entries(to, self.options.cached_bytes + kept_anyway);
+    }
+
+    fn expect_reads(&mut self, is_likely: bool) {
+        self.disk.expect_reads(is_likely);
     }
 
     fn put_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite {
@@ -576,7 +583,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
         let saved = SnapshotRecord { vote: self.vote, keep_log, snapshot, in_log };
         let bytes = saved.encode();
         self.snapshot_bytes = bytes.len() as u64;
-        self.write(saved.kind(), bytes.len(), |out| out.extend(bytes));
+        self.write(saved.kind(), bytes.len(), |out, _| out.extend(bytes));
         self.packs.retain(saved.snapshot.chunks.iter().copied());
         self.snapshots.save(self.written, saved.snapshot);
         self.segments.snapshot = self.segment.number;

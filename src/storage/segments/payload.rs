@@ -22,7 +22,7 @@ use bytes::Bytes;
 use jangada_raft::{ChunkId, Entries, Entry, Index, Payload, ServerId, SnapshotMeta, Term};
 use serde::Serialize;
 
-use super::record::{HEAD, PayloadReader, Record, RecordKind, unverified_length};
+use super::record::{Gap, HEAD, PayloadReader, Record, RecordKind, unverified_length};
 use crate::Snapshot;
 use crate::lists::{listed, matches_id};
 
@@ -31,6 +31,9 @@ pub(super) const VOTE_LENGTH: usize = 24;
 const ENTRIES_HEAD: usize = 16;
 /// The bytes before the payload of an entry: its term, length and kind.
 const ENTRY_HEAD: usize = 16;
+/// A payload of this size is written from where it is: a write of its own costs less than a copy.
+/// Lower in tests, whose segments are small.
+pub(super) const MIN_UNCOPIED: usize = if cfg!(test) { 2 << 10 } else { 64 << 10 };
 const NO_OP: u32 = 0;
 const COMMAND: u32 = 1;
 const CONFIGURATION: u32 = 2;
@@ -196,7 +199,13 @@ pub(super) fn payload_offsets(entries: &Entries) -> impl Iterator<Item = usize> 
     })
 }
 
-pub(super) fn encode_entries(out: &mut Vec<u8>, first: Index, entries: &Entries) {
+/// Encodes entries, and leaves a gap for each payload of at least [`MIN_UNCOPIED`] bytes.
+pub(super) fn encode_entries(
+    out: &mut Vec<u8>,
+    gaps: &mut Vec<Gap>,
+    first: Index,
+    entries: &Entries,
+) {
     out.extend(first.0.to_le_bytes());
     out.extend((entries.len() as u32).to_le_bytes());
     out.extend([0; 4]);
@@ -205,7 +214,12 @@ pub(super) fn encode_entries(out: &mut Vec<u8>, first: Index, entries: &Entries)
         out.extend(entry.term.0.to_le_bytes());
         out.extend((bytes.len() as u32).to_le_bytes());
         out.extend(kind.to_le_bytes());
-        out.extend_from_slice(&bytes);
+        match &entry.payload {
+            Payload::Command(bytes) if bytes.len() >= MIN_UNCOPIED => {
+                gaps.push(Gap { place: out.len(), bytes: bytes.clone() });
+            }
+            _ => out.extend_from_slice(&bytes),
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use jangada_raft::{Entries, Index, Payload};
 
-use super::payload::payload_offsets;
+use super::payload::{MIN_UNCOPIED, payload_offsets};
 use crate::memory_log::LARGE_PAYLOAD_BYTES;
 
 /// The large payloads of the log.
@@ -19,8 +19,19 @@ use crate::memory_log::LARGE_PAYLOAD_BYTES;
 pub(super) struct PayloadIndex {
     /// The payloads, by the address of their first byte.
     by_address: BTreeMap<usize, StoredPayload>,
-    /// The indexed entries in order, each with the address of its payload.
-    order: VecDeque<(Index, usize)>,
+    /// The indexed entries in order.
+    order: VecDeque<Indexed>,
+    /// The running total of the sizes of the payloads that have at least [`MIN_UNCOPIED`] bytes.
+    uncopied: u64,
+}
+
+/// An entry with a large payload.
+#[derive(Clone, Copy)]
+struct Indexed {
+    index: Index,
+    address: usize,
+    /// What `uncopied` was before this entry.
+    uncopied_before: u64,
 }
 
 /// A payload on the disk.
@@ -42,9 +53,10 @@ pub(super) struct LogLocation {
 impl PayloadIndex {
     /// Adds entries that are in the record at `record`, in place of all entries from `first` on.
     pub(super) fn append(&mut self, first: Index, entries: &Entries, record: LogLocation) {
-        while let Some((index, address)) = self.order.back().copied().filter(|it| it.0 >= first) {
+        while let Some(last) = self.order.back().copied().filter(|it| it.index >= first) {
             self.order.pop_back();
-            self.forget(index, address);
+            self.uncopied = last.uncopied_before;
+            self.forget(last);
         }
         for ((index, entry), place) in (first.0..).zip(entries.iter()).zip(payload_offsets(entries))
         {
@@ -54,16 +66,26 @@ impl PayloadIndex {
                 let location = LogLocation { at: record.at + place as u64, ..record };
                 let stored = StoredPayload { index, payload: bytes.clone(), location };
                 self.by_address.insert(address, stored);
-                self.order.push_back((index, address));
+                self.order.push_back(Indexed { index, address, uncopied_before: self.uncopied });
+                if bytes.len() >= MIN_UNCOPIED {
+                    self.uncopied += bytes.len() as u64;
+                }
             }
         }
     }
 
     pub(super) fn compact(&mut self, to: Index) {
-        while let Some((index, address)) = self.order.front().copied().filter(|it| it.0 <= to) {
+        while let Some(first) = self.order.front().copied().filter(|it| it.index <= to) {
             self.order.pop_front();
-            self.forget(index, address);
+            self.forget(first);
         }
+    }
+
+    /// Returns the size of the payloads from this entry on that have at least [`MIN_UNCOPIED`]
+    /// bytes.
+    pub(super) fn uncopied_bytes_from(&self, first: Index) -> u64 {
+        let place = self.order.partition_point(|it| it.index < first);
+        self.order.get(place).map_or(0, |it| self.uncopied - it.uncopied_before)
     }
 
     /// Returns the location of these bytes, if they are large and part of an indexed payload.
@@ -77,7 +99,7 @@ impl PayloadIndex {
     }
 
     /// Removes the payload of an entry, unless a later entry has the same bytes.
-    fn forget(&mut self, index: Index, address: usize) {
+    fn forget(&mut self, Indexed { index, address, .. }: Indexed) {
         if self.by_address.get(&address).is_some_and(|stored| stored.index == index) {
             self.by_address.remove(&address);
         }

@@ -36,6 +36,7 @@
 //! | 8, 8 | where the log begins: the number of that file; the sequence number of its header |
 //! | 8, 8 | the term and the index of the entry before the first one that is needed |
 
+use bytes::Bytes;
 use crc32fast::Hasher;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -100,6 +101,13 @@ pub(crate) struct Record {
     pub(super) length: usize,
 }
 
+/// Bytes of a record that were not copied into the buffer that has the rest of it.
+pub(super) struct Gap {
+    /// Where in the buffer they belong.
+    pub(super) place: usize,
+    pub(super) bytes: Bytes,
+}
+
 /// The contents of the first record of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Header {
@@ -159,9 +167,15 @@ impl CrcSeed {
         Self { start, ..self }
     }
 
-    fn crc(self, at: u64, bytes: &[u8]) -> u32 {
+    /// Begins the checksum of the record at this offset.
+    fn hasher(self, at: u64) -> Hasher {
         let mut crc = Hasher::new_with_initial(self.crc);
         crc.update(&(self.start + at).to_le_bytes());
+        crc
+    }
+
+    fn crc(self, at: u64, bytes: &[u8]) -> u32 {
+        let mut crc = self.hasher(at);
         crc.update(bytes);
         crc.finalize()
     }
@@ -195,23 +209,53 @@ pub(super) fn write(
     out: &mut Vec<u8>,
     crc_seed: CrcSeed,
     at: u64,
-    (kind, sequence, synced): (RecordKind, u64, u64),
+    numbers: (RecordKind, u64, u64),
     payload: impl FnOnce(&mut Vec<u8>),
 ) {
-    let start = out.len();
+    write_with_gaps(out, crc_seed, at, numbers, |out, _| payload(out));
+}
+
+/// Like [`write()`], but `payload` may leave gaps in `out`, which are returned in ascending order.
+pub(super) fn write_with_gaps(
+    out: &mut Vec<u8>,
+    crc_seed: CrcSeed,
+    at: u64,
+    numbers: (RecordKind, u64, u64),
+    payload: impl FnOnce(&mut Vec<u8>, &mut Vec<Gap>),
+) -> Vec<Gap> {
+    let (start, mut gaps) = (out.len(), Vec::new());
     out.resize(start + HEAD, 0);
-    payload(out);
-    let length = out.len() - start - HEAD;
-    out.resize(start + size(length), 0);
+    payload(out, &mut gaps);
+    seal(out, start, &gaps, (crc_seed, at), numbers);
+    gaps
+}
+
+/// Pads the record that begins at `start` in `out`, and fills in its head.
+fn seal(
+    out: &mut Vec<u8>,
+    start: usize,
+    gaps: &[Gap],
+    (crc_seed, at): (CrcSeed, u64),
+    (kind, sequence, synced): (RecordKind, u64, u64),
+) {
+    let left_out: usize = gaps.iter().map(|gap| gap.bytes.len()).sum();
+    let length = out.len() - start - HEAD + left_out;
+    out.resize(start + size(length) - left_out, 0);
     let lag = (sequence - synced) as u32;
-    let record = &mut out[start..];
-    record[4..8].copy_from_slice(&(length as u32).to_le_bytes());
-    record[8..16].copy_from_slice(&sequence.to_le_bytes());
-    record[16..20].copy_from_slice(&lag.to_le_bytes());
-    record[20..24].copy_from_slice(&(kind as u32).to_le_bytes());
+    let head = &mut out[start..][..HEAD];
+    head[4..8].copy_from_slice(&(length as u32).to_le_bytes());
+    head[8..16].copy_from_slice(&sequence.to_le_bytes());
+    head[16..20].copy_from_slice(&lag.to_le_bytes());
+    head[20..24].copy_from_slice(&(kind as u32).to_le_bytes());
     let crc_seed = if kind == RecordKind::Header { CrcSeed::HEADER } else { crc_seed };
-    let crc = crc_seed.crc(at, &record[4..]);
-    record[..4].copy_from_slice(&crc.to_le_bytes());
+    let (mut crc, mut from) = (crc_seed.hasher(at), start + 4);
+    for gap in gaps {
+        crc.update(&out[from..gap.place]);
+        crc.update(&gap.bytes);
+        from = gap.place;
+    }
+    crc.update(&out[from..]);
+    out[start..][..4].copy_from_slice(&crc.finalize().to_le_bytes());
 }
 
 impl Header {

@@ -400,11 +400,12 @@ fn full_disk_is_distinct_from_failed_sync() {
         let (file, bytes) = (FileId::Log(number), 400 << 10);
         Change::Create { file, bytes, urgent: false }
     };
-    let write = |number| Change::Write { file: FileId::Log(number), at: 8, bytes: vec![1; 8] };
+    let write =
+        |number| Change::Write { file: FileId::Log(number), at: 8, bytes: vec![1; 8].into() };
     model.0.borrow_mut().full = true;
     // Writing the same bytes again is not prevented by those that are there.
     let file = disk.read(FileId::Log(1)).unwrap();
-    let again = Change::Write { file: FileId::Log(1), at: 0, bytes: file[..8].to_vec() };
+    let again = Change::Write { file: FileId::Log(1), at: 0, bytes: file[..8].to_vec().into() };
     let changes = vec![again, create(2), write(2)];
     let Outcome::Full(back) = disk.writer.apply(changes.clone()) else { panic!("it is full") };
     assert_eq!(back, changes, "as they were");
@@ -415,7 +416,7 @@ fn full_disk_is_distinct_from_failed_sync() {
     let calls = model.0.borrow().calls;
     // The write is done, the sync is not.
     model.0.borrow_mut().dies = calls + 1;
-    let write = Change::Write { file: FileId::Log(2), at: 16, bytes: vec![1; 8] };
+    let write = Change::Write { file: FileId::Log(2), at: 16, bytes: vec![1; 8].into() };
     assert!(matches!(disk.writer.apply(vec![write]), Outcome::Failed(_)));
 }
 
@@ -464,7 +465,7 @@ fn removed_segments_are_written_to_again() {
     let mut disk = ModelDisk::open(&model);
     let segment = |number: u64| {
         let file = FileId::Log(number);
-        let write = Change::Write { file, at: number * 8, bytes: vec![1; 8] };
+        let write = Change::Write { file, at: number * 8, bytes: vec![1; 8].into() };
         vec![Change::Create { file, bytes: SMALL.segment_bytes, urgent: false }, write]
     };
     let remove = |number| Change::Remove { file: FileId::Log(number) };

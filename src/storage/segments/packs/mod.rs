@@ -31,7 +31,7 @@ use super::disk_full::SHORT_FILE_PART;
 use super::payload::{CHUNK_NAME, ChunkInLog, encode_chunk, encode_list, list_length};
 use super::payload_index::LogLocation;
 use super::record::{self, CrcSeed, HEAD, Record, RecordKind};
-use crate::disk::{Change, DiskError, DiskFiles};
+use crate::disk::{Buffer, Change, DiskError, DiskFiles};
 use crate::lists::{is_list, listed, matches_id};
 use crate::{ChunkWrite, FileId, Snapshot, StorageError};
 
@@ -406,13 +406,15 @@ impl Packs {
                 _ => encode_chunk(out, id, &chunk),
             };
             match batch.last_mut() {
-                Some(Change::Write { file: last, bytes, .. }) if *last == file => {
+                Some(Change::Write { file: last, bytes: Buffer::Owned(bytes), .. })
+                    if *last == file =>
+                {
                     record::write(bytes, crc_seed, at, (kind, 1, 0), payload);
                 }
                 _ => {
                     let mut bytes = Vec::with_capacity(size as usize);
                     record::write(&mut bytes, crc_seed, at, (kind, 1, 0), payload);
-                    batch.push(Change::Write { file, at, bytes });
+                    batch.push(Change::Write { file, at, bytes: bytes.into() });
                 }
             }
             bytes += size;

@@ -290,7 +290,7 @@ impl Run {
                 for kept in (0..bytes.len()).step_by(13) {
                     let mut disk = disk.clone();
                     let bytes = bytes[..kept].to_vec();
-                    disk.apply(Change::Write { file: *file, at: *at, bytes });
+                    disk.apply(Change::Write { file: *file, at: *at, bytes: bytes.into() });
                     self.check(disk);
                 }
             }
@@ -315,7 +315,7 @@ impl Run {
                 (1, Change::Write { file, at, bytes }) => {
                     let from = self.below(bytes.len()) / 8 * 8;
                     let bytes = bytes[from..].to_vec();
-                    disk.apply(Change::Write { file, at: at + from as u64, bytes });
+                    disk.apply(Change::Write { file, at: at + from as u64, bytes: bytes.into() });
                 }
                 (_, change) => disk.apply(change),
             }

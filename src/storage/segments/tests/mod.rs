@@ -300,7 +300,7 @@ fn trap_04_every_crash_point_recovers_to_a_prefix() {
                     .map(|kept| {
                         let mut disk = disk.clone();
                         let bytes = bytes[..kept].to_vec();
-                        disk.apply(Change::Write { file: *file, at: *at, bytes });
+                        disk.apply(Change::Write { file: *file, at: *at, bytes: bytes.into() });
                         disk
                     })
                     .collect(),
@@ -344,7 +344,7 @@ fn trap_74_writes_after_torn_record_do_not_reappear() {
     let first = record::size(payload::VOTE_LENGTH);
     let (header, second) = (&bytes[..HEADER_BYTES], &bytes[HEADER_BYTES + first..]);
     for (at, bytes) in [(0, header), (HEADER_BYTES + first, second)] {
-        log.disk.apply(Change::Write { file: *file, at: at as u64, bytes: bytes.to_vec() });
+        log.disk.apply(Change::Write { file: *file, at: at as u64, bytes: bytes.to_vec().into() });
     }
     let mut log = reopened(&log).unwrap();
     assert!(log.torn.is_some() && log.vote.term == Term(0));
@@ -363,7 +363,7 @@ fn trap_74_torn_record_is_not_completed_by_a_later_one() {
         let in_flight = log.disk.batch.take().unwrap();
         let Change::Write { file, at, bytes } = &in_flight[0] else { panic!("{in_flight:?}") };
         let (at, bytes) = (at + kept.start as u64, bytes[kept].to_vec());
-        log.disk.apply(Change::Write { file: *file, at, bytes });
+        log.disk.apply(Change::Write { file: *file, at, bytes: bytes.into() });
         reopened(log).unwrap()
     };
     let mut log = roomy_log();
