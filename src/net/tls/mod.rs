@@ -218,7 +218,7 @@ impl Tls {
     ) -> io::Result<Box<dyn ByteStream>> {
         let name = ServerName::try_from(self.server_name(to)).map_err(io::Error::other)?;
         let connector = self.current().connector.clone();
-        Ok(Box::new(connector.connect(name, stream).await?))
+        Ok(Box::new(connector.connect(name, buffered(stream)).await?))
     }
 
     /// Accepts a stream that the other end encrypts. Returns the certificate of that end, if it has
@@ -229,7 +229,7 @@ impl Tls {
     ) -> io::Result<(Box<dyn ByteStream>, Option<CertificateDer<'static>>)> {
         let acceptor = self.current().acceptor.clone();
         let acceptor = acceptor.ok_or_else(|| io::Error::other("no certificate of its own"))?;
-        let stream = acceptor.accept(stream).await?;
+        let stream = acceptor.accept(buffered(stream)).await?;
         let certificates = stream.get_ref().1.peer_certificates();
         let certificate = certificates.and_then(|it| it.first()).map(|it| it.clone().into_owned());
         Ok((Box::new(stream), certificate))
@@ -239,6 +239,12 @@ impl Tls {
     pub(super) fn is_for(&self, certificate: Option<&CertificateDer<'_>>, role: &Role) -> bool {
         certificate.is_some_and(|it| check_name(it, role, self.cluster).is_ok())
     }
+}
+
+/// Puts a read buffer below TLS, which would otherwise make a system call for every 4 KiB.
+fn buffered(stream: Box<dyn ByteStream>) -> Box<dyn ByteStream> {
+    const BYTES: usize = 64 << 10;
+    Box::new(tokio::io::BufReader::with_capacity(BYTES, stream))
 }
 
 /// The methods of [`Tls`] that are for the other crates, and not for programs.
