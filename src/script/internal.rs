@@ -12,7 +12,7 @@ pub use crate::json::Json;
 pub use crate::locks::{Claim, Manner, Take};
 pub use crate::machine::{Part, Schema};
 pub use crate::parse::parse;
-pub use crate::remark::{Remark, check_guess, remarks};
+pub use crate::remark::{Remark, check_guess, remarks, with_remarks};
 pub use crate::scenario::{MAX_BYTES, ScenarioExt, StepExt};
 pub use crate::statement::{
     Binding, Bound, Clients, ClusterState, Content, Expectation, FileCall, FileView, Load,

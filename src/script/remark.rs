@@ -49,13 +49,18 @@ impl Remark {
 
 /// Says how a line is read, as far as that may surprise. A line that does not parse has no remarks.
 pub fn remarks(line: &str, variables: &Variables) -> Vec<Remark> {
+    with_remarks(line, variables).map(|(_, remarks)| remarks).unwrap_or_default()
+}
+
+/// Returns the statement on a line and its [`remarks`], if it has a valid one.
+pub fn with_remarks(line: &str, variables: &Variables) -> Option<(Statement, Vec<Remark>)> {
     let read = Cursor::new(line, variables).and_then(|c| c.read(parse::line));
-    let Ok((Some(statement), mut remarks)) = read else { return Vec::new() };
+    let Ok((Some(statement), mut remarks)) = read else { return None };
     // A question sets no timer, and the next `wait` makes up for one that took too long.
     if matches!(statement, Statement::Why(_) | Statement::Wait(Wait::Time(_))) {
         remarks.retain(|remark| remark.kind != Kind::Rounded);
     }
-    remarks
+    Some((statement, remarks))
 }
 
 pub(crate) fn on_time(time: Duration) -> Option<Remark> {

@@ -183,9 +183,12 @@ pub impl Scenario {
     ///
     /// # Errors
     /// The lines that cannot. If the scenario names another machine, only that line.
-    fn check_for(&self, machine: Option<&dyn Schema>) -> Result<(), ScenarioError> {
+    fn check_statements(
+        statements: &[(&Step, Statement)],
+        machine: Option<&dyn Schema>,
+    ) -> Result<(), ScenarioError> {
         let mut mistakes = ScenarioError::default();
-        for (step, statement) in self.statements() {
+        for (step, statement) in statements {
             if let Err(error) = statement.check_for(machine, &step.text) {
                 mistakes.push(step.number, step.text.clone(), error);
                 if let Statement::Machine(_) = statement {

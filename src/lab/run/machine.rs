@@ -14,7 +14,7 @@ use jangada_engine::{Consistency, Sandbox, Servers};
 use jangada_machine::internal::{Blueprint, SessionClient, wire};
 use jangada_raft::{Index, ServerId, Time};
 use jangada_script::internal::{FileCommand, Json, Part, Program, ScenarioExt, Schema, Statement};
-use jangada_script::{LineError, Scenario};
+use jangada_script::{LineError, Scenario, Step};
 
 use super::caller::Caller;
 use super::programs::Programs;
@@ -466,7 +466,17 @@ pub fn check_scenario(
     file: &Path,
     machine: Option<&Blueprint>,
 ) -> Result<(), Failure> {
+    check_statements(&scenario.statements(), file, machine)
+}
+
+/// Does what [`check_scenario`] does, for lines that are parsed already.
+pub(super) fn check_statements(
+    statements: &[(&Step, Statement)],
+    file: &Path,
+    machine: Option<&Blueprint>,
+) -> Result<(), Failure> {
     let types = machine.map(Types);
-    let checked = scenario.check_for(types.as_ref().map(|it| it as &dyn Schema));
+    let checked =
+        Scenario::check_statements(statements, types.as_ref().map(|it| it as &dyn Schema));
     checked.map_err(|error| Failure::Scenario { file: file.to_owned(), error })
 }

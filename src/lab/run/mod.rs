@@ -49,14 +49,13 @@ pub use cluster::Cluster;
 use easy_ext::ext;
 pub use failure::{Failure, UnmetExpectation};
 pub(crate) use flow::Flow;
-use machine::check_scenario;
 pub(crate) use machine::{Answered, Drawer, MachineCall, MachineOutcome, check_line};
 pub(crate) use record::{readable, waits};
 pub(crate) use references::{paths_read_by, relocate};
 pub use scenario_file::read_scenario;
 pub(crate) use screen::NoScreen;
-use screen::show_remarks;
 pub use screen::{Progress, Screen, Table};
+use screen::{print_remarks, show_remarks};
 use shown_calls::ShownCall;
 
 use self::call_history::CallHistory;
@@ -80,8 +79,8 @@ use jangada_invariants::History;
 use jangada_machine::internal::Blueprint;
 use jangada_raft::{Index, ServerId, Time};
 use jangada_script::internal::{
-    Binding, FileCall, FileCommand, OneServer, Reference, Statement, StepExt, Value, Variables,
-    Wait, help, help_for, parse,
+    Binding, FileCall, FileCommand, OneServer, Reference, ScenarioExt, Statement, StepExt, Value,
+    Variables, Wait, help, help_for, parse, with_remarks,
 };
 use jangada_script::{LineError, Scenario};
 
@@ -294,12 +293,13 @@ impl<C: Cluster> Runner<C> {
     /// [`Failure::AtLine`], with the line that failed; another failure if a command in the
     /// background failed after the last line. If it is for another state machine, no line runs.
     pub async fn run_scenario(&mut self, scenario: &Scenario, path: &Path) -> Result<(), Failure> {
+        let statements = scenario.statements();
         // Lines whose calls are yet to be drawn have no JSON to check.
         if self.machine.as_ref().is_none_or(|machine| machine.drawer().get().is_none()) {
-            check_scenario(scenario, path, self.blueprint())?;
+            machine::check_statements(&statements, path, self.blueprint())?;
         }
         self.scenario_dirs.push(path.parent().unwrap_or(Path::new("")).to_owned());
-        self.expects_violation |= scenario.steps.iter().any(|step| expects_violation(&step.text));
+        self.expects_violation |= statements.into_iter().any(|(_, it)| it.expects_violation());
         let done = self.run_steps(scenario, path).await;
         self.scenario_dirs.pop();
         let as_typed = self.as_typed.take_if(|depth| *depth > self.scenario_dirs.len());
@@ -314,15 +314,20 @@ impl<C: Cluster> Runner<C> {
         for step in &scenario.steps {
             self.screen.step(step);
             self.current_line = format!("{}:{}: ", path.display(), step.number);
-            show_remarks(&*self.screen, &self.current_line, &step.text, &self.variables);
             let at = |cause| Failure::AtLine {
                 file: path.to_owned(),
                 line: step.number,
                 text: step.text.trim().to_owned(),
                 cause: Box::new(cause),
             };
-            let statement = step.statement(&self.variables).map_err(Failure::Parse);
-            let statement = statement.map_err(at)?;
+            let (statement, remarks) = match with_remarks(&step.text, &self.variables) {
+                Some(read) => read,
+                None => (
+                    step.statement(&self.variables).map_err(Failure::Parse).map_err(at)?,
+                    Vec::new(),
+                ),
+            };
+            print_remarks(&*self.screen, &self.current_line, &remarks);
             if self.execute(&statement).await.map_err(at)? == Flow::Quit {
                 break;
             }

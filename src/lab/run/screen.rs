@@ -5,7 +5,7 @@ use jangada_engine::{ClusterStatus, Event, LogLine, ServerStatus};
 use jangada_files::FileInfo;
 use jangada_raft::Index;
 use jangada_script::Step;
-use jangada_script::internal::{Variables, remarks};
+use jangada_script::internal::{Remark, Variables, remarks};
 
 /// Shows results: as tables in colour, or as plain text. What is not implemented is not shown.
 /// Background jobs use it too, so its methods take `&self`. They are never called reentrantly.
@@ -30,7 +30,11 @@ pub trait Screen {
 
 /// Says how a line is read, where that may surprise. `place` is `FILE:LINE: `, or empty.
 pub fn show_remarks(screen: &dyn Screen, place: &str, line: &str, variables: &Variables) {
-    for remark in remarks(line, variables) {
+    print_remarks(screen, place, &remarks(line, variables));
+}
+
+pub(super) fn print_remarks(screen: &dyn Screen, place: &str, remarks: &[Remark]) {
+    for remark in remarks {
         match remark.is_warning() {
             true => screen.print(&format!("{place}note: {}", remark.text)),
             false => screen.info(&remark.text),

@@ -112,13 +112,15 @@ fn a_scenario_names_its_machine_among_its_settings() {
     let lucky = scenario("servers 3\nmachine lucky\nseed 7\npropose 13\nlist\n").unwrap();
     assert_eq!(lucky.to_string(), "servers 3\nseed 7\nmachine lucky\npropose 13\nlist\n");
     let lines = |machine: Option<&dyn Schema>| {
-        let mistakes = lucky.check_for(machine).unwrap_err().errors;
+        let mistakes = Scenario::check_statements(&lucky.statements(), machine).unwrap_err().errors;
         mistakes.iter().map(|mistake| mistake.number).collect::<Vec<_>>()
     };
     assert_eq!((lines(Some(&Superstitious)), lines(None)), (vec![4, 5], vec![2]));
     let files = scenario("machine files\nlist").unwrap();
-    assert_eq!(files.check_for(None), Ok(()));
-    let refusal = files.check_for(Some(&Superstitious)).unwrap_err().to_string();
+    assert_eq!(Scenario::check_statements(&files.statements(), None), Ok(()));
+    let refusal = Scenario::check_statements(&files.statements(), Some(&Superstitious))
+        .unwrap_err()
+        .to_string();
     assert!(refusal.ends_with("this program has `lucky`; run it with `jangada`"), "{refusal}");
     for text in ["status\nmachine a", "machine a\nmachine a", "machine a\nstatus\nseed 1", "why"] {
         assert_eq!(scenario(text).unwrap_err().errors.len(), 1, "{text}");
