@@ -1,7 +1,7 @@
 //! Creates data directories that claim to hold a huge store, without writing its contents. So a
 //! terabyte can be measured on a small disk.
 //!
-//! Each piece of 256 KiB is a chunk of its own, which is stored, listed, sent and scrubbed like any
+//! Each piece of 1 MiB is a chunk of its own, which is stored, listed, sent and scrubbed like any
 //! other, but has only 8 bytes. So the tables and lists are those of a real store. Unlike in that,
 //! there are few files on the disk, and catching up moves little.
 
@@ -9,19 +9,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada::files::{CHUNK_BYTES, ContentHash, FeatureLevel, FileName, FileStore};
+use jangada::files::{ContentHash, FeatureLevel, FileName, FileStore};
 use jangada::raft::{
     ChunkId, Configuration, Index, PersistentState, Position, ServerId, SnapshotMeta, Term, Time,
 };
 use jangada::storage::{DataDir, ExpectedIdentity, Identity, Snapshot, Storage};
-use jangada_files::internal::{FileStoreExt, FileStoreSnapshotExt};
+use jangada_files::internal::{FileStoreExt, FileStoreSnapshotExt, LARGE_CHUNK_BYTES};
 use jangada_storage::internal::{DataDirExt, is_list, list_id, listed};
 use uuid::Uuid;
 
 use crate::Outcome;
 
-/// A file has 1 GiB.
-const FILE_PIECES: u64 = 4096;
+/// A file has about 1 GiB.
+const FILE_PIECES: u64 = 1024;
 
 /// Creates the directory of a server that has a snapshot with files of this size.
 pub(crate) fn create(
@@ -36,7 +36,7 @@ pub(crate) fn create(
     directory.level_writer()(FeatureLevel::NEWEST.get())?;
     let mut storage = directory.storage();
     let mut store = FileStore::default().with_level(FeatureLevel::NEWEST);
-    let pieces = bytes / CHUNK_BYTES as u64;
+    let pieces = bytes / LARGE_CHUNK_BYTES as u64;
     for first in (0..pieces).step_by(FILE_PIECES as usize) {
         let mut chunks = Vec::new();
         for number in first..pieces.min(first + FILE_PIECES) {

@@ -5,13 +5,14 @@ pub use crate::content::checksum;
 pub use crate::protocol::attributes::is_playable;
 pub use crate::protocol::declined::RefusalExt;
 pub use crate::protocol::escape::is_control;
-pub use crate::protocol::limits::{MAX_AGES, MAX_EXPIRED};
+pub use crate::protocol::limits::{LARGE_CHUNK_BYTES, MAX_AGES, MAX_EXPIRED};
 pub use crate::protocol::listing::FolderExt;
 pub use crate::protocol::logged::{LoggedRequest, Sample, expiry_of, request_of, sample_of};
 pub use crate::protocol::operation::{
     command_of, expire_locks, expire_multiparts, keeps_time, open_session_at, raise_level,
     raised_level, renews, report_ages, reports_ages, timed, with_cluster,
 };
+pub use crate::protocol::page::PageQuery;
 pub use crate::protocol::query::awaited_turn;
 pub use crate::protocol::reply::AnswerExt;
 pub use crate::protocol::reply::encode as encode_reply;

@@ -28,7 +28,7 @@ pub use crate::http::connection::{InFlight, RefusalFormat, RequestTracker, Waiti
 pub use crate::http::message::body::Body;
 pub use crate::http::message::etags::{Versions, parse_version};
 pub use crate::http::message::query::{self, parse_json, percent_decode};
-pub use crate::http::message::response::{HeadBody, PAGE_BYTES, json, to_json, without_body};
+pub use crate::http::message::response::{HeadBody, json, to_json, without_body};
 pub use crate::http::metrics::{HttpMetrics, Labels, durations, status_class};
 pub use crate::http::problem::{Code, Details, Problem, RawResponse};
 pub use crate::http::routes::cluster::{AdminParameters, HandOver, Health, Version, Why};

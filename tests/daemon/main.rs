@@ -15,6 +15,8 @@ mod bootstrap;
 mod certificates;
 mod config;
 mod console;
+#[cfg(target_os = "linux")]
+mod costs;
 mod damage;
 mod durability;
 mod execution_modes;

@@ -1,49 +1,25 @@
-//! Streams the content of a file as the body of a response. It fetches one page while the previous
-//! one is sent, so a download of any size takes little memory.
+//! Presents a [`Download`] as the body of a response, as it is or with a hash behind each block.
 
-use std::ops::Range;
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use actix_web::HttpResponse;
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, VARY};
-use actix_web::rt::task::JoinHandle;
 use bytes::Bytes;
 use jangada_client::internal::api::blocks::{BLOCK_BYTES, Blocks};
-use jangada_engine::{Client, ClientResponse};
-use jangada_files::{Answer, CHUNK_BYTES, Query};
-use jangada_host::internal::{InFlight, MemoryPermits, PAGE_BYTES};
-use uuid::Uuid;
+use jangada_engine::internal::Download;
+use jangada_host::internal::{InFlight, MemoryPermits};
 
-/// The most memory that a download takes: the page that is being sent, and the next one.
-pub(crate) const DOWNLOAD_MEMORY: usize = 2 * CHUNK_BYTES;
-
-/// Where a content is read.
-#[derive(Clone)]
-pub(crate) struct ContentSource {
-    /// Reads from this server, which keeps a content that is being read here even if the file is
-    /// replaced or deleted.
-    pub(crate) local: Client,
-    /// Reads from the cluster what this server lacks, because it may be behind.
-    pub(crate) client: Client,
-    /// Identifies the content. It only grows, so the bytes within the size of a version belong to
-    /// that version.
-    pub(crate) uuid: Uuid,
-}
-
-/// A range of a file's content. Fetches one page while the previous one is sent.
+/// A range of a file's content.
 pub(crate) struct PagedBody {
-    source: ContentSource,
-    size: u64,
-    /// The range that is still to be fetched.
-    remaining: Range<u64>,
-    loaded: Option<Bytes>,
-    pending: Option<JoinHandle<Result<Bytes, String>>>,
-    _memory: MemoryPermits,
+    pub(crate) pages: Download,
+    pub(crate) length: u64,
+    pub(crate) _memory: MemoryPermits,
     /// Keeps requests behind it in the socket. actix-web would buffer them, and poll the connection
     /// without a pause once that buffer is full.
-    _in_flight: Option<InFlight>,
+    pub(crate) _in_flight: Option<InFlight>,
 }
 
 /// Another body, with a hash behind each of its [blocks](Blocks).
@@ -75,111 +51,23 @@ pub(crate) fn in_blocks(response: HttpResponse, blocks: &Blocks) -> HttpResponse
     })
 }
 
-impl PagedBody {
-    /// A body with this range of a content. `loaded` is its beginning, or empty.
-    pub(crate) fn new(
-        source: ContentSource,
-        range: Range<u64>,
-        loaded: Bytes,
-        memory: MemoryPermits,
-        in_flight: Option<InFlight>,
-    ) -> Self {
-        let size = range.end - range.start;
-        let remaining = range.start + loaded.len() as u64..range.end;
-        let loaded = Some(loaded).filter(|loaded| !loaded.is_empty());
-        let mut pages = Self {
-            source,
-            size,
-            remaining,
-            loaded,
-            pending: None,
-            _memory: memory,
-            _in_flight: in_flight,
-        };
-        pages.fetch_next();
-        pages
-    }
-
-    /// Begins to fetch the next page, if there is one.
-    fn fetch_next(&mut self) {
-        if self.remaining.is_empty() {
-            return;
-        }
-        let (source, range) = (self.source.clone(), self.remaining.clone());
-        self.pending = Some(actix_web::rt::spawn(async move { source.page(range).await }));
-    }
-}
-
-impl ContentSource {
-    /// Reads the first bytes of a range that is not empty.
-    async fn page(&self, range: Range<u64>) -> Result<Bytes, String> {
-        let (offset, limit) = (range.start, (range.end - range.start).min(PAGE_BYTES));
-        let query = Query::Read { uuid: self.uuid, offset, limit };
-        match self.local.query(query.clone()).await {
-            Ok(ClientResponse { answer: Answer::Content { bytes, .. }, .. })
-                if !bytes.is_empty() =>
-            {
-                Ok(bytes)
-            }
-            _ => match self.client.query(query).await.map_err(|error| error.to_string())?.answer {
-                Answer::Content { bytes, .. } if !bytes.is_empty() => Ok(bytes),
-                _ => Err("the content ended before its size".to_owned()),
-            },
-        }
-    }
-
-    /// Hashes a range, which begins with `loaded`.
-    pub(crate) async fn hash(
-        &self,
-        loaded: &[u8],
-        range: Range<u64>,
-    ) -> Result<blake3::Hash, String> {
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(loaded);
-        while range.start + hasher.count() < range.end {
-            let page = self.page(range.start + hasher.count()..range.end).await?;
-            hasher.update(&page);
-        }
-        Ok(hasher.finalize())
-    }
-}
-
-impl Drop for PagedBody {
-    fn drop(&mut self) {
-        if let Some(pending) = &self.pending {
-            pending.abort();
-        }
-    }
-}
-
 impl MessageBody for PagedBody {
     /// After an error, the connection is closed, before all of the content was sent.
-    type Error = String;
+    type Error = io::Error;
 
     fn size(&self) -> BodySize {
-        BodySize::Sized(self.size)
+        BodySize::Sized(self.length)
     }
 
     fn poll_next(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Bytes, String>>> {
-        let this = self.get_mut();
-        if let Some(loaded) = this.loaded.take() {
-            return Poll::Ready(Some(Ok(loaded)));
+    ) -> Poll<Option<io::Result<Bytes>>> {
+        let page = ready!(self.get_mut().pages.poll_next(context));
+        if let Some(Err(error)) = &page {
+            log::warn!("a download breaks off: {error}");
         }
-        let Some(pending) = &mut this.pending else { return Poll::Ready(None) };
-        let page = ready!(Pin::new(pending).poll(context));
-        this.pending = None;
-        let page = page.unwrap_or_else(|error| Err(error.to_string()));
-        match &page {
-            Ok(bytes) => {
-                this.remaining.start += bytes.len() as u64;
-                this.fetch_next();
-            }
-            Err(error) => log::warn!("a download breaks off: {error}"),
-        }
-        Poll::Ready(Some(page))
+        Poll::Ready(page)
     }
 }
 

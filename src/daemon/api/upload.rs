@@ -38,7 +38,9 @@ impl Upload {
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
         let chunk = match self.first.take() {
             Some(first) => first,
-            None => self.body.chunk(CHUNK_BYTES).await?,
+            // BLAKE3 is several times as fast on pieces that are aligned and large.
+            None if self.hasher.is_some() => self.body.chunk(CHUNK_BYTES).await?,
+            None => self.body.piece().await?,
         };
         self.received.inc_by(chunk.len() as u64);
         if let Some(hasher) = &mut self.hasher {

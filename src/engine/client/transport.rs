@@ -37,6 +37,11 @@ pub(crate) trait ClientTransport {
         None
     }
 
+    /// Returns whether the disk of a server is known to be nearly full.
+    fn is_short_of_room(&self) -> bool {
+        false
+    }
+
     /// Returns who leads, if the client runs beside a server that knows.
     fn leader(&self) -> Option<&watch::Receiver<Option<ServerId>>> {
         None

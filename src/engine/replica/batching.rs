@@ -89,6 +89,10 @@ impl ClientTransport for BatchingTransport {
         Some(&self.handle.0.upload_window)
     }
 
+    fn is_short_of_room(&self) -> bool {
+        self.handle.is_short_of_room()
+    }
+
     fn leader(&self) -> Option<&watch::Receiver<Option<ServerId>>> {
         Some(&self.leader)
     }

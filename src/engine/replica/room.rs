@@ -16,6 +16,19 @@ const OVERHEAD_PART: u64 = 32;
 /// A disk with less room for contents counts as full.
 const MIN_ROOM: u64 = 1 << 20;
 
+/// With at least this much room, the overhead also covers the two large chunks that an upload may
+/// leave unused in its first and last segment. Smaller disks get no large chunks.
+const ROOM_FOR_LARGE_CHUNKS: u64 = 128 << 20;
+
+impl ReplicaHandle {
+    /// Returns whether a member has too little room for large chunks.
+    pub(super) fn is_short_of_room(&self) -> bool {
+        let members = self.cluster_view().members.into_iter();
+        let mut rooms = members.filter_map(|server| self.transport()?.room_of(server));
+        rooms.any(|room| room.bytes < ROOM_FOR_LARGE_CHUNKS)
+    }
+}
+
 /// The methods of [`ReplicaHandle`] that are for the other crates, and not for programs.
 #[ext(ReplicaHandleRoomExt)]
 pub impl ReplicaHandle {

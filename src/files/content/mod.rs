@@ -23,7 +23,7 @@ use self::chunk_cache::{ChunkCache, DurableBlock, LostChunk};
 use self::pieces::{Pieces, PlacedPiece, Run};
 use self::sharing::Shared;
 use self::tree_hash::TreeHash;
-use crate::protocol::limits::MIN_SHARED_BYTES;
+use crate::protocol::limits::{CHUNK_BYTES, MIN_SHARED_BYTES};
 use crate::protocol::metadata::ContentHash;
 
 /// The maximum size of the tail, before it becomes a piece.
@@ -497,6 +497,13 @@ impl Content {
             read.extend_from_slice(&tail[from..][..left]);
         }
         Ok(read.into())
+    }
+
+    /// Returns how many bytes are best [read](Self::read) from `offset` on: the rest of a large
+    /// piece, which needs no copy, or else several small ones.
+    pub(crate) fn page_length(&self, offset: u64) -> u64 {
+        let large = self.pieces_at(offset).next().filter(|it| it.piece.len() > TAIL_BYTES);
+        large.map_or(CHUNK_BYTES as u64, |it| it.start + it.piece.len() as u64 - offset)
     }
 
     /// Returns whether the chunk store has everything in this range that is not in memory.

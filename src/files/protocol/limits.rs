@@ -9,6 +9,10 @@ use super::refusal::Refusal;
 /// The recommended size of a chunk of a staged upload, in bytes.
 pub const CHUNK_BYTES: usize = 256 * 1024;
 
+/// The size of the chunks of a large content on a fast link. Sixteen of them fit into a segment of
+/// the log with their headers, where only fifteen of a whole MiB would.
+pub const LARGE_CHUNK_BYTES: usize = 1008 * 1024;
+
 /// The most data one command may carry, in bytes.
 pub const MAX_DATA: usize = 1024 * 1024;
 

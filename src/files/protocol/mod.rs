@@ -26,6 +26,7 @@ pub(crate) mod multipart;
 pub(crate) mod name;
 pub(crate) mod nested;
 pub(crate) mod operation;
+pub(crate) mod page;
 pub(crate) mod query;
 pub(crate) mod refusal;
 pub(crate) mod reply;

@@ -186,7 +186,10 @@ pub fn raised_level(payload: &Bytes) -> Option<FeatureLevel> {
 /// and must apply the entries of the old one as that did.
 pub fn with_cluster(payload: Bytes, cluster: Uuid) -> Bytes {
     let (_, start) = open_envelope(&payload);
-    if payload.len() <= start + size_of::<ClusterId>() || !WITH_CLUSTER.contains(&payload[start]) {
+    if payload.len() <= start + size_of::<ClusterId>()
+        || !WITH_CLUSTER.contains(&payload[start])
+        || is_chunk(&payload)
+    {
         return payload;
     }
     let mut rewritten = Vec::from(payload);

@@ -35,7 +35,7 @@ use crate::protocol::capacity::{Capacity, Usage};
 use crate::protocol::change::Change;
 use crate::protocol::command::{Command, IdempotencyKey, Request};
 use crate::protocol::level::FeatureLevel;
-use crate::protocol::limits::{CHUNK_BYTES, HistoryLimits, Limits};
+use crate::protocol::limits::{HistoryLimits, LARGE_CHUNK_BYTES, Limits};
 use crate::protocol::locks::LockInfo;
 use crate::protocol::metadata::ContentHash;
 use crate::protocol::name::FileName;
@@ -401,12 +401,12 @@ pub impl FileStore {
         self.files.catalogue.dismantle()
     }
 
-    /// Adds a file that claims to have [`CHUNK_BYTES`] in each of these chunks of the chunk store,
-    /// and cannot be read. This is for measuring stores that no disk at hand would hold.
+    /// Adds a file that claims that each of these chunks of the chunk store is a large one, and
+    /// cannot be read. This is for measuring stores that no disk at hand would hold.
     fn add_hollow_file(&mut self, uuid: Uuid, name: FileName, chunks: &[ContentHash]) {
         let mut content = Content::default();
         for id in chunks {
-            content.restore_stored_piece(Piece::stored(*id, CHUNK_BYTES, 0));
+            content.restore_stored_piece(Piece::stored(*id, LARGE_CHUNK_BYTES, 0));
         }
         content.set_hash_of_pieces(TreeHash::unknown());
         self.files.catalogue.insert(uuid, File::new(name, content, self.applied));

@@ -12,6 +12,7 @@ use crate::content::Content;
 use crate::content::chunk_cache::LostChunk;
 use crate::protocol::limits::{MAX_PAGE, MAX_READ, bounded};
 use crate::protocol::listing::{Excerpt, Span};
+use crate::protocol::page::PageQuery;
 use crate::protocol::query::Query;
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, PendingUploads, Reply, encode};
@@ -23,7 +24,18 @@ impl FileStore {
     /// Answers an encoded [`Query`], for [`Answer::decode`]. Changes nothing that the servers have
     /// in common: this one only records [which files are being read](Self::chunks_in_use).
     pub fn query(&self, query: &Bytes) -> Bytes {
-        encode(&Query::decode(query).and_then(|query| self.answer(query)))
+        match PageQuery::decode(query) {
+            Some(page) => self.bare_page(&page).unwrap_or_default(),
+            None => encode(&Query::decode(query).and_then(|query| self.answer(query))),
+        }
+    }
+
+    fn bare_page(&self, &PageQuery { uuid, offset, limit }: &PageQuery) -> Option<Bytes> {
+        let limit = limit.min(self.readable(uuid, offset, 1)?.content().page_length(offset));
+        match self.answer(Query::Read { uuid, offset, limit }) {
+            Ok(Answer::Content { bytes, .. }) => Some(bytes),
+            _ => None,
+        }
     }
 
     fn answer(&self, query: Query) -> Reply {

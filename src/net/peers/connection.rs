@@ -93,7 +93,7 @@ pub(super) struct Connection {
 /// The most large frames that are read from clients at a time. Otherwise, a thousand clients could
 /// each leave one unfinished, which takes up to 8 MiB.
 pub(super) const MAX_LARGE_FRAMES: usize = 32;
-/// A frame is large from this size on. Those with the chunks of an upload are smaller.
+/// A frame is large from this size on. The chunks of an upload are smaller, except on a fast link.
 const LARGE_FRAME: usize = 320 << 10;
 /// How long the rest of a large frame may take. Otherwise slow clients could keep all slots.
 const LARGE_FRAME_TIMEOUT: Duration = Duration::from_secs(60);

@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use jangada_files::CHUNK_BYTES;
+use jangada_files::internal::LARGE_CHUNK_BYTES;
 
 use crate::random::Rng;
 
@@ -95,6 +96,8 @@ pub(crate) fn size(rng: &mut Rng) -> usize {
         18..21 => 16 << 10,
         21..25 => 64 << 10,
         25..28 => CHUNK_BYTES,
+        // The end of such a content is sent in large chunks, unless its link is slow.
+        28 if rng.chance(0.03) => 6 * LARGE_CHUNK_BYTES,
         28 => CHUNK_BYTES * (2 + rng.below(4) as usize),
         _ => return 1 + rng.below(100) as usize,
     };

@@ -17,6 +17,7 @@ use jangada_client::internal::StatExt;
 use jangada_client::internal::api::attributes::PARTS;
 use jangada_client::internal::api::blocks::{self, Blocks};
 use jangada_client::internal::api::{File, FilePart, Page, Stat};
+use jangada_engine::internal::{ContentSource, Download};
 use jangada_engine::{Client, ClientError, ClientResponse, Consistency};
 use jangada_files::{
     Answer, Attributes, FileName, LockInfo, MAX_PAGE, Query, Refusal, Selection, Span, VersionInfo,
@@ -31,7 +32,7 @@ use serde::{Deserialize, Serialize};
 use super::locks::query_with_locks;
 use super::writes::{By, INDEX, file_reference, insert_version_headers, unexpected};
 use crate::api::FileApi;
-use crate::api::download::{ContentSource, DOWNLOAD_MEMORY, PagedBody, in_blocks};
+use crate::api::download::{PagedBody, in_blocks};
 use crate::api::headers::attributes;
 use crate::api::headers::dates::LastModified;
 use crate::api::headers::preconditions::{Preconditions, if_range_matches};
@@ -188,28 +189,28 @@ impl FileApi {
         };
         let loaded =
             loaded.slice(..loaded.len().min(usize::try_from(length).unwrap_or(usize::MAX)));
-        let memory = length.min(DOWNLOAD_MEMORY as u64) as usize;
+        let memory = length.min(Download::MEMORY as u64) as usize;
         let is_paged = (loaded.len() as u64) < length;
         let memory =
             is_paged.then(|| self.shared.reserve_for_response(token, memory)).transpose()?;
         let local = client.with(Consistency::Stale).at(self.shared.config.server);
-        let source = ContentSource { local, client, uuid: version.0 };
+        let source = ContentSource { local, cluster: client, uuid: version.0 };
         if wants_hash(request) && blocks.is_none() {
             let hash = match hash.filter(|_| length == size) {
                 Some(known) => known,
                 None => {
-                    let hash = source.hash(&loaded, range.clone()).await;
-                    hash.map_err(|reason| Problem::new(Code::Unavailable, reason))?.to_string()
+                    hash_of(Download::new(source.clone(), range.clone(), loaded.clone())).await?
                 }
             };
             response.insert_header((BODY_HASH, hash));
         }
         let response = match memory {
             None => self.shared.buffered_response(token, response, loaded)?,
-            Some(memory) => {
+            Some(_memory) => {
                 let tracker = request.conn_data::<Rc<RequestTracker>>().cloned();
-                let in_flight = tracker.map(RequestTracker::begin);
-                response.body(PagedBody::new(source, range, loaded, memory, in_flight))
+                let _in_flight = tracker.map(RequestTracker::begin);
+                let pages = Download::new(source, range, loaded);
+                response.body(PagedBody { pages, length, _memory, _in_flight })
             }
         };
         Ok(match blocks {
@@ -309,6 +310,14 @@ impl FileApi {
         response.insert_header((CONTENT_TYPE, "application/json"));
         self.shared.buffered_response(token, response, to_json(answer).into())
     }
+}
+
+/// Returns the BLAKE3 hash of a download.
+async fn hash_of(download: Download) -> Result<String, Problem> {
+    let mut hasher = blake3::Hasher::new();
+    let read = download.for_each(|bytes| _ = hasher.update(bytes)).await;
+    read.map_err(|error| Problem::new(Code::Unavailable, error.to_string()))?;
+    Ok(hasher.finalize().to_string())
 }
 
 /// Finds a file as it is now, with up to `limit` of its bytes from `offset` on.

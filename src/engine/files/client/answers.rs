@@ -77,7 +77,7 @@ pub impl Client {
         if self.key.is_none() {
             return Err(refusal.into());
         }
-        match self.request(refusal.stand_in(), [], self.key).await {
+        match self.request(refusal.stand_in(), &[], self.key).await {
             Err(error) => self.recall_or(self.never_sent(error)).await,
             first => first,
         }

@@ -8,6 +8,8 @@
 pub(crate) mod acquire;
 mod aliases;
 pub(crate) mod answers;
+mod cutter;
+pub(crate) mod download;
 pub(crate) mod guard;
 mod holders;
 pub(crate) mod locks;
@@ -108,6 +110,8 @@ struct Shared {
     session: Arc<Session>,
     /// The client on the background thread that runs this one's tasks, if its own thread cannot.
     twin: OnceCell<Twin>,
+    /// Each direct [`Download`](download::Download) has a clone of this.
+    direct_downloads: Rc<()>,
 }
 
 /// What a client shares with its twin, too.
@@ -172,7 +176,7 @@ pub enum ClientError {
 impl Shared {
     fn new(requester: Requester, session: Arc<Session>) -> Rc<Self> {
         let requester = requester.only_for(MachineName::FILES);
-        Rc::new(Self { requester, session, twin: OnceCell::new() })
+        Rc::new(Self { requester, session, twin: OnceCell::new(), direct_downloads: Rc::default() })
     }
 }
 

@@ -13,6 +13,7 @@ use jangada_net::internal::lock;
 use tokio::sync::MutexGuard;
 
 use super::answers::is_disk_full;
+use super::cutter::Chunk;
 use super::{Client, ClientError, ClientResponse, decode};
 use crate::client::{ATTEMPT_TIMEOUT, NotDone};
 
@@ -32,6 +33,21 @@ struct Serial<'a> {
     acknowledged: u64,
 }
 
+/// The content that follows a command.
+pub(super) enum Data<'a> {
+    Borrowed(&'a [u8]),
+    Chunk(Chunk),
+}
+
+impl Data<'_> {
+    fn len(&self) -> usize {
+        match self {
+            Self::Borrowed(bytes) => bytes.len(),
+            Self::Chunk(chunk) => chunk.len(),
+        }
+    }
+}
+
 /// A session is nearly full with this many requests since the first unanswered one: it keeps 256
 /// answers.
 const MAX_OPEN_REQUESTS: u64 = 192;
@@ -39,6 +55,69 @@ const MAX_OPEN_REQUESTS: u64 = 192;
 const NO_SESSION: u64 = 0;
 
 impl Client {
+    /// Sends a command in this client's session.
+    pub(super) async fn send(
+        &self,
+        command: Command,
+        data: Data<'_>,
+        key: Option<IdempotencyKey>,
+    ) -> Result<ClientResponse, ClientError> {
+        self.ensure_discard_task();
+        let session = self.session().await?;
+        let permit = match command {
+            Command::Stage { .. } | Command::StagePart { .. } => {
+                let admitted = self.shared.requester.admit_new(data.len(), self.timeout()).await;
+                Some(admitted.map_err(ClientError::NotDone)?)
+            }
+            _ => None,
+        };
+        let is_chunk = permit.is_some();
+        let serial = Serial::begin(&self.shared.session.serials);
+        let payload = serial.encode(session, command, key, data);
+        let outcome = self.call(payload, permit).await;
+        if let Some(lost) = &self.chunk_lost {
+            lost.set(outcome.answered.as_ref().err().copied());
+        }
+        let maybe_applied = outcome.maybe_applied;
+        let is_full = outcome.answered.as_ref().is_err_and(is_disk_full);
+        // The rare cases are boxed, because they would enlarge the future of every change.
+        let result = match outcome.into_response() {
+            Err(ClientError::Unknown) if is_full && !is_chunk => {
+                let recall = Query::RecallSerial { session, serial: serial.number };
+                let mut answer = Box::pin(self.recall_by(recall)).await;
+                // This attempt waits for space, but an earlier one with the key may have an answer.
+                if let (None, Some(key)) = (&answer, key) {
+                    answer = Box::pin(self.recall_by(Query::RecallKey(key))).await;
+                }
+                answer.unwrap_or(Err(ClientError::Unknown))
+            }
+            // The store remembers neither, so another attempt could be applied once the level is
+            // raised. The stand-in takes the place of all attempts.
+            Err(ClientError::Refused(
+                refusal @ (Refusal::NeedsLevel { .. } | Refusal::Malformed { .. }),
+            )) if maybe_applied || key.is_some() => {
+                let stand_in = serial.encode(session, refusal.stand_in(), key, Data::Borrowed(&[]));
+                match Box::pin(self.call(stand_in, None)).await.into_response() {
+                    Err(ClientError::NotDone(_) | ClientError::Unknown) if maybe_applied => {
+                        Err(ClientError::Unknown)
+                    }
+                    result => result.map_err(|error| self.never_sent(error)),
+                }
+            }
+            result => result,
+        };
+        let Err(ClientError::Refused(refusal)) = &result else { return result };
+        let expired = matches!(refusal, Refusal::SessionExpired { .. });
+        if expired {
+            // The next command opens a new one.
+            self.shared.session.id.lock().await.take_if(|open| *open == session);
+        }
+        // The lost attempt may have been applied before the session expired, or may still be when
+        // the session has space for its answer.
+        let full = matches!(refusal, Refusal::TooManyUnacknowledged { .. });
+        if maybe_applied && (expired || full) { Err(ClientError::Unknown) } else { result }
+    }
+
     async fn open_session(
         &self,
         mut session: MutexGuard<'_, Option<u64>>,
@@ -81,66 +160,10 @@ pub impl Client {
     async fn request(
         &self,
         command: Command,
-        data: impl AsRef<[u8]>,
+        data: &[u8],
         key: Option<IdempotencyKey>,
     ) -> Result<ClientResponse, ClientError> {
-        self.ensure_discard_task();
-        let session = self.session().await?;
-        let permit = match command {
-            Command::Stage { .. } | Command::StagePart { .. } => {
-                let admitted =
-                    self.shared.requester.admit_new(data.as_ref().len(), self.timeout()).await;
-                Some(admitted.map_err(ClientError::NotDone)?)
-            }
-            _ => None,
-        };
-        let is_chunk = permit.is_some();
-        let serial = Serial::begin(&self.shared.session.serials);
-        let payload = serial.encode(session, command, key, data.as_ref());
-        // The payload has a copy of the data, which need not stay in memory twice.
-        drop(data);
-        let outcome = self.call(payload, permit).await;
-        if let Some(lost) = &self.chunk_lost {
-            lost.set(outcome.answered.as_ref().err().copied());
-        }
-        let maybe_applied = outcome.maybe_applied;
-        let is_full = outcome.answered.as_ref().is_err_and(is_disk_full);
-        // The rare cases are boxed, because they would enlarge the future of every change.
-        let result = match outcome.into_response() {
-            Err(ClientError::Unknown) if is_full && !is_chunk => {
-                let recall = Query::RecallSerial { session, serial: serial.number };
-                let mut answer = Box::pin(self.recall_by(recall)).await;
-                // This attempt waits for space, but an earlier one with the key may have an answer.
-                if let (None, Some(key)) = (&answer, key) {
-                    answer = Box::pin(self.recall_by(Query::RecallKey(key))).await;
-                }
-                answer.unwrap_or(Err(ClientError::Unknown))
-            }
-            // The store remembers neither, so another attempt could be applied once the level is
-            // raised. The stand-in takes the place of all attempts.
-            Err(ClientError::Refused(
-                refusal @ (Refusal::NeedsLevel { .. } | Refusal::Malformed { .. }),
-            )) if maybe_applied || key.is_some() => {
-                let stand_in = serial.encode(session, refusal.stand_in(), key, &[]);
-                match Box::pin(self.call(stand_in, None)).await.into_response() {
-                    Err(ClientError::NotDone(_) | ClientError::Unknown) if maybe_applied => {
-                        Err(ClientError::Unknown)
-                    }
-                    result => result.map_err(|error| self.never_sent(error)),
-                }
-            }
-            result => result,
-        };
-        let Err(ClientError::Refused(refusal)) = &result else { return result };
-        let expired = matches!(refusal, Refusal::SessionExpired { .. });
-        if expired {
-            // The next command opens a new one.
-            self.shared.session.id.lock().await.take_if(|open| *open == session);
-        }
-        // The lost attempt may have been applied before the session expired, or may still be when
-        // the session has space for its answer.
-        let full = matches!(refusal, Refusal::TooManyUnacknowledged { .. });
-        if maybe_applied && (expired || full) { Err(ClientError::Unknown) } else { result }
+        self.send(command, Data::Borrowed(data), key).await
     }
 
     /// Returns the session's id, and opens the session first if there is none.
@@ -192,13 +215,17 @@ impl<'a> Serial<'a> {
         session: u64,
         command: Command,
         key: Option<IdempotencyKey>,
-        data: &[u8],
+        data: Data<'_>,
     ) -> Request {
         let Self { number: serial, acknowledged, .. } = *self;
         let request = jangada_files::Request { session, serial, acknowledged, command };
-        Request::Write(match key {
+        let encode = |data| match key {
             Some(key) => request.encode_keyed(key, data),
             None => request.encode(data),
+        };
+        Request::Write(match data {
+            Data::Borrowed(data) => encode(data),
+            Data::Chunk(chunk) => chunk.behind(&encode(&[])),
         })
     }
 }

@@ -4,14 +4,12 @@
 //! it as a file, an append or a part. In between, whoever streams it can verify it. A content of at
 //! most one chunk is only read in the first step, and travels with the change.
 
-use std::collections::VecDeque;
-use std::{io, mem};
-
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use easy_ext::ext;
 use jangada_files::{CHUNK_BYTES, Command};
 use uuid::Uuid;
 
+use super::cutter::Cutter;
 use super::{Client, ClientError, ClientResponse, Source};
 use crate::files::client::write::ClientWriteExt;
 
@@ -33,18 +31,6 @@ pub struct Staged {
 }
 
 crate::impl_debug!(Staged);
-
-/// Cuts what a source provides into full chunks: each one is an entry of the log, and a piece that
-/// every server keeps track of.
-struct Chunks<'a, S> {
-    source: &'a mut S,
-    /// Chunks that were cut to see whether there is more than one.
-    cut: VecDeque<Bytes>,
-    rest: Bytes,
-    has_ended: bool,
-    /// The size of the largest chunk that is expected.
-    expected: usize,
-}
 
 impl Staged {
     /// Keeps a small content, which travels with its change. Fails unless it has the `expected`
@@ -146,16 +132,13 @@ impl Client {
         source: &mut impl Source,
         commands: impl AsyncFnOnce() -> Result<F, ClientError>,
     ) -> Result<Staged, ClientError> {
-        let expected = size.unwrap_or(u64::MAX).min(CHUNK_BYTES as u64) as usize;
-        let mut chunks =
-            Chunks { source, cut: VecDeque::new(), rest: Bytes::new(), has_ended: false, expected };
-        let data = chunks.cut_next().await.map_err(ClientError::Source)?;
-        let second = chunks.cut_next().await.map_err(ClientError::Source)?;
-        if second.is_empty() {
-            return Staged::inline(self, data, size);
+        let mut chunks = Cutter::gathering(source, size);
+        let first = chunks.next(self.suits_large_chunks()).await.map_err(ClientError::Source)?;
+        if first.len() <= CHUNK_BYTES && !chunks.has_more().await.map_err(ClientError::Source)? {
+            return Staged::inline(self, first.into_bytes(), size);
         }
-        chunks.cut.extend([data, second]);
-        self.send_chunks(size, commands().await?, chunks, |_| {}).await
+        // This is boxed, because it would enlarge the future of every small upload.
+        Box::pin(self.send_chunks(&commands().await?, first, chunks, &mut |_| {})).await
     }
 }
 
@@ -197,39 +180,5 @@ pub impl Client {
             content.upload = None;
         }
         done
-    }
-}
-
-impl<S: Source> Chunks<'_, S> {
-    /// Returns a full chunk, or what is left at the end. One that comes in one piece is not copied.
-    async fn cut_next(&mut self) -> io::Result<Bytes> {
-        let mut gathered = BytesMut::new();
-        while gathered.len() + self.rest.len() < CHUNK_BYTES && !self.has_ended {
-            match self.source.next().await? {
-                Some(next) if self.rest.is_empty() => self.rest = next,
-                Some(next) => {
-                    // All at once: growing step by step would copy it twice more.
-                    gathered.reserve(self.expected.saturating_sub(gathered.len()));
-                    gathered.extend_from_slice(&mem::replace(&mut self.rest, next));
-                }
-                None => self.has_ended = true,
-            }
-        }
-        let last = self.rest.split_to(self.rest.len().min(CHUNK_BYTES - gathered.len()));
-        if gathered.is_empty() {
-            return Ok(last);
-        }
-        gathered.extend_from_slice(&last);
-        Ok(gathered.freeze())
-    }
-}
-
-impl<S: Source> Source for Chunks<'_, S> {
-    async fn next(&mut self) -> io::Result<Option<Bytes>> {
-        let chunk = match self.cut.pop_front() {
-            Some(chunk) => chunk,
-            None => self.cut_next().await?,
-        };
-        Ok((!chunk.is_empty()).then_some(chunk))
     }
 }

@@ -7,17 +7,17 @@ use std::future::pending;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use jangada_files::Command;
 use jangada_net::internal::lock;
 use jangada_raft::{Refusal, Time};
 use tokio::task::{JoinHandle, LocalSet};
 use uuid::Uuid;
 
+use super::cutter::{Chunk, Cutter};
 use super::write::Source;
 use super::{Client, ClientError, ClientExt, ClientResponse, Shared, Staged};
 use crate::client::NotDone;
-use crate::files::client::session::ClientSessionExt;
+use crate::files::client::session::{ClientSessionExt, Data};
 
 /// Uploads that nobody will use, but that may be in the cluster.
 #[derive(Default)]
@@ -37,16 +37,24 @@ const MAX_ABANDONED: usize = 1024;
 const MAX_CHUNKS: usize = 16;
 
 impl Client {
-    /// Sends content to the cluster as an upload, several chunks at a time. `command` returns the
-    /// command that stages a chunk, given the uuid of the upload and the offset of the chunk.
+    /// Returns whether the link is fast enough for large chunks, and the disks can spare the end
+    /// of a segment that such a chunk may leave unused.
+    pub(super) fn suits_large_chunks(&self) -> bool {
+        let requester = &self.shared.requester;
+        requester.window().is_fast() && !requester.transport.is_short_of_room()
+    }
+
+    /// Sends a content to the cluster as an upload, several chunks at a time: first what is
+    /// `at_hand`, and then the `rest`. `command` returns the command that stages a chunk, given the
+    /// uuid of the upload and the offset of the chunk.
     pub(super) async fn send_chunks(
         &self,
-        size: Option<u64>,
-        command: impl Fn(Uuid, u64) -> Command,
-        mut source: impl Source,
-        mut progress: impl FnMut(u64),
+        command: &dyn Fn(Uuid, u64) -> Command,
+        mut at_hand: Chunk,
+        mut rest: Cutter<'_, impl Source>,
+        progress: &mut dyn FnMut(u64),
     ) -> Result<Staged, ClientError> {
-        let upload = self.new_uuid();
+        let (upload, size) = (self.new_uuid(), rest.size);
         // If this future is dropped, so is `content`, which has the upload discarded.
         let mut content = Staged::in_cluster(self, upload, size.unwrap_or(0));
         // Whether some of it may be in the cluster.
@@ -57,11 +65,12 @@ impl Client {
         let own_tasks = (!self.spawns_locally()).then(LocalSet::new);
         let staging = async {
             let (mut offset, mut staged) = (0, 0);
-            let (mut at_hand, mut ended) = (Bytes::new(), false);
+            let mut ended = false;
             loop {
-                if at_hand.is_empty() && !ended {
-                    let next = source.next().await.map_err(ClientError::Source)?;
-                    (ended, at_hand) = (next.is_none(), next.unwrap_or_default());
+                if at_hand.len() == 0 && !ended {
+                    let next = rest.next(self.suits_large_chunks()).await;
+                    at_hand = next.map_err(ClientError::Source)?;
+                    ended = at_hand.len() == 0;
                     let found = offset + at_hand.len() as u64;
                     if let Some(size) = size
                         && (found > size || (ended && found < size))
@@ -84,12 +93,8 @@ impl Client {
                     return Ok(offset);
                 } else {
                     let client = Client { chunk_lost: Some(Rc::clone(&lost)), ..self.clone() };
-                    let command = command(upload, offset);
-                    let chunk = at_hand.split_to(length);
+                    let send = client.stage(command(upload, offset), at_hand.split_to(length));
                     offset += length as u64;
-                    let send = async move {
-                        client.request(command, chunk, None).await.map(|_| length as u64)
-                    };
                     under_way.push_back(match &own_tasks {
                         Some(tasks) => tasks.spawn_local(send),
                         None => actix_rt::spawn(send),
@@ -128,9 +133,15 @@ impl Client {
         Ok(content)
     }
 
+    /// Sends one chunk, and returns its length.
+    async fn stage(self, command: Command, chunk: Chunk) -> Result<u64, ClientError> {
+        let length = chunk.len() as u64;
+        self.send(command, Data::Chunk(chunk), None).await.map(|_| length)
+    }
+
     /// Discards an upload that nobody will use.
     pub(super) async fn discard(&self, upload: Uuid) {
-        let discarded = self.request(Command::Discard { upload }, [], None).await;
+        let discarded = self.request(Command::Discard { upload }, &[], None).await;
         if is_unresolved(&discarded) {
             self.discard_later(upload);
         }
@@ -178,7 +189,7 @@ async fn discard_abandoned(shared: Weak<Shared>) {
             clock.sleep(DISCARD_INTERVAL - waited).await;
             continue;
         }
-        let discarded = client.request(Command::Discard { upload }, [], None).await;
+        let discarded = client.request(Command::Discard { upload }, &[], None).await;
         let uploads = &mut lock(&client.shared.session.abandoned).uploads;
         uploads.retain(|it| *it != first);
         if is_unresolved(&discarded) {

@@ -9,7 +9,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use jangada_files::CHUNK_BYTES;
+use jangada_files::internal::LARGE_CHUNK_BYTES;
+use jangada_files::{CHUNK_BYTES, MAX_DATA};
 use jangada_net::internal::lock;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -25,6 +26,10 @@ const MIN_BYTES: usize = 2 * MIN_CHUNK_BYTES;
 /// How long chunks may wait behind each other: the first, and as long as one takes alone, because
 /// TCP's pauses grow with the round trip; but no more than the second.
 const QUEUEING: (Duration, Duration) = (Duration::from_millis(150), Duration::from_millis(500));
+/// On a fast link, a chunk takes no longer than the first of these times, plus the second if the
+/// largest window is full. Chunks become large after a whole such window, which is more than a
+/// narrow link lets pass in a burst.
+const FAST: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(100));
 /// An unused window halves in this time, because the link may have changed.
 const HALF_LIFE: Duration = Duration::from_millis(500);
 /// After so long without an upload, everything is measured anew.
@@ -43,6 +48,8 @@ struct State {
     bytes: usize,
     chunk_bytes: usize,
     in_flight: usize,
+    /// How many bytes in a row were confirmed as on a [fast](FAST) link, up to the largest window.
+    prompt_bytes: usize,
     /// The shortest time that a chunk took.
     alone: Option<Duration>,
     /// When the chunk that was confirmed last had been sent, and when it was confirmed.
@@ -66,6 +73,7 @@ impl Default for State {
             bytes: FIRST_BYTES,
             chunk_bytes: MIN_CHUNK_BYTES,
             in_flight: 0,
+            prompt_bytes: 0,
             alone: None,
             latest: None,
             idle_since: None,
@@ -82,7 +90,8 @@ impl State {
         } else if idle >= HALF_LIFE {
             let halved = self.bytes >> (idle.div_duration_f64(HALF_LIFE) as u32);
             self.bytes = halved.max(self.bytes.min(FIRST_BYTES));
-            self.chunk_bytes = self.chunk_bytes.min(self.bytes / 2);
+            self.chunk_bytes = self.chunk_bytes.min(self.bytes / 2).min(CHUNK_BYTES);
+            self.prompt_bytes = 0;
             self.idle_since = Some(Instant::now());
         }
     }
@@ -101,7 +110,12 @@ impl UploadWindow {
         state.age();
         // Equal parts, so that no tiny one is left.
         let parts = (at_hand + state.chunk_bytes / 2) / state.chunk_bytes;
-        (at_hand.div_ceil(parts.max(1)), state.limit())
+        (at_hand.div_ceil(parts.max(1)).min(MAX_DATA), state.limit())
+    }
+
+    /// Returns whether chunks may be large.
+    pub(crate) fn is_fast(&self) -> bool {
+        lock(&self.state).chunk_bytes == LARGE_CHUNK_BYTES
     }
 
     /// Waits until a chunk fits. One that is larger than the window is sent alone.
@@ -156,7 +170,13 @@ impl Permit<'_> {
         state.bytes = (state.bytes + scaled).saturating_sub(self.bytes).clamp(MIN_BYTES, MAX_BYTES);
         // A quarter of the window that is to come, so that each hop has something to do.
         let quarter = (state.bytes as f64 * scale.max(1.0) / 4.0) as usize;
-        state.chunk_bytes = quarter.min(state.bytes / 2).clamp(MIN_CHUNK_BYTES, CHUNK_BYTES);
+        let is_prompt = took <= FAST.0 + FAST.1.mul_f64(self.in_flight as f64 / MAX_BYTES as f64);
+        state.prompt_bytes =
+            if is_prompt { MAX_BYTES.min(state.prompt_bytes + self.bytes) } else { 0 };
+        state.chunk_bytes = match state.prompt_bytes {
+            MAX_BYTES => LARGE_CHUNK_BYTES,
+            _ => quarter.min(state.bytes / 2).clamp(MIN_CHUNK_BYTES, CHUNK_BYTES),
+        };
     }
 }
 
@@ -166,5 +186,36 @@ impl Drop for Permit<'_> {
         state.in_flight -= self.bytes;
         state.idle_since = (state.in_flight == 0).then(Instant::now);
         self.window.room.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// Sends chunks one after the other, of which each takes so many milliseconds.
+    async fn send(window: &UploadWindow, chunks: usize, millis: u64) {
+        for _ in 0..chunks {
+            let permit = window.admit(CHUNK_BYTES).await;
+            sleep(Duration::from_millis(millis)).await;
+            permit.confirm();
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn chunks_are_large_only_while_the_link_is_known_to_be_fast() {
+        let window = UploadWindow::default();
+        let is_whole = || window.sizes(LARGE_CHUNK_BYTES).0 == LARGE_CHUNK_BYTES;
+        send(&window, 15, 2).await;
+        assert!(!window.is_fast() && !is_whole(), "that may have been a burst");
+        send(&window, 1, 2).await;
+        assert!(window.is_fast() && is_whole());
+        send(&window, 100, 50).await;
+        assert!(!is_whole(), "the link is long");
+        send(&window, 16, 2).await;
+        sleep(HALF_LIFE).await;
+        assert!(!is_whole(), "the link may have changed");
     }
 }

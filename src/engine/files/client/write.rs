@@ -9,6 +9,7 @@ use easy_ext::ext;
 use jangada_files::{Answer, CHUNK_BYTES, Command, Query};
 use uuid::Uuid;
 
+use super::cutter::{Chunk, Cutter};
 use super::{Client, ClientError, ClientExt, ClientResponse, Staged};
 use crate::files::client::staged::ClientStagedExt;
 
@@ -106,13 +107,13 @@ impl Client {
     }
 
     /// Uploads a content of known size, as a new one or to be appended `onto` a file. Unlike
-    /// [`upload`](Self::upload), it sends each piece as soon as the source has provided it.
+    /// [`upload`](Self::upload), it gathers the pieces of the source only for large chunks.
     async fn upload_sized(
         &self,
         onto: Option<&str>,
         size: u64,
         mut source: impl Source,
-        progress: impl FnMut(u64),
+        mut progress: impl FnMut(u64),
     ) -> Result<Staged, ClientError> {
         if size <= CHUNK_BYTES as u64 {
             let data = read_small(&mut source, size).await.map_err(ClientError::Source)?;
@@ -123,7 +124,8 @@ impl Client {
             None => None,
         };
         let chunk = |upload, offset| Command::Stage { upload, offset, onto };
-        self.send_chunks(Some(size), chunk, source, progress).await
+        self.send_chunks(&chunk, Chunk::default(), Cutter::eager(&mut source, size), &mut progress)
+            .await
     }
 }
 

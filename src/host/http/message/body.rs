@@ -206,6 +206,19 @@ impl Body {
         }
     }
 
+    /// Reads some bytes as they have arrived, without a copy; none at the end.
+    ///
+    /// # Errors
+    /// If the body is too large, too slow, or incomplete.
+    pub async fn piece(&mut self) -> Result<Bytes, Problem> {
+        while self.rest.is_empty()
+            && let Some(part) = self.next_part().await?
+        {
+            self.rest = part;
+        }
+        Ok(std::mem::take(&mut self.rest))
+    }
+
     /// The number of bytes received and consumed.
     fn consumed(&self) -> u64 {
         self.read - self.rest.len() as u64

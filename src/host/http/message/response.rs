@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::http::worker::shared::MemoryPermits;
 
 /// The most bytes of a content that a download fetches at a time.
-pub const PAGE_BYTES: u64 = CHUNK_BYTES as u64;
+pub(crate) const PAGE_BYTES: u64 = CHUNK_BYTES as u64;
 
 /// A body that is complete in memory.
 pub(crate) struct BufferedBody {

@@ -1,0 +1,163 @@
+//! Streams a content out of a server, for HTTP and S3 alike. One page is fetched while the one
+//! before it is sent, so a download of any size takes little memory.
+
+use std::future::poll_fn;
+use std::io;
+use std::ops::Range;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use jangada_files::CHUNK_BYTES;
+use jangada_files::internal::PageQuery;
+use jangada_net::Request;
+use tokio::task::JoinHandle;
+use uuid::Uuid;
+
+use super::Client;
+
+/// At most this many downloads of a client are *direct*: their pages are the stored chunks
+/// themselves. That saves a copy, but keeps two chunks of up to 1 MiB in memory.
+const MAX_DIRECT: usize = 8;
+
+/// Where a content is read.
+#[derive(Clone)]
+pub struct ContentSource {
+    /// A client that asks only the server in this process. That keeps a content which is being
+    /// read, even if the file is replaced or deleted.
+    pub local: Client,
+    /// A client for the pages that this server lacks because it is behind.
+    pub cluster: Client,
+    /// Identifies the content. It only grows, so all pages within the size of a version belong to
+    /// that version.
+    pub uuid: Uuid,
+}
+
+/// The bytes in a range of a content.
+pub struct Download {
+    source: Rc<ContentSource>,
+    /// What was fetched, and has not been handed out.
+    loaded: Bytes,
+    /// What has not been fetched.
+    remaining: Range<u64>,
+    pending: Option<JoinHandle<io::Result<Bytes>>>,
+    /// Counts this download among the direct ones, if it is one.
+    direct: Option<Rc<()>>,
+}
+
+impl Download {
+    /// The memory to reserve for a download: the page that is being sent, and the next one.
+    pub const MEMORY: usize = 2 * CHUNK_BYTES;
+
+    /// Begins to read a range. `loaded` is its beginning, or empty.
+    pub fn new(source: ContentSource, range: Range<u64>, loaded: Bytes) -> Self {
+        let (source, remaining) = (Rc::new(source), range.start + loaded.len() as u64..range.end);
+        let mut download = Self { source, loaded, remaining, pending: None, direct: None };
+        download.fetch_next();
+        download
+    }
+
+    /// Returns the next bytes, at most [`CHUNK_BYTES`], because a web server copies all that it is
+    /// given. The download ends after an error.
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
+        if self.loaded.is_empty() {
+            let Some(pending) = &mut self.pending else { return Poll::Ready(None) };
+            let page = ready!(Pin::new(pending).poll(context));
+            self.pending = None;
+            self.loaded = page??;
+            self.remaining.start += self.loaded.len() as u64;
+            self.fetch_next();
+        }
+        Poll::Ready(Some(Ok(self.loaded.split_to(self.loaded.len().min(CHUNK_BYTES)))))
+    }
+
+    /// Passes all the bytes to `sink`.
+    ///
+    /// # Errors
+    /// If a page cannot be read.
+    pub async fn for_each(mut self, mut sink: impl FnMut(&[u8])) -> io::Result<()> {
+        while let Some(bytes) = poll_fn(|context| self.poll_next(context)).await {
+            sink(&bytes?);
+        }
+        Ok(())
+    }
+
+    fn fetch_next(&mut self) {
+        if self.remaining.is_empty() {
+            return;
+        }
+        let all_direct = &self.source.local.shared.direct_downloads;
+        if Rc::strong_count(all_direct) <= MAX_DIRECT {
+            self.direct = Some(Rc::clone(all_direct));
+        }
+        let page = Rc::clone(&self.source).page(self.remaining.clone(), self.direct.is_some());
+        self.pending = Some(actix_rt::spawn(page));
+    }
+}
+
+impl Drop for Download {
+    fn drop(&mut self) {
+        if let Some(pending) = &self.pending {
+            pending.abort();
+        }
+    }
+}
+
+impl ContentSource {
+    /// Reads the first bytes of a range that is not empty.
+    async fn page(self: Rc<Self>, range: Range<u64>, is_direct: bool) -> io::Result<Bytes> {
+        let (Self { local, cluster, uuid }, Range { start, end }) = (&*self, range);
+        // A page that ends with a chunk of the file need not be copied together from two.
+        let short = start..end.min((start + 1).next_multiple_of(CHUNK_BYTES as u64));
+        let mut page = if is_direct {
+            let query = PageQuery { uuid: *uuid, offset: start, limit: end - start }.encode();
+            let outcome = local.call(Request::Read(query, local.consistency), None).await;
+            outcome.answered.map(|it| it.answer).unwrap_or_default()
+        } else {
+            local.read_page(*uuid, short.clone()).await.unwrap_or_default()
+        };
+        if page.is_empty() {
+            page = cluster.read_page(*uuid, short).await.map_err(io::Error::other)?;
+        }
+        match page.is_empty() {
+            true => Err(io::Error::other("the content ended before its size")),
+            false => Ok(page),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ClockKind, Sandbox, SandboxOptions, run};
+
+    #[test]
+    fn few_downloads_are_direct_and_all_get_their_range() {
+        let content: Bytes = (0..7_u32 << 20).map(|at| (at % 251) as u8).collect();
+        let test = async {
+            let sandbox =
+                Sandbox::start(SandboxOptions { servers: 1, ..Default::default() }).unwrap();
+            let client = sandbox.client();
+            client.load_bytes("a", content.clone()).await.unwrap();
+            let uuid = client.stat("a").await.unwrap().uuid;
+            // Nothing answers the second client, so every page must come from the first.
+            let cluster = client.at(jangada_raft::ServerId(9));
+            let source = ContentSource { local: client, cluster, uuid };
+            let ranges = (0..12).map(|it| it * 500_001..content.len() as u64 - it);
+            let begin = |range: Range<u64>| {
+                (Download::new(source.clone(), range.clone(), Bytes::new()), range)
+            };
+            let all: Vec<_> = ranges.map(begin).collect();
+            assert_eq!(all.iter().filter(|(it, _)| it.direct.is_some()).count(), MAX_DIRECT);
+            for (download, range) in all.into_iter().rev() {
+                let mut read = Vec::new();
+                download.for_each(|bytes| read.extend_from_slice(bytes)).await.unwrap();
+                assert!(read == content[range.start as usize..range.end as usize], "{range:?}");
+            }
+            let (beyond_the_end, _) = begin(6 << 20..8 << 20);
+            assert!(beyond_the_end.for_each(|_| {}).await.is_err());
+        };
+        run(ClockKind::Virtual, test).unwrap();
+    }
+}

@@ -1,0 +1,38 @@
+//! A download asks the store of its own process for one page after the other. Encoding an
+//! [`Answer`](crate::Answer) would copy each page, so the answer to this query is the bare bytes.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// The first byte of a [`PageQuery`], with which no [`Query`](crate::Query) begins.
+const PAGE: u8 = 127;
+
+/// Asks for some bytes of a content. The store chooses how many, so that it need not join large
+/// pieces. It answers with none if [`Query::Read`](crate::Query::Read) would be refused.
+///
+/// Never send this to another process. An older release would answer with an encoded refusal, and
+/// that would be taken for content.
+#[derive(Serialize, Deserialize)]
+pub struct PageQuery {
+    /// The uuid of the file.
+    pub uuid: Uuid,
+    /// Where the page begins.
+    pub offset: u64,
+    /// The most bytes that are wanted.
+    pub limit: u64,
+}
+
+impl PageQuery {
+    /// Encodes the query.
+    pub fn encode(&self) -> Bytes {
+        postcard::to_stdvec(&(PAGE, self)).expect("invariant: numbers serialize").into()
+    }
+
+    pub(crate) fn decode(query: &[u8]) -> Option<Self> {
+        match postcard::take_from_bytes(query.strip_prefix(&[PAGE])?) {
+            Ok((query, [])) => Some(query),
+            _ => None,
+        }
+    }
+}
