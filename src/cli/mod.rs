@@ -11,7 +11,6 @@ mod explore;
 mod help;
 mod lesson;
 mod log;
-mod memory;
 #[cfg(feature = "museum")]
 mod museum;
 mod remote;
@@ -37,7 +36,6 @@ use jangada::console;
 use jangada::daemon::config::log_filter;
 use jangada::files::escape_control;
 
-pub(crate) use self::memory::Allocator;
 use self::remote::lock::watchdog;
 
 const EXAMPLES: &str = "\
@@ -158,7 +156,7 @@ pub(crate) fn main() -> ExitCode {
     #[expect(unsafe_code, reason = "the allocator's options are not thread safe")]
     // SAFETY: so far, only the arguments were parsed, and no thread was started.
     unsafe {
-        memory::configure_allocator(matches!(cli.command, Some(Command::Serve(_))));
+        jangada_allocator::configure(matches!(cli.command, Some(Command::Serve(_))));
     }
     run(cli).unwrap_or_else(|Failure { code, why }| {
         print_error(&why);

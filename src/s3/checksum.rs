@@ -4,9 +4,11 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use crc_fast::CrcAlgorithm;
-use s3s::crypto::{self, Checksum as _};
-use s3s::{S3Result, s3_error};
+use md5::{Digest, Md5};
+use ring::digest::{Context, SHA256};
+use sha1::Sha1;
 
+use crate::codes::{S3Result, s3_error};
 use crate::gate::Head;
 use crate::response::{Response, WithHeader};
 use crate::xml::Xml;
@@ -39,14 +41,22 @@ pub(crate) struct Checksum {
 /// Computes the MD5 of a content, and the checksums that were asked for, each once.
 #[derive(Default)]
 pub(crate) struct Hasher {
-    md5: crypto::Md5,
-    others: s3s::checksum::ChecksumHasher,
+    md5: Md5,
+    others: Vec<(Algorithm, Running)>,
+}
+
+/// The checksum of the bytes so far.
+enum Running {
+    /// A CRC, and its length in bytes.
+    Crc(crc_fast::Digest, usize),
+    Sha1(Sha1),
+    Sha256(Context),
 }
 
 /// The results of a [`Hasher`].
 pub(crate) struct Digests {
     pub(crate) md5: [u8; 16],
-    others: s3s::dto::Checksum,
+    others: Vec<Checksum>,
 }
 
 impl Algorithm {
@@ -225,36 +235,88 @@ impl Hasher {
 
     /// Computes this checksum, too. It must be added before the first bytes.
     pub(crate) fn add(&mut self, algorithm: Algorithm) {
-        let others = &mut self.others;
-        match algorithm {
-            Algorithm::Crc32 => others.crc32 = Some(crypto::Crc32::new()),
-            Algorithm::Crc32c => others.crc32c = Some(crypto::Crc32c::new()),
-            Algorithm::Crc64Nvme => others.crc64nvme = Some(crypto::Crc64Nvme::new()),
-            Algorithm::Sha1 => others.sha1 = Some(crypto::Sha1::new()),
-            Algorithm::Sha256 => others.sha256 = Some(crypto::Sha256::new()),
+        if self.others.iter().all(|(other, _)| *other != algorithm) {
+            self.others.push((algorithm, Running::new(algorithm)));
         }
     }
 
     pub(crate) fn update(&mut self, bytes: &[u8]) {
         self.md5.update(bytes);
-        self.others.update(bytes);
+        self.others.iter_mut().for_each(|(_, running)| running.update(bytes));
     }
 
     pub(crate) fn finish(self) -> Digests {
-        Digests { md5: self.md5.finalize(), others: self.others.finalize() }
+        let others = self.others.into_iter();
+        let others =
+            others.map(|(algorithm, it)| Checksum { algorithm, value: BASE64.encode(it.finish()) });
+        Digests { md5: self.md5.finalize().into(), others: others.collect() }
+    }
+}
+
+impl Running {
+    fn new(algorithm: Algorithm) -> Self {
+        match (algorithm.crc(), algorithm) {
+            (Some((crc, length)), _) => Self::Crc(crc_fast::Digest::new(crc), length),
+            (None, Algorithm::Sha1) => Self::Sha1(Sha1::new()),
+            (None, _) => Self::Sha256(Context::new(&SHA256)),
+        }
+    }
+
+    fn update(&mut self, bytes: &[u8]) {
+        match self {
+            Self::Crc(crc, _) => crc.update(bytes),
+            Self::Sha1(sha) => sha.update(bytes),
+            Self::Sha256(sha) => sha.update(bytes),
+        }
+    }
+
+    fn finish(self) -> Vec<u8> {
+        match self {
+            Self::Crc(crc, length) => crc.finalize().to_be_bytes()[8 - length..].into(),
+            Self::Sha1(sha) => sha.finalize().to_vec(),
+            Self::Sha256(sha) => sha.finish().as_ref().into(),
+        }
     }
 }
 
 impl Digests {
     /// Returns the checksum by this algorithm; `None` if the hasher was not asked to compute it.
     pub(crate) fn checksum(&self, algorithm: Algorithm) -> Option<Checksum> {
-        let value = match algorithm {
-            Algorithm::Crc32 => &self.others.checksum_crc32,
-            Algorithm::Crc32c => &self.others.checksum_crc32c,
-            Algorithm::Crc64Nvme => &self.others.checksum_crc64nvme,
-            Algorithm::Sha1 => &self.others.checksum_sha1,
-            Algorithm::Sha256 => &self.others.checksum_sha256,
-        };
-        Some(Checksum { algorithm, value: value.clone()? })
+        self.others.iter().find(|it| it.algorithm == algorithm).cloned()
+    }
+}
+
+/// Returns the MD5 of these bytes.
+pub fn md5(bytes: &[u8]) -> [u8; 16] {
+    Md5::digest(bytes).into()
+}
+
+/// Returns the checksum of these bytes, for the clients of tests and of the simulation.
+///
+/// # Panics
+/// If S3 has no algorithm of this name.
+pub fn digest(algorithm: &str, bytes: &[u8]) -> Vec<u8> {
+    let mut running = Running::new(Algorithm::named(algorithm).expect("the algorithm exists"));
+    running.update(bytes);
+    running.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::text::hex;
+
+    #[test]
+    fn each_algorithm_gives_its_published_check_value() {
+        assert_eq!(hex(&md5(b"123456789")), "25f9e794323b453885f5181f1b624d0b");
+        for (algorithm, value) in [
+            ("CRC32", "cbf43926"),
+            ("CRC32C", "e3069283"),
+            ("CRC64NVME", "ae8b14860a799888"),
+            ("SHA1", "f7c3bc1d808e04732adf679965ccc34ca7ae3441"),
+            ("SHA256", "15e2b0d3c33891ebb0f1ef609ec419420c20e320ce94c65fbc8c3312448eb225"),
+        ] {
+            assert_eq!(hex(&digest(algorithm, b"123456789")), value, "{algorithm}");
+        }
     }
 }

@@ -1,11 +1,12 @@
 //! Translates the refusals of the file store and the errors of its client into S3 error codes. The
 //! code matters, because SDKs decide by it whether to retry.
 
-use http::StatusCode;
+use http02::StatusCode;
 use jangada_engine::{ClientError, NotDone};
 use jangada_files::Refusal;
 use jangada_raft::Refusal::{DiskFull, TooLarge};
-use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
+
+use crate::codes::{S3Error, S3ErrorCode, S3Result, s3_error};
 
 /// Turns the result of the native client into one of S3.
 pub(crate) trait OrS3<T> {
@@ -66,19 +67,21 @@ fn of_refusal(refusal: &Refusal) -> S3Error {
         // is being upgraded: the same request may succeed next time.
         _ => S3ErrorCode::ServiceUnavailable,
     };
-    S3Error::with_message(code, refusal.to_string())
+    S3Error::new(code, refusal.to_string())
 }
 
 /// Whether the result says that there is no such object.
 pub(crate) fn is_missing<T>(result: &S3Result<T>) -> bool {
-    result.as_ref().is_err_and(|error| *error.code() == S3ErrorCode::NoSuchKey)
+    result.as_ref().is_err_and(|error| error.code == S3ErrorCode::NoSuchKey)
 }
 
-/// An error that s3s has no code for.
-pub(crate) fn custom(status: StatusCode, code: &'static str, message: &dyn ToString) -> S3Error {
-    let mut error = S3Error::with_message(S3ErrorCode::Custom(code.into()), message.to_string());
-    error.set_status_code(status);
-    error
+/// An error with any status and code.
+pub(crate) fn custom(status: StatusCode, code: &str, message: &dyn ToString) -> S3Error {
+    S3Error { status, ..S3Error::new(S3ErrorCode::named(code), message.to_string()) }
+}
+
+pub(crate) fn not_implemented() -> S3Error {
+    s3_error!(NotImplemented, "this operation is not supported")
 }
 
 pub(crate) fn full(reason: &dyn ToString) -> S3Error {
@@ -86,7 +89,7 @@ pub(crate) fn full(reason: &dyn ToString) -> S3Error {
 }
 
 pub(crate) fn failed(reason: &dyn ToString) -> S3Error {
-    S3Error::with_message(S3ErrorCode::InternalError, reason.to_string())
+    S3Error::new(S3ErrorCode::InternalError, reason.to_string())
 }
 
 pub(crate) fn overloaded() -> S3Error {

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures_core::Stream;
-use http::request::Parts;
+use http02::request::Parts;
 
 use crate::gate::{Claim, Domains, Head, Operation};
 use crate::operations::parse_documents;
@@ -52,7 +52,8 @@ pub fn gate(data: &[u8]) {
         }
     }
     if let Ok(claim) = Claim::of(&head, 1_800_000_000) {
-        assert!(signature::verify(&head, &claim, "known to no input").is_err());
+        let secret = || "known to no input".to_owned();
+        assert!(signature::Verifier::default().verify(&head, &claim, secret).is_err());
     }
     // The rest is what somebody with a key can get to.
     let [whole, bytewise] = [usize::MAX, 1].map(|size| {
@@ -68,7 +69,7 @@ pub fn gate(data: &[u8]) {
 fn parts_of(head: &[u8]) -> Option<Parts> {
     let mut lines = head.split(|&byte| byte == b'\n');
     let (method, target) = str::from_utf8(lines.next()?).ok()?.split_once(' ')?;
-    let mut request = http::Request::builder().method(method).uri(target);
+    let mut request = http02::Request::builder().method(method).uri(target);
     for line in lines {
         let (name, value) = line.split_at(line.iter().position(|&byte| byte == b':')?);
         request = request.header(name, value[1..].trim_ascii());

@@ -70,7 +70,7 @@ pub struct Answer {
     /// One of [`OPERATIONS`](crate::gate::OPERATIONS).
     pub operation: &'static str,
     /// The response, to which the host adds `Date` and `Content-Length`.
-    pub response: http::Response<Body>,
+    pub response: http02::Response<Body>,
     /// What the host may log; `None` if the request was carried out, or its error is an ordinary
     /// answer.
     pub refusal: Option<Refusal>,

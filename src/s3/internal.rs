@@ -9,6 +9,7 @@ pub use crate::secret::RootKey;
 pub use crate::service::Service;
 
 pub mod signer {
+    pub use crate::checksum::{digest, md5};
     pub use crate::signer::{Request, encode};
     pub use crate::text::{hex, http_date, xml_date};
 }

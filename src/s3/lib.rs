@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 mod checksum;
+mod codes;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
 mod fuzzing;
@@ -26,6 +27,7 @@ mod host;
 pub mod internal;
 mod operations;
 mod payload;
+mod range;
 mod refusal;
 mod response;
 mod secret;

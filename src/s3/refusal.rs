@@ -1,8 +1,8 @@
 //! Describes a refused S3 request for the server's log, without its secrets and signatures.
 
-use http::StatusCode;
-use s3s::S3Error;
+use http02::StatusCode;
 
+use crate::codes::S3Error;
 use crate::gate::Head;
 
 /// The most characters of a text.
@@ -31,9 +31,9 @@ impl Refusal {
         head: Option<&Head>,
         access_key: Option<String>,
     ) -> Option<Self> {
-        let is_answer = match error.status_code() {
-            Some(StatusCode::NOT_FOUND) => head.is_some_and(|head| head.method.is_safe()),
-            Some(StatusCode::PRECONDITION_FAILED | StatusCode::RANGE_NOT_SATISFIABLE) => true,
+        let is_answer = match error.status {
+            StatusCode::NOT_FOUND => head.is_some_and(|head| head.method.is_safe()),
+            StatusCode::PRECONDITION_FAILED | StatusCode::RANGE_NOT_SATISFIABLE => true,
             _ => false,
         };
         let request = |head: &Head| {
@@ -42,8 +42,8 @@ impl Refusal {
             )
         };
         (!is_answer).then(|| Self {
-            code: error.code().as_str().to_owned(),
-            reason: shortened(error.message().unwrap_or_default()),
+            code: error.code.as_str().to_owned(),
+            reason: shortened(&error.message),
             request: head.map(request).unwrap_or_default(),
             access_key,
         })

@@ -2,11 +2,11 @@
 //! share.
 
 use bytes::Bytes;
-use http::header::{CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
-use http::{HeaderName, HeaderValue, StatusCode};
+use http02::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http02::{HeaderName, HeaderValue, StatusCode};
 use jangada_files::internal::is_playable;
-use s3s::{S3Error, S3ErrorCode, s3_error};
 
+use crate::codes::{S3Error, S3ErrorCode, s3_error};
 use crate::gate::Head;
 use crate::host::Body;
 use crate::xml::Xml;
@@ -16,7 +16,10 @@ pub const REGION: &str = "us-east-1";
 /// The owner of every bucket and object.
 pub(crate) const OWNER: &str = "jangada";
 
-pub(crate) type Response = http::Response<Body>;
+/// How many headers most responses have at most.
+const USUAL_HEADERS: usize = 12;
+
+pub(crate) type Response = http02::Response<Body>;
 
 /// Adds headers to a response.
 pub(crate) trait WithHeader: Sized {
@@ -42,6 +45,7 @@ pub(crate) fn empty(status: StatusCode) -> Response {
     let mut response =
         Response::new(if has_length { Body::Full(Bytes::new()) } else { Body::None });
     *response.status_mut() = status;
+    response.headers_mut().reserve(USUAL_HEADERS);
     response
 }
 
@@ -56,14 +60,16 @@ fn of_xml(xml: Bytes) -> Response {
 /// Returns the response for an error. `head` is the head of the request, if it could be read.
 pub(crate) fn of_error(error: &S3Error, head: Option<&Head>, request_id: Option<&str>) -> Response {
     let mut response = of_xml(Xml::error(|xml| {
-        xml.text("Code", error.code().as_str());
-        xml.optional("Message", error.message());
+        xml.text("Code", error.code.as_str());
+        xml.text("Message", &error.message);
         head.inspect(|head| write_subject(xml, error, head));
         xml.optional("RequestId", request_id);
         xml.optional("HostId", request_id);
     }));
-    *response.status_mut() = error.status_code().unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    response.headers_mut().extend(error.headers().cloned().unwrap_or_default());
+    *response.status_mut() = error.status;
+    if let Some((name, value)) = &error.header {
+        response.set(name, value);
+    }
     response
 }
 
@@ -71,18 +77,18 @@ pub(crate) fn of_error(error: &S3Error, head: Option<&Head>, request_id: Option<
 fn write_subject(xml: &mut Xml, error: &S3Error, head: &Head) {
     // In a copy or a rename, the missing bucket or key may be that of the source.
     let has_source = head.all_headers().any(|(name, _)| name.ends_with("-source"));
-    match error.code() {
+    match error.code {
         S3ErrorCode::NoSuchKey | S3ErrorCode::NoSuchBucket if has_source => {}
         S3ErrorCode::NoSuchKey => xml.text("Key", &head.key),
         S3ErrorCode::NoSuchUpload => xml.optional("UploadId", head.parameter("uploadId")),
         S3ErrorCode::InvalidRange => {
-            let range = error.headers().and_then(|all| all.get(CONTENT_RANGE)?.to_str().ok());
             xml.optional("RangeRequested", head.header("range"));
-            xml.optional("ActualObjectSize", range.and_then(|it| it.strip_prefix("bytes */")));
+            let size = error.header.as_ref().and_then(|(_, range)| range.strip_prefix("bytes */"));
+            xml.optional("ActualObjectSize", size);
         }
         S3ErrorCode::MethodNotAllowed => xml.text("Method", &head.method),
         S3ErrorCode::BucketNotEmpty => xml.text("BucketName", &head.bucket),
-        _ if error.status_code() == Some(StatusCode::NOT_FOUND) => {
+        _ if error.status == StatusCode::NOT_FOUND => {
             xml.text("BucketName", &head.bucket);
         }
         _ => {}
@@ -91,7 +97,7 @@ fn write_subject(xml: &mut Xml, error: &S3Error, head: &Head) {
 }
 
 /// The response of a server that cannot take a request now. Clients send it again.
-pub fn slow_down(message: &str) -> http::Response<Body> {
+pub fn slow_down(message: &str) -> http02::Response<Body> {
     of_error(&s3_error!(SlowDown, "{message}"), None, None)
 }
 

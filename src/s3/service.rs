@@ -4,9 +4,9 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use http::Method;
-use s3s::{S3Error, S3Result, s3_error};
+use http02::Method;
 
+use crate::codes::{S3Error, S3Result, s3_error};
 use crate::error::unknown_key;
 use crate::gate::{Claim, Domains, Head, Operation};
 use crate::host::{Answer, Body, Host, RequestBody};
@@ -15,13 +15,14 @@ use crate::payload::Wire;
 use crate::refusal::Refusal;
 use crate::response::{self, REGION, Response, WithHeader};
 use crate::secret::RootKey;
-use crate::signature::{self, Chain};
+use crate::signature::{Chain, Verifier};
 
 /// The S3 API on one thread.
 pub struct Service {
     host: Rc<dyn Host>,
     domains: Domains,
     root: RootKey,
+    verifier: Verifier,
     /// The id of the last request. Each service begins at the nanosecond of its start.
     request_id: Cell<u64>,
 }
@@ -30,13 +31,19 @@ impl Service {
     /// With `s3.example.org` among the `domains`, the host `BUCKET.s3.example.org` names a bucket.
     pub fn new(host: Rc<dyn Host>, root: RootKey, domains: &[String]) -> Self {
         let request_id = Cell::new(host.now().as_nanos() as u64);
-        Self { host, domains: Domains(domains.to_vec()), root, request_id }
+        Self {
+            host,
+            domains: Domains(domains.to_vec()),
+            root,
+            verifier: Verifier::default(),
+            request_id,
+        }
     }
 
     /// Answers a request, whose target must be as it was sent. One that has come over TLS has
-    /// [`Scheme::HTTPS`](http::uri::Scheme::HTTPS) among its extensions. The body is read only
+    /// [`Scheme::HTTPS`](http02::uri::Scheme::HTTPS) among its extensions. The body is read only
     /// after the signature was verified, and not always to its end.
-    pub async fn answer(&self, request: http::Request<RequestBody>) -> Answer {
+    pub async fn answer(&self, request: http02::Request<RequestBody>) -> Answer {
         let (parts, body) = request.into_parts();
         let is_head = parts.method == Method::HEAD;
         self.request_id.set(self.request_id.get().wrapping_add(1));
@@ -90,7 +97,8 @@ impl Service {
         let now = self.host.now().as_secs();
         let verify = |head: &Head| -> S3Result<_> {
             let claim = Claim::of(head, now)?;
-            let verified = signature::verify(head, &claim, &self.root.secret(claim.access_key));
+            let verified =
+                self.verifier.verify(head, &claim, || self.root.secret(claim.access_key));
             Ok((claim.access_key.to_owned(), verified))
         };
         let (access_key, mut verified) = verify(head)?;

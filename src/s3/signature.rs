@@ -1,18 +1,17 @@
-//! Verifies signatures, of requests and of chunks.
-//!
-//! The verifier of s3s refuses requests that Amazon takes: those for a region with capitals, and
-//! those of version 4 whose time is in `Date`. So the signed texts are put together here, and ring
-//! does the cryptography.
+//! Verifies signatures, of requests and of chunks. The signed texts are put together here, in all
+//! the ways that Amazon accepts, and ring does the cryptography.
 
 use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::VecDeque;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use http::HeaderValue;
+use http02::HeaderValue;
 use ring::digest::{self, SHA256};
 use ring::hmac;
-use s3s::{S3Result, s3_error};
 
+use crate::codes::{S3Error, S3Result, s3_error};
 use crate::gate::{Claim, Head, Scheme, V4, is_subresource, parameters_of};
 use crate::text::{hex, unhex, url_decode, url_encode};
 
@@ -33,23 +32,66 @@ pub(crate) struct Chain {
     previous: [u8; 32],
 }
 
-/// Verifies the signature of a request, and returns what verifies its chunks if the version of the
-/// signature has any. Whether the access key exists is not checked.
-pub(crate) fn verify(head: &Head, claim: &Claim<'_>, secret: &str) -> S3Result<Option<Chain>> {
-    let verified = match &claim.scheme {
-        Scheme::V2 { date } => verify_v2(head, date, claim.signature, secret).then_some(None),
-        Scheme::V4(v4) => verify_v4(head, v4, claim.signature, secret).map(Some),
-    };
-    verified.ok_or_else(|| {
-        s3_error!(
-            SignatureDoesNotMatch,
-            "the signature is wrong: check the secret, and that no proxy changes the request"
-        )
-    })
+/// The most signing keys that a [`Verifier`] keeps.
+const MAX_SIGNING_KEYS: usize = 32;
+
+/// Verifies the signatures of requests.
+#[derive(Default)]
+pub(crate) struct Verifier {
+    /// The keys of recent valid signatures. Deriving one costs more than the rest of a signature.
+    recent: RefCell<VecDeque<SigningKey>>,
 }
 
-fn verify_v4(head: &Head, v4: &V4<'_>, signature: &str, secret: &str) -> Option<Chain> {
-    let mut chain = Chain::new(v4, secret);
+/// What an access key signs with on one day, and for one region.
+struct SigningKey {
+    access_key: String,
+    scope: String,
+    key: hmac::Key,
+}
+
+impl Verifier {
+    /// Verifies the signature of a request, and returns what verifies its chunks if the version of
+    /// the signature has any. Whether the access key exists is not checked, and its `secret` must
+    /// never change.
+    pub(crate) fn verify(
+        &self,
+        head: &Head,
+        &Claim { access_key, signature, ref scheme }: &Claim<'_>,
+        secret: impl Fn() -> String,
+    ) -> S3Result<Option<Chain>> {
+        let v4 = match scheme {
+            Scheme::V2 { date } if verify_v2(head, date, signature, &secret()) => return Ok(None),
+            Scheme::V2 { .. } => return Err(wrong_signature()),
+            Scheme::V4(v4) => v4,
+        };
+        let mut recent = self.recent.borrow_mut();
+        let known = recent.iter().find(|it| it.access_key == access_key && it.scope == v4.scope);
+        let key = known.map_or_else(|| signing_key(v4.scope, &secret()), |it| it.key.clone());
+        let chain = verify_v4(head, v4, signature, key).ok_or_else(wrong_signature)?;
+        if known.is_none() {
+            let (access_key, scope) = (access_key.to_owned(), v4.scope.to_owned());
+            recent.truncate(MAX_SIGNING_KEYS - 1);
+            recent.push_front(SigningKey { access_key, scope, key: chain.key.clone() });
+        }
+        Ok(Some(chain))
+    }
+}
+
+fn wrong_signature() -> S3Error {
+    s3_error!(
+        SignatureDoesNotMatch,
+        "the signature is wrong: check the secret, and that no proxy changes the request"
+    )
+}
+
+fn signing_key(scope: &str, secret: &str) -> hmac::Key {
+    let key = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
+    let derive = |from, part: &str| key(hmac::sign(&from, part.as_bytes()).as_ref());
+    scope.split('/').fold(key(["AWS4", secret].concat().as_bytes()), derive)
+}
+
+fn verify_v4(head: &Head, v4: &V4<'_>, signature: &str, key: hmac::Key) -> Option<Chain> {
+    let mut chain = Chain { key, context: [&v4.time, "\n", v4.scope].concat(), previous: [0; 32] };
     let (query, headers) = (canonical_query(head)?, canonical_headers(head, v4.headers));
     let sent = head.uri.path();
     let decoded = url_decode(sent).ok()?;
@@ -113,13 +155,6 @@ fn canonical_headers(head: &Head, signed: &str) -> Vec<u8> {
 }
 
 impl Chain {
-    fn new(v4: &V4<'_>, secret: &str) -> Self {
-        let key = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
-        let derive = |from, part: &str| key(hmac::sign(&from, part.as_bytes()).as_ref());
-        let key = v4.scope.split('/').fold(key(["AWS4", secret].concat().as_bytes()), derive);
-        Self { key, context: [&v4.time, "\n", v4.scope].concat(), previous: [0; 32] }
-    }
-
     /// Verifies the signature of the next chunk, whose data has this SHA-256.
     pub(crate) fn verify_chunk(&mut self, hash: &[u8], signature: &str) -> S3Result {
         let hashes = format!("{}\n{EMPTY_HASH}\n{}", hex(&self.previous), hex(hash));

@@ -160,9 +160,9 @@ impl Request {
     }
 
     /// Signs the request, unless that was done. Fails if its target or a header is malformed.
-    pub fn finish(self) -> http::Result<http::Request<Vec<u8>>> {
+    pub fn finish(self) -> http02::Result<http02::Request<Vec<u8>>> {
         let this = if self.is_signed { self } else { self.signed() };
-        let mut request = http::Request::builder().method(&*this.method).uri(&this.target);
+        let mut request = http02::Request::builder().method(&*this.method).uri(&this.target);
         for (name, value) in this.headers {
             request = request.header(name, value);
         }

@@ -3,12 +3,13 @@
 
 use std::borrow::Cow;
 use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use s3s::dto::{Timestamp, TimestampFormat};
-use s3s::{S3Result, s3_error};
 use time::OffsetDateTime;
 use time::format_description::well_known::{Iso8601, Rfc2822};
+
+use crate::codes::{S3Result, s3_error};
 
 /// What is escaped in a key.
 const ESCAPED: &AsciiSet =
@@ -81,30 +82,34 @@ fn as_mail_date(text: &str) -> String {
 
 /// Formats seconds since 1970 as a signature has them: `20060301T120000Z`.
 pub(crate) fn basic_date(seconds: u64) -> String {
-    let time = date_time(seconds);
-    let ((year, month, day), (hour, minute, second)) = (time.to_calendar_date(), time.to_hms());
-    format!("{year:04}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month))
+    fill_in_date("########T######Z", seconds)
 }
 
 /// Formats seconds since 1970 for a header.
 pub fn http_date(seconds: u64) -> String {
-    format_date(seconds, TimestampFormat::HttpDate)
+    httpdate::fmt_http_date(UNIX_EPOCH + since_1970(seconds))
 }
 
 /// Formats seconds since 1970 for XML.
 pub fn xml_date(seconds: u64) -> String {
-    format_date(seconds, TimestampFormat::DateTime)
+    fill_in_date("####-##-##T##:##:##.000Z", seconds)
 }
 
-fn format_date(seconds: u64, format: TimestampFormat) -> String {
-    let mut text = Vec::with_capacity(32);
-    let formatted = Timestamp::from(date_time(seconds)).format(format, &mut text);
-    formatted.expect("the year has four digits");
+/// Replaces each `#` in a `pattern` with the next digit of a date, from the year to the second.
+fn fill_in_date(pattern: &str, seconds: u64) -> String {
+    let time = OffsetDateTime::UNIX_EPOCH + since_1970(seconds);
+    let ((year, month, day), (hour, minute, second)) = (time.to_calendar_date(), time.to_hms());
+    let pairs = [(year / 100) as u8, (year % 100) as u8, month.into(), day, hour, minute, second];
+    let digits = pairs.map(|pair| [b'0' + pair / 10, b'0' + pair % 10]);
+    let mut text = Vec::from(pattern);
+    for (place, digit) in text.iter_mut().filter(|it| **it == b'#').zip(digits.as_flattened()) {
+        *place = *digit;
+    }
     String::from_utf8(text).expect("dates are ASCII")
 }
 
-fn date_time(seconds: u64) -> OffsetDateTime {
+fn since_1970(seconds: u64) -> Duration {
     /// The end of the year 9999. The native API accepts any time.
     const LATEST: u64 = 253_402_300_799;
-    OffsetDateTime::UNIX_EPOCH + std::time::Duration::from_secs(seconds.min(LATEST))
+    Duration::from_secs(seconds.min(LATEST))
 }

@@ -30,7 +30,7 @@ fn the_core_and_the_actors_are_light() {
 /// What a program with a machine of its own depends on, and what its tests do.
 #[test]
 fn a_node_and_its_laboratory_need_neither_the_console_nor_s3() {
-    let heavy = ["jangada-console", "jangada-web", "rustyline", "jangada-s3", "s3s"];
+    let heavy = ["jangada-console", "jangada-web", "rustyline", "jangada-s3", "quick-xml"];
     let heavy_in = |name| {
         let built = built_for(name);
         let is_built = |it: &&str| built.iter().any(|built| built.split(' ').next() == Some(it));
@@ -68,13 +68,13 @@ fn crates_do_without_each_other() {
         ("jangada-client", "actix-web"),
         ("jangada-s3", "actix-web"),
         ("jangada-s3", "rustls"),
-        ("jangada-daemon", "s3s"),
+        ("jangada-daemon", "quick-xml"),
         ("jangada-machine", "rustls"),
         ("jangada-host", "jangada-machine"),
         ("jangada-node", "jangada-console"),
         ("jangada-node", "jangada-daemon"),
         ("jangada-node", "jangada-lab"),
-        ("jangada-node", "s3s"),
+        ("jangada-node", "quick-xml"),
         ("jangada-files", "jangada-raft"),
         ("jangada-storage", "tokio"),
         ("jangada-invariants", "tokio"),

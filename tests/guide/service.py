@@ -19,7 +19,7 @@ def build_and_simulate(outside: Path) -> None:
     crate = Crate(outside / "kv", {"src/main.rs": SOURCE, "src/bin/kv_careless.rs": careless})
     crates = set(crate.cargo("tree", "--prefix", "none").split())
     assert "jangada-host" in crates
-    assert not crates & {"jangada-console", "jangada-daemon", "jangada-s3", "s3s"}
+    assert not crates & {"jangada-console", "jangada-daemon", "jangada-s3", "quick-xml"}
     assert "survives_faults ... ok" in crate.cargo("test", "--bin", "kv")
     crate.cargo("build")
     Crate(outside / "kv_released", {"src/main.rs": SOURCE}, "cfe76432").cargo("build")

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use actix_web::body::{self, BodySize, MessageBody};
 use actix_web::dev::Payload;
-use actix_web::http::header::{HeaderName, HeaderValue};
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
@@ -113,12 +112,7 @@ impl Gateway {
                 return (UNKNOWN, self.response(request, slow_down(&problem.detail)));
             }
         };
-        let Ok(converted) = self.request(request, payload) else {
-            let why = "the target or a header of the request is malformed";
-            self.log(request, UNKNOWN, unread("BadRequest", why));
-            let document = error_document("BadRequest", why);
-            return (UNKNOWN, HttpResponse::BadRequest().content_type(XML).body(document));
-        };
+        let converted = self.request(request, payload);
         let Answer { operation, response, refusal } = self.service.answer(converted).await;
         if let Some(refusal) = refusal {
             self.log(request, operation, refusal);
@@ -142,37 +136,31 @@ impl Gateway {
     }
 
     /// Converts a request. Signatures cover its target as it was sent.
-    fn request(
-        &self,
-        request: &HttpRequest,
-        payload: Payload,
-    ) -> http::Result<http::Request<RequestBody>> {
-        let target = request.uri().path_and_query().map_or("", |target| target.as_str());
-        let mut converted = http::Request::builder().method(request.method().as_str()).uri(target);
-        if self.port.tls.is_some() {
-            converted = converted.extension(http::uri::Scheme::HTTPS);
-        }
-        for (name, value) in request.headers() {
-            converted = converted.header(name.as_str(), value.as_bytes());
-        }
+    fn request(&self, request: &HttpRequest, payload: Payload) -> http02::Request<RequestBody> {
         let body = Body::raw(request, payload, &self.store.shared.config.limits);
         let (next, received) = (next_piece(Box::new(body)), self.port.metrics.received.clone());
-        converted.body(Box::pin(Incoming { next: Some(next), received }))
+        let body: RequestBody = Box::pin(Incoming { next: Some(next), received });
+        let mut converted = http02::Request::new(body);
+        *converted.method_mut() = request.method().clone();
+        *converted.uri_mut() = request.uri().clone();
+        let headers = request.headers().iter().map(|(name, value)| (name.clone(), value.clone()));
+        converted.headers_mut().extend(headers);
+        if self.port.tls.is_some() {
+            converted.extensions_mut().insert(http02::uri::Scheme::HTTPS);
+        }
+        converted
     }
 
     fn response(
         &self,
         request: &HttpRequest,
-        response: http::Response<jangada_s3::internal::Body>,
+        response: http02::Response<jangada_s3::internal::Body>,
     ) -> HttpResponse {
-        const ALIKE: &str = "invariant: both versions of `http` take the same statuses and headers";
         let (head, body) = response.into_parts();
-        let mut response =
-            HttpResponse::new(StatusCode::from_u16(head.status.as_u16()).expect(ALIKE));
-        for (name, value) in &head.headers {
-            let name = HeaderName::from_bytes(name.as_ref()).expect(ALIKE);
-            let value = HeaderValue::from_bytes(value.as_bytes()).expect(ALIKE);
-            response.headers_mut().append(name, value);
+        let mut response = HttpResponse::new(head.status);
+        for (name, value) in head.headers {
+            let name = name.expect("invariant: S3 gives each header one value");
+            response.headers_mut().insert(name, value);
         }
         let sent = &self.port.metrics.sent;
         response.set_body(match body {

@@ -3,12 +3,12 @@
 //! A read may have any: at worst, a hint is not followed. A write is refused if it has one that
 //! would change its meaning and be ignored. An unknown one might, so it is refused as well.
 
-use http::{HeaderMap, HeaderValue, Method, header};
-use s3s::{S3Error, S3Result, s3_error};
+use http02::Method;
 
 use super::claim::{V2_PARAMETERS, V4_PARAMETERS};
 use super::names::{Names, contains};
 use super::{Head, Operation, is_subresource};
+use crate::codes::{S3Error, S3Result, s3_error};
 use crate::error::no_versions;
 use crate::response::OWNER;
 
@@ -181,8 +181,7 @@ fn unknown(head: &Head) -> S3Error {
         _ => {
             let mut error = s3_error!(MethodNotAllowed, "this method is not allowed here");
             let allowed = if head.bucket.is_empty() { "GET" } else { "HEAD, GET, PUT, DELETE" };
-            let allow = (header::ALLOW, HeaderValue::from_static(allowed));
-            error.set_headers(HeaderMap::from_iter([allow]));
+            error.header = Some(("allow", allowed.to_owned()));
             error
         }
     }

@@ -8,8 +8,8 @@ use std::mem;
 
 use bytes::{Buf, Bytes};
 use ring::digest::{Context, SHA256};
-use s3s::{S3Error, S3Result, s3_error};
 
+use crate::codes::{S3Error, S3Result, s3_error};
 use crate::signature::Chain;
 
 /// The longest line before a chunk, and the most bytes after the last one.

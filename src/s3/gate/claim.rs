@@ -1,10 +1,10 @@
 //! Finds the signature in a request, and the access key that is claimed to have made it. It checks
 //! that the signature is recent and covers all that matters; `signature.rs` then verifies it.
 
-use http::header::AUTHORIZATION;
-use s3s::{S3Error, S3Result, s3_error};
+use http02::header::AUTHORIZATION;
 
 use super::Head;
+use crate::codes::{S3Error, S3Result, s3_error};
 use crate::text::{basic_date, number, parse_date};
 
 /// The parameters of a presigned URL, by the version of its signature.
@@ -82,12 +82,19 @@ impl<'a> Claim<'a> {
                  form ID/DAY/REGION/s3/aws4_request with the day of the request"
             )
         };
-        let field = |name| {
-            let mut fields = fields.split([',', ' ']).filter_map(|field| field.split_once('='));
-            fields.find(|field| field.0 == name).map(|field| field.1).ok_or_else(malformed)
+        let (mut credential, mut headers, mut signature) = (None, None, None);
+        for field in fields.split(',').flat_map(|part| part.split(' ')) {
+            match field.split_once('=') {
+                Some(("Credential", value)) => credential = credential.or(Some(value)),
+                Some(("SignedHeaders", value)) => headers = headers.or(Some(value)),
+                Some(("Signature", value)) => signature = signature.or(Some(value)),
+                _ => {}
+            }
+        }
+        let (Some(credential), Some(headers), Some(signature)) = (credential, headers, signature)
+        else {
+            return Err(malformed());
         };
-        let (credential, headers) = (field("Credential")?, field("SignedHeaders")?);
-        let signature = field("Signature")?;
         let time = basic_date(recent_date(head, now)?);
         let (access_key, scope) = split_credential(credential, &time).ok_or_else(malformed)?;
         check_coverage(head, headers)?;
@@ -185,7 +192,7 @@ fn split_credential<'a>(credential: &'a str, time: &str) -> Option<(&'a str, &'a
 /// add `x-amz-copy-source`, and read any object of the signer.
 fn check_coverage(head: &Head, signed: &str) -> S3Result {
     // The hash of the body and the time are signed in any case, or else only add a check.
-    let must_be_signed = head.headers.keys().map(http::HeaderName::as_str).filter(|name| {
+    let must_be_signed = head.headers.keys().map(http02::HeaderName::as_str).filter(|name| {
         name.starts_with("x-amz-")
             && !["x-amz-content-sha256", "x-amz-date"].contains(name)
             && !head.came_as_parameter(name)

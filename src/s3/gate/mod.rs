@@ -11,12 +11,10 @@ mod setting;
 
 use std::collections::BTreeMap;
 
-use http::header::{CONTENT_TYPE, Entry, HOST};
-use http::request::Parts;
-use http::uri::Scheme as UriScheme;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
-use s3s::path::{ParseS3PathError, S3Path};
-use s3s::{S3Result, s3_error};
+use http02::header::{CONTENT_TYPE, Entry, HOST};
+use http02::request::Parts;
+use http02::uri::Scheme as UriScheme;
+use http02::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 
 pub(crate) use chunks::Chunks;
 pub(crate) use claim::{Claim, Scheme, V4};
@@ -24,10 +22,13 @@ pub use operation::OPERATIONS;
 pub(crate) use operation::Operation;
 pub(crate) use setting::{Element, NO_TAGS, Setting, Unset, is_subresource};
 
+use crate::codes::{S3Error, S3Result, s3_error};
 use crate::text::{form_decode, number, url_decode, url_encode};
 
 /// The longest path and query together, in bytes. Three names of 1,024 bytes fit, fully escaped.
 const MAX_TARGET: usize = 16 << 10;
+/// The longest key, in bytes.
+const MAX_KEY: usize = 1024;
 /// The most parameters of a query.
 const MAX_PARAMETERS: usize = 128;
 
@@ -102,7 +103,9 @@ impl Head {
     /// Returns the value of a header. One that is not UTF-8 counts as missing; the gate lets such a
     /// header pass only if S3 does not read it.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        self.headers.get(name).and_then(text)
+        debug_assert!(!name.contains(char::is_uppercase), "{name} is compared as it is");
+        // A request has few headers. Comparing them all costs less than hashing the name.
+        self.headers.iter().find(|(found, _)| found.as_str() == name).and_then(|it| text(it.1))
     }
 
     pub(crate) fn all_headers(&self) -> impl Iterator<Item = (&str, &str)> {
@@ -242,30 +245,37 @@ fn parse_query(uri: &Uri, is_read: bool) -> S3Result<BTreeMap<String, String>> {
 
 /// Returns the bucket and the key of a decoded path, which is not normalized.
 pub(crate) fn parse_path(bucket: Option<&str>, path: &str) -> S3Result<(String, String)> {
-    let (bucket, key) = match s3s::path::parse_virtual_hosted_style(bucket, path) {
-        Ok(S3Path::Root) => return Ok(Default::default()),
-        Ok(S3Path::Bucket { bucket }) => (bucket, Box::default()),
-        Ok(S3Path::Object { bucket, key }) => (bucket, key),
-        Err(ParseS3PathError::InvalidPath) => {
-            return Err(s3_error!(InvalidURI, "the path must begin with `/`"));
-        }
-        Err(ParseS3PathError::InvalidBucketName) => return Err(invalid_bucket_name()),
-        Err(ParseS3PathError::KeyTooLong) => {
-            return Err(s3_error!(KeyTooLongError, "a key has at most 1024 bytes"));
-        }
+    let Some(path) = path.strip_prefix('/') else {
+        return Err(s3_error!(InvalidURI, "the path must begin with `/`"));
     };
-    if !is_bucket_name(&bucket) {
+    let (bucket, key) = match bucket {
+        Some(bucket) => (bucket, path),
+        None if path.is_empty() => return Ok(Default::default()),
+        None => path.split_once('/').unwrap_or((path, "")),
+    };
+    if !is_bucket_name(bucket) {
         return Err(invalid_bucket_name());
+    }
+    if key.len() > MAX_KEY {
+        return Err(s3_error!(KeyTooLongError, "a key has at most {MAX_KEY} bytes"));
     }
     Ok((bucket.into(), key.into()))
 }
 
-/// Whether S3 allows the name, which must be valid in DNS.
+/// Whether S3 allows the name, which must be valid in DNS, and be neither an address nor Punycode.
 pub(crate) fn is_bucket_name(name: &str) -> bool {
-    s3s::path::check_bucket_name(name) && !name.contains(".-") && !name.contains("-.")
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && label.trim_matches('-') == label
+            && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+    };
+    (3..=63).contains(&name.len())
+        && name.split('.').all(is_label)
+        && name.parse::<std::net::Ipv4Addr>().is_err()
+        && !name.starts_with("xn--")
 }
 
-fn invalid_bucket_name() -> s3s::S3Error {
+fn invalid_bucket_name() -> S3Error {
     s3_error!(
         InvalidBucketName,
         "the name of a bucket has 3 to 63 lowercase letters, digits, `-` and `.`, as in DNS"

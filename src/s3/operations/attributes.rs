@@ -4,8 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use jangada_engine::ClientError;
 use jangada_files::Attributes;
-use s3s::S3Result;
 
+use crate::codes::S3Result;
 use crate::error::OrS3;
 use crate::gate::Head;
 use crate::response::{Response, WithHeader};

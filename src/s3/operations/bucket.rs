@@ -2,19 +2,18 @@
 //! An empty file with the folder's name, its *record*, keeps it in existence while it has no
 //! objects.
 
-use http::StatusCode;
+use http02::StatusCode;
 use jangada_files::Access;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
-use s3s::xml::DeError;
-use s3s::{S3ErrorCode, S3Result, s3_error};
 
 use super::{Call, seconds};
+use crate::codes::{S3ErrorCode, S3Result, s3_error};
 use crate::error::{OrS3, unknown_key};
 use crate::gate::is_bucket_name;
 use crate::response::{REGION, Response, WithHeader, document, empty, write_owner};
 use crate::text::xml_date;
-use crate::xml;
+use crate::xml::{self, Invalid};
 
 /// The most buckets in one response.
 const MAX_BUCKETS: u64 = 10_000;
@@ -71,11 +70,11 @@ impl Call<'_> {
                 b"LocationConstraint" => xml::field(parser, &mut region, xml::any),
                 b"Tags" => parser.for_each_element(|_, _| {
                     asks_for_more = true;
-                    Err(DeError::UnexpectedTagName)
+                    Err(Invalid::Structure)
                 }),
                 _ => {
                     asks_for_more = true;
-                    Err(DeError::UnexpectedTagName)
+                    Err(Invalid::Structure)
                 }
             });
             if asks_for_more {
@@ -87,11 +86,11 @@ impl Call<'_> {
         let created = self.once(self.administrator()?, &[]).create_bucket(bucket).await.or_s3();
         // rclone creates the bucket before every upload. If it exists, that asks for nothing.
         if let Err(refused) = created {
-            if *refused.code() != S3ErrorCode::AccessDenied {
+            if refused.code != S3ErrorCode::AccessDenied {
                 return Err(refused);
             }
             let found = self.reader(Access::Write).bucket(bucket).await.or_s3();
-            found.map_err(|error| match error.code() {
+            found.map_err(|error| match error.code {
                 S3ErrorCode::ServiceUnavailable => error,
                 _ => refused,
             })?;
@@ -130,11 +129,9 @@ impl Call<'_> {
             return deletion.await;
         }
         match self.writer()?.create_bucket(bucket).await.or_s3() {
-            Err(error) if error.status_code() == Some(StatusCode::SERVICE_UNAVAILABLE) => {
-                Err(error)
-            }
+            Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => Err(error),
             // A full store must allow deletions, which then make room for the record.
-            Err(error) if error.status_code() == Some(StatusCode::INSUFFICIENT_STORAGE) => {
+            Err(error) if error.status == StatusCode::INSUFFICIENT_STORAGE => {
                 let deleted = deletion.await?;
                 if let Some(writer) = self.host.writer() {
                     let writer = writer.granted(self.access_key, bucket, Access::Write);

@@ -3,8 +3,8 @@
 
 use jangada_engine::Client;
 use jangada_files::{Test, Timestamp};
-use s3s::{S3Result, s3_error};
 
+use crate::codes::{S3Result, s3_error};
 use crate::error::precondition_failed;
 use crate::gate::Head;
 use crate::text::parse_date;

@@ -4,14 +4,13 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use http::StatusCode;
+use http02::StatusCode;
 use jangada_engine::internal::ClientExt;
 use jangada_files::{
     Access, Answer, Attributes, Command, Condition, FileDetails, PartLabel, Written,
 };
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
-use s3s::{S3Result, s3_error};
 
 use super::conditions::Conditions;
 use super::get::{checksum_of, unsatisfiable};
@@ -19,6 +18,7 @@ use super::multipart::{Plan, part_number};
 use super::once::{Change, unexpected};
 use super::{Call, attributes, file_name, seconds};
 use crate::checksum::{Algorithm, Checksum, Hasher, Kind};
+use crate::codes::{S3Result, s3_error};
 use crate::error::{OrS3, no_versions};
 use crate::gate::{Head, parse_path};
 use crate::response::{Response, document, empty, quoted};
@@ -140,7 +140,7 @@ impl Call<'_> {
             let mut error = unsatisfiable(file.info.size);
             // The status 416 would refer to the target of the request, but this range is one of the
             // source.
-            error.set_status_code(StatusCode::BAD_REQUEST);
+            error.status = StatusCode::BAD_REQUEST;
             return Err(error);
         }
         let algorithm = Plan::of(&info).map(|plan| plan.algorithm);

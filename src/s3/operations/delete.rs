@@ -2,19 +2,18 @@
 //! `If-Match` demands that it exists: if clients race to delete a version, only one may be told
 //! that it has.
 
-use http::StatusCode;
+use http02::StatusCode;
 use jangada_files::{Deletion, MAX_DELETIONS, Removal, Test};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
-use s3s::xml::{DeError, DeResult, Deserializer};
-use s3s::{S3Result, s3_error};
 
 use super::conditions::{Conditions, timestamp, unquoted};
 use super::{Call, lookup_name};
+use crate::codes::{S3Result, s3_error};
 use crate::error::{OrS3, no_such_key, precondition_failed};
 use crate::response::{Response, document, empty};
 use crate::text::{number, parse_date};
-use crate::xml;
+use crate::xml::{self, Invalid, Parsed, Parser};
 
 /// An `Object` of a `Delete` document.
 pub(super) struct ObjectToDelete {
@@ -56,8 +55,8 @@ impl Call<'_> {
                     xml.text("Key", &object.key);
                     xml.optional("VersionId", object.version.as_ref());
                     if let Some(error) = error {
-                        xml.text("Code", error.code().as_str());
-                        xml.optional("Message", error.message());
+                        xml.text("Code", error.code.as_str());
+                        xml.text("Message", &error.message);
                     }
                 });
             }
@@ -71,7 +70,7 @@ impl Call<'_> {
 }
 
 impl ObjectToDelete {
-    fn parse(parser: &mut Deserializer<'_>) -> DeResult<Self> {
+    fn parse(parser: &mut Parser<'_>) -> Parsed<Self> {
         let (mut key, mut version, mut etag, mut size, mut time) = (None, None, None, None, None);
         parser.for_each_element(|parser, name| match name {
             b"Key" => xml::field(parser, &mut key, xml::any),
@@ -82,10 +81,10 @@ impl ObjectToDelete {
             }),
             b"Size" => xml::field(parser, &mut size, |size| number(size).map(Test::Size)),
             b"LastModifiedTime" => xml::field(parser, &mut time, modified_at),
-            _ => Err(DeError::UnexpectedTagName),
+            _ => Err(Invalid::Structure),
         })?;
         let tests = etag.into_iter().chain(size).chain(time.into_iter().flatten()).collect();
-        Ok(Self { key: key.ok_or(DeError::MissingField)?, version, tests })
+        Ok(Self { key: key.ok_or(Invalid::Structure)?, version, tests })
     }
 
     fn deletion(&self, bucket: &str) -> S3Result<Deletion> {
@@ -110,7 +109,7 @@ pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<ObjectToDelete>, bool)> {
             "1" => Some(true),
             word => word.to_lowercase().parse().ok(),
         }),
-        _ => Err(DeError::UnexpectedTagName),
+        _ => Err(Invalid::Structure),
     });
     if objects.len() > MAX_DELETIONS || (parsed.is_ok() && objects.is_empty()) {
         return Err(s3_error!(MalformedXML, "name from 1 to {MAX_DELETIONS} objects"));

@@ -2,19 +2,19 @@
 
 use std::ops::Range;
 
-use http::header::CONTENT_RANGE;
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http02::{HeaderValue, Method, StatusCode};
 use jangada_files::{Access, Excerpt, FileDetails, JoinedPart, MAX_LISTING, Span};
-use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
 use super::conditions::{Conditions, unquoted};
 use super::download::SMALL_BODY;
 use super::multipart::part_number;
 use super::{Call, attributes, seconds};
 use crate::checksum::Checksum;
+use crate::codes::{S3Error, S3ErrorCode, S3Result, s3_error};
 use crate::error::{OrS3, custom};
 use crate::gate::Head;
 use crate::host::Body;
+use crate::range::ByteRange;
 use crate::response::{Response, WithHeader, document, empty, quoted};
 use crate::text::{http_date, parse_date};
 use crate::xml::Xml;
@@ -23,7 +23,7 @@ use crate::xml::Xml;
 #[derive(Clone, Copy)]
 enum Wanted {
     Whole,
-    Range(s3s::dto::Range),
+    Range(ByteRange),
     Part(u32),
 }
 
@@ -47,7 +47,7 @@ impl Call<'_> {
             .with("last-modified", &http_date(modified));
         let size = file.info.size;
         let range = match wanted {
-            Wanted::Range(range) => range.check(size).ok().filter(|it| !it.is_empty()),
+            Wanted::Range(range) => range.within(size),
             Wanted::Whole | Wanted::Part(_) => Some(span),
         };
         let range = range.ok_or_else(|| unsatisfiable(size))?;
@@ -79,18 +79,17 @@ impl Call<'_> {
     async fn excerpt(&self, wanted: Wanted) -> S3Result<Excerpt> {
         let (span, length) = match wanted {
             Wanted::Whole => (Span::From(0), None),
-            Wanted::Range(s3s::dto::Range::Int { first, last }) => {
+            Wanted::Range(ByteRange::From { first, last }) => {
                 (Span::From(first), last.map(|last| last - first + 1))
             }
-            Wanted::Range(s3s::dto::Range::Suffix { length }) => (Span::Last(length), None),
+            Wanted::Range(ByteRange::Last(length)) => (Span::Last(length), None),
             Wanted::Part(number) => (Span::Part(number), None),
         };
         let most = if self.head.method == Method::HEAD { 0 } else { SMALL_BODY as u64 };
         let limit = length.map_or(most, |length| length.min(most));
         match self.reader(Access::Read).get(&self.lookup_name()?, span, limit).await.or_s3() {
             Err(error)
-                if matches!(wanted, Wanted::Part(_))
-                    && *error.code() == S3ErrorCode::InvalidPart =>
+                if matches!(wanted, Wanted::Part(_)) && error.code == S3ErrorCode::InvalidPart =>
             {
                 let message = "the object has no part with this number";
                 Err(custom(StatusCode::RANGE_NOT_SATISFIABLE, "InvalidPartNumber", &message))
@@ -176,10 +175,7 @@ impl Wanted {
         match (head.header("range"), head.parameter("partNumber")) {
             (None, None) => Ok(Self::Whole),
             // As S3 does, and HTTP allows: several ranges, or a malformed one, give the whole.
-            (Some(range), None) => {
-                let range = range.to_ascii_lowercase().replace(' ', "");
-                Ok(s3s::dto::Range::parse(&range).map_or(Self::Whole, Self::Range))
-            }
+            (Some(range), None) => Ok(ByteRange::parse(range).map_or(Self::Whole, Self::Range)),
             (None, Some(_)) => part_number(head).map(Self::Part),
             _ => Err(s3_error!(InvalidRequest, "ask for a range or for a part, not for both")),
         }
@@ -224,8 +220,7 @@ fn set_overrides(response: &mut Response, head: &Head) -> S3Result {
 
 pub(super) fn unsatisfiable(size: u64) -> S3Error {
     let mut error = s3_error!(InvalidRange, "the range is outside the object of {size} bytes");
-    let range = format!("bytes */{size}").parse().expect("the text is ASCII");
-    error.set_headers(HeaderMap::from_iter([(CONTENT_RANGE, range)]));
+    error.header = Some(("content-range", format!("bytes */{size}")));
     error
 }
 

@@ -7,11 +7,11 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use jangada_files::{Access, FileDetails, Listing, MAX_LISTING, Selection};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use s3s::{S3Result, s3_error};
 
 use super::multipart::{parse_id, write_plan};
 use super::{Call, seconds};
 use crate::checksum::Checksum;
+use crate::codes::{S3Result, s3_error};
 use crate::error::{OrS3, no_versions};
 use crate::gate::Head;
 use crate::response::{Response, document, quoted, write_owner};

@@ -16,9 +16,9 @@ mod settings;
 
 use jangada_engine::Client;
 use jangada_files::{Access, FileName, NameError, Timestamp};
-use s3s::{S3ErrorCode, S3Result, s3_error};
 
-use crate::error::overloaded;
+use crate::codes::{S3ErrorCode, S3Result, s3_error};
+use crate::error::{not_implemented, overloaded};
 use crate::gate::{Head, Operation};
 use crate::host::{Direction, Host, MAX_RESERVATION, Reservation};
 use crate::payload::{Payload, Wire};
@@ -68,7 +68,7 @@ impl Call<'_> {
             Operation::GetObjectAttributes => self.get_object_attributes().await,
             Operation::ListParts => self.list_parts().await,
             Operation::ListMultipartUploads => self.list_multipart_uploads().await,
-            _ => Err(s3_error!(NotImplemented)),
+            _ => Err(not_implemented()),
         }
     }
 
@@ -98,7 +98,7 @@ impl Call<'_> {
             Operation::CreateMultipartUpload => self.create_multipart_upload().await,
             Operation::UploadPartCopy => self.upload_part_copy().await,
             Operation::AbortMultipartUpload => self.abort_multipart_upload().await,
-            _ => Err(s3_error!(NotImplemented)),
+            _ => Err(not_implemented()),
         }
     }
 
@@ -170,7 +170,7 @@ fn file_name(bucket: &str, key: &str) -> S3Result<String> {
 /// so that object is missing. Clients ask for such keys to find out whether they are folders.
 fn lookup_name(bucket: &str, key: &str) -> S3Result<String> {
     match file_name(bucket, key) {
-        Err(error) if !key.is_empty() && *error.code() != S3ErrorCode::KeyTooLongError => {
+        Err(error) if !key.is_empty() && error.code != S3ErrorCode::KeyTooLongError => {
             Ok([bucket, "/", key].concat())
         }
         name => name,

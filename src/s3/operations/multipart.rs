@@ -1,28 +1,26 @@
 //! The S3 operations of a multipart upload: create it, upload and list its parts, and complete or
 //! abort it. The store keeps the parts; this module adds S3's rules for ETags, checksums and sizes.
 
-use http::StatusCode;
+use http02::StatusCode;
 use jangada_engine::Client;
 use jangada_engine::internal::ClientStagedExt;
 use jangada_files::{
     Access, Answer, Command, Completion, MAX_LISTING, MAX_PARTS, Multipart, MultipartInfo,
     PartLabel, PartListing,
 };
-use s3s::crypto::{Checksum as _, Md5};
-use s3s::xml::{DeError, DeResult, Deserializer};
-use s3s::{S3ErrorCode, S3Result, s3_error};
 use uuid::Uuid;
 
 use super::conditions::{Conditions, unquoted};
 use super::once::{Change, Received, answer, unexpected};
 use super::{Call, attributes, seconds};
-use crate::checksum::{Algorithm, Checksum, Kind};
+use crate::checksum::{Algorithm, Checksum, Kind, md5};
+use crate::codes::{S3ErrorCode, S3Result, s3_error};
 use crate::error::{OrS3, no_such_upload, precondition_failed};
 use crate::gate::Head;
 use crate::payload::Payload;
 use crate::response::{Response, WithHeader, document, empty, quoted, write_owner};
 use crate::text::{hex, number, parse_date, unhex, xml_date};
-use crate::xml::{self, Xml};
+use crate::xml::{self, Invalid, Parsed, Parser, Xml};
 
 /// The smallest part, other than the last, in bytes.
 const MIN_PART: u64 = 5 << 20;
@@ -129,7 +127,7 @@ impl Call<'_> {
         let (head, reader) = (self.head, self.reader(Access::Write));
         let listing = match reader.parts(upload, 0, MAX_PARTS as u64).await.or_s3() {
             // Only the command can tell whether this very request has completed it before.
-            Err(error) if *error.code() == S3ErrorCode::NoSuchUpload => None,
+            Err(error) if error.code == S3ErrorCode::NoSuchUpload => None,
             listing => Some(listing?),
         };
         // If a part is replaced from now on, the command finds that its MD5 is another.
@@ -237,21 +235,21 @@ pub(super) fn part_number(head: &Head) -> S3Result<u32> {
 }
 
 impl Chosen {
-    fn parse(parser: &mut Deserializer<'_>) -> DeResult<Self> {
+    fn parse(parser: &mut Parser<'_>) -> Parsed<Self> {
         let (mut part, mut etag, mut checksum) = (None, None, None);
         parser.for_each_element(|parser, name| match (name, Algorithm::of_element(name)) {
             (b"PartNumber", _) => xml::field(parser, &mut part, number),
             (b"ETag", _) => xml::field(parser, &mut etag, |etag| Some(unquoted(etag))),
             (_, Some(algorithm)) => {
-                let value: String = parser.content()?;
+                let value = parser.text()?;
                 // Some clients write an empty element for each algorithm that they do not use.
                 let is_second =
                     !value.is_empty() && checksum.replace(Checksum { algorithm, value }).is_some();
-                if is_second { Err(DeError::DuplicateField) } else { Ok(()) }
+                if is_second { Err(Invalid::Structure) } else { Ok(()) }
             }
-            _ => Err(DeError::UnexpectedTagName),
+            _ => Err(Invalid::Structure),
         })?;
-        let (number, etag) = part.zip(etag).ok_or(DeError::MissingField)?;
+        let (number, etag) = part.zip(etag).ok_or(Invalid::Structure)?;
         Ok(Self { number, etag, checksum })
     }
 }
@@ -260,7 +258,7 @@ pub(super) fn parse_completion(body: &[u8]) -> S3Result<Vec<Chosen>> {
     let mut chosen: Vec<Chosen> = Vec::new();
     xml::parse(body, "CompleteMultipartUpload", |parser, name| {
         if name != b"Part" || chosen.len() == MAX_PARTS {
-            return Err(DeError::UnexpectedTagName);
+            return Err(Invalid::Structure);
         }
         let part = Chosen::parse(parser)?;
         // A client that lists each attempt at a part means the later one, which replaced the other.
@@ -279,12 +277,10 @@ pub(super) fn parse_completion(body: &[u8]) -> S3Result<Vec<Chosen>> {
 
 /// The MD5 of the MD5s of the parts, and their number.
 fn joined_etag(chosen: &[Chosen]) -> String {
-    let mut md5 = Md5::new();
-    for part in chosen {
-        // Parts from the native API have other ETags.
-        md5.update(&unhex(&part.etag).unwrap_or_else(|| Md5::checksum(part.etag.as_bytes())));
-    }
-    format!("{}-{}", hex(&md5.finalize()), chosen.len())
+    // Parts from the native API have other ETags.
+    let of_part = |part: &Chosen| unhex(&part.etag).unwrap_or_else(|| md5(part.etag.as_bytes()));
+    let all: Vec<u8> = chosen.iter().flat_map(of_part).collect();
+    format!("{}-{}", hex(&md5(&all)), chosen.len())
 }
 
 /// Checks all that the request says about the parts and the object, and returns its checksum.

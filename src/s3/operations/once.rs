@@ -5,16 +5,16 @@
 //! its command depends on the state at that time. So such a refusal passes through here, and stands
 //! only if the key has no other answer.
 
-use http::StatusCode;
+use http02::StatusCode;
 use jangada_engine::internal::{ClientAnswersExt, ClientExt};
 use jangada_engine::{Client, ClientError, ClientResponse, Source, Staged};
 use jangada_files::{Answer, CHUNK_BYTES, Command, IdempotencyKey, KEY_WINDOW, Refusal};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
-use s3s::{S3Error, S3ErrorCode, S3Result};
 
 use super::{Call, attributes};
-use crate::error::{OrS3, changed_meanwhile, failed, full};
+use crate::codes::{S3Error, S3Result};
+use crate::error::{OrS3, changed_meanwhile, custom, failed, full};
 use crate::gate::Operation;
 use crate::host::{Direction, Reservation};
 use crate::payload::Payload;
@@ -136,7 +136,7 @@ impl Call<'_> {
                 let is_not_done = matches!(error, ClientError::NotDone(_));
                 let mut failure = Failure::from(error);
                 if is_not_done && let Some(disks) = self.host.full_disks().await {
-                    let reason = failure.error.message().unwrap_or_default();
+                    let reason = &failure.error.message;
                     failure.error = full(&format!("{reason}; {disks}"));
                 }
                 if is_first && failure.refusal.is_none() {
@@ -267,16 +267,16 @@ impl Failure {
         if is_on(Bug::S3RefusesOwnRetry) {
             return false;
         }
-        self.refusal.is_some() || self.error.status_code() == Some(StatusCode::INSUFFICIENT_STORAGE)
+        self.refusal.is_some() || self.error.status == StatusCode::INSUFFICIENT_STORAGE
     }
 }
 
 /// Converts an error that an operation has found before it sent its command.
 impl From<S3Error> for Failure {
     fn from(error: S3Error) -> Self {
-        let refusal = error.status_code().filter(StatusCode::is_client_error).map(|status| {
-            let code = format!("{} {}", status.as_u16(), error.code().as_str());
-            Refusal::Declined { code, detail: error.message().unwrap_or_default().to_owned() }
+        let refusal = Some(error.status).filter(StatusCode::is_client_error).map(|status| {
+            let code = format!("{} {}", status.as_u16(), error.code.as_str());
+            Refusal::Declined { code, detail: error.message.clone() }
         });
         Self { error, refusal }
     }
@@ -341,11 +341,9 @@ pub(super) fn unexpected() -> S3Error {
 fn to_s3(error: ClientError) -> S3Error {
     if let ClientError::Refused(Refusal::Declined { code, detail }) = &error
         && let Some((status, code)) = code.split_once(' ')
-        && let (Ok(status), Some(code)) = (status.parse(), S3ErrorCode::from_bytes(code.as_bytes()))
+        && let Ok(status) = status.parse()
     {
-        let mut error = S3Error::with_message(code, detail.clone());
-        error.set_status_code(status);
-        return error;
+        return custom(status, code, detail);
     }
     Err::<(), _>(error).or_s3().expect_err("invariant: an error stays one")
 }

@@ -1,15 +1,15 @@
 //! The S3 operation `PutObject`, which writes an object or, with an offset, appends to one.
 
-use http::StatusCode;
+use http02::StatusCode;
 use jangada_engine::internal::{ClientExt, ClientStagedExt};
 use jangada_engine::{Client, ClientError, Staged};
 use jangada_files::{Access, Answer, Attributes, Command, Refusal, Test};
-use s3s::{S3Result, s3_error};
 
 use super::conditions::Conditions;
 use super::once::{Outcome, Received, unexpected};
 use super::{Call, attributes};
 use crate::checksum::{Checksum, Kind};
+use crate::codes::{S3Result, s3_error};
 use crate::error::{OrS3, full, is_missing};
 use crate::payload::Payload;
 use crate::response::{Response, WithHeader, empty, quoted};

@@ -2,16 +2,15 @@
 //! jangada lacks these features, but tools ask for them, so a setting can be read, and be set to
 //! its default.
 
-use http::StatusCode;
+use http02::StatusCode;
 use jangada_files::Access;
-use s3s::xml::{DeError, DeResult, Deserializer};
-use s3s::{S3Error, S3Result, s3_error};
 
 use super::Call;
-use crate::error::{OrS3, changed_meanwhile, custom, is_missing};
+use crate::codes::{S3Error, S3Result, s3_error};
+use crate::error::{OrS3, changed_meanwhile, custom, is_missing, not_implemented};
 use crate::gate::{Element, NO_TAGS, Setting, Unset};
 use crate::response::{Response, document, empty};
-use crate::xml::{self, Xml};
+use crate::xml::{self, Invalid, Parsed, Parser, Xml};
 
 /// The entry in the metadata of a bucket's record that says that versioning was suspended.
 const VERSIONING: &str = "versioning";
@@ -115,7 +114,7 @@ impl Call<'_> {
     }
 
     fn setting(&self) -> S3Result<&'static Setting> {
-        Setting::of(self.head).ok_or_else(|| s3_error!(NotImplemented))
+        Setting::of(self.head).ok_or_else(not_implemented)
     }
 
     /// Checks that the bucket or the object of the request exists, and that the key has the access.
@@ -157,30 +156,28 @@ fn check_document(
     let (mut found, mut asks_for_more) = (Vec::new(), false);
     let parsed = xml::parse(body, root, |parser, name| {
         let read = read_element(parser, name, allowed);
-        asks_for_more = matches!(read, Err(DeError::InvalidContent));
+        asks_for_more = matches!(read, Err(Invalid::Value));
         read.map(|name| found.extend((!found.contains(&name)).then_some(name)))
     });
     if asks_for_more { Err(cannot_change(subresource)) } else { parsed.map(|()| found) }
 }
 
-/// Reads the content of an element, and returns its name. `InvalidContent` means that the element
+/// Reads the content of an element, and returns its name. `Invalid::Value` means that the element
 /// or its text is not among those `allowed`.
-fn read_element(
-    parser: &mut Deserializer<'_>,
-    name: &[u8],
-    allowed: &[Element],
-) -> DeResult<&'static str> {
+fn read_element(parser: &mut Parser<'_>, name: &[u8], allowed: &[Element]) -> Parsed<&'static str> {
     let element = allowed.iter().find(|element| element.name().as_bytes() == name);
-    let element = element.ok_or(DeError::InvalidContent)?;
+    let element = element.ok_or(Invalid::Value)?;
     match *element {
         Element::Parent(_, children) => {
             parser
                 .for_each_element(|parser, name| read_element(parser, name, children).map(drop))?;
         }
-        Element::Label(..) => parser.text(|_| Ok(()))?,
-        Element::Text(_, expected) => parser.text(|text| {
-            text.trim().eq_ignore_ascii_case(expected).then_some(()).ok_or(DeError::InvalidContent)
-        })?,
+        Element::Label(..) => drop(parser.text()?),
+        Element::Text(_, expected) => {
+            if !parser.text()?.trim().eq_ignore_ascii_case(expected) {
+                return Err(Invalid::Value);
+            }
+        }
     }
     Ok(element.name())
 }

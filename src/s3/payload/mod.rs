@@ -8,15 +8,15 @@ use std::{io, mem};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use http::StatusCode;
+use http02::StatusCode;
 use jangada_engine::Source;
 use jangada_files::CHUNK_BYTES;
-use s3s::{S3Error, S3Result, s3_error};
 
 use wire::Encoding;
 pub(crate) use wire::Wire;
 
 use crate::checksum::{Algorithm, Checksum, Digests, Hasher};
+use crate::codes::{S3Error, S3Result, s3_error};
 use crate::error::{custom, failed};
 use crate::gate::{Head, Operation};
 

@@ -5,8 +5,8 @@ use std::future::poll_fn;
 use std::io;
 
 use bytes::Bytes;
-use s3s::{S3Result, s3_error};
 
+use crate::codes::{S3Result, s3_error};
 use crate::gate::{Chunks, Head};
 use crate::host::RequestBody;
 use crate::signature::Chain;

@@ -5,7 +5,6 @@ use std::io;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use s3s::crypto::Crc32;
 
 use super::*;
 use crate::gate::Chunks;
@@ -26,7 +25,7 @@ fn put(content: impl AsRef<[u8]>) -> Request {
 }
 
 fn trailer_of(content: &[u8]) -> String {
-    format!("x-amz-checksum-crc32:{}", BASE64.encode(Crc32::checksum(content)))
+    format!("x-amz-checksum-crc32:{}", BASE64.encode(digest("CRC32", content)))
 }
 
 /// Returns the request with the first `from` in its body replaced.

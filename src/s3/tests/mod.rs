@@ -23,11 +23,11 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use http::HeaderMap;
+use http02::HeaderMap;
 use jangada_engine::{Client, ClockKind, Consistency, Sandbox, SandboxOptions, run};
 use jangada_files::{Access, AccessKey};
-use s3s::crypto::{Checksum, Md5};
 
+use crate::checksum::{digest, md5};
 use crate::host::{Body, Direction, Host, MAX_RESERVATION, Reservation};
 use crate::secret::RootKey;
 use crate::service::Service;
@@ -233,7 +233,7 @@ impl Drop for Reserved {
 
 /// The ETag of a content that was sent whole.
 fn etag_of(content: impl AsRef<[u8]>) -> String {
-    format!("\"{}\"", hex(&Md5::checksum(content.as_ref())))
+    format!("\"{}\"", hex(&md5(content.as_ref())))
 }
 
 /// Bytes in which a shift or a swap would show.

@@ -2,7 +2,6 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use s3s::crypto::{Crc32, Crc64Nvme, Sha256};
 
 use super::*;
 
@@ -44,8 +43,8 @@ fn parts_come_in_any_order_again_and_to_any_server() {
             ["PartNumber", "Size", "NextPartNumberMarker", "IsTruncated"].map(|it| page.one(it));
         assert_eq!(said, ["7", "1000", "7", "true"]);
 
-        let md5s = [Md5::checksum(&first), Md5::checksum(&last)].concat();
-        let etag = format!("\"{}-2\"", hex(&Md5::checksum(&md5s)));
+        let md5s = [md5(&first), md5(&last)].concat();
+        let etag = format!("\"{}-2\"", hex(&md5(&md5s)));
         for _ in 0..2 {
             let complete = completion("a", &upload, &[(2, &etag_of(&first)), (7, &etag_of(&last))]);
             assert_eq!(rig.ok(complete).await.one("ETag"), etag);
@@ -133,11 +132,11 @@ fn copied_parts_have_the_etags_and_checksums_of_their_bytes() {
         rig.put("original", &content).await;
         let (first, last) = (&content[7..PART + 7], &content[..100]);
         let whole = [first, last].concat();
-        let sha256s = [Sha256::checksum(first), Sha256::checksum(last)].concat();
+        let sha256s = [digest("SHA256", first), digest("SHA256", last)].concat();
         for (algorithm, kind, expected) in [
-            ("CRC32", "FULL_OBJECT", BASE64.encode(Crc32::checksum(&whole))),
-            ("CRC64NVME", "FULL_OBJECT", BASE64.encode(Crc64Nvme::checksum(&whole))),
-            ("SHA256", "COMPOSITE", BASE64.encode(Sha256::checksum(&sha256s)) + "-2"),
+            ("CRC32", "FULL_OBJECT", BASE64.encode(digest("CRC32", &whole))),
+            ("CRC64NVME", "FULL_OBJECT", BASE64.encode(digest("CRC64NVME", &whole))),
+            ("SHA256", "COMPOSITE", BASE64.encode(digest("SHA256", &sha256s)) + "-2"),
         ] {
             let create = Request::new("POST /box/a?uploads").header("x-amz-checksum-type", kind);
             let upload = begin(rig, create.header("x-amz-checksum-algorithm", algorithm)).await;

@@ -47,7 +47,7 @@ impl Request {
         Self { region, ..self }
     }
 
-    pub(super) fn build(self) -> http::Request<RequestBody> {
+    pub(super) fn build(self) -> http02::Request<RequestBody> {
         let mut body = Pieces::of(&self.body, self.piece);
         body.0.extend(self.failure.map(|kind| Err(kind.into())));
         self.finish().unwrap().map(|_| Box::pin(body) as RequestBody)

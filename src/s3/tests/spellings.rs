@@ -66,13 +66,14 @@ fn a_plus_in_a_signature_of_version_2_need_not_be_escaped() {
 #[test]
 fn the_signatures_in_amazons_examples_are_valid() {
     let is_valid = |target: &str, headers: &[(&str, &str)], now| {
-        let request = http::Request::get(target).header("host", "examplebucket.s3.amazonaws.com");
+        let request = http02::Request::get(target).header("host", "examplebucket.s3.amazonaws.com");
         let request = headers.iter().fold(request, |it, (name, value)| it.header(*name, *value));
         let domains = crate::gate::Domains(vec!["s3.amazonaws.com".to_owned()]);
         let parts = request.body(()).unwrap().into_parts().0;
         let head = crate::gate::Head::parse(parts, &domains).unwrap();
         let claim = crate::gate::Claim::of(&head, now).unwrap();
-        crate::signature::verify(&head, &claim, "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY").is_ok()
+        let secret = || "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".to_owned();
+        crate::signature::Verifier::default().verify(&head, &claim, secret).is_ok()
     };
     let authorization = "AWS4-HMAC-SHA256 \
         Credential=EXAMPLE/20130524/us-east-1/s3/aws4_request,\

@@ -2,24 +2,22 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use jangada_s3::internal::signer::hex;
-use s3s::crypto::{Checksum as _, Crc32, Crc32c, Crc64Nvme, Md5, Sha1, Sha256};
+use jangada_s3::internal::signer::{self, digest, hex};
 
 use super::reply::Expected;
 use crate::random::Rng;
 
 const ALGORITHMS: [Algorithm; 5] = [
-    Algorithm { name: "CRC32", digest: |bytes| Crc32::checksum(bytes).into() },
-    Algorithm { name: "CRC32C", digest: |bytes| Crc32c::checksum(bytes).into() },
-    Algorithm { name: "CRC64NVME", digest: |bytes| Crc64Nvme::checksum(bytes).into() },
-    Algorithm { name: "SHA1", digest: |bytes| Sha1::checksum(bytes).into() },
-    Algorithm { name: "SHA256", digest: |bytes| Sha256::checksum(bytes).into() },
+    Algorithm { name: "CRC32" },
+    Algorithm { name: "CRC32C" },
+    Algorithm { name: "CRC64NVME" },
+    Algorithm { name: "SHA1" },
+    Algorithm { name: "SHA256" },
 ];
 
 #[derive(Clone, Copy)]
 pub(super) struct Algorithm {
     pub(super) name: &'static str,
-    digest: fn(&[u8]) -> Vec<u8>,
 }
 
 #[derive(Clone)]
@@ -43,12 +41,12 @@ impl Algorithm {
     }
 
     pub(super) fn checksum(self, content: &[u8]) -> Checksum {
-        Checksum { algorithm: self, value: BASE64.encode((self.digest)(content)) }
+        Checksum { algorithm: self, value: BASE64.encode(digest(self.name, content)) }
     }
 
     /// Returns the checksum of the checksums of these parts.
     pub(super) fn composite(self, parts: &[&[u8]]) -> Checksum {
-        let digests: Vec<_> = parts.iter().flat_map(|part| (self.digest)(part)).collect();
+        let digests: Vec<_> = parts.iter().flat_map(|part| digest(self.name, part)).collect();
         let value = format!("{}-{}", self.checksum(&digests).value, parts.len());
         Checksum { algorithm: self, value }
     }
@@ -81,16 +79,16 @@ impl Expected {
 }
 
 pub(super) fn content_md5(content: &[u8]) -> String {
-    BASE64.encode(Md5::checksum(content))
+    BASE64.encode(signer::md5(content))
 }
 
 /// Returns the ETag of a content that was written in one piece.
 pub(super) fn plain_etag(content: &[u8]) -> String {
-    hex(&Md5::checksum(content))
+    hex(&signer::md5(content))
 }
 
 /// Returns the ETag of a content that was joined from these parts.
 pub(super) fn joined_etag(parts: &[&[u8]]) -> String {
-    let digests: Vec<_> = parts.iter().flat_map(|part| Md5::checksum(part)).collect();
+    let digests: Vec<_> = parts.iter().flat_map(|part| signer::md5(part)).collect();
     format!("{}-{}", plain_etag(&digests), parts.len())
 }

@@ -174,6 +174,14 @@ impl Invocation {
             Signing::Version2 => it.signed_v2(),
             Signing::PresignedVersion2 => it.presigned_v2(600),
         };
-        signed.finish().expect("invariant: the target and the headers are encoded").map(Bytes::from)
+        const VALID: &str = "invariant: the target and the headers are encoded";
+        // The simulated clients have a newer version of `http` than the server.
+        let (head, body) = signed.finish().expect(VALID).into_parts();
+        let request = http::Request::builder().method(&request.method).uri(head.uri.to_string());
+        let request = head
+            .headers
+            .iter()
+            .fold(request, |it, (name, value)| it.header(name.as_str(), value.as_bytes()));
+        request.body(body.into()).expect(VALID)
     }
 }

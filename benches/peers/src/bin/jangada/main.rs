@@ -4,6 +4,7 @@
 mod cluster;
 mod failover;
 mod fixed;
+mod fixed_s3;
 mod load;
 mod restart;
 mod snapshots;
@@ -108,6 +109,15 @@ enum Cli {
         #[arg(long)]
         each: u32,
     },
+    /// Makes a fixed number of S3 requests for an object of 4 KiB, and prints that number
+    FixedS3 {
+        /// How often it is written
+        #[arg(long, default_value_t = 1)]
+        puts: u32,
+        /// How often it is read after that
+        #[arg(long, default_value_t = 0)]
+        gets: u32,
+    },
     /// Simulates worlds of five servers, and prints their virtual seconds
     FixedWorlds {
         /// How many, from seed 0 on
@@ -204,6 +214,7 @@ fn main() -> ExitCode {
         Cli::FixedTyped { args, each } => {
             fixed::typed_writes(args, each).map(|writes| print_json(&writes))
         }
+        Cli::FixedS3 { puts, gets } => fixed_s3::requests(puts, gets).map(|all| print_json(&all)),
         Cli::FixedWorlds { seeds } => fixed::worlds(seeds).map(|seconds| print_json(&seconds)),
     })
 }

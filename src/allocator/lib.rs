@@ -1,11 +1,17 @@
 //! Sets up the program's allocator, mimalloc, and decides when freed memory goes back to the
 //! system: soon, except while a server streams large contents and is about to need it again.
+//!
+//! Only the program `jangada` uses this crate, and nothing in it is promised to others. It is a
+//! crate so that it is optimized although the program's own code is not.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::c_long;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use jangada_files::CHUNK_BYTES;
+#[cfg(feature = "museum")]
+use jangada_whole::internal::count_block;
 use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t, mi_thread_init};
 use mimalloc::MiMalloc;
 
@@ -18,60 +24,59 @@ const PURGE_DELAY_MS: c_long = 100;
 const SERVER_DELAY_MS: c_long = 10_000;
 /// How often a server that is not streaming returns its freed memory.
 const TICK: Duration = Duration::from_millis(100);
-/// A server is streaming if it frees so many chunks in a tick, and for so many ticks after that.
-/// Chunks in the log are freed only with each snapshot, but their copies for the disk at once.
+/// A server is streaming if it allocates so many chunks in a tick, and for so many ticks after that.
 const STREAMING_CHUNKS: usize = 8;
 const STREAMING_TICKS: u32 = 5;
 
-/// How many blocks of at least the size of a chunk were freed in this tick.
-static FREED_CHUNKS: AtomicUsize = AtomicUsize::new(0);
+/// For how many chunks large blocks were allocated in this tick.
+static NEW_CHUNKS: AtomicUsize = AtomicUsize::new(0);
 
-/// mimalloc, with a count of the chunks that are freed.
-pub(crate) struct Allocator;
+/// mimalloc, with a count of the chunks that are allocated.
+struct Allocator;
+
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
 
 // SAFETY: every call is passed on as it is.
 #[expect(unsafe_code, reason = "an allocator is unsafe to implement")]
 unsafe impl GlobalAlloc for Allocator {
-    #[inline(always)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(layout, 1);
+        count_chunks(layout.size());
+        count_block(layout, 1);
         unsafe { MiMalloc.alloc(layout) }
     }
 
-    #[inline(always)]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        count(layout, 1);
+        count_block(layout, 1);
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
-    #[inline(always)]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         if cfg!(feature = "museum")
             && let Ok(new) = Layout::from_size_align(size, layout.align())
         {
-            count(layout, -1);
-            count(new, 1);
+            count_block(layout, -1);
+            count_block(new, 1);
         }
+        count_chunks(size);
         unsafe { MiMalloc.realloc(block, layout, size) }
     }
 
-    #[inline(always)]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        if layout.size() >= jangada::files::CHUNK_BYTES {
-            FREED_CHUNKS.fetch_add(1, Ordering::Relaxed);
-        }
-        count(layout, -1);
+        count_block(layout, -1);
         unsafe { MiMalloc.dealloc(block, layout) }
     }
 }
 
-/// Lets the simulation of whole servers find leaks, in a program that is built to find bugs.
-#[inline(always)]
-fn count(layout: Layout, change: i64) {
-    if cfg!(feature = "museum") {
-        jangada_whole::internal::count_block(layout, change);
+fn count_chunks(bytes: usize) {
+    if bytes >= CHUNK_BYTES {
+        NEW_CHUNKS.fetch_add(bytes / CHUNK_BYTES, Ordering::Relaxed);
     }
 }
+
+/// Only a program that is built to find bugs counts its blocks, for the simulation of whole servers.
+#[cfg(not(feature = "museum"))]
+fn count_block(_: Layout, _change: i64) {}
 
 /// Sets how long the allocator keeps freed memory, unless `MIMALLOC_PURGE_DELAY` does. A server
 /// also gets a thread that returns it sooner.
@@ -79,7 +84,7 @@ fn count(layout: Layout, change: i64) {
 /// # Safety
 /// The process must have no other thread: mimalloc reads its options without a lock.
 #[expect(unsafe_code, reason = "the allocator has its options in C")]
-pub(super) unsafe fn configure_allocator(is_server: bool) {
+pub unsafe fn configure(is_server: bool) {
     let delay = if is_server { SERVER_DELAY_MS } else { PURGE_DELAY_MS };
     // SAFETY: the caller guarantees that no other thread reads the option.
     unsafe { mi_option_set_default(PURGE_DELAY, delay) };
@@ -102,7 +107,7 @@ fn purge_unless_streaming() {
     let mut streaming = 0_u32;
     loop {
         std::thread::sleep(TICK);
-        streaming = match FREED_CHUNKS.swap(0, Ordering::Relaxed) {
+        streaming = match NEW_CHUNKS.swap(0, Ordering::Relaxed) {
             STREAMING_CHUNKS.. => STREAMING_TICKS,
             _ => streaming.saturating_sub(1),
         };

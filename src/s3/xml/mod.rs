@@ -1,11 +1,12 @@
-//! Writes the XML documents of responses, and parses those of requests. The parser is strict, so
-//! that no part of a request is silently ignored.
+//! Writes the XML documents of responses. `parser.rs` reads those of requests.
+
+mod parser;
 
 use std::fmt::{self, Display, Write};
 
 use bytes::Bytes;
-use s3s::xml::{DeError, DeResult, Deserializer};
-use s3s::{S3Result, s3_error};
+
+pub(crate) use parser::{Invalid, Parsed, Parser, any, field, parse};
 
 /// A document that is being written.
 pub(crate) struct Xml(String);
@@ -79,37 +80,4 @@ impl Write for Escaping<'_> {
         self.0.push_str(text);
         Ok(())
     }
-}
-
-/// Reads a document, and calls `child` for each element of its root. Unlike the parsers of s3s,
-/// callers skip no element, so nothing is ignored and nothing nests deeper than they go.
-pub(crate) fn parse<'a>(
-    document: &'a [u8],
-    root: &str,
-    child: impl FnMut(&mut Deserializer<'a>, &[u8]) -> DeResult,
-) -> S3Result {
-    // s3s drops CDATA sections, and would make another key of one that contains any.
-    if document.windows(3).any(|start| start.starts_with(b"<!") && start[2] != b'-') {
-        return Err(s3_error!(MalformedXML, "CDATA and document types are not accepted"));
-    }
-    let mut parser = Deserializer::new(document);
-    let parsed = parser.named_element(root, |parser| parser.for_each_element(child));
-    parsed
-        .and_then(|()| parser.expect_eof())
-        .map_err(|_| s3_error!(MalformedXML, "the body is no valid `{root}` document"))
-}
-
-/// Reads the text of an element that may occur only once.
-pub(crate) fn field<T>(
-    parser: &mut Deserializer<'_>,
-    slot: &mut Option<T>,
-    parse: impl FnOnce(&str) -> Option<T>,
-) -> DeResult {
-    let value = parser.text(|text| parse(text).ok_or(DeError::InvalidContent))?;
-    slot.replace(value).map_or(Ok(()), |_| Err(DeError::DuplicateField))
-}
-
-/// For a [`field`] that may be any text.
-pub(crate) fn any(text: &str) -> Option<String> {
-    Some(text.to_owned())
 }

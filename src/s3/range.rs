@@ -1,0 +1,40 @@
+//! Parses the header `Range`, of which S3 understands a single range of bytes (RFC 9110, section
+//! 14.1.2).
+
+use std::ops::Range;
+
+use crate::text::number;
+
+#[derive(Clone, Copy)]
+pub(crate) enum ByteRange {
+    /// The bytes from `first` on, up to and including `last`.
+    From { first: u64, last: Option<u64> },
+    /// This many bytes at the end.
+    Last(u64),
+}
+
+impl ByteRange {
+    /// Returns `None` for a malformed range, and for several.
+    pub(crate) fn parse(header: &str) -> Option<Self> {
+        let header = header.to_ascii_lowercase().replace(' ', "");
+        // Amazon's offsets are signed numbers.
+        let offset = |text| number::<i64>(text).map(i64::unsigned_abs);
+        match header.strip_prefix("bytes=")?.split_once('-')? {
+            ("", length) => number(length).map(Self::Last),
+            (first, "") => Some(Self::From { first: offset(first)?, last: None }),
+            (first, last) => {
+                let (first, last) = (offset(first)?, offset(last)?);
+                (first <= last).then_some(Self::From { first, last: Some(last) })
+            }
+        }
+    }
+
+    /// Returns the bytes that it selects in an object of this size, if there are any.
+    pub(crate) fn within(self, size: u64) -> Option<Range<u64>> {
+        let selected = match self {
+            Self::From { first, last } => first..last.map_or(size, |last| size.min(last + 1)),
+            Self::Last(length) => size.saturating_sub(length)..size,
+        };
+        (!selected.is_empty()).then_some(selected)
+    }
+}

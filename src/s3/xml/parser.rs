@@ -1,0 +1,111 @@
+//! Reads the XML documents of requests. A caller cannot skip an element, so no part of a request is
+//! silently ignored, and nothing nests deeper than the caller goes.
+
+use quick_xml::Reader;
+use quick_xml::escape::resolve_xml_entity;
+use quick_xml::events::{BytesRef, Event};
+
+use crate::codes::{S3Result, s3_error};
+
+/// Stands at the beginning of an element's content. Each method reads up to the end of the element.
+pub(crate) struct Parser<'a>(Reader<&'a [u8]>);
+
+/// Why a document is not accepted.
+pub(crate) enum Invalid {
+    /// It is no XML, or an element is unknown, missing or repeated.
+    Structure,
+    /// It has a value that is not allowed.
+    Value,
+}
+
+pub(crate) type Parsed<T = ()> = Result<T, Invalid>;
+
+/// Reads a document, and calls `child` with the name of each element of its root.
+pub(crate) fn parse<'a>(
+    document: &'a [u8],
+    root: &str,
+    mut child: impl FnMut(&mut Parser<'a>, &[u8]) -> Parsed,
+) -> S3Result {
+    if document.windows(3).any(|start| start.starts_with(b"<!") && start[2] != b'-') {
+        return Err(s3_error!(MalformedXML, "CDATA and document types are not accepted"));
+    }
+    let (mut parser, mut has_root) = (Parser(Reader::from_reader(document)), false);
+    parser.0.config_mut().expand_empty_elements = true;
+    let end = parser.read_elements(&mut |parser, name| {
+        if std::mem::replace(&mut has_root, true) || name != root.as_bytes() {
+            return Err(Invalid::Structure);
+        }
+        parser.for_each_element(&mut child)
+    });
+    match end {
+        Ok(Event::Eof) if has_root => Ok(()),
+        _ => Err(s3_error!(MalformedXML, "the body is no valid `{root}` document")),
+    }
+}
+
+impl<'a> Parser<'a> {
+    /// Calls `child` with the name of each element within this one. It must read that, or fail.
+    pub(crate) fn for_each_element(
+        &mut self,
+        mut child: impl FnMut(&mut Self, &[u8]) -> Parsed,
+    ) -> Parsed {
+        match self.read_elements(&mut child)? {
+            Event::End(_) => Ok(()),
+            _ => Err(Invalid::Structure),
+        }
+    }
+
+    /// Returns the text of an element that has no others within it.
+    pub(crate) fn text(&mut self) -> Parsed<String> {
+        let mut text = String::new();
+        loop {
+            match self.next()? {
+                Event::Text(part) => text += str::from_utf8(&part).or(Err(Invalid::Structure))?,
+                Event::GeneralRef(name) => text.push(character(&name).ok_or(Invalid::Structure)?),
+                Event::Comment(_) | Event::PI(_) => {}
+                Event::End(_) => return Ok(text),
+                _ => return Err(Invalid::Structure),
+            }
+        }
+    }
+
+    /// Passes elements to `child`, and returns the end tag or the end of the document after them.
+    fn read_elements(
+        &mut self,
+        child: &mut dyn FnMut(&mut Self, &[u8]) -> Parsed,
+    ) -> Parsed<Event<'a>> {
+        loop {
+            match self.next()? {
+                Event::Start(tag) => child(self, tag.name().as_ref())?,
+                end @ (Event::End(_) | Event::Eof) => return Ok(end),
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns the next event. The reader checks that each end tag matches its start.
+    fn next(&mut self) -> Parsed<Event<'a>> {
+        self.0.read_event().or(Err(Invalid::Structure))
+    }
+}
+
+/// Returns the character for which a reference such as `&quot;` or `&#34;` stands.
+fn character(reference: &BytesRef<'_>) -> Option<char> {
+    let named = || resolve_xml_entity(str::from_utf8(reference).ok()?)?.chars().next();
+    reference.resolve_char_ref().ok()?.or_else(named)
+}
+
+/// Reads the text of an element that may occur only once.
+pub(crate) fn field<T>(
+    parser: &mut Parser<'_>,
+    slot: &mut Option<T>,
+    parse: impl FnOnce(&str) -> Option<T>,
+) -> Parsed {
+    let value = parse(&parser.text()?).ok_or(Invalid::Value)?;
+    slot.replace(value).map_or(Ok(()), |_| Err(Invalid::Structure))
+}
+
+/// For a [`field`] that may be any text.
+pub(crate) fn any(text: &str) -> Option<String> {
+    Some(text.to_owned())
+}
