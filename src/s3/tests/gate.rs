@@ -142,6 +142,9 @@ fn xml_is_limited_and_read_in_full() {
             "<Object><Key>a</Key><OnlyOnSundays/></Object>",
             "<Object><Key>b</Key><Key>a</Key></Object>",
             "<Object><Key>&entity;a</Key></Object>",
+            "&entity;<Object><Key>a</Key></Object>",
+            "<Object><Key>&#1;</Key></Object>",
+            "<Object><Key>&#xFFFF;</Key></Object>",
             "<Object><Key>a</Key>",
         ] {
             let request =

@@ -78,6 +78,9 @@ impl<'a> Parser<'a> {
             match self.next()? {
                 Event::Start(tag) => child(self, tag.name().as_ref())?,
                 end @ (Event::End(_) | Event::Eof) => return Ok(end),
+                Event::GeneralRef(name) if character(&name).is_none() => {
+                    return Err(Invalid::Structure);
+                }
                 _ => {}
             }
         }
@@ -92,7 +95,8 @@ impl<'a> Parser<'a> {
 /// Returns the character for which a reference such as `&quot;` or `&#34;` stands.
 fn character(reference: &BytesRef<'_>) -> Option<char> {
     let named = || resolve_xml_entity(str::from_utf8(reference).ok()?)?.chars().next();
-    reference.resolve_char_ref().ok()?.or_else(named)
+    let is_xml = |it: &char| matches!(it, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..);
+    reference.resolve_char_ref().ok()?.or_else(named).filter(is_xml)
 }
 
 /// Reads the text of an element that may occur only once.
