@@ -14,8 +14,8 @@ use super::{
     Time,
 };
 
-/// This many payload bytes may always be in flight to a peer: two messages with a part of an upload
-/// each. Heartbeats wait behind them: on a slow link, for longer than an election timeout
+/// This many payload bytes may always be in flight to a peer: two messages with 256 KiB of an
+/// upload each. Heartbeats wait behind them: on a slow link, for longer than an election timeout
 /// (`busy_links.rs`).
 pub(super) const MIN_WINDOW_BYTES: u64 = 640 << 10;
 

@@ -16,9 +16,10 @@ const OVERHEAD_PART: u64 = 32;
 /// A disk with less room for contents counts as full.
 const MIN_ROOM: u64 = 1 << 20;
 
-/// With at least this much room, the overhead also covers the two large chunks that an upload may
-/// leave unused in its first and last segment. Smaller disks get no large chunks.
+/// A large chunk may leave a sixteenth of a segment unused, so disks with less room than this get
+/// none. Of the room beyond it, a content leaves another `1 / LARGE_OVERHEAD_PART`.
 const ROOM_FOR_LARGE_CHUNKS: u64 = 128 << 20;
+const LARGE_OVERHEAD_PART: u64 = 24;
 
 impl ReplicaHandle {
     /// Returns whether a member has too little room for large chunks.
@@ -63,7 +64,9 @@ pub impl ReplicaHandle {
 /// the tenth of a unit that a message shows.
 fn largest_content(room: Room, hopeful: bool) -> u64 {
     let bytes = room.bytes.saturating_add(if hopeful { room.freeing } else { 0 });
-    let bytes = (bytes - bytes / OVERHEAD_PART).saturating_sub(2 * CHUNK_BYTES as u64);
+    let overhead =
+        bytes / OVERHEAD_PART + bytes.saturating_sub(ROOM_FOR_LARGE_CHUNKS) / LARGE_OVERHEAD_PART;
+    let bytes = (bytes - overhead).saturating_sub(2 * CHUNK_BYTES as u64);
     let unit = 1024_u64.pow(bytes.max(1).ilog(1024));
     bytes / unit * unit + (bytes % unit * 10 / unit * unit).div_ceil(10)
 }

@@ -10,11 +10,16 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::{Piece, checksum};
+use crate::protocol::limits::CHUNK_BYTES;
 use crate::protocol::metadata::ContentHash;
 
 /// The maximum size of recently read chunks that are kept in memory. Otherwise, a piece would be
 /// read and verified again for each small page of a file, and a block for each small file.
 const RECENT_BYTES: usize = 4 << 20;
+
+/// How many large pieces are kept besides, of which only the beginning has been read. Each stands
+/// for a reader that takes small pages.
+const MAX_BEGUN: usize = 16;
 
 /// How many chunks are remembered of which a part was read. If another part is requested, the whole
 /// chunk is read.
@@ -66,6 +71,8 @@ struct ReadThrough {
 struct Recent {
     chunks: VecDeque<(ContentHash, Bytes)>,
     bytes: usize,
+    /// Large pieces that have not been read to their end: at most [`MAX_BEGUN`].
+    begun: VecDeque<(ContentHash, Bytes)>,
     /// Other chunks of which a part was read: at most [`RECENT_PARTS`].
     parts: VecDeque<ContentHash>,
 }
@@ -94,13 +101,35 @@ impl ChunkCache {
 
     /// Returns the bytes of a piece, from memory or from the chunk store.
     pub(crate) fn bytes(&self, piece: &Piece) -> Result<Bytes, LostChunk> {
+        self.bytes_for(piece, piece.len())
+    }
+
+    /// Returns all [bytes](Self::bytes) of a piece, for a reader that stops at the offset `end`.
+    pub(crate) fn bytes_for(&self, piece: &Piece, end: usize) -> Result<Bytes, LostChunk> {
         if let Some(bytes) = piece.bytes() {
             return Ok(bytes);
         }
         let id = piece.hash();
+        let bytes = match piece.len() {
+            ..=CHUNK_BYTES => self.cached(id, || self.read_piece(piece))?,
+            length => self.large_piece(piece, end < length)?,
+        };
         // The length comes from a snapshot, perhaps of another server, which may have been wrong.
-        let bytes = self.cached(id, || self.read_piece(piece))?;
         if bytes.len() == piece.len() { Ok(bytes) } else { Err(LostChunk(id)) }
+    }
+
+    /// Returns a large piece, and keeps it only if its reader `will_return` for more of it. Four
+    /// such pieces would otherwise displace everything else.
+    fn large_piece(&self, piece: &Piece, will_return: bool) -> Result<Bytes, LostChunk> {
+        let id = piece.hash();
+        let begun = &mut self.0.as_ref().ok_or(LostChunk(id))?.recent.borrow_mut().begun;
+        let kept = begun.iter().position(|(known, _)| *known == id).and_then(|at| begun.remove(at));
+        let bytes = kept.map_or_else(|| self.read_piece(piece), |(_, bytes)| Ok(bytes))?;
+        if will_return {
+            begun.truncate(MAX_BEGUN - 1);
+            begun.push_front((id, bytes.clone()));
+        }
+        Ok(bytes)
     }
 
     /// Returns the bytes of a piece to hash them. If it is missing, the chunk store has declared
@@ -249,6 +278,30 @@ mod tests {
             4,
             "what is restored is not in memory either"
         );
+    }
+
+    #[test]
+    fn each_of_sixteen_readers_keeps_its_large_piece_until_it_has_read_all_of_it() {
+        let (chunk_store, length) = (MemoryChunkStore::default(), 1 << 20);
+        let cache = ChunkCache::new(Box::new(chunk_store.clone()));
+        let pieces: Vec<_> =
+            (0..=16).map(|it| Piece::stored(ContentHash([it; 32]), length, 0)).collect();
+        for piece in &pieces {
+            chunk_store.chunks.replace([(piece.hash(), vec![0; length].into())].into());
+            cache.bytes_for(piece, 1).unwrap();
+        }
+        chunk_store.chunks.take();
+        let count_kept = || pieces.iter().filter(|piece| cache.bytes(piece).is_ok()).count();
+        assert_eq!([count_kept(), count_kept()], [16, 0]);
+    }
+
+    #[test]
+    fn the_hash_of_a_small_file_follows_its_appends() {
+        let (mut harness, content) = (Harness::new(), pattern(4000, 1));
+        harness.create(1, "small", &content[..2000]).unwrap();
+        assert_eq!(harness.stat("small").unwrap().hash, blake3::hash(&content[..2000]).into());
+        harness.append("small", &content[2000..]).unwrap();
+        assert_eq!(harness.stat("small").unwrap().hash, blake3::hash(&content).into());
     }
 
     #[test]

@@ -64,6 +64,8 @@ struct TailBuffer {
     bytes: Vec<u8>,
     /// The checksum of its full blocks, in order.
     checksum: u64,
+    /// The hash of these bytes alone, once it was needed, unless they are few.
+    hash: OnceCell<Box<ContentHash>>,
 }
 
 /// Bytes in a block of a durable snapshot, and what is known about the content that ends with them.
@@ -409,7 +411,7 @@ impl Content {
         }
     }
 
-    fn checksum_with(&self, TailBuffer { bytes, checksum: full_parts }: &TailBuffer) -> u64 {
+    fn checksum_with(&self, TailBuffer { bytes, checksum: full_parts, .. }: &TailBuffer) -> u64 {
         let rest =
             checksum::of(&bytes[bytes.len() / CHECKSUM_BLOCK_BYTES * CHECKSUM_BLOCK_BYTES..]);
         let (_, size, checksum) = self.frozen();
@@ -424,7 +426,7 @@ impl Content {
         match (&self.tail, self.only_piece()) {
             (Tail::OnDisk(tail), _) => tail.hash,
             (_, Some(only)) if !self.is_hashed() => only.hash(),
-            (Tail::InMemory(tail), _) if self.frozen.is_none() => blake3::hash(&tail.bytes).into(),
+            (Tail::InMemory(tail), _) if self.frozen.is_none() => tail.hash(),
             (Tail::InMemory(_), _) => self.tree_hash(&ChunkCache::default()).finish(),
         }
     }
@@ -482,9 +484,9 @@ impl Content {
             if read.len() == wanted {
                 return Ok(read.into());
             }
-            let bytes = cache.bytes(&piece)?;
             let from = offset.saturating_sub(start) as usize;
-            let to = bytes.len().min(from + wanted - read.len());
+            let to = piece.len().min(from + wanted - read.len());
+            let bytes = cache.bytes_for(&piece, to)?;
             if to - from == wanted {
                 return Ok(bytes.slice(from..to));
             }
@@ -564,7 +566,19 @@ impl Content {
 }
 
 impl TailBuffer {
+    /// Returns the hash of its bytes, which every read and every listing of a small file needs.
+    fn hash(&self) -> ContentHash {
+        /// The hash of fewer bytes is not worth its memory.
+        const MIN_BYTES: usize = 512;
+        let compute = || ContentHash::from(blake3::hash(&self.bytes));
+        match self.bytes.len() {
+            ..MIN_BYTES => compute(),
+            _ => **self.hash.get_or_init(|| Box::new(compute())),
+        }
+    }
+
     fn add(&mut self, data: &[u8]) {
+        self.hash.take();
         let full = self.bytes.len() / CHECKSUM_BLOCK_BYTES * CHECKSUM_BLOCK_BYTES;
         self.bytes.extend_from_slice(data);
         for part in self.bytes[full..].chunks_exact(CHECKSUM_BLOCK_BYTES) {

@@ -24,6 +24,7 @@ impl FileStore {
     /// Answers an encoded [`Query`], for [`Answer::decode`]. Changes nothing that the servers have
     /// in common: this one only records [which files are being read](Self::chunks_in_use).
     pub fn query(&self, query: &Bytes) -> Bytes {
+        // Only the downloads of this process send the first kind, which is no `Query`.
         match PageQuery::decode(query) {
             Some(page) => self.bare_page(&page).unwrap_or_default(),
             None => encode(&Query::decode(query).and_then(|query| self.answer(query))),

@@ -20,8 +20,7 @@ use crate::codes::{S3Error, S3Result, s3_error};
 use crate::error::{custom, failed};
 use crate::gate::{Head, Operation};
 
-/// The most memory that an upload takes: chunks in flight, the one being read, and what was
-/// received beyond it.
+/// About the most memory that an upload takes: 4 MiB of chunks in flight, and the one being read.
 const UPLOAD_MEMORY: u64 = 20 * CHUNK_BYTES as u64;
 
 pub(crate) struct Payload {

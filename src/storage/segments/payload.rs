@@ -33,7 +33,7 @@ const ENTRIES_HEAD: usize = 16;
 const ENTRY_HEAD: usize = 16;
 /// A payload of this size is written from where it is: a write of its own costs less than a copy.
 /// Lower in tests, whose segments are small.
-pub(super) const MIN_UNCOPIED: usize = if cfg!(test) { 2 << 10 } else { 64 << 10 };
+pub(super) const MIN_UNCOPIED: usize = if cfg!(test) { 16 << 10 } else { 64 << 10 };
 const NO_OP: u32 = 0;
 const COMMAND: u32 = 1;
 const CONFIGURATION: u32 = 2;

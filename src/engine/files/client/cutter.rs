@@ -71,7 +71,7 @@ impl<'a, S: Source> Cutter<'a, S> {
     pub(super) async fn next(&mut self, may_be_large: bool) -> io::Result<Chunk> {
         let is_large = may_be_large && self.size.unwrap_or(self.offset) >= LARGE_CONTENT;
         let full = if is_large { LARGE_CHUNK_BYTES } else { CHUNK_BYTES } as u64;
-        // Chunks end at multiples of their size, so that equal contents share most of theirs.
+        // Chunks end at multiples of their size, so that equal contents share those of equal size.
         let length = full - self.offset % full;
         let left = self.size.and_then(|size| size.checked_sub(self.offset)).filter(|it| *it > 0);
         let length = left.map_or(length, |left| left.min(length)) as usize;

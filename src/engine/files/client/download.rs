@@ -18,8 +18,11 @@ use uuid::Uuid;
 use super::Client;
 
 /// At most this many downloads of a client are *direct*: their pages are the stored chunks
-/// themselves. That saves a copy, but keeps two chunks of up to 1 MiB in memory.
-const MAX_DIRECT: usize = 8;
+/// themselves, which take up to 768 KiB more than was reserved. The others get copies of small
+/// pages, for each of which the server may have to read and verify a large chunk again.
+const MAX_DIRECT: usize = 64;
+/// While there are no more than this, each may hold two chunks, so that the next is ready in time.
+const FEW: usize = 8;
 
 /// Where a content is read.
 #[derive(Clone)]
@@ -67,9 +70,13 @@ impl Download {
             self.pending = None;
             self.loaded = page??;
             self.remaining.start += self.loaded.len() as u64;
+        }
+        let bytes = self.loaded.split_to(self.loaded.len().min(CHUNK_BYTES));
+        let are_few = self.direct.as_ref().is_some_and(|all| Rc::strong_count(all) - 1 <= FEW);
+        if self.pending.is_none() && (are_few || self.loaded.is_empty()) {
             self.fetch_next();
         }
-        Poll::Ready(Some(Ok(self.loaded.split_to(self.loaded.len().min(CHUNK_BYTES)))))
+        Poll::Ready(Some(Ok(bytes)))
     }
 
     /// Passes all the bytes to `sink`.
@@ -133,7 +140,7 @@ mod tests {
     use crate::{ClockKind, Sandbox, SandboxOptions, run};
 
     #[test]
-    fn few_downloads_are_direct_and_all_get_their_range() {
+    fn direct_downloads_are_limited_and_all_get_their_range() {
         let content: Bytes = (0..7_u32 << 20).map(|at| (at % 251) as u8).collect();
         let test = async {
             let sandbox =
@@ -144,7 +151,7 @@ mod tests {
             // Nothing answers the second client, so every page must come from the first.
             let cluster = client.at(jangada_raft::ServerId(9));
             let source = ContentSource { local: client, cluster, uuid };
-            let ranges = (0..12).map(|it| it * 500_001..content.len() as u64 - it);
+            let ranges = (0..70).map(|it| it * 80_001..it * 80_001 + 1_500_000);
             let begin = |range: Range<u64>| {
                 (Download::new(source.clone(), range.clone(), Bytes::new()), range)
             };

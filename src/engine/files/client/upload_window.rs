@@ -115,7 +115,9 @@ impl UploadWindow {
 
     /// Returns whether chunks may be large.
     pub(crate) fn is_fast(&self) -> bool {
-        lock(&self.state).chunk_bytes == LARGE_CHUNK_BYTES
+        let state = &mut *lock(&self.state);
+        state.age();
+        state.chunk_bytes == LARGE_CHUNK_BYTES
     }
 
     /// Waits until a chunk fits. One that is larger than the window is sent alone.
@@ -216,6 +218,6 @@ mod tests {
         assert!(!is_whole(), "the link is long");
         send(&window, 16, 2).await;
         sleep(HALF_LIFE).await;
-        assert!(!is_whole(), "the link may have changed");
+        assert!(!window.is_fast() && !is_whole(), "the link may have changed");
     }
 }

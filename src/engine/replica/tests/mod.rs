@@ -422,7 +422,7 @@ fn concurrent_uploads_share_one_window() {
         server.clock().sleep(Duration::from_millis(1)).await;
         let mut calls = Vec::new();
         handle.0.call_queue.take(100, &mut calls);
-        assert_eq!(calls.len(), 16);
+        assert_eq!(calls.len(), 4, "the window has room for four large chunks");
     });
 }
 

@@ -24,8 +24,7 @@ use crate::config::limits::Limits;
 use crate::http::connection::{MAX_HEADER_BYTES, RequestTracker};
 use crate::http::problem::{Code, Problem};
 
-/// The most memory that an upload takes: chunks in flight, the one being read, and what was
-/// received beyond it.
+/// About the most memory that an upload takes: 4 MiB of chunks in flight, and the one being read.
 const UPLOAD_MEMORY: usize = 20 * CHUNK_BYTES;
 
 /// The body of a request, which fails if it grows too large or arrives too slowly.

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::http::worker::shared::MemoryPermits;
 
-/// The most bytes of a content that a download fetches at a time.
+/// The most bytes of a content that a download fetches together with its metadata.
 pub(crate) const PAGE_BYTES: u64 = CHUNK_BYTES as u64;
 
 /// A body that is complete in memory.

@@ -94,13 +94,13 @@ proptest! {
     }
 }
 
-/// A leader waits for each of these reads, and a slow disk takes about as long for a small one.
-#[test]
-fn entries_of_a_message_take_one_disk_read() {
+/// Returns how many reads of the disk it takes to get 69 committed entries of this size.
+fn disk_reads_for_entries_of(bytes: usize) -> usize {
     let Log { disk, .. } = new_log();
-    let options = Options { segment_bytes: 2 << 20, backlog_bytes: 2 << 20, ..SMALL };
+    let (segment_bytes, backlog_bytes) = (2 << 20, 2 << 20);
+    let options = Options { segment_bytes, backlog_bytes, cached_bytes: 8 << 10, ..SMALL };
     let mut log = SegmentLog::open(disk, identity(), options).unwrap();
-    let text = "x".repeat(15_000);
+    let text = "x".repeat(bytes);
     for index in 1..=100 {
         log.append(Index(index), entries(1, &[&text]));
     }
@@ -108,7 +108,18 @@ fn entries_of_a_message_take_one_disk_read() {
     log.evict_entries(Index(100));
     let before = log.disk.reads.get();
     assert_eq!(log.read(Index(10), Index(79), u64::MAX).len(), 69);
-    assert_eq!(log.disk.reads.get() - before, 1);
+    log.disk.reads.get() - before
+}
+
+/// A leader waits for each of these reads, and a slow disk takes about as long for a small one.
+#[test]
+fn entries_of_a_message_take_one_disk_read() {
+    assert_eq!(disk_reads_for_entries_of(15_000), 1);
+}
+
+#[test]
+fn large_entries_are_in_memory_anyway_and_are_not_read_back() {
+    assert_eq!(disk_reads_for_entries_of(payload::MIN_UNCOPIED), 0);
 }
 
 #[test]
