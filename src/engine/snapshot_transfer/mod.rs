@@ -26,8 +26,8 @@ const MAX_PAGES: u32 = 4096;
 /// holds at most 16 MiB in memory and in the network, except right after [`SMALL_PARTS`].
 const WINDOW: usize = 16;
 /// After this many parts in a row of at most this size, as many may be requested: blocks of small
-/// files would fill no link otherwise. If large chunks follow, the sender drops those that its
-/// outbox has no room for, and they are requested again.
+/// files would fill no link otherwise. Large chunks may follow, so the sender's outbox has room
+/// for as many of those.
 const SMALL_PARTS: (usize, usize) = (64, 64 << 10);
 /// The shortest and the longest time after which a part is requested again.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));

@@ -10,12 +10,15 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use crate::frame::MAX_FRAME;
 use crate::mutex::lock;
 use crate::packet::{Frame, Packet, PacketExt};
-use crate::{CallError, Request, Response};
+use crate::{Attachment, CallError, Request, Response};
 
 /// The most queued messages, and their approximate bytes: more than a leader has in flight to one
 /// peer. Beyond that the oldest are dropped.
 const MAX_MESSAGES: usize = 4096;
 const MAX_MESSAGE_BYTES: usize = 24 << 20;
+/// How many bytes of snapshot parts may be queued besides. A peer asks for up to 64 parts without
+/// knowing their sizes, and would wait seconds for those that are dropped.
+const EXTRA_SNAPSHOT_BYTES: usize = 48 << 20;
 /// The most unanswered calls to one server, and the approximate bytes of those not yet written.
 /// Beyond that, calls are refused as if the server were busy.
 const MAX_CALLS: usize = 1 << 16;
@@ -69,18 +72,29 @@ struct Queue {
 struct PacketQueue {
     packets: VecDeque<(Packet, usize)>,
     bytes: usize,
+    /// How many of those are parts of snapshots.
+    snapshot_bytes: usize,
 }
 
 impl PacketQueue {
     fn push(&mut self, packet: Packet, size: usize) {
         self.bytes += size;
+        self.snapshot_bytes += snapshot_bytes(&packet);
         self.packets.push_back((packet, size));
     }
 
     fn pop(&mut self) -> Option<(Packet, usize)> {
         let (packet, size) = self.packets.pop_front()?;
         self.bytes -= size;
+        self.snapshot_bytes -= snapshot_bytes(&packet);
         Some((packet, size))
+    }
+}
+
+fn snapshot_bytes(packet: &Packet) -> usize {
+    match packet {
+        Packet::Message { attachment: Attachment::SnapshotData(part), .. } => part.len(),
+        _ => 0,
     }
 }
 
@@ -119,7 +133,10 @@ impl Outbox {
         }
         let Queue { messages, dropped, .. } = &mut *queue;
         messages.push(packet, size);
-        while messages.packets.len() > MAX_MESSAGES || messages.bytes > MAX_MESSAGE_BYTES {
+        while messages.packets.len() > MAX_MESSAGES
+            || messages.bytes
+                > MAX_MESSAGE_BYTES + messages.snapshot_bytes.min(EXTRA_SNAPSHOT_BYTES)
+        {
             messages.pop();
             *dropped += 1;
         }
@@ -291,7 +308,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::{Attachment, Audit};
+    use crate::Audit;
     use jangada_raft::{Index, InstallSnapshot, Message, Position, Rejoin, Round, Term, Ticket};
 
     fn opened() -> Outbox {
@@ -341,15 +358,15 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_bounded_in_bytes_too() {
+    fn snapshot_parts_are_bounded_in_bytes_but_a_whole_window_of_them_fits() {
         let outbox = opened();
         for _ in 0..100 {
             outbox.push_message(part(1 << 20));
-            assert!(outbox.usage().0 <= MAX_MESSAGE_BYTES);
+            assert!(outbox.usage().0 <= MAX_MESSAGE_BYTES + EXTRA_SNAPSHOT_BYTES);
         }
-        assert_eq!(outbox.usage().1, 100 - 23);
+        assert_eq!(outbox.usage().1, 100 - 71);
         assert!(outbox.push_message(part(MAX_FRAME)), "it is larger than a frame");
-        assert_eq!(outbox.usage().1, 100 - 22);
+        assert_eq!(outbox.usage().1, 100 - 70);
     }
 
     #[test]
