@@ -118,14 +118,15 @@ impl ChunkCache {
         if bytes.len() == piece.len() { Ok(bytes) } else { Err(LostChunk(id)) }
     }
 
-    /// Returns a large piece, and keeps it only if its reader `will_return` for more of it. Four
-    /// such pieces would otherwise displace everything else.
+    /// Returns a large piece. If its reader `will_return` for more of it, it is also kept apart from
+    /// the recent chunks, where four other readers would displace it.
     fn large_piece(&self, piece: &Piece, will_return: bool) -> Result<Bytes, LostChunk> {
         let id = piece.hash();
-        let begun = &mut self.0.as_ref().ok_or(LostChunk(id))?.recent.borrow_mut().begun;
-        let kept = begun.iter().position(|(known, _)| *known == id).and_then(|at| begun.remove(at));
-        let bytes = kept.map_or_else(|| self.read_piece(piece), |(_, bytes)| Ok(bytes))?;
+        let recent = &self.0.as_ref().ok_or(LostChunk(id))?.recent;
+        let kept = recent.borrow_mut().take_begun(id);
+        let bytes = self.cached(id, || kept.map_or_else(|| self.read_piece(piece), Ok))?;
         if will_return {
+            let begun = &mut recent.borrow_mut().begun;
             begun.truncate(MAX_BEGUN - 1);
             begun.push_front((id, bytes.clone()));
         }
@@ -202,6 +203,11 @@ impl Recent {
     fn get(&self, id: &ContentHash) -> Option<Bytes> {
         let found = self.chunks.iter().rev().find(|(known, _)| known == id);
         found.map(|(_, bytes)| bytes.clone())
+    }
+
+    fn take_begun(&mut self, id: ContentHash) -> Option<Bytes> {
+        let place = self.begun.iter().position(|(known, _)| *known == id)?;
+        self.begun.remove(place).map(|(_, bytes)| bytes)
     }
 
     /// Returns whether to read all of a chunk of which a part is requested: it is in the cache, or
@@ -292,7 +298,8 @@ mod tests {
         }
         chunk_store.chunks.take();
         let count_kept = || pieces.iter().filter(|piece| cache.bytes(piece).is_ok()).count();
-        assert_eq!([count_kept(), count_kept()], [16, 0]);
+        assert_eq!(count_kept(), 16);
+        assert_eq!(count_kept(), 4, "the last ones stay for other readers");
     }
 
     #[test]
