@@ -37,8 +37,8 @@ pub(crate) trait ClientTransport {
         None
     }
 
-    /// Returns whether the disk of a server is known to be nearly full.
-    fn is_short_of_room(&self) -> bool {
+    /// Returns whether the disk of a server is known to be nearly full after so many more bytes.
+    fn is_short_of_room(&self, _rest: u64) -> bool {
         false
     }
 

@@ -89,8 +89,8 @@ impl ClientTransport for BatchingTransport {
         Some(&self.handle.0.upload_window)
     }
 
-    fn is_short_of_room(&self) -> bool {
-        self.handle.is_short_of_room()
+    fn is_short_of_room(&self, rest: u64) -> bool {
+        self.handle.is_short_of_room(rest)
     }
 
     fn leader(&self) -> Option<&watch::Receiver<Option<ServerId>>> {

@@ -16,17 +16,16 @@ const OVERHEAD_PART: u64 = 32;
 /// A disk with less room for contents counts as full.
 const MIN_ROOM: u64 = 1 << 20;
 
-/// A large chunk may leave a sixteenth of a segment unused, so disks with less room than this get
-/// none. Of the room beyond it, a content leaves another `1 / LARGE_OVERHEAD_PART`.
-const ROOM_FOR_LARGE_CHUNKS: u64 = 128 << 20;
-const LARGE_OVERHEAD_PART: u64 = 24;
+/// A large chunk may leave a sixteenth of a segment unused. So a content gets such chunks only while
+/// its rest would fit in small ones, with this much to spare.
+const SPARE_FOR_LARGE_CHUNKS: u64 = 128 << 20;
 
 impl ReplicaHandle {
-    /// Returns whether a member has too little room for large chunks.
-    pub(super) fn is_short_of_room(&self) -> bool {
+    /// Returns whether a member has too little room to take the `rest` of a content in large chunks.
+    pub(super) fn is_short_of_room(&self, rest: u64) -> bool {
         let members = self.cluster_view().members.into_iter();
         let mut rooms = members.filter_map(|server| self.transport()?.room_of(server));
-        rooms.any(|room| room.bytes < ROOM_FOR_LARGE_CHUNKS)
+        rooms.any(|room| !takes_large_chunks(room, rest))
     }
 }
 
@@ -60,13 +59,28 @@ pub impl ReplicaHandle {
     }
 }
 
+fn takes_large_chunks(room: Room, rest: u64) -> bool {
+    largest_content(room, false).saturating_sub(rest) >= SPARE_FOR_LARGE_CHUNKS
+}
+
 /// Returns the size of the largest content of which every chunk finds room. It is rounded down to
 /// the tenth of a unit that a message shows.
 fn largest_content(room: Room, hopeful: bool) -> u64 {
     let bytes = room.bytes.saturating_add(if hopeful { room.freeing } else { 0 });
-    let overhead =
-        bytes / OVERHEAD_PART + bytes.saturating_sub(ROOM_FOR_LARGE_CHUNKS) / LARGE_OVERHEAD_PART;
-    let bytes = (bytes - overhead).saturating_sub(2 * CHUNK_BYTES as u64);
+    let bytes = (bytes - bytes / OVERHEAD_PART).saturating_sub(2 * CHUNK_BYTES as u64);
     let unit = 1024_u64.pow(bytes.max(1).ilog(1024));
     bytes / unit * unit + (bytes % unit * 10 / unit * unit).div_ceil(10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_content_that_just_fits_is_accepted_and_gets_small_chunks() {
+        let room = Room { bytes: 944 << 20, freeing: 0 };
+        assert_eq!(largest_content(room, false), 914 << 20);
+        assert!(takes_large_chunks(room, 786 << 20));
+        assert!(!takes_large_chunks(room, 787 << 20));
+    }
 }

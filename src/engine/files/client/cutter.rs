@@ -67,14 +67,18 @@ impl<'a, S: Source> Cutter<'a, S> {
         Ok(!self.rest.is_empty())
     }
 
+    /// Returns how many of the announced bytes are still to come, if any.
+    pub(super) fn left(&self) -> Option<u64> {
+        self.size?.checked_sub(self.offset).filter(|left| *left > 0)
+    }
+
     /// Returns the next chunk, which is empty at the end.
     pub(super) async fn next(&mut self, may_be_large: bool) -> io::Result<Chunk> {
         let is_large = may_be_large && self.size.unwrap_or(self.offset) >= LARGE_CONTENT;
         let full = if is_large { LARGE_CHUNK_BYTES } else { CHUNK_BYTES } as u64;
         // Chunks end at multiples of their size, so that equal contents share those of equal size.
         let length = full - self.offset % full;
-        let left = self.size.and_then(|size| size.checked_sub(self.offset)).filter(|it| *it > 0);
-        let length = left.map_or(length, |left| left.min(length)) as usize;
+        let length = self.left().map_or(length, |left| left.min(length)) as usize;
         let chunk = if !self.has_more().await? || !(is_large || self.always_gathers) {
             Chunk::Plain(mem::take(&mut self.rest))
         } else if self.rest.len() >= length {

@@ -133,7 +133,8 @@ impl Client {
         commands: impl AsyncFnOnce() -> Result<F, ClientError>,
     ) -> Result<Staged, ClientError> {
         let mut chunks = Cutter::gathering(source, size);
-        let first = chunks.next(self.suits_large_chunks()).await.map_err(ClientError::Source)?;
+        let first =
+            chunks.next(self.suits_large_chunks(size)).await.map_err(ClientError::Source)?;
         if first.len() <= CHUNK_BYTES && !chunks.has_more().await.map_err(ClientError::Source)? {
             return Staged::inline(self, first.into_bytes(), size);
         }

@@ -38,10 +38,10 @@ const MAX_CHUNKS: usize = 16;
 
 impl Client {
     /// Returns whether the link is fast enough for large chunks, and the disks can spare the end
-    /// of a segment that such a chunk may leave unused.
-    pub(super) fn suits_large_chunks(&self) -> bool {
+    /// of a segment that such a chunk may leave unused. The content has `left` more bytes.
+    pub(super) fn suits_large_chunks(&self, left: Option<u64>) -> bool {
         let requester = &self.shared.requester;
-        requester.window().is_fast() && !requester.transport.is_short_of_room()
+        requester.window().is_fast() && !requester.transport.is_short_of_room(left.unwrap_or(0))
     }
 
     /// Sends a content to the cluster as an upload, several chunks at a time: first what is
@@ -68,7 +68,7 @@ impl Client {
             let mut ended = false;
             loop {
                 if at_hand.len() == 0 && !ended {
-                    let next = rest.next(self.suits_large_chunks()).await;
+                    let next = rest.next(self.suits_large_chunks(rest.left())).await;
                     at_hand = next.map_err(ClientError::Source)?;
                     ended = at_hand.len() == 0;
                     let found = offset + at_hand.len() as u64;
