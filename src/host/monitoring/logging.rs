@@ -3,12 +3,13 @@
 
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use env_logger::Logger;
 use env_logger::fmt::Formatter;
 use jangada_engine::{Event, EventKind, Recorder};
 use jangada_net::internal::lock;
-use jangada_raft::{RoleKind, Term};
+use jangada_raft::{RoleKind, Term, Time};
 use log::kv::{self, Key, Value, VisitSource};
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use serde_json::{Map, json};
@@ -121,11 +122,28 @@ impl<'kvs> VisitSource<'kvs> for Members<'_> {
 
 /// Logs all further events of a server.
 pub(crate) fn log_events(recorder: &Recorder) {
-    let mut last_pre_vote = None;
-    recorder.watch(move |event| match repeats_pre_vote(&event.kind, &mut last_pre_vote) {
-        true => log::debug!("{}", event.kind),
-        false => log_event(event),
+    let (mut last_pre_vote, mut last_snapshot) = (None, None);
+    recorder.watch(move |event| {
+        if repeats_pre_vote(&event.kind, &mut last_pre_vote)
+            || repeats_snapshot(event, &mut last_snapshot)
+        {
+            log::debug!("{}", event.kind);
+        } else {
+            log_event(event);
+        }
     });
+}
+
+/// Whether a snapshot comes soon after the `last` one that was logged. A large upload causes
+/// several a second.
+fn repeats_snapshot(event: &Event, last: &mut Option<Time>) -> bool {
+    const SOON: Duration = Duration::from_secs(10);
+    let EventKind::Snapshotted { .. } = event.kind else { return false };
+    let is_soon = last.is_some_and(|last| event.at.since(last) < SOON);
+    if !is_soon {
+        *last = Some(event.at);
+    }
+    is_soon
 }
 
 /// Whether a server repeats its pre-vote: without a quorum it does so twice a second.
@@ -172,7 +190,7 @@ fn log_event(Event { kind, .. }: &Event) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use jangada_raft::{RoleChangeReason, ServerId};
+    use jangada_raft::{Position, RoleChangeReason, ServerId};
 
     /// Anyone can send any number of them.
     #[test]
@@ -205,5 +223,17 @@ mod tests {
         assert!(again(RoleKind::PreCandidate, 3) && again(RoleKind::PreCandidate, 3));
         assert!(!again(RoleKind::Follower, 3) && !again(RoleKind::PreCandidate, 3));
         assert!(!again(RoleKind::PreCandidate, 4) && !again(RoleKind::Candidate, 5));
+    }
+
+    #[test]
+    fn one_snapshot_in_ten_seconds_is_logged() {
+        let mut last = None;
+        let logged = (0..25).filter(|second| {
+            let kind =
+                EventKind::Snapshotted { server: ServerId(1), last_included: Position::default() };
+            let at = Time::default() + Duration::from_secs(*second);
+            !repeats_snapshot(&Event { at, kind }, &mut last)
+        });
+        assert_eq!(logged.collect::<Vec<_>>(), [0, 10, 20]);
     }
 }
