@@ -22,7 +22,7 @@ test_program() {
     if grep -qsxF '#![cfg(target_os = "linux")]' "tests/$1.rs" "tests/$1/main.rs"; then needs linux; fi
     case $1 in
     client) needs curl && wants nginx rsync exfat ;;
-    daemon) needs curl && wants promtool ip ;;
+    daemon) needs curl && wants promtool ip strace ;;
     http) wants curl sse ;;
     esac
     cargo_test --test "$@"

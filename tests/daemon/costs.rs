@@ -4,15 +4,19 @@
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{Child, Command};
 
-use crate::process::Cluster;
+use crate::process::{Cluster, send_signal, skip, until};
 
 /// The size of the file. The bounds are for each MiB of it.
 const MIBS: u64 = 1024;
 const MIB: u64 = 1 << 20;
+/// The system calls that are counted. How often a thread waits or wakes depends on the machine.
+const CALLS: &str = "trace=%file,%net,pread64,pwrite64,writev,fdatasync,fsync";
 
-/// What Linux has counted for a process, for each MiB of the file. It counts all calls on files,
-/// but on sockets only the `writev` of TLS.
+/// What a process has done for each MiB of the file. The bytes are those of files, and those that
+/// TLS sends.
 #[derive(Debug)]
 struct Cost {
     mib_read: f64,
@@ -20,26 +24,56 @@ struct Cost {
     calls: f64,
 }
 
-fn costs<const N: usize>(cluster: &Cluster, servers: [u64; N], work: impl FnOnce()) -> [Cost; N] {
-    let counters = |id| {
-        let text =
-            fs::read_to_string(format!("/proc/{}/io", cluster.process(id))).expect("it runs");
-        ["rchar: ", "wchar: ", "syscr: ", "syscw: "].map(|name| {
-            let value = text.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok());
-            value.expect("Linux counts it") / MIBS as f64
-        })
-    };
-    let before = servers.map(|id| (id, counters(id)));
-    work();
-    before.map(|(id, before)| {
-        let after = counters(id);
-        let [read, written, reads, writes] = std::array::from_fn(|at| after[at] - before[at]);
-        Cost {
-            mib_read: read / MIB as f64,
-            mib_written: written / MIB as f64,
-            calls: reads + writes,
-        }
-    })
+/// Measures the [`Cost`] of a running server.
+struct Meter {
+    process: u32,
+    bytes_before: [f64; 2],
+    strace: Child,
+    summary: PathBuf,
+}
+
+impl Meter {
+    /// Returns `None` if this user may not trace the server.
+    fn start(cluster: &Cluster, id: u64) -> Option<Self> {
+        let (process, summary) = (cluster.process(id), cluster.path(&format!("calls-{id}")));
+        let strace = Command::new("strace")
+            .args(["-qfc", "-U", "calls", "-e", CALLS, "-p", &process.to_string(), "-o"])
+            .arg(&summary)
+            .spawn()
+            .expect("strace starts");
+        let mut meter = Self { process, bytes_before: bytes(process), strace, summary };
+        let is_attached = until("strace attaches or gives up", || {
+            let has_ended = meter.strace.try_wait().expect("it is a child").is_some();
+            (has_ended || field(process, "status", "TracerPid:") > 0.0).then_some(!has_ended)
+        });
+        is_attached.then_some(meter)
+    }
+
+    fn stop(mut self) -> Cost {
+        let after = bytes(self.process);
+        let [mib_read, mib_written] =
+            [0, 1].map(|at| (after[at] - self.bytes_before[at]) / (MIBS * MIB) as f64);
+        send_signal(self.strace.id(), "TERM");
+        self.strace.wait().expect("it is a child");
+        let summary = fs::read_to_string(&self.summary).expect("strace has written it");
+        let total = summary.lines().find_map(|line| line.strip_suffix("total"));
+        let calls: f64 = total.and_then(|it| it.trim().parse().ok()).expect("it has a total");
+        let cost = Cost { mib_read, mib_written, calls: calls / MIBS as f64 };
+        println!("{cost:?}\n{summary}");
+        cost
+    }
+}
+
+/// Returns how many bytes a process has read and written so far.
+fn bytes(process: u32) -> [f64; 2] {
+    ["rchar:", "wchar:"].map(|name| field(process, "io", name))
+}
+
+/// Returns a number from one of the files in which Linux describes a process.
+fn field(process: u32, file: &str, name: &str) -> f64 {
+    let text = fs::read_to_string(format!("/proc/{process}/{file}")).expect("it runs");
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+    value.expect("Linux has this field")
 }
 
 /// Makes a request with a body of so many MiB. Returns the status line, and the size of the rest.
@@ -61,22 +95,32 @@ fn exchange(address: &str, method: &str, mibs: u64) -> io::Result<(String, u64)>
 
 #[test]
 fn a_gibibyte_is_written_once_and_read_once_in_few_calls() {
+    if skip::without("strace") {
+        return;
+    }
     // With two servers, the follower cannot fall so far behind that it needs a snapshot.
     let cluster = Cluster::steady(2);
     let leader = cluster.leader();
     let address = cluster.http(leader);
-    let [leading, following] = costs(&cluster, [leader, 3 - leader], || {
-        let (status, _) = exchange(&address, "PUT", MIBS).unwrap();
-        assert!(status.contains("201"), "{status}");
-    });
-    let [reading] = costs(&cluster, [leader], || {
-        assert_eq!(exchange(&address, "GET", 0).unwrap().1 / MIB, MIBS);
-    });
-    println!("the leader: {leading:?}\nthe follower: {following:?}\nthe download: {reading:?}");
+    let [Some(leading), Some(following)] =
+        [leader, 3 - leader].map(|id| Meter::start(&cluster, id))
+    else {
+        return skip::because("this user may not trace processes");
+    };
+    let (status, _) = exchange(&address, "PUT", MIBS).unwrap();
+    assert!(status.contains("201"), "{status}");
+    let (leading, following) = (leading.stop(), following.stop());
+
+    let reading = Meter::start(&cluster, leader).unwrap();
+    assert_eq!(exchange(&address, "GET", 0).unwrap().1 / MIB, MIBS);
+    let reading = reading.stop();
+
     assert!(leading.mib_read < 0.1 && following.mib_read < 0.1, "nothing is read back");
     // The leader writes each byte to its follower, too.
     assert!(leading.mib_written < 2.1 && following.mib_written < 1.1, "no zeros, and no copy");
     assert!(reading.mib_read < 1.1, "each chunk is read once");
-    // These bounds leave room for the small chunks that a busy machine gets.
-    assert!(leading.calls < 80.0 && following.calls < 40.0 && reading.calls < 20.0);
+    // The usual counts are 89, 27 and 8. A busy machine gets small chunks, which take a few more.
+    assert!(leading.calls < 130.0, "the body is read in pieces of 16 KiB");
+    assert!(following.calls < 55.0, "TLS reads several records at once");
+    assert!(reading.calls < 25.0, "a download takes whole chunks");
 }
