@@ -57,13 +57,13 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
     let (keys, size) = (arguments.keys.unwrap_or(keys), arguments.mib * MIB);
     // Each kind of work comes with the ratio to the fastest peer that jangada should reach.
     let mut plan = vec![
-        (Work::Put { size: SMALL, clients: 1 }, "4"),
+        (Work::Put { size: SMALL, clients: 1 }, "5"),
         (Work::Put { size: SMALL, clients: 32 }, "10"),
-        (Work::Get { size: SMALL, clients: 32 }, "6"),
-        (Work::Put { size: MIB, clients: 8 }, "1"),
-        (Work::Get { size: MIB, clients: 8 }, "1"),
-        (Work::PutParts { size }, "1"),
-        (Work::GetLarge { size }, ""),
+        (Work::Get { size: SMALL, clients: 32 }, "7"),
+        (Work::Put { size: MIB, clients: 8 }, "1.5"),
+        (Work::Get { size: MIB, clients: 8 }, "1.3"),
+        (Work::PutParts { size }, "1.3"),
+        (Work::GetLarge { size }, "1.3"),
         (Work::List { keys }, "1"),
     ];
     plan.retain(|(work, _)| match work {
