@@ -12,7 +12,7 @@ use std::time::Duration;
 use jangada_files::CHUNK_BYTES;
 #[cfg(feature = "museum")]
 use jangada_whole::internal::count_block;
-use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t, mi_thread_init};
+use libmimalloc_sys::{mi_collect, mi_malloc, mi_option_set_default, mi_option_t, mi_thread_init};
 use mimalloc::MiMalloc;
 
 /// `mi_option_purge_delay`, which the crate does not define.
@@ -37,13 +37,17 @@ struct Allocator;
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-// SAFETY: every call is passed on as it is.
+// SAFETY: every call is passed on to mimalloc, which aligns all blocks at least to a word.
 #[expect(unsafe_code, reason = "an allocator is unsafe to implement")]
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count_chunks(layout.size());
         count_block(layout, 1);
-        unsafe { MiMalloc.alloc(layout) }
+        // `MiMalloc` always takes the slower way for blocks with a special alignment.
+        match layout.align() <= align_of::<usize>() {
+            true => unsafe { mi_malloc(layout.size()).cast() },
+            false => unsafe { MiMalloc.alloc(layout) },
+        }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
