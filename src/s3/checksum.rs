@@ -4,9 +4,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use crc_fast::CrcAlgorithm;
-use md5::{Digest, Md5};
+use fast_md5::Md5;
 use ring::digest::{Context, SHA256};
-use sha1::Sha1;
+use sha1::{Digest, Sha1};
 
 use crate::codes::{S3Result, s3_error};
 use crate::gate::Head;
@@ -39,7 +39,6 @@ pub(crate) struct Checksum {
 }
 
 /// Computes the MD5 of a content, and the checksums that were asked for, each once.
-#[derive(Default)]
 pub(crate) struct Hasher {
     md5: Md5,
     others: Vec<(Algorithm, Running)>,
@@ -226,6 +225,12 @@ impl Checksum {
     }
 }
 
+impl Default for Hasher {
+    fn default() -> Self {
+        Self { md5: Md5::new(), others: Vec::new() }
+    }
+}
+
 impl Hasher {
     pub(crate) fn with(algorithms: impl IntoIterator<Item = Algorithm>) -> Self {
         let mut hasher = Self::default();
@@ -249,7 +254,7 @@ impl Hasher {
         let others = self.others.into_iter();
         let others =
             others.map(|(algorithm, it)| Checksum { algorithm, value: BASE64.encode(it.finish()) });
-        Digests { md5: self.md5.finalize().into(), others: others.collect() }
+        Digests { md5: self.md5.finalize(), others: others.collect() }
     }
 }
 
@@ -288,7 +293,7 @@ impl Digests {
 
 /// Returns the MD5 of these bytes.
 pub fn md5(bytes: &[u8]) -> [u8; 16] {
-    Md5::digest(bytes).into()
+    fast_md5::digest(bytes)
 }
 
 /// Returns the checksum of these bytes, for the clients of tests and of the simulation.
@@ -317,6 +322,34 @@ mod tests {
             ("SHA256", "15e2b0d3c33891ebb0f1ef609ec419420c20e320ce94c65fbc8c3312448eb225"),
         ] {
             assert_eq!(hex(&digest(algorithm, b"123456789")), value, "{algorithm}");
+        }
+    }
+
+    /// Long inputs take other code. The values are from OpenSSL, and from CRCs computed bit by bit.
+    #[test]
+    fn each_algorithm_is_right_for_a_long_input() {
+        let bytes: Vec<u8> = (0..251).cycle().take(100_003).collect();
+        for (algorithm, value) in [
+            ("CRC32", "bce3a8c1"),
+            ("CRC32C", "caa08a5c"),
+            ("CRC64NVME", "82764e359b769645"),
+            ("SHA1", "6f0200be609eb1859ce568a4ba3ebe5b043d4a63"),
+            ("SHA256", "635e9a7d2f64ce04a46b1503cbe287b8721795f215f4b8cf24b256908acaab1a"),
+        ] {
+            assert_eq!(hex(&digest(algorithm, &bytes)), value, "{algorithm}");
+        }
+    }
+
+    /// The expected value is from OpenSSL.
+    #[test]
+    fn md5_is_right_for_every_length_and_split() {
+        let bytes: Vec<u8> = (0..=255).collect();
+        let all: Vec<_> = (0..=bytes.len()).map(|length| md5(&bytes[..length])).collect();
+        assert_eq!(hex(&md5(all.as_flattened())), "4f2eb1ccc4502f958fb6a3176a0a173c");
+        for size in 1..=bytes.len() {
+            let mut hasher = Hasher::default();
+            bytes.chunks(size).for_each(|piece| hasher.update(piece));
+            assert_eq!(hasher.finish().md5, md5(&bytes), "pieces of {size} B");
         }
     }
 }

@@ -144,6 +144,8 @@ fn xml_is_limited_and_read_in_full() {
             "<Object><Key>&entity;a</Key></Object>",
             "&entity;<Object><Key>a</Key></Object>",
             "<Object><Key>&#1;</Key></Object>",
+            "<Object><Key>&#+65;</Key></Object>",
+            "<Object><Key>a<?xml version='1.0'?></Key></Object>",
             "<Object><Key>&#xFFFF;</Key></Object>",
             "<Object><Key>a</Key>",
         ] {

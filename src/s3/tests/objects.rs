@@ -114,7 +114,8 @@ fn ranges_are_served_as_s3_serves_them() {
             assert!(reply.body == content[start..end], "{range}");
         }
         let outdated = get("bytes=1-2").header("if-range", "\"older\"");
-        for request in [get("bytes=0-1,5-6"), get("bytes=5-1"), get("lines=1-2"), outdated] {
+        let ignored = ["bytes=0-1,5-6", "bytes=5-1", "bytes=-", "lines=1-2"].map(get);
+        for request in ignored.into_iter().chain([outdated]) {
             let reply = rig.ok(request).await;
             assert!(reply.status == 200 && reply.body == content);
         }

@@ -401,10 +401,8 @@ impl Timer {
 /// How much of this input certainly completes the headers of no more than one request: all of it,
 /// or up to its first empty line if it has another. It may begin in the middle of one.
 fn before_second_request(input: &[u8]) -> usize {
-    let mut empty_lines = (0..input.len()).filter(|at| {
-        input[*at] == b'\n'
-            && matches!(input[..*at], [] | [b'\r'] | [.., b'\n'] | [.., b'\n', b'\r'])
-    });
+    let mut empty_lines = memchr::memchr_iter(b'\n', input)
+        .filter(|at| matches!(input[..*at], [] | [b'\r'] | [.., b'\n'] | [.., b'\n', b'\r']));
     empty_lines.next().filter(|_| empty_lines.next().is_some()).map_or(input.len(), |at| at + 1)
 }
 
