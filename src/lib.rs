@@ -176,16 +176,17 @@ pub mod explore {
 /// [`jangada_files`] has the introduction.
 pub mod files {
     pub use jangada_files::{
-        Access, AccessKey, Answer, Attributes, BatchPart, ByteSize, CHUNK_BYTES, Capacity, Change,
-        ChangeKind, ChunkStore, Command, Completion, Condition, ContentHash, Deletion, Excerpt,
-        FeatureLevel, FileDetails, FileInfo, FileName, FileStore, Folder, FrozenStore,
-        HistoryLimits, IdempotencyKey, JoinedPart, KEY_WINDOW, Limits, Listing, LockInfo,
-        LockToken, MAX_ACCESS_KEYS, MAX_BATCH, MAX_CONDITIONS, MAX_DATA, MAX_DELETIONS, MAX_FOLDER,
+        Access, AccessKey, Answer, Attributes, BatchPart, Bucket, BucketChange, BucketSettings,
+        ByteSize, CHUNK_BYTES, Capacity, Change, ChangeKind, ChunkStore, Command, Completion,
+        Condition, ContentHash, CorsRule, Deletion, Excerpt, ExpiryRule, FeatureLevel, FileDetails,
+        FileInfo, FileName, FileStore, Folder, FolderSize, FrozenStore, HistoryLimits,
+        IdempotencyKey, JoinedPart, KEY_WINDOW, Limits, Listing, LockInfo, LockToken,
+        MAX_ACCESS_KEYS, MAX_BATCH, MAX_CONDITIONS, MAX_DATA, MAX_DELETIONS, MAX_FOLDER,
         MAX_HEADERS, MAX_LISTING, MAX_LOCKS, MAX_METADATA, MAX_PAGE, MAX_PARTS, MAX_READ,
         MAX_REHASH, MAX_TTL, MAX_VERSIONS, MAX_WAITERS, MIN_TTL, MULTIPART_LIFETIME, Multipart,
         MultipartInfo, MultipartListing, NameError, PartInfo, PartLabel, PartListing,
         PendingUploads, Query, Refusal, Removal, Reply, Request, Restore, RestoreError, Selection,
-        Span, Test, Timestamp, TokenError, Usage, VersionInfo, Written, close_session,
+        Span, Tags, Test, Timestamp, TokenError, Usage, VersionInfo, Written, close_session,
         escape_control, makes_room, open_session, renew,
     };
 }

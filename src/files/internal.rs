@@ -7,19 +7,23 @@ pub use crate::protocol::declined::RefusalExt;
 pub use crate::protocol::escape::is_control;
 pub use crate::protocol::limits::{LARGE_CHUNK_BYTES, MAX_AGES, MAX_EXPIRED};
 pub use crate::protocol::listing::FolderExt;
-pub use crate::protocol::logged::{LoggedRequest, Sample, expiry_of, request_of, sample_of};
+pub use crate::protocol::logged::{
+    LoggedRequest, Sample, expiry_by_rules_of, expiry_of, request_of, sample_of,
+};
 pub use crate::protocol::operation::{
-    command_of, expire_locks, expire_multiparts, keeps_time, open_session_at, raise_level,
-    raised_level, renews, report_ages, reports_ages, timed, with_cluster,
+    command_of, expire_by_rules, expire_locks, expire_multiparts, keeps_time, open_session_at,
+    raise_level, raised_level, renews, report_ages, reports_ages, timed, with_cluster,
 };
 pub use crate::protocol::page::PageQuery;
 pub use crate::protocol::query::awaited_turn;
 pub use crate::protocol::reply::AnswerExt;
 pub use crate::protocol::reply::encode as encode_reply;
+pub use crate::protocol::tags::{MAX_BUCKET_TAGS, MAX_TAGS, check_tags};
 pub use crate::snapshot::restore::RestoreExt;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::snapshot::snapshot;
 pub use crate::snapshot::{Damage, FileStoreSnapshotExt, begins_snapshot};
 pub use crate::store::FileStoreExt;
 pub use crate::store::cleanup::FileStoreCleanupExt;
+pub use crate::store::expiry::{FileStoreExpiryExt, Sweep};
 pub use crate::tables::session;

@@ -22,7 +22,8 @@
 //!   files in a folder.
 //! - **[Attributes]** are a file's time, type, mode and metadata. The time is the leader's, which
 //!   it writes into the entry, unless the client gives one.
-//! - **Buckets** are top folders that a [command](Condition::Bucket) can depend on.
+//! - **Buckets** are top folders that a [command](Condition::Bucket) can depend on. Their
+//!   [settings](BucketSettings) make files public, have them expire, and limit their size.
 //! - **Uploads in parts** [belong to no session](Command::BeginMultipart), and last for days.
 //! - **Locks** are files with a time to live. They are [acquired](Command::Acquire),
 //!   [renewed](renew) and expired by entries of the log, and any command can [depend on
@@ -73,11 +74,14 @@ mod tests;
 pub use content::chunk_cache::ChunkStore;
 pub use protocol::access_keys::{Access, AccessKey};
 pub use protocol::attributes::{Attributes, FileDetails, Written};
+pub use protocol::bucket::{Bucket, BucketChange, BucketSettings};
 pub use protocol::capacity::{Capacity, Usage};
 pub use protocol::change::{Change, ChangeKind};
 pub use protocol::command::{BatchPart, Command, IdempotencyKey, Request};
 pub use protocol::condition::{Condition, Deletion, Removal, Test};
+pub use protocol::cors::CorsRule;
 pub use protocol::escape::escape_control;
+pub use protocol::expiry::ExpiryRule;
 pub use protocol::level::FeatureLevel;
 pub use protocol::limits::{
     ByteSize, CHUNK_BYTES, HistoryLimits, KEY_WINDOW, Limits, MAX_ACCESS_KEYS, MAX_BATCH,
@@ -85,7 +89,7 @@ pub use protocol::limits::{
     MAX_METADATA, MAX_PAGE, MAX_PARTS, MAX_READ, MAX_REHASH, MAX_TTL, MAX_VERSIONS, MAX_WAITERS,
     MIN_TTL, MULTIPART_LIFETIME,
 };
-pub use protocol::listing::{Excerpt, Folder, Listing, Selection, Span};
+pub use protocol::listing::{Excerpt, Folder, FolderSize, Listing, Selection, Span};
 pub use protocol::locks::{LockInfo, LockToken, TokenError};
 pub use protocol::metadata::{ContentHash, FileInfo, VersionInfo};
 pub use protocol::multipart::{
@@ -97,6 +101,7 @@ pub use protocol::operation::{close_session, makes_room, open_session, renew};
 pub use protocol::query::Query;
 pub use protocol::refusal::Refusal;
 pub use protocol::reply::{Answer, PendingUploads, Reply};
+pub use protocol::tags::Tags;
 pub use protocol::timestamp::Timestamp;
 pub use snapshot::{FrozenStore, Restore, RestoreError};
 pub use store::FileStore;

@@ -42,11 +42,15 @@ pub enum Access {
     Read,
     /// Write and delete them.
     Write,
-    /// Create and delete the bucket.
+    /// Create and delete the bucket, and change its settings.
     Admin,
 }
 
 impl AccessKey {
+    /// Stands for the key of somebody who has none, in [`Query::Granted`](crate::Query::Granted). It
+    /// may read and list what the [settings](crate::BucketSettings) of a bucket make public.
+    pub const ANONYMOUS: &str = "";
+
     /// Returns a key that may do nothing.
     pub fn new(id: impl Into<String>, check: [u8; 32]) -> Self {
         Self { id: id.into(), label: String::new(), grants: BTreeMap::new(), check, created: None }

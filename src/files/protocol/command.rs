@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::access_keys::AccessKey;
 use super::attributes::Attributes;
+use super::bucket::BucketChange;
 use super::condition::{Condition, Deletion};
 use super::level::FeatureLevel;
 use super::limits::ByteSize;
@@ -20,6 +21,7 @@ use super::locks::LockToken;
 use super::multipart::{Completion, Multipart, PartLabel};
 use super::name::printable;
 use super::nested;
+use super::tags::Tags;
 #[cfg(doc)]
 use crate::{KEY_WINDOW, MAX_BATCH, MAX_FOLDER, MAX_TTL, MAX_VERSIONS, MIN_TTL, Refusal};
 
@@ -224,8 +226,8 @@ pub enum Command {
         /// At most [`MAX_DELETIONS`](crate::MAX_DELETIONS).
         files: Vec<Deletion>,
     },
-    /// Deletes the record of a [bucket](Condition::Bucket) that has no other file, and its uploads
-    /// in parts. Answered with `Done`.
+    /// Deletes the record of a [bucket](Condition::Bucket) that has no other file, its settings,
+    /// and its uploads in parts. Answered with `Done`.
     DeleteBucket {
         /// Its name, without a `/`.
         name: String,
@@ -306,6 +308,45 @@ pub enum Command {
     RevokeAccessKey {
         /// Which one.
         id: String,
+    },
+    /// Changes the settings of a bucket, which need not exist yet. Answered with `Done`.
+    ConfigureBucket {
+        /// Its name, without a `/`.
+        name: String,
+        /// The new settings.
+        change: Box<BucketChange>,
+    },
+    /// Replaces the tags of a file, as a new revision with the same time and ETag. Answered with
+    /// `Written`.
+    SetTags {
+        /// Which file.
+        file: String,
+        /// All of its tags, ten at most.
+        tags: Tags,
+    },
+    /// Sets or removes the ACL `public-read` of a file, as a new revision with the same time and
+    /// ETag. Answered with `Written`.
+    SetAcl {
+        /// Which file.
+        file: String,
+        /// Whether it is to have that ACL.
+        is_public: bool,
+    },
+    /// Does what [`Copy`](Self::Copy) does, in place of a file that has the name. As in S3, the tags
+    /// and the ACL of the copy do not go with its other attributes.
+    CopyObject {
+        /// Which file to copy.
+        file: String,
+        /// The uuid of the copy, which no file may have.
+        uuid: Uuid,
+        /// Its name, which may be [extended](crate::FileName::extended).
+        name: String,
+        /// Its other attributes; `None` for those of the original, with a new time.
+        attributes: Option<Box<Attributes>>,
+        /// Its tags; `None` for those of the original.
+        tags: Option<Tags>,
+        /// Whether it has the ACL `public-read`.
+        is_public: bool,
     },
 }
 
@@ -424,6 +465,10 @@ impl Command {
             | Self::SetCapacity { .. }
             | Self::PutAccessKey { .. }
             | Self::RevokeAccessKey { .. } => *level = FeatureLevel::ATTRIBUTES.max(*level),
+            Self::ConfigureBucket { .. }
+            | Self::SetTags { .. }
+            | Self::SetAcl { .. }
+            | Self::CopyObject { .. } => *level = FeatureLevel::BUCKET_SETTINGS.max(*level),
         }
     }
 
@@ -485,6 +530,7 @@ impl Command {
                 | Self::SetCapacity { .. }
                 | Self::PutAccessKey { .. }
                 | Self::RevokeAccessKey { .. }
+                | Self::ConfigureBucket { .. }
         )
     }
 
@@ -502,7 +548,9 @@ impl Command {
             | Self::DeleteEach { .. }
             | Self::DeleteBucket { .. }
             | Self::AbortMultipart { .. }
-            | Self::RevokeAccessKey { .. } => true,
+            | Self::RevokeAccessKey { .. }
+            // An administrator must be able to hide what is public, and to have files expire.
+            | Self::ConfigureBucket { .. } => true,
             Self::Batch { parts } => parts.iter().all(|part| part.command.makes_room()),
             _ => false,
         }
@@ -579,7 +627,7 @@ impl Command {
             Self::IfLock { token, command } => {
                 format!("if lock {} is held: {}", token.index(), command.describe(data))
             }
-            Self::Copy { file, name, .. } => {
+            Self::Copy { file, name, .. } | Self::CopyObject { file, name, .. } => {
                 format!("copy {} {}", printable(file), printable(name))
             }
             Self::SetAttributes { file, .. } => {
@@ -614,6 +662,11 @@ impl Command {
             Self::SetCapacity { .. } => "set the limits".to_owned(),
             Self::PutAccessKey { key, .. } => format!("put the access key {}", printable(&key.id)),
             Self::RevokeAccessKey { id } => format!("revoke the access key {}", printable(id)),
+            Self::ConfigureBucket { name, .. } => {
+                format!("configure the bucket {}", printable(name))
+            }
+            Self::SetTags { file, .. } => format!("set the tags of {}", printable(file)),
+            Self::SetAcl { file, .. } => format!("set the ACL of {}", printable(file)),
         }
     }
 }

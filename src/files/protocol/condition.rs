@@ -23,7 +23,8 @@ pub enum Condition {
     /// A bucket exists; otherwise refused with [`Refusal::NoSuchBucket`].
     ///
     /// A bucket is a top folder, and exists while any name begins with its own and a `/`. The file
-    /// whose name is only that is its *record*, which keeps it when it is empty.
+    /// whose name is only that is its *record*, which keeps it when it is empty. So do its
+    /// [settings](crate::BucketSettings), if it has any.
     Bucket {
         /// Its name, without a `/`.
         name: String,

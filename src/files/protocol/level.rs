@@ -27,8 +27,10 @@ impl FeatureLevel {
     /// Adds times and other attributes, copies, uploads in parts, buckets, access keys, and limits
     /// that an operator can change.
     pub const ATTRIBUTES: Self = Self(3);
+    /// Adds tags, and the settings of buckets: public reads, CORS, expiry and quotas.
+    pub const BUCKET_SETTINGS: Self = Self(4);
     /// The highest level that this version understands.
-    pub const NEWEST: Self = Self::ATTRIBUTES;
+    pub const NEWEST: Self = Self::BUCKET_SETTINGS;
 
     /// Returns the level with this number, which may be one of a later version.
     pub const fn new(number: u32) -> Self {
@@ -43,7 +45,8 @@ impl FeatureLevel {
     /// Returns the version of the format in which a store at this level writes its snapshots.
     pub(crate) fn snapshot_format(self) -> u32 {
         match self {
-            level if level >= Self::ATTRIBUTES => 5,
+            level if level >= Self::BUCKET_SETTINGS => 6,
+            Self::ATTRIBUTES => 5,
             Self::LOCKS => 4,
             _ => 3,
         }

@@ -96,4 +96,22 @@ pub impl Folder {
     fn new(prefix: String, first: &FileDetails) -> Self {
         Self { prefix, modified: first.attributes.modified }
     }
+
+    /// Returns a folder that has no file.
+    fn empty(prefix: String) -> Self {
+        Self { prefix, modified: None }
+    }
+}
+
+/// How many files have a prefix, and how large they are, as far as they were counted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct FolderSize {
+    /// The number of files, without the markers of folders.
+    pub files: u64,
+    /// Their total size.
+    pub bytes: u64,
+    /// The name after which to go on counting, if there are more.
+    pub next: Option<String>,
 }

@@ -2,6 +2,7 @@
 //! checks the store in a simulation.
 
 use bytes::Bytes;
+use uuid::Uuid;
 
 use super::command::{IdempotencyKey, Request};
 use super::operation::{Operation, open_envelope};
@@ -60,6 +61,14 @@ pub fn sample_of(payload: &Bytes) -> Sample {
 pub fn expiry_of(payload: &Bytes) -> Option<Timestamp> {
     match Operation::decode(payload).ok()? {
         (Operation::ExpireMultiparts { now }, _) => Some(now),
+        _ => None,
+    }
+}
+
+/// Returns the time in a payload that carries out expiry rules, and the files and uploads that it names.
+pub fn expiry_by_rules_of(payload: &Bytes) -> Option<(Timestamp, Vec<Uuid>)> {
+    match Operation::decode(payload).ok()? {
+        (Operation::ExpireByRules { now, due }, _) => Some((now, due)),
         _ => None,
     }
 }

@@ -10,12 +10,15 @@
 
 pub(crate) mod access_keys;
 pub(crate) mod attributes;
+pub(crate) mod bucket;
 pub(crate) mod capacity;
 pub(crate) mod change;
 pub(crate) mod command;
 pub(crate) mod condition;
+pub(crate) mod cors;
 pub(crate) mod declined;
 pub(crate) mod escape;
+pub(crate) mod expiry;
 pub(crate) mod level;
 pub(crate) mod limits;
 pub(crate) mod listing;
@@ -30,4 +33,5 @@ pub(crate) mod page;
 pub(crate) mod query;
 pub(crate) mod refusal;
 pub(crate) mod reply;
+pub(crate) mod tags;
 pub(crate) mod timestamp;

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::command::{Command, IdempotencyKey, Request};
 use super::level::FeatureLevel;
-use super::limits::{ByteSize, MAX_AGES, MAX_BATCH, MAX_DATA, MAX_EXPIRED};
+use super::limits::{ByteSize, MAX_AGES, MAX_BATCH, MAX_DATA, MAX_DELETIONS, MAX_EXPIRED};
 use super::locks::LockToken;
 use super::refusal::Refusal;
 use super::timestamp::Timestamp;
@@ -68,6 +68,11 @@ pub(crate) enum Operation<R = Request> {
     ExpireMultiparts {
         now: Timestamp,
     },
+    /// Deletes those of these files and uploads in parts that an expiry rule selects at this time.
+    ExpireByRules {
+        now: Timestamp,
+        due: Vec<Uuid>,
+    },
 }
 
 /// Returns the payload that opens a session; answered with `SessionOpened`. If it is logged twice,
@@ -99,6 +104,12 @@ pub fn expire_locks(due: Vec<(Uuid, u64)>) -> Bytes {
 /// answered with `Expired`.
 pub fn expire_multiparts(now: Timestamp) -> Bytes {
     Operation::<()>::ExpireMultiparts { now }.encode(&[])
+}
+
+/// Returns the payload that deletes those of these files and uploads in parts, at most
+/// [`MAX_DELETIONS`], that have expired at this time; answered with `Expired`.
+pub fn expire_by_rules(now: Timestamp, due: Vec<Uuid>) -> Bytes {
+    Operation::<()>::ExpireByRules { now, due }.encode(&[])
 }
 
 /// Puts a request into an envelope with the time of its changes, before it is logged. Returns any
@@ -220,6 +231,9 @@ pub(crate) fn describe(payload: &Bytes) -> String {
             format!("raise the feature level to {level}")
         }
         Ok((Operation::ExpireMultiparts { .. }, _)) => "expire abandoned uploads".to_owned(),
+        Ok((Operation::ExpireByRules { due, .. }, _)) => {
+            format!("expire {} by the rules of a bucket", due.len())
+        }
         Err(_) => format!("not a file command ({})", ByteSize(payload.len() as u64)),
     }
 }
@@ -308,6 +322,7 @@ impl Operation {
             Self::WithCluster { request, .. } => request.command.level().max(FeatureLevel::LOCKS),
             Self::Renew { .. } | Self::Expire(_) | Self::Ages(_) => FeatureLevel::LOCKS,
             Self::ExpireMultiparts { .. } => FeatureLevel::ATTRIBUTES,
+            Self::ExpireByRules { .. } => FeatureLevel::BUCKET_SETTINGS,
         }
     }
 
@@ -318,6 +333,7 @@ impl Operation {
             }
             Self::Expire(due) => due.len() <= MAX_EXPIRED,
             Self::Ages(ages) => ages.len() <= MAX_AGES,
+            Self::ExpireByRules { due, .. } => due.len() <= MAX_DELETIONS,
             _ => true,
         }
     }

@@ -205,6 +205,29 @@ pub enum Query {
         /// The log index.
         index: u64,
     },
+    /// The size and the settings of a bucket; answered with `Bucket`.
+    Bucket {
+        /// Its name, without a `/`.
+        name: String,
+    },
+    /// The buckets that have settings, page by page; answered with `Buckets`.
+    Buckets {
+        /// Only names after this one.
+        after: Option<String>,
+    },
+    /// The number and size of the files with a prefix; answered with `FolderSize`. A top folder is
+    /// known at once, and others are counted 10,000 files at a time.
+    FolderSize {
+        /// The beginning of their names.
+        prefix: String,
+        /// Only names after this one: `next` of the previous answer.
+        after: Option<String>,
+    },
+    /// The locks that are held, the oldest first, page by page; answered with `Locks`.
+    Locks {
+        /// Only those whose tokens have a higher index.
+        after: u64,
+    },
 }
 
 /// The first byte of an encoded [`Query::Turn`].

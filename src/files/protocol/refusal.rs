@@ -465,6 +465,22 @@ pub enum Refusal {
         /// What the client was told.
         detail: String,
     },
+    /// The bucket would exceed its quota.
+    #[error(
+        "the bucket `{}` has no space for {} more, since it uses {} of its quota of {}: delete \
+         files or unfinished uploads, or raise the quota",
+        printable(bucket), ByteSize(*bytes), ByteSize(*used), ByteSize(*quota)
+    )]
+    QuotaExceeded {
+        /// Its name.
+        bucket: String,
+        /// Bytes to be added.
+        bytes: u64,
+        /// Bytes that it has.
+        used: u64,
+        /// The most bytes that it may have.
+        quota: u64,
+    },
 }
 
 impl Refusal {

@@ -9,12 +9,13 @@ use uuid::Uuid;
 
 use super::access_keys::AccessKey;
 use super::attributes::{Attributes, Written};
+use super::bucket::Bucket;
 use super::capacity::Usage;
 use super::change::Change;
 use super::condition::Removal;
 use super::level::FeatureLevel;
 use super::limits::MIN_SHARED_BYTES;
-use super::listing::{Excerpt, Listing};
+use super::listing::{Excerpt, FolderSize, Listing};
 use super::locks::LockInfo;
 use super::metadata::{FileInfo, VersionInfo};
 use super::multipart::{JoinedPart, Multipart, MultipartListing, PartInfo, PartListing};
@@ -158,7 +159,7 @@ pub enum Answer {
     },
     /// The lock is still held, and its time to live has begun anew.
     Renewed(LockInfo),
-    /// An entry of the leader about the ages of locks, or of uploads in parts, was applied.
+    /// An entry of the leader about the ages of locks, files or uploads in parts was applied.
     Expired {
         /// How many of them it has deleted.
         files: u64,
@@ -212,6 +213,24 @@ pub enum Answer {
     AccessKeys(Vec<AccessKey>),
     /// No answer to the request is remembered.
     Unanswered,
+    /// A bucket.
+    Bucket(Box<Bucket>),
+    /// A page of buckets.
+    Buckets {
+        /// The buckets, by name.
+        buckets: Vec<Bucket>,
+        /// Whether there are more after the last one.
+        more: bool,
+    },
+    /// The number and size of some files.
+    FolderSize(FolderSize),
+    /// A page of locks.
+    Locks {
+        /// Their files, each with its first 4 KiB.
+        locks: Vec<Excerpt>,
+        /// Whether there are more after the last one.
+        more: bool,
+    },
 }
 
 /// The uploads of a session that were not used yet.

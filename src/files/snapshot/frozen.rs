@@ -3,6 +3,7 @@
 
 use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 use std::rc::{Rc, Weak};
 use std::{iter, mem};
 
@@ -23,6 +24,7 @@ use crate::content::pieces::{RUN_PIECES, Run};
 use crate::content::subtree::{PieceHashes, Subtree};
 use crate::content::{Content, Piece, checksum};
 use crate::protocol::access_keys::AccessKey;
+use crate::protocol::bucket::BucketSettings;
 use crate::protocol::level::FeatureLevel;
 use crate::protocol::limits::CHUNK_BYTES;
 use crate::protocol::metadata::ContentHash;
@@ -54,6 +56,9 @@ pub struct FrozenStore {
     multiparts: VecDeque<Item>,
     /// The access keys, each with its place among them.
     access_keys: VecDeque<(u64, Rc<AccessKey>)>,
+    /// The buckets with settings, each with its place among them, and the record of their number.
+    buckets: VecDeque<(u64, String, Rc<BucketSettings>)>,
+    bucket_count: Option<Record<'static>>,
     /// The version of the format.
     version: u32,
     /// The record of the feature level, unless that is the first.
@@ -221,6 +226,12 @@ impl FrozenStore {
             locks: locks.iter().copied().collect(),
             multiparts: Item::all(&files.multiparts),
             access_keys: (0..).zip(files.access_keys.iter().cloned()).collect(),
+            buckets: (0..)
+                .zip(files.buckets.from(Bound::Unbounded))
+                .map(|(place, (name, settings))| (place, name.clone(), Rc::clone(settings)))
+                .collect(),
+            bucket_count: (store.level >= FeatureLevel::BUCKET_SETTINGS)
+                .then(|| Record::BucketCount(files.buckets.len() as u64)),
             capacity: (store.level >= FeatureLevel::ATTRIBUTES).then(|| Record::Capacity {
                 capacity: files.limits.capacity(),
                 counts: counts_of(store),
@@ -306,9 +317,13 @@ impl FrozenStore {
             self.write_access_keys(&mut block);
         }
         if block.bytes.is_empty() {
+            self.write_buckets(&mut block);
+        }
+        if block.bytes.is_empty() {
             let (checksum, totals) = (self.piece_hashes.checksum, self.totals.take()?);
             block.push(self.level.as_slice());
             block.push(self.capacity.as_slice());
+            block.push(self.bucket_count.as_slice());
             block.push(&[Record::PieceHashes { checksum }, Record::End(totals)]);
         }
         let BlockBuilder { bytes, files } = block;
@@ -627,6 +642,14 @@ impl FrozenStore {
             && block.push(&[Record::AccessKey { place: *place, key: Box::new((**key).clone()) }])
         {
             self.access_keys.pop_front();
+        }
+    }
+
+    fn write_buckets(&mut self, block: &mut BlockBuilder) {
+        while let Some((place, name, settings)) = self.buckets.front()
+            && block.push(&[Record::Bucket { place: *place, name, settings: Rc::clone(settings) }])
+        {
+            self.buckets.pop_front();
         }
     }
 }

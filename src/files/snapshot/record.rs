@@ -13,6 +13,7 @@ use crate::content::subtree::PieceHashes;
 use crate::content::{Content, Piece, checksum};
 use crate::protocol::access_keys::AccessKey;
 use crate::protocol::attributes::Attributes;
+use crate::protocol::bucket::BucketSettings;
 use crate::protocol::capacity::Capacity;
 use crate::protocol::level::FeatureLevel;
 use crate::protocol::limits::MAX_DATA;
@@ -30,7 +31,7 @@ use crate::tables::upload::Uploads;
 pub(super) const MAGIC: &str = "jangada files";
 
 /// The latest version of the format. Which one is written depends on the feature level.
-pub(super) const VERSION: u32 = 5;
+pub(super) const VERSION: u32 = 6;
 
 pub(super) const MAX_CHUNK: usize = MAX_DATA;
 
@@ -172,6 +173,15 @@ pub(super) enum Record<'a> {
         #[serde(serialize_with = "raw")]
         hash: &'a [u8],
     },
+    /// The settings of a bucket. They come after the access keys.
+    Bucket {
+        /// How many come before it.
+        place: u64,
+        name: &'a str,
+        settings: Rc<BucketSettings>,
+    },
+    /// How many buckets have settings. Comes after the limits, from the fourth level on.
+    BucketCount(u64),
 }
 
 /// Returns the counts of [`Record::Capacity`].
@@ -198,6 +208,7 @@ impl Record<'_> {
             | Self::Multipart { .. }
             | Self::AccessKey { .. }
             | Self::Capacity { .. } => 5,
+            Self::Bucket { .. } | Self::BucketCount(_) => 6,
             _ => 0,
         }
     }

@@ -60,8 +60,8 @@ pub struct Restore {
     locks: u64,
     /// Whether some were lost. Their files would never expire.
     lacks_locks: bool,
-    /// Whether access keys were lost.
-    lacks_keys: bool,
+    /// Whether access keys or the settings of buckets were lost.
+    lacks_settings: bool,
     /// What else is known to be missing.
     damage: Damage,
     /// What the snapshot contains, according to its end.
@@ -85,8 +85,10 @@ enum Position {
     /// An upload in parts, or one of its parts.
     Multipart(Uuid, Option<u32>),
     AccessKey(u64),
+    Bucket(u64),
     Level,
     Capacity,
+    BucketCount,
     PieceHashes,
     End,
 }
@@ -197,6 +199,8 @@ impl Position {
             (Record::Part { .. }, _) => return Err("it has a part of no upload"),
             (Record::AccessKey { place, .. }, _) => Self::AccessKey(*place),
             (Record::Capacity { .. }, _) => Self::Capacity,
+            (Record::Bucket { place, .. }, _) => Self::Bucket(*place),
+            (Record::BucketCount(_), _) => Self::BucketCount,
             (Record::Lock(lock), _) => Self::Lock(lock.info.token.index()),
             (Record::Level { .. }, _) => Self::Level,
             (Record::PieceHashes { .. } | Record::End(_), Self::Lock(_)) => {
@@ -354,7 +358,7 @@ impl Restore {
             has_lost: false,
             locks: 0,
             lacks_locks: false,
-            lacks_keys: false,
+            lacks_settings: false,
             damage: Damage::default(),
             end: None,
         }
@@ -442,7 +446,7 @@ impl Restore {
             adds_up = true;
         }
         // Its next snapshot would have records that its format does not.
-        let is_too_low = self.version >= 5 && self.store.level < FeatureLevel::ATTRIBUTES;
+        let is_too_low = self.version >= 5 && self.store.level.snapshot_format() < self.version;
         if !adds_up || self.has_unconfirmed || is_too_low && !self.has_lost {
             return Err(RestoreError::StateMismatch);
         }
@@ -579,7 +583,13 @@ impl Restore {
                 let ([uploads, parts, keys], found) = (counts, counts_of(&self.store));
                 self.damage.missing_uploads = uploads.saturating_sub(found[0]);
                 self.damage.missing_parts = parts.saturating_sub(found[1]);
-                self.lacks_keys = keys != found[2];
+                self.lacks_settings = keys != found[2];
+            }
+            Record::Bucket { name, settings, .. } => {
+                self.store.files.buckets.set(name, Rc::unwrap_or_clone(settings));
+            }
+            Record::BucketCount(count) => {
+                self.lacks_settings |= count != self.store.files.buckets.len() as u64;
             }
         }
         Ok(())
@@ -672,7 +682,8 @@ pub impl Restore {
     /// Returns which files and uploads are missing; `None` if something else is, too.
     fn accept_losses(&mut self) -> Option<Damage> {
         let missing = self.end?.missing(&self.totals());
-        let (missing_files, staged) = missing.filter(|_| !self.lacks_locks && !self.lacks_keys)?;
+        let (missing_files, staged) =
+            missing.filter(|_| !self.lacks_locks && !self.lacks_settings)?;
         self.set_valid_end();
         Some(Damage { missing_files, staged, ..self.damage.clone() })
     }

@@ -33,7 +33,12 @@ pub impl FileStore {
                 self.sessions.is_duplicate(request) || !self.sessions.has(request.session)
             }
             (_, Operation::CloseSession { session }) => self.sessions.has(*session),
-            _ => matches!(operation, Operation::Expire(_) | Operation::ExpireMultiparts { .. }),
+            _ => matches!(
+                operation,
+                Operation::Expire(_)
+                    | Operation::ExpireMultiparts { .. }
+                    | Operation::ExpireByRules { .. }
+            ),
         }
     }
 }
@@ -65,6 +70,10 @@ impl Files {
             Command::Release { token } => is_held(token),
             Command::AbortMultipart { upload } => self.multiparts.get(upload).is_ok(),
             Command::RevokeAccessKey { id } => !self.access_keys.select(Some(id)).is_empty(),
+            Command::ConfigureBucket { name, change } => {
+                let old = self.buckets.get(name).cloned().unwrap_or_default();
+                old.clone().changed((**change).clone()).is_ok_and(|new| new != old)
+            }
             _ => false,
         }
     }

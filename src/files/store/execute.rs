@@ -23,6 +23,7 @@ use crate::protocol::reply::{Answer, Reply};
 use crate::protocol::timestamp::Timestamp;
 use crate::tables::access_keys::AccessKeys;
 use crate::tables::attributes::PackedAttributes;
+use crate::tables::buckets::Buckets;
 use crate::tables::catalogue::Catalogue;
 use crate::tables::file::File;
 use crate::tables::history::{Before, ChangeRecord};
@@ -39,6 +40,7 @@ pub(crate) struct Files {
     pub(crate) locks: Locks,
     pub(crate) multiparts: Multiparts,
     pub(crate) access_keys: AccessKeys,
+    pub(crate) buckets: Buckets,
     pub(crate) cache: ChunkCache,
     /// What the entry that is being applied has changed so far.
     pub(crate) changes: Vec<ChangeRecord>,
@@ -154,6 +156,17 @@ impl Files {
                 self.access_keys.put(key, replace, entry.time).map(|()| Answer::Done)
             }
             Command::RevokeAccessKey { id } => self.access_keys.revoke(&id).map(|_| Answer::Done),
+            Command::ConfigureBucket { name, change } => self.configure_bucket(&name, *change),
+            Command::SetTags { file, tags } => self.amend(entry, &file, |it| it.set_tags(&tags)),
+            Command::SetAcl { file, is_public } => self.amend(entry, &file, |attributes| {
+                attributes.set_public_acl(is_public);
+                Ok(())
+            }),
+            Command::CopyObject { file, uuid, name, attributes, tags, is_public } => {
+                let attributes =
+                    self.attributes_of_copy(&file, attributes.map(|it| *it), tags, is_public)?;
+                self.copy(entry, &file, Target { uuid, name: &name, replace: true }, attributes)
+            }
         }
     }
 
@@ -209,6 +222,7 @@ impl Files {
     ) -> Result<(FileInfo, Option<Uuid>), Refusal> {
         let name = file_name(name)?;
         let freed = self.check_new_file(uuid, &name, size, replace)?;
+        self.check_quota(&name, size, freed)?;
         let content = self.take_content(entry, Content::default(), size, upload, freed)?;
         let attributes = PackedAttributes::default().at(entry.time);
         Ok(self.add_file(uuid, File::new(name, content, entry.index).with(attributes)))
@@ -282,6 +296,7 @@ impl Files {
         let (uuid, file) = self.catalogue.resolve(file)?;
         let (added, before) = (entry.data.len() as u64, Before::changed(file));
         self.check_file_size(&file.name, file.size().saturating_add(added))?;
+        self.check_quota(&file.name, added, 0)?;
         self.check_free_bytes(added)?;
         self.grow(entry, uuid, added, before, |content| content.append(entry.data))
     }
@@ -290,6 +305,7 @@ impl Files {
         let (uuid, file) = self.catalogue.resolve(file)?;
         let before = Before::changed(file);
         self.check_file_size(&file.name, file.size().saturating_add(added))?;
+        self.check_quota(&file.name, added, 0)?;
         let key = (entry.session, upload);
         let staged = self.uploads.take(key, added, file.content(), &self.cache)?;
         self.grow(entry, uuid, added, before, |content| content.append_content(staged))
@@ -332,14 +348,15 @@ impl Files {
     }
 
     fn rename(&mut self, entry: Entry<'_>, file: &str, name: &str) -> Reply {
-        let (uuid, _) = self.catalogue.resolve(file)?;
+        let (uuid, file) = self.catalogue.resolve(file)?;
         let name = self.require_free_name(file_name(name)?)?;
+        self.check_quota_for_rename((&file.name, &name), file.size(), 0)?;
         self.rename_to(entry.index, uuid, name)
     }
 
     fn rename_folder(&mut self, entry: Entry<'_>, folder: &str, name: &str) -> Reply {
         let prefix = format!("{folder}/");
-        let mut renamed = Vec::new();
+        let (mut renamed, mut moved) = (Vec::new(), 0);
         for (uuid, file) in self.catalogue.from(Bound::Included(&prefix)) {
             let Some(rest) = file.name.as_str().strip_prefix(&prefix) else { break };
             if renamed.len() == MAX_FOLDER {
@@ -348,7 +365,10 @@ impl Files {
             }
             let is_extended = FileName::new(file.name.as_str()).is_err();
             let check = if is_extended { extended_name } else { file_name };
-            renamed.push((uuid, self.require_free_name(check(&format!("{name}/{rest}"))?)?));
+            let name = self.require_free_name(check(&format!("{name}/{rest}"))?)?;
+            moved += file.size();
+            self.check_quota_for_rename((&file.name, &name), moved, 0)?;
+            renamed.push((uuid, name));
         }
         if renamed.is_empty() {
             return Err(Refusal::NoSuchFile { file: truncated_name(&prefix) });

@@ -6,10 +6,12 @@
 //! family of commands.
 
 mod batch;
+mod buckets;
 mod capacity;
 pub(crate) mod cleanup;
 mod condition;
 pub(crate) mod execute;
+pub(crate) mod expiry;
 mod listing;
 mod locks;
 mod multipart;
@@ -193,6 +195,11 @@ impl FileStore {
             Operation::ExpireMultiparts { now } => {
                 Ok(Answer::Expired { files: self.files.multiparts.expire(now) })
             }
+            Operation::ExpireByRules { now, due } => {
+                let answer = self.files.expire_by_rules(index, now, &due);
+                self.record_changes();
+                Ok(answer)
+            }
         };
         encode_inline(&reply)
     }
@@ -291,7 +298,8 @@ impl FileStore {
         }
         let Capacity { file_bytes, store_bytes, files } = limits.capacity();
         let words = [multiparts.checksum(), access_keys.checksum(), file_bytes, store_bytes, files];
-        checksum::with_words(hash, &words)
+        // The checksum of no settings is 0, so the level before them has the hash that it always had.
+        checksum::with_words(hash, &words).wrapping_add(self.files.buckets.checksum())
     }
 
     fn apply_request(

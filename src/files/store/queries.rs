@@ -10,6 +10,7 @@ use super::execute::file_name;
 use super::{FileStore, FileStoreExt};
 use crate::content::Content;
 use crate::content::chunk_cache::LostChunk;
+use crate::protocol::access_keys::{Access, AccessKey};
 use crate::protocol::limits::{MAX_PAGE, MAX_READ, bounded};
 use crate::protocol::listing::{Excerpt, Span};
 use crate::protocol::page::PageQuery;
@@ -123,10 +124,24 @@ impl FileStore {
                 Ok(Answer::Layout(version.attributes.layout()))
             }
             Query::Granted { key, bucket, access, query } => {
-                self.files.access_keys.check(&key, &bucket, access)?;
+                match (key.as_str(), access) {
+                    (AccessKey::ANONYMOUS, Access::Read) => {
+                        self.files.check_public(&bucket, &query)?;
+                    }
+                    _ => self.files.access_keys.check(&key, &bucket, access)?,
+                }
                 self.answer(*query)
             }
             Query::Usage => Ok(Answer::Usage(self.usage())),
+            Query::Bucket { name } => {
+                self.files.check_bucket(&name)?;
+                Ok(Answer::Bucket(Box::new(self.files.bucket(&name))))
+            }
+            Query::Buckets { after } => Ok(self.files.list_buckets(after.as_deref())),
+            Query::FolderSize { prefix, after } => {
+                Ok(Answer::FolderSize(self.files.folder_size(&prefix, after.as_deref())))
+            }
+            Query::Locks { after } => self.held_locks(after),
             Query::AccessKeys { id } => {
                 Ok(Answer::AccessKeys(self.files.access_keys.select(id.as_deref())))
             }
@@ -150,6 +165,24 @@ impl FileStore {
             self.active_reads.borrow_mut().touch(uuid, None);
         }
         Ok(Answer::Excerpt(Box::new(Excerpt { file: self.files.details(uuid, file), span, bytes })))
+    }
+
+    fn held_locks(&self, after: u64) -> Reply {
+        const PAGE: usize = 100;
+        const VALUE_BYTES: u64 = 4096;
+        let tokens = self.files.locks.after(after).map(|lock| lock.info.token);
+        let mut held = tokens.filter_map(|token| self.files.held_lock(token, token.cluster()).ok());
+        let mut locks = Vec::new();
+        for uuid in held.by_ref().take(PAGE).map(|lock| lock.uuid) {
+            let file = self.files.catalogue.get(uuid).ok_or(Refusal::Gone { uuid })?;
+            let bytes = self.read(file.content(), 0, VALUE_BYTES)?;
+            locks.push(Excerpt {
+                file: self.files.details(uuid, file),
+                span: 0..file.size(),
+                bytes,
+            });
+        }
+        Ok(Answer::Locks { locks, more: held.next().is_some() })
     }
 
     fn pending_uploads(&self) -> Vec<PendingUploads> {

@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use uuid::Uuid;
 
+use super::bucket_sizes::BucketSizes;
 use super::file::File;
 use super::layout::Layout;
 use super::shards::Shards;
@@ -37,6 +38,7 @@ pub(crate) struct Catalogue {
     checksum: u64,
     pub(crate) undo_log: UndoLog<Uuid, Rc<File>>,
     pub(crate) layout: Layout,
+    pub(crate) bucket_sizes: BucketSizes,
 }
 
 impl Catalogue {
@@ -126,6 +128,7 @@ impl Catalogue {
         change(file);
         // It is shorter if its tail was lost.
         self.bytes = self.bytes - bytes + file.size();
+        self.bucket_sizes.update(&file.name, Some(bytes), Some(file.size()));
         self.checksum = self.checksum.wrapping_sub(checksum).wrapping_add(file.checksum());
         Ok(file)
     }
@@ -200,6 +203,7 @@ impl Catalogue {
     fn put(&mut self, uuid: Uuid, file: Rc<File>) {
         self.record(uuid);
         self.bytes += file.size();
+        self.bucket_sizes.update(&file.name, None, Some(file.size()));
         self.checksum = self.checksum.wrapping_add(file.checksum());
         self.files.insert(uuid, file);
     }
@@ -209,6 +213,7 @@ impl Catalogue {
         self.record(uuid);
         let file = self.files.remove(uuid)?;
         self.bytes -= file.size();
+        self.bucket_sizes.update(&file.name, Some(file.size()), None);
         self.checksum = self.checksum.wrapping_sub(file.checksum());
         Some(file)
     }

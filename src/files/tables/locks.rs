@@ -56,6 +56,11 @@ impl Locks {
         self.locks.values()
     }
 
+    /// Returns the locks whose tokens have a higher index than this.
+    pub(crate) fn after(&self, index: u64) -> impl Iterator<Item = &Lock> {
+        self.locks.range(index.saturating_add(1)..).map(|(_, lock)| lock)
+    }
+
     /// Returns the lock that was acquired at this log index.
     pub(crate) fn get(&self, index: u64) -> Option<&Lock> {
         self.locks.get(&index)

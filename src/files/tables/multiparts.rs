@@ -8,6 +8,7 @@ use std::rc::Rc;
 use uuid::Uuid;
 
 use super::attributes::encode;
+use super::bucket_sizes::BucketSizes;
 use crate::content::{Content, checksum};
 use crate::protocol::attributes::Attributes;
 use crate::protocol::limits::{MAX_LISTING, MAX_PARTS, MULTIPART_LIFETIME, bounded};
@@ -49,6 +50,7 @@ pub(crate) struct Multiparts {
     names: BTreeMap<FileName, BTreeSet<Uuid>>,
     parts: usize,
     bytes: u64,
+    pub(crate) bucket_sizes: BucketSizes,
     /// The size of all parts that were ever dropped or replaced.
     freed: u64,
     checksum: u64,
@@ -133,8 +135,8 @@ impl Multiparts {
         self.uploads.iter().map(|(&id, upload)| (id, upload))
     }
 
-    pub(crate) fn name_of(&self, id: Uuid) -> Option<&FileName> {
-        self.uploads.get(&id).map(|upload| &upload.name)
+    pub(crate) fn with_id(&self, id: Uuid) -> Option<&OpenMultipart> {
+        self.uploads.get(&id).map(|upload| &**upload)
     }
 
     pub(crate) fn get(&self, upload: &Multipart) -> Result<&OpenMultipart, Refusal> {
@@ -146,6 +148,7 @@ impl Multiparts {
     pub(crate) fn insert(&mut self, id: Uuid, upload: OpenMultipart) {
         self.parts += upload.parts.len();
         self.bytes += upload.bytes;
+        self.bucket_sizes.update(&upload.name, None, Some(upload.bytes));
         self.checksum = self.checksum.wrapping_add(upload.checksum(id));
         self.names.entry(upload.name.clone()).or_default().insert(id);
         self.uploads.insert(id, Rc::new(upload));
@@ -155,6 +158,7 @@ impl Multiparts {
         let upload = self.uploads.remove(&id)?;
         self.parts -= upload.parts.len();
         self.bytes -= upload.bytes;
+        self.bucket_sizes.update(&upload.name, Some(upload.bytes), None);
         self.checksum = self.checksum.wrapping_sub(upload.checksum(id));
         let ids = self.names.get_mut(&upload.name)?;
         ids.remove(&id);

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use super::{Harness, uuid};
 use crate::protocol::operation::timed;
 use crate::{
-    Answer, Attributes, Command, Completion, Excerpt, FeatureLevel, FileDetails, Multipart,
-    PartLabel, Query, Refusal, Reply, Span, Timestamp, Written,
+    Answer, Attributes, BucketChange, Command, Completion, Excerpt, FeatureLevel, FileDetails,
+    Multipart, PartLabel, Query, Refusal, Reply, Span, Timestamp, Written,
 };
 
 impl Harness {
@@ -66,6 +66,13 @@ impl Harness {
         let (upload, size) = (upload.clone(), data.len() as u64);
         let put = Command::PutPart { upload, label: label(number), at, size, staged };
         self.run_timed(put, if staged.is_some() { b"" } else { data })
+    }
+
+    pub(crate) fn configure(&mut self, bucket: &str, change: BucketChange) -> Reply {
+        self.run_timed(
+            Command::ConfigureBucket { name: bucket.to_owned(), change: Box::new(change) },
+            b"",
+        )
     }
 }
 

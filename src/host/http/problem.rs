@@ -467,7 +467,8 @@ fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
         | Files::DataTooLarge { .. }
         | Files::FolderTooLarge { .. }
         | Files::MetadataTooLarge { .. } => Code::TooLarge,
-        Files::StoreFull { .. }
+        Files::QuotaExceeded { .. }
+        | Files::StoreFull { .. }
         | Files::TooManyFiles { .. }
         | Files::TooManyLocks { .. }
         | Files::TooMany { .. } => Code::StoreFull,

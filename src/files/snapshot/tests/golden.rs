@@ -10,7 +10,10 @@ use super::*;
 use crate::protocol::operation::{raise_level, report_ages, with_cluster};
 use crate::testing::acquire;
 use crate::testing::objects::{at, complete, copy, label, rich};
-use crate::{Access, AccessKey, Attributes, FeatureLevel, IdempotencyKey, LockToken, renew};
+use crate::{
+    Access, AccessKey, Attributes, BucketSettings, CorsRule, ExpiryRule, FeatureLevel,
+    IdempotencyKey, LockToken, Tags, renew,
+};
 
 /// The state hash and the digest of a store, and the chunks of its snapshot.
 type Golden = (u64, [u8; 32], Vec<Vec<u8>>);
@@ -69,6 +72,42 @@ fn store(version: u32) -> Harness {
         harness.run_timed(Command::PutAccessKey { key, replace: false }, b"").unwrap();
         let limits = Command::SetCapacity { file_bytes: None, store_bytes: None, files: Some(99) };
         harness.run_timed(limits, b"").unwrap();
+    }
+    if version >= 6 {
+        harness.apply(raise_level(FeatureLevel::BUCKET_SETTINGS)).unwrap();
+        let tags = Tags::from([("a&b".to_owned(), "100% = é".to_owned())]);
+        let file = "bucket/dated".to_owned();
+        harness
+            .run_timed(Command::SetTags { file: file.clone(), tags: tags.clone() }, b"")
+            .unwrap();
+        harness.run_timed(Command::SetAcl { file, is_public: true }, b"").unwrap();
+        let old = ExpiryRule {
+            id: "old".to_owned(),
+            prefix: "tmp/".to_owned(),
+            tags: tags.clone(),
+            larger_than: Some(1),
+            smaller_than: Some(9),
+            days: Some(7),
+            ..ExpiryRule::default()
+        };
+        let off = ExpiryRule {
+            disabled: true,
+            date: Some(86_400),
+            upload_days: Some(2),
+            ..ExpiryRule::default()
+        };
+        let settings = BucketSettings {
+            public_read: vec!["read/".to_owned()],
+            public_list: vec!["list/".to_owned()],
+            public_acls: true,
+            has_public_acl: false,
+            cors: vec![CorsRule::for_origins(vec!["https://*.example.org".to_owned()])],
+            expiry: vec![old, off],
+            quota: 1 << 30,
+            tags,
+            s3_wording: [("ownershipControls".to_owned(), "ObjectWriter".to_owned())].into(),
+        };
+        harness.configure("bucket", settings.into()).unwrap();
     }
     harness
 }

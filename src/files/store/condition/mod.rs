@@ -5,6 +5,7 @@
 use uuid::Uuid;
 
 use super::execute::{Entry, Files};
+use crate::protocol::bucket::BucketSettings;
 use crate::protocol::condition::{Condition, Deletion, Removal, Test};
 use crate::protocol::limits::{MAX_CONDITIONS, MAX_DELETIONS, check_count};
 use crate::protocol::name::truncated_name;
@@ -63,25 +64,31 @@ impl Files {
     }
 
     pub(crate) fn check_bucket(&self, name: &str) -> Result<(), Refusal> {
-        if self.catalogue.has_prefix(&format!("{name}/")) {
+        if self.catalogue.has_prefix(&format!("{name}/")) || self.buckets.get(name).is_some() {
             return Ok(());
         }
         Err(Refusal::NoSuchBucket { bucket: truncated_name(name) })
     }
 
-    pub(crate) fn record_of_empty_bucket(&self, name: &str) -> Result<Uuid, Refusal> {
+    /// Returns the record of an empty bucket; `None` if only its settings keep it.
+    pub(crate) fn record_of_empty_bucket(&self, name: &str) -> Result<Option<Uuid>, Refusal> {
         self.check_bucket(name)?;
         let prefix = format!("{name}/");
         let next = self.catalogue.after(Some(&prefix)).next();
         let is_empty = next.is_none_or(|(_, file)| !file.name.as_str().starts_with(&prefix));
-        let record = self.catalogue.named(&prefix).filter(|_| is_empty).map(|(uuid, _)| uuid);
-        record.ok_or_else(|| Refusal::BucketNotEmpty { bucket: truncated_name(name) })
+        let record = self.catalogue.named(&prefix).map(|(uuid, _)| uuid);
+        is_empty
+            .then_some(record)
+            .ok_or_else(|| Refusal::BucketNotEmpty { bucket: truncated_name(name) })
     }
 
     pub(crate) fn delete_bucket(&mut self, entry: Entry<'_>, name: &str) -> Reply {
-        self.remove(entry.index, self.record_of_empty_bucket(name)?)?;
-        // They would reappear in the next bucket of this name, which may be somebody else's.
+        if let Some(record) = self.record_of_empty_bucket(name)? {
+            self.remove(entry.index, record)?;
+        }
+        // These would reappear in the next bucket of this name, which may be somebody else's.
         self.multiparts.remove_below(&format!("{name}/"));
+        self.buckets.set(name, BucketSettings::default());
         Ok(Answer::Done)
     }
 

@@ -8,9 +8,12 @@ use uuid::Uuid;
 use super::execute::Files;
 use crate::protocol::attributes::FileDetails;
 use crate::protocol::limits::{MAX_LISTING, bounded};
-use crate::protocol::listing::{Folder, Listing, PAGE_BYTES, Selection, Span};
+use crate::protocol::listing::{Folder, FolderSize, Listing, PAGE_BYTES, Selection, Span};
 use crate::protocol::refusal::Refusal;
 use crate::tables::file::File;
+
+/// The most files that one query counts, which takes a few milliseconds.
+const MAX_COUNTED: usize = 10_000;
 
 impl Span {
     pub(crate) fn of(self, file: &File) -> Result<Range<u64>, Refusal> {
@@ -72,6 +75,24 @@ impl Files {
             }
         }
         listing
+    }
+
+    /// Counts the next files with a prefix.
+    pub(crate) fn folder_size(&self, prefix: &str, after: Option<&str>) -> FolderSize {
+        if let (Some((bucket, "")), None) = (prefix.split_once('/'), after) {
+            let (files, bytes) = self.catalogue.bucket_sizes.of(bucket);
+            return FolderSize { files, bytes, next: None };
+        }
+        let start = after.filter(|after| *after >= prefix);
+        let files = self.catalogue.from(start.map_or(Bound::Included(prefix), Bound::Excluded));
+        let files = files.take_while(|(_, file)| file.name.as_str().starts_with(prefix));
+        let mut size = FolderSize::default();
+        for (count, (_, file)) in (1..=MAX_COUNTED).zip(files) {
+            size.files += u64::from(!file.name.as_str().ends_with('/'));
+            size.bytes += file.size();
+            size.next = (count == MAX_COUNTED).then(|| file.name.to_string());
+        }
+        size
     }
 }
 

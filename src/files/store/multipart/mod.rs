@@ -51,7 +51,7 @@ impl Files {
         let (name, uuid) = (extended_name(&upload.name)?, upload.id);
         attributes.check()?;
         let file = self.catalogue.get(uuid).map(|file| &file.name);
-        if let Some(name) = file.or(self.multiparts.name_of(uuid)) {
+        if let Some(name) = file.or(self.multiparts.with_id(uuid).map(|open| &open.name)) {
             return Err(Refusal::UuidExists { uuid, name: name.clone() });
         }
         check_count("open uploads in parts", self.multiparts.counts().0 + 1, MAX_MULTIPARTS)?;
@@ -113,6 +113,7 @@ impl Files {
         check_count("parts of all open uploads", parts, MAX_OPEN_PARTS)?;
         let freed = freed.unwrap_or(0);
         self.check_file_size(&open.name, (open.bytes() - freed).saturating_add(size))?;
+        self.check_quota(&open.name, size, freed)?;
         Ok(freed)
     }
 

@@ -9,6 +9,7 @@ use crate::protocol::attributes::{Attributes, Written};
 use crate::protocol::change::ChangeKind;
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, Reply};
+use crate::protocol::tags::Tags;
 use crate::tables::attributes::PackedAttributes;
 use crate::tables::file::File;
 use crate::tables::history::{Before, ChangeRecord};
@@ -33,6 +34,7 @@ impl Files {
         let name = extended_name(name)?;
         attributes.check()?;
         let freed = self.check_new_file(uuid, &name, size, replace)?;
+        self.check_quota(&name, size, freed)?;
         let content = self.take_content(entry, Content::default(), size, upload, freed)?;
         let attributes = PackedAttributes::new(attributes, entry.time);
         Ok(self.write(uuid, File::new(name, content, entry.index).with(attributes)))
@@ -49,6 +51,7 @@ impl Files {
         let name = extended_name(name)?;
         attributes.as_ref().map_or(Ok(()), Attributes::check)?;
         let freed = self.check_new_file(uuid, &name, source.size(), replace)?;
+        self.check_quota(&name, source.size(), freed)?;
         self.check_free_bytes(source.size().saturating_sub(freed))?;
         let mut content = source.content().clone();
         // The block that has the tail does not describe the copy, and is not kept for it.
@@ -81,8 +84,11 @@ impl Files {
             Some((holder, _)) if holder == uuid => {
                 return Ok(Answer::Renamed { uuid, from: name.clone(), name, revision });
             }
-            Some((holder, _)) => drop(self.remove(entry.index, holder)?),
-            None => {}
+            Some((holder, replaced)) => {
+                self.check_quota_for_rename((&file.name, &name), file.size(), replaced.size())?;
+                self.remove(entry.index, holder)?;
+            }
+            None => self.check_quota_for_rename((&file.name, &name), file.size(), 0)?,
         }
         self.rename_to(entry.index, uuid, name)
     }
@@ -100,6 +106,37 @@ impl Files {
         let file = self.catalogue.change(uuid, |file| file.set_attributes(attributes, index))?;
         self.changes.push(ChangeRecord::new(index, uuid, file, ChangeKind::AttributesSet, before));
         Ok(written(uuid, file))
+    }
+
+    /// Changes some attributes of a file, and keeps its time and its ETag.
+    pub(crate) fn amend(
+        &mut self,
+        entry: Entry<'_>,
+        reference: &str,
+        change: impl FnOnce(&mut Attributes) -> Result<(), Refusal>,
+    ) -> Reply {
+        let (uuid, file) = self.catalogue.resolve(reference)?;
+        // An ETag that is not stored would change with the revision.
+        let mut attributes = Attributes { etag: Some(file.etag(uuid)), ..file.attributes.unpack() };
+        change(&mut attributes)?;
+        self.set_attributes(Entry { time: None, ..entry }, reference, attributes)
+    }
+
+    /// Returns the attributes that a [`CopyObject`](crate::Command::CopyObject) gives to the copy;
+    /// `None` if it can share those of the original.
+    pub(crate) fn attributes_of_copy(
+        &self,
+        source: &str,
+        given: Option<Attributes>,
+        tags: Option<Tags>,
+        is_public: bool,
+    ) -> Result<Option<Attributes>, Refusal> {
+        let (_, source) = self.catalogue.resolve(source)?;
+        let original = Attributes { modified: None, ..source.attributes.unpack() };
+        let mut attributes = given.unwrap_or_else(|| original.clone());
+        attributes.set_tags(&tags.unwrap_or_else(|| original.tags()))?;
+        attributes.set_public_acl(is_public);
+        Ok((attributes != original).then_some(attributes))
     }
 }
 

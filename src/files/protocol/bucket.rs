@@ -1,0 +1,183 @@
+//! The settings of a bucket: what everybody may read, which pages may use it, when its files expire,
+//! and how large it may grow. They are a table of their own, because any writer may delete the
+//! record of a bucket, while only an administrator may change these.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::attributes::check_text;
+use super::cors::CorsRule;
+use super::expiry::ExpiryRule;
+use super::name::{FileName, printable};
+use super::refusal::Refusal;
+use super::tags::{MAX_BUCKET_TAGS, check_tags};
+
+/// The most items of each list in the settings of a bucket.
+const MAX_RULES: usize = 100;
+/// The most bytes of the ID of a rule.
+const MAX_ID: usize = 255;
+
+/// Defines the settings, and a change with the same fields, each optional.
+macro_rules! settings {
+    ($($(#[doc = $doc:literal])+ $name:ident: $kind:ident $(<$($item:ident),+>)?,)+) => {
+        /// The settings of a bucket. By default, nothing is public, nothing expires, and there is no
+        /// quota. A prefix does not have the name of the bucket, and the empty one selects all.
+        #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+        #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+        #[serde(default)]
+        #[non_exhaustive]
+        pub struct BucketSettings {
+            $($(#[doc = $doc])+ pub $name: $kind $(<$($item),+>)?,)+
+            /// How S3 clients have worded some settings, by subresource, so that they can read
+            /// back what they have put. This has no effect.
+            pub s3_wording: BTreeMap<String, String>,
+        }
+
+        /// New settings for a bucket. Each one that is given replaces the old one; the others stay.
+        #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+        #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+        #[serde(default, deny_unknown_fields)]
+        #[non_exhaustive]
+        pub struct BucketChange {
+            $($(#[doc = $doc])+ pub $name: Option<$kind $(<$($item),+>)?>,)+
+            /// The wordings to set. An empty one removes that of its subresource.
+            pub s3_wording: BTreeMap<String, String>,
+        }
+
+        impl BucketSettings {
+            /// Returns these settings after a change.
+            ///
+            /// # Errors
+            /// If a rule or a prefix is not valid, or a list has more than 100 items.
+            pub fn changed(self, change: BucketChange) -> Result<Self, Refusal> {
+                let mut settings = Self {
+                    $($name: change.$name.unwrap_or(self.$name),)+
+                    s3_wording: BTreeMap::new(),
+                };
+                if settings != Self::default() {
+                    settings.s3_wording = self.s3_wording;
+                    settings.s3_wording.extend(change.s3_wording);
+                    settings.s3_wording.retain(|_, text| !text.is_empty());
+                }
+                settings.check().map(|()| settings)
+            }
+        }
+
+        /// Returns the change that gives a bucket all of these settings.
+        impl From<BucketSettings> for BucketChange {
+            fn from(settings: BucketSettings) -> Self {
+                Self { $($name: Some(settings.$name),)+ s3_wording: settings.s3_wording }
+            }
+        }
+    };
+}
+
+// The order of the fields is a stored format.
+settings! {
+    /// The prefixes below which everybody may read files, at the S3 port.
+    public_read: Vec<String>,
+    /// The prefixes below which everybody may list names there.
+    public_list: Vec<String>,
+    /// Whether the ACL `public-read` counts: everybody may read a file that has it.
+    public_acls: bool,
+    /// Whether the bucket itself has that ACL, which lets everybody list it if ACLs count.
+    has_public_acl: bool,
+    /// The rules for pages of other origins. The first one that matches counts.
+    cors: Vec<CorsRule>,
+    /// The rules by which files are deleted. The earliest one that selects a file counts.
+    expiry: Vec<ExpiryRule>,
+    /// The most bytes of its files and of the parts of its unfinished uploads; 0 for no limit.
+    quota: u64,
+    /// The tags of the bucket itself, up to 50.
+    tags: BTreeMap<String, String>,
+}
+
+/// A bucket with its size and its settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Bucket {
+    /// Its name, without a `/`.
+    pub name: String,
+    /// The number of its files, without the markers of folders.
+    pub files: u64,
+    /// The bytes that count towards its quota.
+    pub bytes: u64,
+    /// Its settings.
+    pub settings: BucketSettings,
+}
+
+impl Bucket {
+    /// Checks that the quota allows the bucket to grow by this many bytes. One that is above its
+    /// quota can still be changed in ways that add nothing.
+    ///
+    /// # Errors
+    /// [`Refusal::QuotaExceeded`] if it does not.
+    pub fn check_growth(&self, bytes: u64) -> Result<(), Refusal> {
+        self.settings.check_quota(&self.name, self.bytes, bytes)
+    }
+}
+
+impl BucketSettings {
+    /// Returns whether anything can be read or listed without a signature.
+    pub fn is_public(&self) -> bool {
+        self.public_acls || !self.public_read.is_empty() || !self.public_list.is_empty()
+    }
+
+    /// Returns whether everybody may read the file with this key, whatever its ACL is.
+    pub fn lets_everybody_read(&self, key: &str) -> bool {
+        self.public_read.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// Returns whether everybody may list the keys with this prefix.
+    pub fn lets_everybody_list(&self, prefix: &str) -> bool {
+        self.public_acls && self.has_public_acl
+            || self.public_list.iter().any(|public| prefix.starts_with(public))
+    }
+
+    pub(crate) fn check_quota(&self, bucket: &str, used: u64, bytes: u64) -> Result<(), Refusal> {
+        let quota = self.quota;
+        if quota > 0 && bytes > quota.saturating_sub(used) {
+            return Err(Refusal::QuotaExceeded { bucket: bucket.to_owned(), bytes, used, quota });
+        }
+        Ok(())
+    }
+
+    fn check(&self) -> Result<(), Refusal> {
+        let Self { public_read, public_list, cors, expiry, tags, .. } = self;
+        let lengths = [public_read.len(), public_list.len(), cors.len(), expiry.len()];
+        if lengths.iter().any(|length| *length > MAX_RULES) {
+            let reason = format!("a bucket has at most {MAX_RULES} rules or prefixes of each kind");
+            return Err(Refusal::BadValue { reason });
+        }
+        for prefix in
+            public_read.iter().chain(public_list).chain(expiry.iter().map(|it| &it.prefix))
+        {
+            check_text("the prefix", prefix, FileName::MAX_BYTES)?;
+        }
+        check_rules("CORS", cors.iter().map(|rule| (&rule.id, rule.check())))?;
+        check_rules("expiry", expiry.iter().map(|rule| (&rule.id, rule.check())))?;
+        check_tags(tags, MAX_BUCKET_TAGS)
+    }
+}
+
+/// Checks the IDs of rules, and names the first rule that has failed its own check.
+fn check_rules<'a>(
+    kind: &str,
+    rules: impl Iterator<Item = (&'a String, Result<(), String>)>,
+) -> Result<(), Refusal> {
+    let mut ids = BTreeSet::new();
+    for (place, (id, checked)) in (1..).zip(rules) {
+        check_text("the ID", id, MAX_ID)?;
+        let fault = match checked {
+            Ok(()) if id.is_empty() || ids.insert(id) => continue,
+            Ok(()) => format!("another one has the ID `{}`", printable(id)),
+            Err(fault) => fault,
+        };
+        return Err(Refusal::BadValue {
+            reason: format!("{kind} rule {place} is not valid: {fault}"),
+        });
+    }
+    Ok(())
+}

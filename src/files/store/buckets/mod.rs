@@ -1,0 +1,132 @@
+//! Changes and reports the settings of buckets, and enforces two of them: the quota, and what may be
+//! read without an access key.
+
+#[cfg(test)]
+mod tests;
+
+use std::ops::Bound;
+
+use super::execute::{Files, extended_name};
+use crate::protocol::bucket::{Bucket, BucketChange};
+use crate::protocol::limits::check_count;
+use crate::protocol::name::{FileName, printable, truncated_name};
+use crate::protocol::query::Query;
+use crate::protocol::refusal::Refusal;
+use crate::protocol::reply::{Answer, Reply};
+use crate::tables::attributes::encode;
+use crate::tables::bucket_sizes::bucket_of;
+
+/// The most buckets with settings.
+const MAX_BUCKETS: usize = 1000;
+/// The most bytes of the encoded settings of one.
+const MAX_SETTINGS_BYTES: usize = 64 << 10;
+/// A page of buckets ends when it has this many bytes.
+const PAGE_BYTES: usize = 256 << 10;
+
+impl Files {
+    pub(crate) fn configure_bucket(&mut self, name: &str, change: BucketChange) -> Reply {
+        extended_name(&format!("{name}/"))?;
+        if name.contains('/') || name.len() > FileName::MAX_BUCKET_BYTES {
+            let reason =
+                format!("`{}` is no bucket: name a top folder of up to 63 bytes", printable(name));
+            return Err(Refusal::BadValue { reason });
+        }
+        let old = self.buckets.get(name);
+        let settings = old.cloned().unwrap_or_default().changed(change)?;
+        let bytes = encode(&settings).len();
+        if bytes > MAX_SETTINGS_BYTES {
+            let reason =
+                format!("the settings would have {bytes} bytes; the limit is {MAX_SETTINGS_BYTES}");
+            return Err(Refusal::BadValue { reason });
+        }
+        if old.is_none() && settings != Default::default() {
+            check_count("buckets with settings", self.buckets.len() + 1, MAX_BUCKETS)?;
+        }
+        self.buckets.set(name, settings);
+        Ok(Answer::Done)
+    }
+
+    pub(crate) fn bucket(&self, name: &str) -> Bucket {
+        let (files, _) = self.catalogue.bucket_sizes.of(name);
+        let settings = self.buckets.get(name).cloned().unwrap_or_default();
+        Bucket { name: name.to_owned(), files, bytes: self.bytes_in(name), settings }
+    }
+
+    /// Returns a page of the buckets that have settings.
+    pub(crate) fn list_buckets(&self, after: Option<&str>) -> Answer {
+        let mut following = self.buckets.from(after.map_or(Bound::Unbounded, Bound::Excluded));
+        let (mut buckets, mut bytes) = (Vec::new(), 0);
+        while bytes < PAGE_BYTES
+            && let Some((name, settings)) = following.next()
+        {
+            bytes += encode(settings).len();
+            buckets.push(self.bucket(name));
+        }
+        Answer::Buckets { buckets, more: following.next().is_some() }
+    }
+
+    fn bytes_in(&self, bucket: &str) -> u64 {
+        self.catalogue.bucket_sizes.of(bucket).1 + self.multiparts.bucket_sizes.of(bucket).1
+    }
+
+    /// Checks that the bucket of a file can take `added` bytes in place of `freed` ones.
+    pub(crate) fn check_quota(
+        &self,
+        name: &FileName,
+        added: u64,
+        freed: u64,
+    ) -> Result<(), Refusal> {
+        if self.buckets.len() > 0
+            && let Some(bucket) = bucket_of(name)
+            && let Some(settings) = self.buckets.get(bucket)
+        {
+            settings.check_quota(bucket, self.bytes_in(bucket), added.saturating_sub(freed))?;
+        }
+        Ok(())
+    }
+
+    /// Checks the quota for bytes that get another name, which may be in another bucket.
+    pub(crate) fn check_quota_for_rename(
+        &self,
+        (from, to): (&FileName, &FileName),
+        moved: u64,
+        freed: u64,
+    ) -> Result<(), Refusal> {
+        if bucket_of(from) == bucket_of(to) { Ok(()) } else { self.check_quota(to, moved, freed) }
+    }
+
+    /// Checks that everybody may know the answer to a query. The refusal is the same for a bucket or
+    /// a file that is private as for one that does not exist.
+    pub(crate) fn check_public(&self, bucket: &str, query: &Query) -> Result<(), Refusal> {
+        match self.is_public(bucket, query) {
+            Some(true) => Ok(()),
+            _ => Err(Refusal::NotGranted { bucket: truncated_name(bucket) }),
+        }
+    }
+
+    fn is_public<'a>(&'a self, bucket: &str, query: &'a Query) -> Option<bool> {
+        let settings = self.buckets.get(bucket)?;
+        let key_of = |name: &'a str| name.strip_prefix(bucket)?.strip_prefix('/');
+        let name = match query {
+            Query::InBucket { bucket: same, query } if same == bucket => {
+                return self.is_public(bucket, query);
+            }
+            Query::Browse(selection) => {
+                return Some(settings.lets_everybody_list(key_of(&selection.prefix)?));
+            }
+            Query::Get { file, .. } => file.strip_prefix('/')?,
+            Query::Layout { uuid } => self.catalogue.get(*uuid)?.name.as_str(),
+            _ => return None,
+        };
+        let key = key_of(name)?;
+        Some(
+            settings.lets_everybody_read(key)
+                || match self.catalogue.named(name) {
+                    Some((_, file)) => {
+                        settings.public_acls && file.attributes.unpack().has_public_acl()
+                    }
+                    None => settings.lets_everybody_list(key),
+                },
+        )
+    }
+}

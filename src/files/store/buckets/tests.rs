@@ -1,0 +1,253 @@
+//! Tests the quotas, public reads and expiry rules of buckets, and the tags of files.
+
+use crate::protocol::operation::{expire_by_rules, raise_level};
+use crate::store::expiry::{FileStoreExpiryExt, Sweep};
+use crate::testing::objects::{at, complete, copy, move_to, put};
+use crate::testing::{Harness, acquire, append, uuid};
+use crate::*;
+
+const DAY: i64 = 86_400;
+
+/// Returns a store whose bucket `b` has these settings, and no record.
+fn with(settings: BucketSettings) -> Harness {
+    let mut harness = Harness::with_attributes();
+    harness.apply(raise_level(FeatureLevel::BUCKET_SETTINGS)).unwrap();
+    harness.configure("b", settings.into()).unwrap();
+    harness
+}
+
+fn with_quota(quota: u64) -> Harness {
+    with(BucketSettings { quota, ..BucketSettings::default() })
+}
+
+fn with_rule(rule: ExpiryRule) -> Harness {
+    with(BucketSettings { expiry: vec![rule], ..BucketSettings::default() })
+}
+
+fn after_days(days: u32) -> ExpiryRule {
+    ExpiryRule { days: Some(days), ..ExpiryRule::default() }
+}
+
+fn tags(key: &str, value: &str) -> Tags {
+    [(key.to_owned(), value.to_owned())].into()
+}
+
+impl Harness {
+    fn write(&mut self, name: &str, size: usize) {
+        self.put(name, &vec![0; size], Attributes::default()).unwrap();
+    }
+
+    fn tag(&mut self, file: &str, tags: Tags) {
+        self.run_timed(Command::SetTags { file: file.to_owned(), tags }, b"").unwrap();
+    }
+
+    /// Does what a leader does at this second, and returns the names that are left.
+    fn sweep_at(&mut self, second: i64) -> Vec<String> {
+        let (now, mut rest) = (Timestamp::from_seconds(second), Some(Sweep::Uploads(None)));
+        while let Some(sweep) = rest {
+            let (due, next) = self.store.sweep(sweep, now);
+            self.apply(expire_by_rules(now, due)).unwrap();
+            rest = next;
+        }
+        self.store.files.catalogue.after(None).map(|(_, file)| file.name.to_string()).collect()
+    }
+
+    fn shows_everybody(&self, query: Query) -> bool {
+        let (key, bucket) = (AccessKey::ANONYMOUS.to_owned(), "b".to_owned());
+        let query = Query::Granted { key, bucket, access: Access::Read, query: Box::new(query) };
+        !matches!(self.query(&query), Err(Refusal::NotGranted { .. }))
+    }
+}
+
+#[test]
+fn every_way_into_a_bucket_stops_at_its_last_byte() {
+    let text = str::to_owned;
+    let ways: [(Command, &[u8]); 9] = [
+        (put(90, "b/new", 4, Attributes::default()), b"four"),
+        (put(90, "b/old", 10, Attributes::default()), b"ten bytes!"),
+        (acquire(90, "b/lock"), b"four"),
+        (append("b/old"), b"four"),
+        (copy("out/four", 90, "b/new", None), b""),
+        (move_to("out/four", "b/new"), b""),
+        (move_to("ten", "b/old"), b""),
+        (Command::Rename { file: text("out/four"), name: text("b/new") }, b""),
+        (Command::RenameFolder { folder: text("halves"), name: text("b/in") }, b""),
+    ];
+    for (command, data) in ways {
+        for (quota, bytes) in [(9, 6), (10, 10)] {
+            let mut harness = with_quota(quota);
+            for (name, size) in
+                [("b/old", 6), ("out/four", 4), ("ten", 10), ("halves/1", 2), ("halves/2", 2)]
+            {
+                harness.write(name, size);
+            }
+            let refusal = harness.run_timed(command.clone(), data).err();
+            let exceeded = Refusal::QuotaExceeded { bucket: text("b"), bytes: 4, used: 6, quota };
+            assert_eq!(refusal, (quota == 9).then_some(exceeded), "{command:?}");
+            assert_eq!(harness.store.files.bucket("b").bytes, bytes, "{command:?}");
+        }
+    }
+}
+
+#[test]
+fn parts_count_when_they_arrive_and_not_again_when_they_are_joined() {
+    let mut harness = with_quota(10);
+    let [one, other] = ["b/one", "b/other"].map(|name| harness.begin(name));
+    harness.part(&one, 1, 0, &[0; 6]).unwrap();
+    assert!(matches!(harness.part(&other, 1, 0, &[0; 5]), Err(Refusal::QuotaExceeded { .. })));
+    harness.part(&one, 1, 0, &[0; 10]).unwrap();
+    harness.run_timed(complete(&one, [1]), b"").unwrap();
+    assert_eq!(harness.store.files.bucket("b").bytes, 10);
+}
+
+#[test]
+fn a_bucket_above_its_quota_can_shrink_and_a_refused_batch_counts_nothing() {
+    let mut harness = with_quota(0);
+    harness.write("b/a", 20);
+    harness.configure("b", BucketChange { quota: Some(10), ..BucketChange::default() }).unwrap();
+    harness.write("b/a", 15);
+    harness.rename("b/a", "b/c").unwrap();
+    harness.write("b/c", 5);
+    let (batch, data) = Command::batch([(append("b/c"), &b"123"[..]), (append("b/c"), b"456")]);
+    harness.run_timed(batch, &data).unwrap_err();
+    let Bucket { files, bytes, .. } = harness.store.files.bucket("b");
+    assert_eq!((files, bytes), (1, 5));
+}
+
+#[test]
+fn settings_keep_a_bucket_and_end_with_it() {
+    let mut harness = with_quota(1);
+    let bucket = Query::Bucket { name: "b".to_owned() };
+    harness.query(&bucket).unwrap();
+    harness.run_timed(Command::DeleteBucket { name: "b".to_owned() }, b"").unwrap();
+    assert!(matches!(harness.query(&bucket), Err(Refusal::NoSuchBucket { .. })));
+    harness.write("b/large", 2);
+}
+
+#[test]
+fn everybody_sees_only_what_the_settings_name() {
+    let (public_read, public_list) = (vec!["read/".to_owned()], vec!["list/".to_owned()]);
+    let mut harness =
+        with(BucketSettings { public_read, public_list, ..BucketSettings::default() });
+    let names = ["b/read/a", "b/reader", "b/list/a", "b/acl", "bb/read/a"];
+    names.iter().for_each(|name| harness.write(name, 1));
+    harness.run_timed(Command::SetAcl { file: "b/acl".to_owned(), is_public: true }, b"").unwrap();
+    let get = |name| Query::Get { file: format!("/{name}"), span: Span::From(0), limit: 1 };
+    let readable = |harness: &Harness| names.map(|name| harness.shows_everybody(get(name)));
+    assert_eq!(readable(&harness), [true, false, false, false, false]);
+    harness
+        .configure("b", BucketChange { public_acls: Some(true), ..BucketChange::default() })
+        .unwrap();
+    assert_eq!(readable(&harness), [true, false, false, true, false]);
+
+    let lists = |prefix| harness.shows_everybody(Query::Browse(Selection::new(prefix)));
+    assert_eq!(
+        ["b/list/x", "b/list", "b/read/", "b/", ""].map(lists),
+        [true, false, false, false, false]
+    );
+    assert!(!harness.shows_everybody(get("b/missing")));
+    assert!(!harness.shows_everybody(Query::Bucket { name: "b".to_owned() }));
+}
+
+#[test]
+fn tags_keep_any_text_and_leave_the_time_and_the_etag() {
+    let mut harness = with_quota(0);
+    harness.write("b/a", 1);
+    let (before, odd) = (harness.details("b/a"), tags("a=b&c", "%26 + é"));
+    harness.tag("b/a", odd.clone());
+    let after = harness.details("b/a");
+    assert_eq!(
+        (after.etag(), after.attributes.modified),
+        (before.etag(), before.attributes.modified)
+    );
+    assert_eq!(after.attributes.tags(), odd);
+}
+
+#[test]
+fn a_rule_deletes_what_it_selects_at_the_midnight_after_its_days() {
+    let mut harness = with_rule(ExpiryRule {
+        prefix: "tmp/".to_owned(),
+        tags: tags("k", "v"),
+        larger_than: Some(1),
+        smaller_than: Some(3),
+        ..after_days(2)
+    });
+    let kept = [
+        ("b/else", 2, "v"),
+        ("b/tmp/large", 3, "v"),
+        ("b/tmp/small", 1, "v"),
+        ("b/tmp/tag", 2, "w"),
+        ("c/tmp/a", 2, "v"),
+    ];
+    for (name, size, value) in kept.into_iter().chain([("b/tmp/due", 2, "v")]) {
+        harness.write(name, size);
+        harness.tag(name, tags("k", value));
+    }
+    assert_eq!(harness.sweep_at(3 * DAY - 1).len(), 6);
+    assert_eq!(harness.sweep_at(3 * DAY), kept.map(|(name, ..)| name));
+}
+
+#[test]
+fn a_sweep_reaches_every_file_and_upload_but_spares_locks_and_records() {
+    let rule = ExpiryRule { upload_days: Some(1), ..after_days(1) };
+    let mut harness = with_rule(rule.clone());
+    // As a bucket, `b-2` comes after `b`, but its files come before those of `b`.
+    harness
+        .configure("b-2", BucketChange { expiry: Some(vec![rule]), ..BucketChange::default() })
+        .unwrap();
+    for number in 0..=MAX_DELETIONS {
+        harness.write(&format!("b/{number}"), 0);
+        harness.begin("b/upload");
+    }
+    ["b/", "b-2/a"].iter().for_each(|name| harness.write(name, 0));
+    harness.run_timed(acquire(1 << 100, "b/lock"), b"").unwrap();
+    assert_eq!(harness.sweep_at(2 * DAY), ["b/", "b/lock"]);
+    assert_eq!(harness.store.files.multiparts.counts(), (0, 0));
+}
+
+#[test]
+fn what_has_changed_since_the_sweep_stays() {
+    let mut harness = with_rule(after_days(1));
+    for (number, name) in [(91, "b/appended"), (92, "b/moved"), (93, "b/due")] {
+        harness.run_timed(put(number, name, 0, at(-9 * DAY, Attributes::default())), b"").unwrap();
+    }
+    harness.run_timed(append("b/appended"), b"x").unwrap();
+    harness.rename("b/moved", "safe").unwrap();
+    let entry = expire_by_rules(Timestamp::from_seconds(0), [91, 92, 93].map(uuid).into());
+    assert_eq!(harness.apply(entry), Ok(Answer::Expired { files: 1 }));
+    assert!(harness.stat("b/due").is_err());
+}
+
+#[test]
+fn an_invalid_change_changes_nothing() {
+    let mut harness = with_quota(7);
+    let valid = BucketChange { quota: Some(8), ..BucketChange::default() };
+    for change in [
+        BucketChange { expiry: Some(vec![after_days(0)]), ..valid.clone() },
+        BucketChange { expiry: Some(vec![after_days(1); 101]), ..valid.clone() },
+        BucketChange {
+            cors: Some(vec![CorsRule::for_origins(vec!["*.*".to_owned()])]),
+            ..valid.clone()
+        },
+        BucketChange { public_read: Some(vec!["x".repeat(1000); 70]), ..valid.clone() },
+    ] {
+        assert!(matches!(harness.configure("b", change), Err(Refusal::BadValue { .. })));
+        assert_eq!(harness.store.files.bucket("b").settings.quota, 7);
+    }
+    assert!(harness.configure("b/c", valid.clone()).is_err());
+    let refused = Harness::with_attributes().configure("b", valid);
+    assert!(matches!(refused, Err(Refusal::NeedsLevel { .. })));
+}
+
+#[test]
+fn a_large_folder_is_counted_in_steps_and_a_top_folder_at_once() {
+    let mut harness = with_quota(0);
+    (0..10_001).for_each(|number| harness.write(&format!("b/in/{number}"), 2));
+    ["b/in/", "b/other"].iter().for_each(|name| harness.write(name, 0));
+    let size =
+        |prefix, after: Option<String>| harness.store.files.folder_size(prefix, after.as_deref());
+    let first = size("b/in/", None);
+    assert_eq!((first.files, first.bytes), (9999, 19_998));
+    assert_eq!(size("b/in/", first.next), FolderSize { files: 2, bytes: 4, next: None });
+    assert_eq!(size("b/", None), FolderSize { files: 10_002, bytes: 20_002, next: None });
+}

@@ -1,0 +1,117 @@
+//! Carries out the expiry rules of buckets. A leader [sweeps](Sweep) through the buckets, and logs
+//! what it finds to be due. Every server tests each of those again when it applies the entry, because
+//! the file or the rules may have changed in between.
+
+use std::cell::LazyCell;
+use std::ops::Bound;
+
+use easy_ext::ext;
+use uuid::Uuid;
+
+use super::FileStore;
+use super::execute::Files;
+use crate::protocol::expiry::ExpiryRule;
+use crate::protocol::limits::MAX_DELETIONS;
+use crate::protocol::name::FileName;
+use crate::protocol::reply::Answer;
+use crate::protocol::timestamp::Timestamp;
+use crate::tables::bucket_sizes::bucket_of;
+use crate::tables::file::File;
+use crate::tables::multiparts::OpenMultipart;
+
+/// How far a search for expired uploads and files has got. It begins with the uploads.
+#[derive(Debug)]
+pub enum Sweep {
+    /// It goes on with the uploads in parts after this one.
+    Uploads(Option<Uuid>),
+    /// It goes on with the files after this name, and then with the buckets after this one.
+    Files {
+        /// The bucket.
+        bucket: String,
+        /// The name.
+        after: String,
+    },
+}
+
+/// The methods of [`FileStore`] that are for the other crates, and not for programs.
+#[ext(FileStoreExpiryExt)]
+pub impl FileStore {
+    /// Returns a checksum of the settings of all buckets, if there are any.
+    fn settings_checksum(&self) -> Option<u64> {
+        (self.files.buckets.len() > 0).then(|| self.files.buckets.checksum())
+    }
+
+    /// Takes one short step of a sweep. Returns what has expired at this time, which fits into one
+    /// entry, and the rest of the sweep.
+    fn sweep(&self, sweep: Sweep, now: Timestamp) -> (Vec<Uuid>, Option<Sweep>) {
+        let files = &self.files;
+        let (due, rest, bucket) = match sweep {
+            Sweep::Uploads(after) => {
+                let uploads = files.multiparts.iter().filter(|(id, _)| Some(*id) > after);
+                let seen: Vec<_> = uploads.take(MAX_DELETIONS).collect();
+                let rest = seen.get(MAX_DELETIONS - 1).map(|(id, _)| Sweep::Uploads(Some(*id)));
+                let due = seen.iter().filter(|(_, upload)| files.is_upload_due(upload, now));
+                (due.map(|(id, _)| *id).collect(), rest, String::new())
+            }
+            Sweep::Files { bucket, after } => {
+                let following = files.catalogue.after(Some(&after)).take(MAX_DELETIONS);
+                let seen: Vec<_> = following
+                    .take_while(|(_, file)| bucket_of(&file.name) == Some(&bucket))
+                    .collect();
+                let last = seen.get(MAX_DELETIONS - 1).map(|(_, file)| file.name.to_string());
+                let rest = last.map(|after| Sweep::Files { bucket: bucket.clone(), after });
+                let due = seen.iter().filter(|(uuid, file)| files.is_file_due(*uuid, file, now));
+                (due.map(|(uuid, _)| *uuid).collect(), rest, bucket)
+            }
+        };
+        (due, rest.or_else(|| files.sweep_after(&bucket)))
+    }
+}
+
+impl Files {
+    /// Deletes those of these files and uploads in parts that have expired at this time.
+    pub(crate) fn expire_by_rules(&mut self, index: u64, now: Timestamp, due: &[Uuid]) -> Answer {
+        let mut files = 0;
+        for &uuid in due {
+            if self.catalogue.get(uuid).is_some_and(|file| self.is_file_due(uuid, file, now)) {
+                files += u64::from(self.remove(index, uuid).is_ok());
+            }
+            if self.multiparts.with_id(uuid).is_some_and(|upload| self.is_upload_due(upload, now)) {
+                files += u64::from(self.multiparts.discard(uuid));
+            }
+        }
+        Answer::Expired { files }
+    }
+
+    /// Returns the sweep of the next bucket after this one in which files can expire.
+    fn sweep_after(&self, bucket: &str) -> Option<Sweep> {
+        let deletes =
+            |rule: &ExpiryRule| !rule.disabled && (rule.days.is_some() || rule.date.is_some());
+        let mut following = self.buckets.from(Bound::Excluded(bucket));
+        let (next, _) = following.find(|(_, settings)| settings.expiry.iter().any(deletes))?;
+        Some(Sweep::Files { bucket: next.clone(), after: format!("{next}/") })
+    }
+
+    fn is_file_due(&self, uuid: Uuid, file: &File, now: Timestamp) -> bool {
+        let tags = LazyCell::new(|| file.attributes.unpack().tags());
+        let deletes = |rule: &ExpiryRule| {
+            let due =
+                rule.expiry_if_tagged(file.name.as_str(), file.size(), file.attributes.modified);
+            due.is_some_and(|due| due <= now) && rule.selects_tags(&tags)
+        };
+        self.rules_for(&file.name).iter().any(deletes) && self.locks.of_file(uuid).is_none()
+    }
+
+    fn is_upload_due(
+        &self,
+        OpenMultipart { name, began, .. }: &OpenMultipart,
+        now: Timestamp,
+    ) -> bool {
+        let rules = self.rules_for(name).iter();
+        rules.filter_map(|rule| rule.expiry_of_upload(name.as_str(), *began)).any(|due| due <= now)
+    }
+
+    fn rules_for(&self, name: &FileName) -> &[ExpiryRule] {
+        bucket_of(name).and_then(|bucket| self.buckets.get(bucket)).map_or(&[], |it| &it.expiry)
+    }
+}

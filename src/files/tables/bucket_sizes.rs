@@ -1,0 +1,40 @@
+//! Keeps the size of every top folder up to date. So a quota can be set on a bucket of any size, and
+//! be checked, without visiting its files.
+
+use std::collections::BTreeMap;
+
+use smol_str::SmolStr;
+
+use crate::protocol::name::FileName;
+
+/// The files and the bytes in each top folder that has any. Markers of folders are no files here.
+#[derive(Debug, Default)]
+pub(crate) struct BucketSizes(BTreeMap<SmolStr, (u64, u64)>);
+
+impl BucketSizes {
+    /// Returns the number of files in a bucket, and their bytes.
+    pub(crate) fn of(&self, bucket: &str) -> (u64, u64) {
+        self.0.get(bucket).copied().unwrap_or_default()
+    }
+
+    /// Counts that a file has another size. `None` stands for a file that does not exist.
+    pub(crate) fn update(&mut self, name: &FileName, before: Option<u64>, after: Option<u64>) {
+        let Some(bucket) = bucket_of(name) else { return };
+        let count = |size: Option<u64>| u64::from(size.is_some() && !name.as_str().ends_with('/'));
+        let (files, bytes) = match self.0.get_mut(bucket) {
+            Some(known) => known,
+            None => self.0.entry(bucket.into()).or_default(),
+        };
+        *files = *files - count(before) + count(after);
+        *bytes = *bytes - before.unwrap_or(0) + after.unwrap_or(0);
+        if (*files, *bytes) == (0, 0) {
+            self.0.remove(bucket);
+        }
+    }
+}
+
+/// Returns the top folder of a file, if it is in one.
+pub(crate) fn bucket_of(name: &FileName) -> Option<&str> {
+    let name = name.as_str();
+    name.bytes().position(|byte| byte == b'/').map(|end| &name[..end])
+}
