@@ -188,6 +188,34 @@ fn seconds_to_millisecond(duration: Duration) -> f64 {
     (duration.as_secs_f64() * 1e3).round() / 1e3
 }
 
+/// What a leader knows of the date from the clocks of all voters. If all have told theirs, both
+/// bounds are about the median.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AgreedDate {
+    /// The latest date that the clocks of a majority have reached.
+    pub(crate) reached: Timestamp,
+    /// The earliest date that the clocks of a majority have not passed.
+    pub(crate) not_passed: Timestamp,
+}
+
+impl AgreedDate {
+    /// By how many seconds a leader's clock may be behind, and still give files their time.
+    const TOLERANCE: i64 = 60;
+
+    /// Returns the time for a change: that of the leader's `own` clock, unless it is far behind.
+    pub(crate) fn for_change(self, own: Timestamp) -> Timestamp {
+        if own.seconds() + Self::TOLERANCE < self.not_passed.seconds() {
+            self.not_passed
+        } else {
+            own
+        }
+    }
+
+    /// Returns the date up to which things may expire. It makes up for the tolerance.
+    pub(crate) fn for_expiry(self) -> Timestamp {
+        Timestamp::from_seconds(self.reached.seconds() - 2 * Self::TOLERANCE)
+    }
+}
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

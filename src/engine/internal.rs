@@ -11,6 +11,7 @@ pub use crate::clock::ClockExt;
 pub use crate::files::client::ClientExt;
 pub use crate::files::client::acquire::ClientAcquireExt;
 pub use crate::files::client::answers::ClientAnswersExt;
+pub use crate::files::client::buckets::ClientBucketsExt;
 pub use crate::files::client::download::{ContentSource, Download};
 pub use crate::files::client::guard::ClientGuardExt;
 pub use crate::files::client::locks::ClientLocksExt;

@@ -48,6 +48,15 @@ pub trait PeerTransport: Send + Sync {
         None
     }
 
+    /// Tells all servers what this one's clock shows, counted from the Unix epoch. Without this and
+    /// [`date_of`](Self::date_of), a leader expires files by its own clock alone.
+    fn tell_date(&self, _date: Duration) {}
+
+    /// Returns the date that a server has last told, this one included, and how long ago it did.
+    fn date_of(&self, _server: ServerId) -> Option<(Duration, Duration)> {
+        None
+    }
+
     /// Whether a server may be reachable, as far as the transport can tell.
     #[doc(hidden)]
     fn reaches(&self, _server: ServerId) -> bool {
@@ -97,6 +106,14 @@ impl PeerTransport for Peers {
 
     fn room_of(&self, server: ServerId) -> Option<Room> {
         PeersExt::room_of(self, server)
+    }
+
+    fn tell_date(&self, date: Duration) {
+        PeersExt::tell_date(self, date);
+    }
+
+    fn date_of(&self, server: ServerId) -> Option<(Duration, Duration)> {
+        PeersExt::date_of(self, server)
     }
 
     fn reaches(&self, server: ServerId) -> bool {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use jangada_raft::{Index, RoleKind, ServerId, Term};
 
+use super::clock::AgreedDate;
 use super::files::KnownLevel;
 use super::server::SnapshotPace;
 use super::state_machine::{Gate, MachineHome};
@@ -31,6 +32,7 @@ struct StatusCells {
     states: RefCell<StateHashes>,
     removals: Cell<Removals>,
     feature_level: KnownLevel,
+    agreed_date: Cell<Option<AgreedDate>>,
     machine_home: OnceCell<MachineHome>,
     gate: OnceCell<Arc<dyn Gate>>,
     snapshot_pace: Cell<SnapshotPace>,
@@ -134,6 +136,15 @@ impl SharedStatus {
     /// Returns the feature level of a file server, which the two halves of its seam share.
     pub(crate) fn feature_level(&self) -> &KnownLevel {
         &self.0.feature_level
+    }
+
+    /// Returns the date on which the voters agree, if this server leads and needs it.
+    pub(crate) fn agreed_date(&self) -> Option<AgreedDate> {
+        self.0.agreed_date.get()
+    }
+
+    pub(super) fn set_agreed_date(&self, date: Option<AgreedDate>) {
+        self.0.agreed_date.set(date);
     }
 
     pub(crate) fn is_paused(&self) -> bool {

@@ -5,7 +5,7 @@
 //!
 //! | variant | header | raw bytes |
 //! |---|---|---|
-//! | 0, 1 | ping, pong: a number; from 2^61 on, a notice (`room.rs`, `peers/{level,load}.rs`) | |
+//! | 0, 1 | ping, pong: a number; from 2^61 on, a notice (`room.rs`, `peers/{date,level,load}.rs`) | |
 //! | 2 | a Raft message | |
 //! | 3 | a Raft message, the number of entries | of each entry its term, kind and command |
 //! | 4 | a Raft message | a part of a snapshot |

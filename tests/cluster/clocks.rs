@@ -1,5 +1,5 @@
 //! These tests make the clocks of servers run at a wrong rate, or jump. The files are not affected:
-//! the times of two servers are never compared, and no guarantee depends on the clock alone.
+//! no guarantee depends on one clock alone.
 
 use std::time::Duration;
 

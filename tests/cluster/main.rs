@@ -16,6 +16,7 @@
 //! | `guards` | holders of locks that pause, are cut off, reconnect or die |
 //! | `reads` | linearizable reads from every server |
 //! | `expiry` | files with a time to live, under elections, restarts and wrong clocks |
+//! | `lifecycle` | the expiry rules of buckets, under wrong clocks |
 //! | `turns` | clients that wait for a lock |
 //! | `load` | 100,000 proposals at once, 64 MiB at once |
 //! | `members` | members that hand over the leadership, or rejoin without their disk |
@@ -34,6 +35,7 @@ mod crashes;
 mod disks;
 mod expiry;
 mod guards;
+mod lifecycle;
 mod lifetime;
 mod links;
 mod load;

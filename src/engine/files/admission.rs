@@ -53,12 +53,18 @@ impl Admission for FileAdmission {
     fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
         // The level comes first, because the envelope with the time would count as raising it.
         let command = self.shared.feature_level().impose_on(command);
-        let command = if self.adds_time { timed(command, date()) } else { command };
+        let corrected =
+            |own| self.shared.agreed_date().map_or(own, |agreed| agreed.for_change(own));
+        let command = if self.adds_time { timed(command, corrected(date())) } else { command };
         if is_on(Bug::TokensIgnoreFounding) {
             return with_cluster(command, self.cluster);
         }
         // Lock tokens name the founding, because a cluster that is founded again has the same uuid.
         with_cluster(command, self.founding.unwrap_or(self.cluster))
+    }
+
+    fn needs_dates(&self) -> bool {
+        self.shared.feature_level().get() >= FeatureLevel::BUCKET_SETTINGS
     }
 
     fn reserve_claim(&self, command: &Bytes) -> ReserveClaim {

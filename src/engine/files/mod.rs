@@ -5,6 +5,7 @@
 //! | `store` | implements [`StateMachine`](crate::StateMachine) for the file store |
 //! | `admission`, `upkeep` | implement the two traits of the [seam](crate::seam) |
 //! | `locks`, `level` | keep what one server knows about locks and about the feature level |
+//! | `expiry` | paces the search for files that have expired |
 //! | `identity` | tells the data of the file store from that of other machines |
 //! | `damage` | saves what can be saved from a disk that has lost chunks |
 //! | `client` | is the [`Client`] of the file store |
@@ -12,6 +13,7 @@
 mod admission;
 pub(crate) mod client;
 mod damage;
+mod expiry;
 mod identity;
 mod level;
 mod locks;

@@ -1,5 +1,5 @@
-//! Does what the file store needs as time passes: it expires locks and abandoned uploads in parts,
-//! and wakes the clients that wait for a lock.
+//! Does what the file store needs as time passes: it expires locks, files and abandoned uploads in
+//! parts, and wakes the clients that wait for a lock.
 //!
 //! Nothing here changes the store directly. A leader proposes each expiry as a command, so that all
 //! servers apply it at the same index. While there is nothing to wait for, no timer is set.
@@ -8,17 +8,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_files::internal::{
-    FileStoreCleanupExt, FileStoreExt, LoggedRequest, awaited_turn, expire_multiparts,
-    reports_ages, request_of, timed,
+    FileStoreCleanupExt, FileStoreExpiryExt, FileStoreExt, LoggedRequest, awaited_turn,
+    expire_multiparts, reports_ages, request_of, timed,
 };
-use jangada_files::{Answer, ChangeKind, Command, FileStore};
+use jangada_files::{Answer, ChangeKind, Command, FeatureLevel, FileStore};
 use jangada_invariants::internal::LockFact;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_raft::{Entry, Index, Payload, RoleKind, Term, Time};
 
+use super::expiry::Sweeper;
 use super::locks::{Countdown, Moment, Waiters, lock_events};
 use crate::call::Reply;
+use crate::clock::AgreedDate;
 use crate::machine::StateMachine;
 use crate::messages::Query;
 use crate::record::{Recorder, RecorderExt};
@@ -43,6 +45,7 @@ pub(crate) struct FileUpkeep {
     seen: Index,
     /// When a leader next looks for abandoned uploads in parts, by the sandbox's clock.
     next_sweep: Time,
+    sweeper: Sweeper,
 }
 
 impl Upkeep for FileUpkeep {
@@ -128,8 +131,12 @@ impl Upkeep for FileUpkeep {
         if !self.waiters.is_empty() {
             self.wake_waiters(store, seen);
         }
-        let deadlines =
-            [self.expire_locks(store), self.expire_multiparts(store), self.waiters.next_deadline()];
+        let deadlines = [
+            self.expire_locks(store),
+            self.expire_multiparts(store),
+            self.expire_by_rules(store),
+            self.waiters.next_deadline(),
+        ];
         deadlines.into_iter().flatten().min()
     }
 
@@ -156,6 +163,7 @@ impl FileUpkeep {
             applied_term: Term::default(),
             seen: Index(0),
             next_sweep: Time::default(),
+            sweeper: Sweeper::default(),
         }
     }
 
@@ -203,11 +211,26 @@ impl FileUpkeep {
         let now = self.server.clock.now();
         if now >= self.next_sweep {
             self.next_sweep = now + SWEEP_INTERVAL;
-            let date = self.server.local.date(now);
-            if store.has_abandoned_multiparts(date) {
+            // The servers of earlier levels may not tell their dates.
+            let date = match store.level() < FeatureLevel::BUCKET_SETTINGS {
+                true => Some(self.server.local.date(now)),
+                false => self.shared.agreed_date().map(AgreedDate::for_expiry),
+            };
+            if let Some(date) = date.filter(|date| store.has_abandoned_multiparts(*date)) {
                 self.server.propose(expire_multiparts(date));
             }
         }
         Some(self.next_sweep)
+    }
+
+    /// Proposes to delete what the rules of buckets select, if this server leads. Returns when to go on.
+    fn expire_by_rules(&mut self, store: &FileStore) -> Option<Time> {
+        store.settings_checksum()?;
+        let (RoleKind::Leader, term) = self.shared.role()? else { return None };
+        let date = self.shared.agreed_date().map(AgreedDate::for_expiry);
+        if let Some(entry) = self.sweeper.step(store, term, self.server.clock.now(), date) {
+            self.server.propose(entry);
+        }
+        Some(self.sweeper.next_step)
     }
 }

@@ -98,6 +98,8 @@ struct Endpoint {
     cluster: Uuid,
     /// What it has last told of its disk since it started.
     room: Option<Room>,
+    /// The date that it has last told, and when.
+    date: Option<(Duration, Time)>,
 }
 
 /// Something on its way to a server.
@@ -453,6 +455,24 @@ impl Links for Network {
             Some((_, transport)) => transport.room_of(server),
             None => inner.endpoints.get(&server)?.room,
         }
+    }
+
+    /// In a sandbox, all servers learn of a date at once.
+    fn tell_date(&self, from: ServerId, date: Duration) {
+        let inner = &mut *self.0.borrow_mut();
+        match &inner.transport {
+            Some((_, transport)) => transport.tell_date(date),
+            None => inner.endpoints.entry(from).or_default().date = Some((date, inner.clock.now())),
+        }
+    }
+
+    fn date_of(&self, server: ServerId) -> Option<(Duration, Duration)> {
+        let inner = self.0.borrow();
+        if let Some((_, transport)) = &inner.transport {
+            return transport.date_of(server);
+        }
+        let (date, at) = inner.endpoints.get(&server)?.date?;
+        Some((date, inner.clock.now().since(at)))
     }
 
     fn count_lack_of_room(&self) {

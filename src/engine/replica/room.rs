@@ -57,6 +57,13 @@ pub impl ReplicaHandle {
         let room = self.transport().and_then(|transport| transport.room_of(self.id()));
         room.is_some_and(|room| largest_content(room, true) < MIN_ROOM)
     }
+
+    /// Returns how large a content fits on the disk of each member that has told of its room.
+    fn free_bytes(&self) -> Vec<(ServerId, u64)> {
+        let free =
+            |&server| Some((server, largest_content(self.transport()?.room_of(server)?, false)));
+        self.cluster_view().members.iter().filter_map(free).collect()
+    }
 }
 
 fn takes_large_chunks(room: Room, rest: u64) -> bool {

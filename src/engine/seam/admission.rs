@@ -32,6 +32,11 @@ pub(crate) trait Admission {
         command
     }
 
+    /// Whether the servers are to tell each other their dates, and agree on one.
+    fn needs_dates(&self) -> bool {
+        false
+    }
+
     /// Returns what claim a command that [makes room](crate::StateMachine::makes_room) has to the
     /// second half of a full disk's reserve.
     fn reserve_claim(&self, _command: &Bytes) -> ReserveClaim {

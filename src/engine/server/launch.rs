@@ -140,6 +140,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         scrub: launch.scrub_period.map(|period| Scrub::new(period, next_ticket.0)),
         disk_space,
         room: OwnRoom::default(),
+        next_date: Default::default(),
         reclaim: Reclaim::new(clock.now()),
         admin_calls: AdminCalls::default(),
         auditor: Auditor::default(),

@@ -33,6 +33,14 @@ pub(crate) trait Links {
         None
     }
 
+    /// Tells all servers what the clock of one shows, counted from the Unix epoch. It may be lost.
+    fn tell_date(&self, _from: ServerId, _date: Duration) {}
+
+    /// Returns the date that a server has last told, this one included, and how long ago it did.
+    fn date_of(&self, _server: ServerId) -> Option<(Duration, Duration)> {
+        None
+    }
+
     /// Returns the server's machine and the peers that do not name theirs, if there are any.
     fn nameless_peers(&self) -> Option<(MachineName, Vec<ServerId>)> {
         None

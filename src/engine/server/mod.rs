@@ -13,6 +13,7 @@ mod apply;
 mod audit;
 mod call_queue;
 mod calls;
+mod dates;
 mod disk_space;
 mod effects;
 mod launch;
@@ -119,6 +120,8 @@ pub struct Server {
     disk_space: DiskSpace,
     reclaim: Reclaim,
     room: OwnRoom,
+    /// When it next tells the others its date.
+    next_date: Time,
     /// Operators that wait for an answer.
     admin_calls: AdminCalls,
     auditor: Auditor,
@@ -256,6 +259,7 @@ impl Server {
             }
             self.durable = durable;
             self.poll_room(now);
+            self.poll_dates(now);
             self.poll_reclaim(now);
             self.poll_snapshots(now);
             self.poll_disk_space(now);

@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::connection::KEEPALIVE_TIMEOUT;
+use super::date::ToldDate;
 use crate::mutex::lock;
 use crate::room::Room;
 
@@ -27,6 +28,8 @@ pub(super) struct LinkLoad {
     pub(super) outgoing: BusyUntil,
     /// What that server last said about its disk.
     pub(super) room: Mutex<Option<Room>>,
+    /// What it last said about its clock. This outlasts the connection.
+    pub(super) date: Mutex<Option<ToldDate>>,
 }
 
 /// Until when one direction of a link counts as busy.
@@ -52,6 +55,8 @@ impl LinkLoad {
     pub(super) fn take_notice(&self, number: u64) -> bool {
         if let Some(room) = Room::from_ping(number) {
             *lock(&self.room) = Some(room);
+        } else if let Some(date) = ToldDate::from_ping(number) {
+            *lock(&self.date) = Some(date);
         } else if is_notice(number) {
             self.outgoing.extend(Instant::now(), Duration::from_nanos(number & !NOTICE));
         }
@@ -59,9 +64,11 @@ impl LinkLoad {
     }
 }
 
-/// Whether a ping reports the load or [room](crate::room::Room), and measures no round trip.
+/// Whether a ping reports the load, the room or the date, and measures no round trip.
 pub(super) fn is_notice(number: u64) -> bool {
-    number & NOTICE != 0 || Room::from_ping(number).is_some()
+    number & NOTICE != 0
+        || Room::from_ping(number).is_some()
+        || ToldDate::from_ping(number).is_some()
 }
 
 impl BusyUntil {

@@ -26,6 +26,7 @@ mod accept;
 mod backoff;
 mod caller;
 mod connection;
+mod date;
 mod dial;
 mod founding;
 mod level;
@@ -69,6 +70,7 @@ use super::packet::{Packet, PacketExt};
 use super::tls::Tls;
 use super::{Attachment, Audit, CallError, Request, Response};
 use crate::room::Room;
+use date::ToldDate;
 
 /// The most servers that one process has connections with.
 const MAX_PEERS: usize = 128;
@@ -213,6 +215,8 @@ struct Shared {
     answer_memory: Arc<Semaphore>,
     /// What this server last told the others about its disk.
     room: Mutex<Option<Room>>,
+    /// What this server has last told of its clock.
+    date: Mutex<Option<ToldDate>>,
 }
 
 /// One other server.
@@ -474,6 +478,7 @@ pub impl Peers {
             rejection_log: Mutex::default(),
             large_frames: Arc::new(Semaphore::new(MAX_LARGE_FRAMES)),
             room: Mutex::default(),
+            date: Mutex::default(),
             answer_memory: Arc::new(Semaphore::new(MAX_CLIENT_ANSWER_BYTES)),
         });
         let listener =
@@ -516,6 +521,23 @@ pub impl Peers {
             true => *lock(&self.shared.room),
             false => *lock(&self.shared.peer(id)?.load.room),
         }
+    }
+
+    /// Tells all servers what this one's clock shows, counted from the Unix epoch.
+    fn tell_date(&self, date: Duration) {
+        let date = *lock(&self.shared.date).insert(ToldDate::new(date));
+        for peer in self.shared.peers().values() {
+            peer.lane(Lane::Consensus).outbox.tell_date(date.to_ping());
+        }
+    }
+
+    /// Returns the date that this server or another one has last told, and how long ago it did.
+    fn date_of(&self, id: ServerId) -> Option<(Duration, Duration)> {
+        let told = match self.shared.config.role == Role::Server(id) {
+            true => *lock(&self.shared.date),
+            false => *lock(&self.shared.peer(id)?.load.date),
+        };
+        told.map(ToldDate::with_age)
     }
 }
 

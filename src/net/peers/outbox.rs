@@ -55,6 +55,8 @@ struct Queue {
     notice: Option<u64>,
     /// A ping that says how much room the disk has.
     room: Option<u64>,
+    /// A ping that says what the clock shows.
+    date: Option<u64>,
     messages: PacketQueue,
     /// Calls, or answers to calls.
     calls: PacketQueue,
@@ -217,6 +219,11 @@ impl Outbox {
         self.wake.notify_one();
     }
 
+    pub(super) fn tell_date(&self, number: u64) {
+        lock(&self.queue).date = Some(number);
+        self.wake.notify_one();
+    }
+
     pub(super) fn pong(&self, number: u64) {
         lock(&self.queue).pong = Some(number);
         self.wake.notify_one();
@@ -231,8 +238,9 @@ impl Outbox {
 
     fn try_next_batch(&self, batch: &mut Vec<Frame>) -> bool {
         let queue = &mut *lock(&self.queue);
-        // The report of room goes before the keepalive ping. An older server takes it for an
-        // ordinary ping, and answers only the last of several.
+        // These reports go before the keepalive ping. An older server takes them for ordinary pings,
+        // and answers only the last of several.
+        batch.extend(queue.date.take().map(Frame::Ping));
         batch.extend(queue.room.take().map(Frame::Ping));
         batch.extend(queue.ping.take().map(Frame::Ping));
         batch.extend(queue.notice.take().map(Frame::Ping));

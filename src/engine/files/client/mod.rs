@@ -8,6 +8,7 @@
 pub(crate) mod acquire;
 mod aliases;
 pub(crate) mod answers;
+pub(crate) mod buckets;
 mod cutter;
 pub(crate) mod download;
 pub(crate) mod guard;

@@ -1,14 +1,13 @@
-//! These methods of the file store's client work on files with attributes, and on buckets. Most
+//! These methods of the file store's client work on files with attributes. Most
 //! send one command or query and unpack its answer. All names here are exact, and never taken for a
 //! uuid.
 
 use std::ops::Range;
 
 use bytes::Bytes;
-use jangada_files::internal::FolderExt;
 use jangada_files::{
     Access, Answer, Attributes, Command, Condition, Deletion, Excerpt, FileDetails, FileInfo,
-    Folder, Listing, Query, Refusal, Removal, Selection, Span, Test, Written,
+    Listing, Query, Removal, Selection, Span, Tags, Test, Written,
 };
 use uuid::Uuid;
 
@@ -195,55 +194,11 @@ impl Client {
         answer!(self.query(Query::Browse(selection)).await?, Answer::Listing(listing) => listing)
     }
 
-    /// Creates the record of a [bucket](Condition::Bucket). Returns whether it is new.
+    /// Replaces the tags of a file. Its time and its ETag stay.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
-    pub async fn create_bucket(&self, bucket: &str) -> Result<bool, ClientError> {
-        let (uuid, name, attributes) = (self.new_uuid(), format!("{bucket}/"), Box::default());
-        let put = Command::Put { uuid, name, size: 0, upload: None, replace: false, attributes };
-        match self.change(put, &[]).await {
-            Err(ClientError::Refused(Refusal::NameExists { .. })) => Ok(false),
-            created => created.map(|_| true),
-        }
-    }
-
-    /// Deletes a bucket.
-    ///
-    /// # Errors
-    /// Refused if there is none, or it is not empty; else as [`ClientError`] says.
-    pub async fn delete_bucket(&self, bucket: &str) -> Result<(), ClientError> {
-        self.change(Command::DeleteBucket { name: bucket.to_owned() }, &[]).await.map(drop)
-    }
-
-    /// Returns a bucket.
-    ///
-    /// # Errors
-    /// Refused if there is none; else as [`ClientError`] says.
-    pub async fn bucket(&self, bucket: &str) -> Result<Folder, ClientError> {
-        let prefix = format!("{bucket}/");
-        let mut selection = Selection::new(&*prefix);
-        selection.limit = 1;
-        match self.browse(selection).await?.files.first() {
-            Some(first) => Ok(Folder::new(prefix, first)),
-            None => Err(Refusal::NoSuchBucket { bucket: bucket.to_owned() }.into()),
-        }
-    }
-
-    /// Returns all top folders.
-    ///
-    /// # Errors
-    /// [`ClientError`] lists the ways in which this can fail.
-    pub async fn buckets(&self) -> Result<Vec<Folder>, ClientError> {
-        let (mut all, mut selection) = (Vec::new(), Selection::new(""));
-        selection.delimiter = Some("/".to_owned());
-        loop {
-            let page = self.browse(selection.clone()).await?;
-            all.extend(page.folders);
-            if page.next.is_none() {
-                return Ok(all);
-            }
-            selection.after = page.next;
-        }
+    pub async fn set_tags(&self, name: &str, tags: Tags) -> Result<(), ClientError> {
+        self.change(Command::SetTags { file: format!("/{name}"), tags }, &[]).await.map(drop)
     }
 }

@@ -1,0 +1,140 @@
+//! These methods of the file store's client create, list and delete buckets, and read and change
+//! their settings.
+
+use easy_ext::ext;
+use jangada_files::internal::FolderExt;
+use jangada_files::{Answer, Bucket, BucketChange, Command, Folder, Query, Refusal, Selection};
+
+use super::{Client, ClientError, ClientExt, answer};
+
+impl Client {
+    /// Creates the record of a [bucket](jangada_files::Condition::Bucket). Returns whether it is new.
+    ///
+    /// # Errors
+    /// [`ClientError`] lists the ways in which this can fail.
+    pub async fn create_bucket(&self, bucket: &str) -> Result<bool, ClientError> {
+        let (uuid, name, attributes) = (self.new_uuid(), format!("{bucket}/"), Box::default());
+        let put = Command::Put { uuid, name, size: 0, upload: None, replace: false, attributes };
+        match self.change(put, &[]).await {
+            Err(ClientError::Refused(Refusal::NameExists { .. })) => Ok(false),
+            created => created.map(|_| true),
+        }
+    }
+
+    /// Deletes a bucket.
+    ///
+    /// # Errors
+    /// Refused if there is none, or it is not empty; else as [`ClientError`] says.
+    pub async fn delete_bucket(&self, bucket: &str) -> Result<(), ClientError> {
+        self.change(Command::DeleteBucket { name: bucket.to_owned() }, &[]).await.map(drop)
+    }
+
+    /// Returns a bucket.
+    ///
+    /// # Errors
+    /// Refused if there is none; else as [`ClientError`] says.
+    pub async fn bucket(&self, bucket: &str) -> Result<Folder, ClientError> {
+        let prefix = format!("{bucket}/");
+        let mut selection = Selection::new(&*prefix);
+        selection.limit = 1;
+        match self.browse(selection).await?.files.first() {
+            Some(first) => Ok(Folder::new(prefix, first)),
+            // Its settings may keep it.
+            None => match self.bucket_details(bucket).await {
+                Err(error) if is_unknown_query(&error) => {
+                    Err(Refusal::NoSuchBucket { bucket: bucket.to_owned() }.into())
+                }
+                found => found.map(|_| Folder::empty(prefix)),
+            },
+        }
+    }
+
+    /// Returns all top folders.
+    ///
+    /// # Errors
+    /// [`ClientError`] lists the ways in which this can fail.
+    pub async fn buckets(&self) -> Result<Vec<Folder>, ClientError> {
+        let (mut all, mut selection) = (Vec::new(), Selection::new(""));
+        selection.delimiter = Some("/".to_owned());
+        loop {
+            let page = self.browse(selection.clone()).await?;
+            all.extend(page.folders);
+            if page.next.is_none() {
+                break;
+            }
+            selection.after = page.next;
+        }
+        for prefix in self.configured_buckets().await?.into_iter().map(|bucket| bucket.name + "/") {
+            if let Err(place) = all.binary_search_by(|folder| folder.prefix.cmp(&prefix)) {
+                all.insert(place, Folder::empty(prefix));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns the size and the settings of a bucket.
+    ///
+    /// # Errors
+    /// Refused if there is none; else as [`ClientError`] says.
+    pub async fn bucket_details(&self, bucket: &str) -> Result<Bucket, ClientError> {
+        let found = self.query(Query::Bucket { name: bucket.to_owned() }).await?;
+        answer!(found, Answer::Bucket(bucket) => *bucket)
+    }
+
+    /// Returns all buckets that have settings, by name.
+    ///
+    /// # Errors
+    /// [`ClientError`] lists the ways in which this can fail.
+    pub async fn configured_buckets(&self) -> Result<Vec<Bucket>, ClientError> {
+        let mut all: Vec<Bucket> = Vec::new();
+        loop {
+            let after = all.last().map(|bucket| bucket.name.clone());
+            let page = match self.query(Query::Buckets { after }).await {
+                Err(error) if is_unknown_query(&error) => return Ok(all),
+                page => page?,
+            };
+            let page: Result<_, ClientError> =
+                answer!(page, Answer::Buckets { buckets, more } => (buckets, more));
+            let (buckets, more) = page?;
+            all.extend(buckets);
+            if !more {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Changes the settings of a bucket.
+    ///
+    /// # Errors
+    /// Refused if there is none, or a setting is not valid; else as [`ClientError`] says.
+    pub async fn configure_bucket(
+        &self,
+        bucket: &str,
+        change: BucketChange,
+    ) -> Result<(), ClientError> {
+        let command =
+            Command::ConfigureBucket { name: bucket.to_owned(), change: Box::new(change) };
+        self.in_bucket(bucket).change(command, &[]).await.map(drop)
+    }
+}
+
+/// Whether the leader is of a release from before the settings of buckets. Then no bucket has any.
+fn is_unknown_query(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused(Refusal::Malformed { .. }))
+}
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientBucketsExt)]
+pub impl Client {
+    /// Returns the refusal for a content of this length, if it does not fit into the quota of its
+    /// bucket even in place of the file that has the name.
+    async fn excess_over_quota(&self, name: &str, length: u64) -> Option<Refusal> {
+        let bucket = self.bucket_details(name.split_once('/')?.0).await.ok()?;
+        bucket.check_growth(length).err()?;
+        let freed = match self.stat(name).await {
+            Err(ClientError::Refused(Refusal::NoSuchFile { .. })) => 0,
+            found => found.ok()?.size,
+        };
+        bucket.check_growth(length.saturating_sub(freed)).err()
+    }
+}
