@@ -112,7 +112,7 @@ impl Client {
     }
 
     async fn write(&self, request: Request, name: &str) -> Result<FileInfo, Error> {
-        let answer = self.call_needing_level_3(request).await?;
+        let answer = self.call_recent_route(request).await?;
         let written: FileInfo = answer.json()?;
         check_name(&answer, &written.name, name)?;
         Ok(written)
@@ -223,7 +223,7 @@ impl Client {
 
     async fn send_deletions(&self, files: Names) -> Result<Deleted, Error> {
         let request = self.change_request(Method::POST, DELETE.to_owned());
-        let answer = self.call_needing_level_3(request.json(&files)).await?;
+        let answer = self.call_recent_route(request.json(&files)).await?;
         let done: Deleted = answer.json()?;
         if done.deleted.len() != files.names.len() {
             return Err(answer.invalid("it does not have an answer for each name"));

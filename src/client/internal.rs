@@ -15,6 +15,7 @@ pub use crate::call::{ClientPagesExt, client_in};
 pub use crate::connection::{Connection as HttpConnection, ResponseBody};
 pub use crate::environment::{Environment, Socket};
 pub use crate::error::{FailureKind, RefusalExt};
+pub use crate::forward::{ClientForwardExt, Forwarded};
 pub use crate::guard::LockExt;
 
 pub mod api {

@@ -60,7 +60,7 @@ impl Client {
 
     /// Sends a request whose path or parameters came with feature level 3. The refusal of an older
     /// server becomes `needs_upgrade`.
-    pub(super) async fn call_needing_level_3(&self, request: Request) -> Result<Answer, Error> {
+    pub(super) async fn call_recent_route(&self, request: Request) -> Result<Answer, Error> {
         self.call(request).await.map_err(|error| match &error {
             Error::Refused(Refusal { code, detail, .. })
                 if code == TOO_OLD

@@ -54,6 +54,7 @@ mod api;
 mod backup;
 pub mod blocking;
 mod body;
+mod buckets;
 mod call;
 mod cluster;
 mod concurrent;
@@ -65,6 +66,7 @@ mod endpoint;
 mod environment;
 mod error;
 mod files;
+mod forward;
 mod guard;
 mod in_memory;
 #[doc(hidden)]

@@ -9,7 +9,7 @@ use super::error::Error;
 impl Client {
     /// The limits of the store, and how much of them is used.
     pub async fn limits(&self) -> Result<StoreLimits, Error> {
-        self.call_needing_level_3(Request::get(LIMITS)).await?.json()
+        self.call_recent_route(Request::get(LIMITS)).await?.json()
     }
 
     /// Changes limits, for all servers. Files that are beyond them stay.
@@ -17,6 +17,6 @@ impl Client {
     /// # Errors
     /// See [`Error`]. It needs the role `admin`, and feature level 3.
     pub async fn set_limits(&self, limits: &NewLimits) -> Result<StoreLimits, Error> {
-        self.call_needing_level_3(Request::keyed(Method::POST, LIMITS).json(limits)).await?.json()
+        self.call_recent_route(Request::keyed(Method::POST, LIMITS).json(limits)).await?.json()
     }
 }

@@ -107,7 +107,7 @@ impl FileList<'_> {
         ];
         let request = Request::get(with_query("/v1/files", &parameters));
         let answer = match self.is_one_level {
-            true => self.client.call_needing_level_3(request).await?,
+            true => self.client.call_recent_route(request).await?,
             false => self.client.call(request).await?,
         };
         let page = answer.json()?;

@@ -134,7 +134,7 @@ impl Client {
         let whole = whole.content(&content.pinned().await?, meter);
         let answer = match options.attributes == Attributes::default() {
             true => self.call(whole).await,
-            false => self.call_needing_level_3(whole).await,
+            false => self.call_recent_route(whole).await,
         };
         let answer = answer.map_err(Content::explain)?;
         let stored: FileInfo = answer.json()?;

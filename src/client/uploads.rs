@@ -54,7 +54,7 @@ impl Client {
         let (size, mark) = (size.map(|it| it.to_string()), mark.map(|it| it.0.to_string()));
         let target = with_query(&target, &[("size", size), ("mark", mark)]);
         let request = self.change_request(Method::POST, with_attributes(&target, attributes)?);
-        let answer = self.call_needing_level_3(request).await?;
+        let answer = self.call_recent_route(request).await?;
         let upload: Upload = answer.json()?;
         check_name(&answer, &upload.name, name)?;
         Ok(upload)
@@ -90,7 +90,7 @@ impl Client {
         ];
         let request = self.change_request(Method::PUT, with_query(&target(upload)?, &place));
         let request = request.content(&content.pinned().await?, meter);
-        let answer = self.call_needing_level_3(request).await.map_err(Content::explain)?;
+        let answer = self.call_recent_route(request).await.map_err(Content::explain)?;
         let part: Part = answer.json()?;
         if part.number != number || part.hash != answer.sent.to_string() {
             return Err(content.differs_from(&upload.name));
@@ -100,7 +100,7 @@ impl Client {
 
     /// The parts that an upload has, by number.
     pub async fn parts(&self, upload: &Upload) -> Result<Vec<Part>, Error> {
-        Ok(self.call_needing_level_3(Request::get(target(upload)?)).await?.json::<Parts>()?.parts)
+        Ok(self.call_recent_route(Request::get(target(upload)?)).await?.json::<Parts>()?.parts)
     }
 
     /// Makes a file of these parts, which are sorted by number, and drops the others.
@@ -115,7 +115,7 @@ impl Client {
         precondition: Precondition,
     ) -> Result<FileInfo, Error> {
         let request = self.create_request(Method::POST, &target(upload)?, precondition)?;
-        let answer = self.call_needing_level_3(request.json(&Parts { parts })).await?;
+        let answer = self.call_recent_route(request.json(&Parts { parts })).await?;
         let stored: FileInfo = answer.json()?;
         check_name(&answer, &stored.name, &upload.name)?;
         Ok(stored)
@@ -123,7 +123,7 @@ impl Client {
 
     /// Ends an upload, and frees the space of its parts.
     pub async fn abort_upload(&self, upload: &Upload) -> Result<(), Error> {
-        self.call_needing_level_3(self.change_request(Method::DELETE, target(upload)?))
+        self.call_recent_route(self.change_request(Method::DELETE, target(upload)?))
             .await?
             .without_content()
     }
@@ -139,7 +139,7 @@ impl Client {
                 ("after_id", last.as_ref().map(|(_, id)| id.to_string())),
             ];
             let answer =
-                self.call_needing_level_3(Request::get(with_query(UPLOADS, &parameters))).await?;
+                self.call_recent_route(Request::get(with_query(UPLOADS, &parameters))).await?;
             let UploadPage { uploads, more } = answer.json()?;
             if more && uploads.last().map(|it| (it.name.clone(), it.id)) <= last {
                 return Err(answer.invalid("its list of uploads does not advance"));

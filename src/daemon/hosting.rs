@@ -42,10 +42,14 @@ fn load_services(
     config: &Config,
     s3_tls: Option<Arc<Https>>,
 ) -> Result<Arc<dyn Services>, ServerError> {
-    let s3 = config
-        .s3
-        .as_ref()
-        .map(|settings| S3Port::load(environment.files.clone(), settings, s3_tls));
+    let s3 = config.s3.as_ref().map(|settings| {
+        S3Port::load(
+            environment.files.clone(),
+            settings,
+            s3_tls,
+            config.settings.http_settings.limits.body_memory,
+        )
+    });
     Ok(Arc::new(FileServices { s3: s3.transpose()?.map(Arc::new) }))
 }
 

@@ -21,7 +21,7 @@ pub use crate::founding::bootstrap::{
 };
 pub use crate::hosted::{Hosted, Services};
 pub use crate::http::access::auth::AuthContext;
-pub use crate::http::access::tokens::{Role, Token, Tokens, TokensExt, hash_token};
+pub use crate::http::access::tokens::{RateLimiter, Role, Token, Tokens, TokensExt, hash_token};
 pub use crate::http::admin::{Admin, AdminFuture, HealthResult, Leader, MachineAdmin};
 pub use crate::http::config::HttpConfig;
 pub use crate::http::connection::{InFlight, RefusalFormat, RequestTracker, Waiting};

@@ -37,6 +37,7 @@ fn of_refusal(refusal: &Refusal) -> S3Error {
     let code = match refusal {
         Refusal::NoSuchAccessKey { .. } => return unknown_key(),
         Refusal::NotGranted { .. } => S3ErrorCode::AccessDenied,
+        Refusal::QuotaExceeded { .. } => S3ErrorCode::QuotaExceeded,
         Refusal::NoSuchBucket { .. } => S3ErrorCode::NoSuchBucket,
         Refusal::BucketNotEmpty { .. } => S3ErrorCode::BucketNotEmpty,
         Refusal::NoSuchFile { .. } => return no_such_key(),
@@ -119,4 +120,8 @@ pub(crate) fn no_such_upload() -> S3Error {
 
 pub(crate) fn no_versions() -> S3Error {
     s3_error!(InvalidArgument, "there is no such version: every object has only one, `null`")
+}
+
+pub(crate) fn unsigned() -> S3Error {
+    s3_error!(AccessDenied, "sign the request with an access key")
 }

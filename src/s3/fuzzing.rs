@@ -1,4 +1,4 @@
-//! The entry point for the target `s3_gate` in `fuzz/`, which the crate's tests also call.
+//! The entry points for the targets `s3_gate` and `s3_form` in `fuzz/`, which the crate's tests also call.
 
 use std::collections::VecDeque;
 use std::io;
@@ -9,10 +9,11 @@ use bytes::Bytes;
 use futures_core::Stream;
 use http02::request::Parts;
 
+use crate::form::{FormBody, Policy};
 use crate::gate::{Claim, Domains, Head, Operation};
 use crate::operations::parse_documents;
 use crate::payload::{Payload, Wire};
-use crate::signature;
+use crate::{documents, signature};
 
 /// A body that has arrived in these pieces.
 pub(crate) struct Pieces(pub(crate) VecDeque<io::Result<Bytes>>);
@@ -43,6 +44,9 @@ pub fn gate(data: &[u8]) {
     let domains = Domains(vec!["s3.test".to_owned()]);
     let Some(Ok(head)) = parts_of(head).map(|parts| Head::parse(parts, &domains)) else { return };
     let operation = Operation::of(&head);
+    for subresource in head.query.keys() {
+        drop(documents::parse(subresource, &head, body));
+    }
     if operation == Operation::PutObject && operation.admit(&head).is_ok() {
         for name in ["uploadId", "partNumber", "renameObject", "acl", "tagging", "append"] {
             assert_eq!(head.parameter(name), None);
@@ -64,6 +68,33 @@ pub fn gate(data: &[u8]) {
         Some(content)
     });
     assert_eq!(whole, bytewise);
+}
+
+/// Takes `data` for the body of a form with the boundary `B`, for a policy, and for the file in a form.
+///
+/// # Panics
+/// If what is read depends on how the body arrives, or a file does not come out as it went in.
+pub fn form(data: &[u8]) {
+    drop(Policy::parse(data));
+    let read = |body: &[u8], size| {
+        at_once(async {
+            let mut form =
+                FormBody::new("multipart/form-data; boundary=B", Box::pin(Pieces::of(body, size)))
+                    .ok()?;
+            let (fields, mut file) = (form.fields().await.ok()?, Vec::new());
+            while let Some(piece) = form.next().await.ok()? {
+                file.extend(piece);
+            }
+            Some((fields, file))
+        })
+    };
+    let wrapped =
+        [b"--B\r\nContent-Disposition: form-data; name=file\r\n\r\n", data, b"\r\n--B--"].concat();
+    let has_boundary = data.windows(5).any(|it| it == b"\r\n--B");
+    for size in [1, 7] {
+        assert_eq!(read(data, size), read(data, usize::MAX));
+        assert!(has_boundary || read(&wrapped, size).is_some_and(|(_, file)| file == data));
+    }
 }
 
 fn parts_of(head: &[u8]) -> Option<Parts> {

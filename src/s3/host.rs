@@ -28,6 +28,8 @@ pub enum Direction {
     Request,
     /// The body that the server sends.
     Response,
+    /// The same for a request without a signature. Such bodies must leave memory for the others.
+    PublicResponse,
 }
 
 /// One worker thread of a server.
@@ -42,7 +44,7 @@ pub trait Host {
     fn writer(&self) -> Option<Client>;
 
     /// Waits for memory, from 1 to `MAX_RESERVATION` bytes; `None` if the server is overloaded.
-    /// Only requests with a valid signature ask, and before their body is read.
+    /// Only requests that are signed or public ask, and before their body is read.
     fn reserve(
         &self,
         direction: Direction,
@@ -59,6 +61,11 @@ pub trait Host {
     #[doc(hidden)]
     fn full_disks(&self) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
         Box::pin(async { None })
+    }
+
+    /// Counts a request without a signature. Returns whether it is within the rate for those.
+    fn admit_anonymous(&self) -> bool {
+        true
     }
 
     /// Returns the time since 1970.

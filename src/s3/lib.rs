@@ -11,6 +11,9 @@
 //!    command or query of it. That carries the access key, the bucket and the conditions, so the
 //!    state machine tests them in the same step in which it acts.
 //!
+//! Browsers add three kinds of requests without a signature in their head: a `form` has it in its
+//! body, a preflight is answered by `cors`, and a public read is one that the store grants to all.
+//!
 //! Nothing here logs: the headers and the URL of a request are enough to repeat it. A `Refusal`
 //! has what a log may say.
 
@@ -18,7 +21,10 @@
 
 mod checksum;
 mod codes;
+mod cors;
+mod documents;
 mod error;
+mod form;
 #[cfg(any(test, feature = "fuzzing"))]
 mod fuzzing;
 mod gate;

@@ -53,13 +53,13 @@ pub(crate) fn document(root: &str, content: impl FnOnce(&mut Xml)) -> Response {
     of_xml(Xml::document(root, content))
 }
 
-fn of_xml(xml: Bytes) -> Response {
+pub(crate) fn of_xml(xml: Bytes) -> Response {
     Response::new(Body::Full(xml)).with(CONTENT_TYPE.as_str(), "application/xml")
 }
 
 /// Returns the response for an error. `head` is the head of the request, if it could be read.
 pub(crate) fn of_error(error: &S3Error, head: Option<&Head>, request_id: Option<&str>) -> Response {
-    let mut response = of_xml(Xml::error(|xml| {
+    let mut response = of_xml(Xml::without_namespace("Error", |xml| {
         xml.text("Code", error.code.as_str());
         xml.text("Message", &error.message);
         head.inspect(|head| write_subject(xml, error, head));

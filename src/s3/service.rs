@@ -3,14 +3,18 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use http02::Method;
+use jangada_files::AccessKey;
 
-use crate::codes::{S3Error, S3Result, s3_error};
-use crate::error::unknown_key;
+use crate::codes::{S3Error, S3ErrorCode, S3Result, s3_error};
+use crate::cors;
+use crate::error::{unknown_key, unsigned};
+use crate::form::Form;
 use crate::gate::{Claim, Domains, Head, Operation};
 use crate::host::{Answer, Body, Host, RequestBody};
-use crate::operations::Call;
+use crate::operations::{Call, Remembered};
 use crate::payload::Wire;
 use crate::refusal::Refusal;
 use crate::response::{self, REGION, Response, WithHeader};
@@ -23,6 +27,7 @@ pub struct Service {
     domains: Domains,
     root: RootKey,
     verifier: Verifier,
+    remembered: Remembered,
     /// The id of the last request. Each service begins at the nanosecond of its start.
     request_id: Cell<u64>,
 }
@@ -36,6 +41,7 @@ impl Service {
             domains: Domains(domains.to_vec()),
             root,
             verifier: Verifier::default(),
+            remembered: Remembered::default(),
             request_id,
         }
     }
@@ -57,6 +63,8 @@ impl Service {
             }
             Err(error) => (None, Err(error)),
         };
+        let is_admitted = signer.is_some();
+        let signer = signer.filter(|key| key != AccessKey::ANONYMOUS);
         let (mut response, refusal) = match result {
             Ok(response) => (response, None),
             Err(error) => (
@@ -65,6 +73,13 @@ impl Service {
             ),
         };
         response.set("x-amz-request-id", &request_id);
+        cors::vary(&mut response);
+        if let Some(head) = &head
+            && let Some(origin) = head.header("origin")
+            && operation != Operation::Preflight
+        {
+            Box::pin(cors::share(&*self.host, head, origin, is_admitted, &mut response)).await;
+        }
         // SDKs ask for the region without a signature, and read it from the refusal.
         if head.is_some_and(|head| !head.bucket.is_empty() && head.key.is_empty()) {
             response.set("x-amz-bucket-region", REGION);
@@ -76,7 +91,8 @@ impl Service {
         Answer { operation: operation.name(), response, refusal }
     }
 
-    /// Sets `signer` to the access key, as soon as its signature is known to be valid.
+    /// Sets `signer` to the access key, as soon as its signature is known to be valid, or a request
+    /// without one is admitted.
     async fn respond(
         &self,
         head: &mut Head,
@@ -84,17 +100,88 @@ impl Service {
         body: RequestBody,
         signer: &mut Option<String>,
     ) -> S3Result<Response> {
-        head.refuse_browsers()?;
-        let (access_key, chain) = self.authenticate(head).await?;
+        let now = self.host.now();
+        if operation == Operation::PostObject {
+            return Box::pin(self.respond_to_form(head, body, signer, now)).await;
+        }
+        // A preflight has the URL of the request that it asks about, and so perhaps its signature.
+        if operation == Operation::Preflight || Claim::is_missing(head) {
+            return Box::pin(self.respond_to_anybody(head, operation, body, signer, now)).await;
+        }
+        let (access_key, chain) = self.authenticate(head, now.as_secs()).await?;
         let access_key = signer.insert(access_key);
         operation.admit(head)?;
         let wire = Wire::new(head, chain, body)?;
-        Call { host: &*self.host, head, access_key }.run(operation, wire).await
+        self.call(head, access_key, now).run(operation, wire).await
+    }
+
+    async fn respond_to_form(
+        &self,
+        head: &mut Head,
+        body: RequestBody,
+        signer: &mut Option<String>,
+        now: Duration,
+    ) -> S3Result<Response> {
+        let (form, mut file) = Form::read(head, body).await?;
+        let (access_key, verified) = form.verify(|access_key| self.root.secret(access_key))?;
+        if let Err(error) = verified {
+            return Err(self.explain(error, access_key).await);
+        }
+        *signer = Some(access_key.to_owned());
+        form.check_policy(&mut file, now.as_secs())?;
+        let put = form.to_put(head)?;
+        Operation::PutObject.admit(&put)?;
+        let written =
+            self.call(&put, access_key, now).run(Operation::PutObject, Wire::of_form(file)).await?;
+        Ok(form.respond(head, &written))
+    }
+
+    /// Answers a preflight, or a read of what may be public.
+    async fn respond_to_anybody(
+        &self,
+        head: &Head,
+        operation: Operation,
+        body: RequestBody,
+        signer: &mut Option<String>,
+        now: Duration,
+    ) -> S3Result<Response> {
+        if operation != Operation::Preflight && !operation.can_be_public() {
+            return Err(unsigned());
+        }
+        if !self.host.admit_anonymous() {
+            return Err(s3_error!(
+                SlowDown,
+                "requests without a signature exceed `s3-anonymous-rate`"
+            ));
+        }
+        let anonymous = signer.insert(AccessKey::ANONYMOUS.to_owned());
+        if operation == Operation::Preflight {
+            return cors::preflight(&*self.host, head).await;
+        }
+        operation.admit(head)?;
+        // Otherwise a link could have any public object served as a page.
+        if head.query.keys().any(|name| name.starts_with("response-")) {
+            return Err(s3_error!(
+                InvalidRequest,
+                "only a signed request can choose the headers of its response"
+            ));
+        }
+        let wire = Wire::new(head, None, body)?;
+        self.call(head, anonymous, now).run(operation, wire).await.map_err(|error| {
+            match error.code {
+                // The second is the answer of a leader from before public reads.
+                S3ErrorCode::AccessDenied | S3ErrorCode::InvalidAccessKeyId => unsigned(),
+                _ => error,
+            }
+        })
+    }
+
+    fn call<'a>(&'a self, head: &'a Head, access_key: &'a str, now: Duration) -> Call<'a> {
+        Call { host: &*self.host, head, access_key, now, remembered: &self.remembered }
     }
 
     /// Returns the access key that has signed the request, and what verifies its chunks.
-    async fn authenticate(&self, head: &mut Head) -> S3Result<(String, Option<Chain>)> {
-        let now = self.host.now().as_secs();
+    async fn authenticate(&self, head: &mut Head, now: u64) -> S3Result<(String, Option<Chain>)> {
         let verify = |head: &Head| -> S3Result<_> {
             let claim = Claim::of(head, now)?;
             let verified =

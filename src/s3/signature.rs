@@ -77,6 +77,24 @@ impl Verifier {
     }
 }
 
+/// Verifies the signature of a form's policy, which is of version 4 if it has a `scope`.
+pub(crate) fn verify_policy(
+    policy: &str,
+    scope: Option<&str>,
+    signature: &str,
+    secret: &str,
+) -> S3Result {
+    let (key, signature) = match scope {
+        Some(scope) => (signing_key(scope, secret), unhex::<32>(signature).map(Vec::from)),
+        None => (
+            hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes()),
+            BASE64.decode(signature).ok(),
+        ),
+    };
+    hmac::verify(&key, policy.as_bytes(), &signature.unwrap_or_default())
+        .map_err(|_| wrong_signature())
+}
+
 fn wrong_signature() -> S3Error {
     s3_error!(
         SignatureDoesNotMatch,

@@ -1,5 +1,5 @@
-//! Builds and signs requests as a client does, for the tests and the simulation. It follows
-//! Amazon's description, and shares no logic with the code that verifies signatures.
+//! Builds and signs requests as a client does, for links, the tests and the simulation. It
+//! follows Amazon's description, and shares no logic with the code that verifies signatures.
 
 use std::collections::BTreeMap;
 
@@ -87,7 +87,8 @@ impl Request {
         Self { body, ..request }
     }
 
-    pub(crate) fn anonymous(self) -> Self {
+    /// Sends the request without a signature, unless it has one already.
+    pub fn anonymous(self) -> Self {
         Self { is_signed: true, ..self }
     }
 
@@ -124,6 +125,33 @@ impl Request {
         let signature = encode(&self.signature_v2(&expires.to_string()));
         self.add_query(&format!("AWSAccessKeyId={id}&Expires={expires}&Signature={signature}"));
         self.anonymous()
+    }
+
+    /// Turns the body into the file of a form with these fields. Its policy has these `conditions`,
+    /// which are JSON values with commas between them, and lasts for so many seconds.
+    pub fn in_form(self, fields: &[(&str, &str)], conditions: &str, seconds: u64) -> Self {
+        let (credential, date) = (format!("{}/{}", self.key.0, self.scope()), self.date());
+        let signing = [
+            ("x-amz-algorithm", "AWS4-HMAC-SHA256"),
+            ("x-amz-credential", &credential),
+            ("x-amz-date", &date),
+        ];
+        let covered = signing.map(|(name, value)| format!(r#"{{"{name}":"{value}"}}"#)).join(",");
+        let end = xml_date(self.time + seconds);
+        let policy = BASE64
+            .encode(format!(r#"{{"expiration":"{end}","conditions":[{covered},{conditions}]}}"#));
+        let signature = self.sign_text(&policy);
+        let signed = [("policy", &*policy), ("x-amz-signature", &signature)];
+        let start = "--form-boundary\r\nContent-Disposition: form-data; name=";
+        let fields = fields.iter().chain(&signing).chain(&signed);
+        let fields = Vec::from_iter(
+            fields.map(|(name, value)| format!("{start}\"{name}\"\r\n\r\n{value}\r\n")),
+        );
+        let front = format!("{}{start}\"file\"; filename=\"a; b.png\"\r\n\r\n", fields.concat());
+        let body = [front.as_bytes(), &self.body, b"\r\n--form-boundary--\r\n"].concat();
+        self.header("content-type", "multipart/form-data; boundary=form-boundary")
+            .body(body)
+            .anonymous()
     }
 
     /// Frames the body in chunks without signatures, and a trailer such as `name:value`.
@@ -226,9 +254,12 @@ impl Request {
 
     fn sign(&self, kind: &str, hashes: &str) -> String {
         let (date, scope) = (self.date(), self.scope());
-        let text = format!("{kind}\n{date}\n{scope}\n{hashes}");
+        self.sign_text(&format!("{kind}\n{date}\n{scope}\n{hashes}"))
+    }
+
+    fn sign_text(&self, text: &str) -> String {
         let secret = format!("AWS4{}", self.key.1).into_bytes();
-        hex(&scope.split('/').chain([&*text]).fold(secret, |key, text| {
+        hex(&self.scope().split('/').chain([text]).fold(secret, |key, text| {
             hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
         }))
     }

@@ -1,6 +1,8 @@
 //! The JSON types for the status of a cluster and for changes of its members. They use plain
 //! numbers and strings, so that the API does not depend on the types of the Raft core.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// The state of a server, and of the cluster as it knows it.
@@ -143,4 +145,16 @@ pub struct Priority {
     /// 1 by default. A server with priority 0 never leads.
     #[cfg_attr(feature = "openapi", schema(maximum = 255))]
     pub priority: u8,
+}
+
+/// What a program needs to know in order to offer only what will work.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Overview {
+    /// Which of the roles `read`, `write` and `admin` the sender has.
+    pub roles: Vec<String>,
+    /// The bytes that fit on the disks of this server and of those connected to it, by number.
+    pub free_bytes: BTreeMap<u64, u64>,
+    /// The scheme of this server's S3 port and the address on which it listens, if it has one.
+    pub s3: Option<String>,
 }

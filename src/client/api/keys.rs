@@ -111,7 +111,8 @@ pub impl KeyRequest {
     }
 }
 
-fn is_bucket(name: &str) -> bool {
+/// Whether a name has the length and the characters that S3 demands of a bucket.
+pub fn is_bucket(name: &str) -> bool {
     let fits = |it: u8| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
     (3..=63).contains(&name.len()) && name.bytes().all(fits)
 }
@@ -135,5 +136,43 @@ impl fmt::Debug for AccessKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut fields = f.debug_struct("AccessKey");
         fields.field("id", &self.id).field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// A link that is to be signed.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct LinkRequest {
+    /// The name of a file in a bucket.
+    pub name: String,
+    /// The id of an access key that may read it. Revoking the key ends the link.
+    pub key: String,
+    /// For how many seconds the link is valid, at most a week.
+    pub seconds: u32,
+    /// The URL at which the link's users reach the S3 port.
+    pub endpoint: String,
+}
+
+/// A presigned URL.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Link {
+    /// The URL.
+    pub url: String,
+    /// When it expires, in seconds of Unix time.
+    pub expires: u64,
+}
+
+impl LinkRequest {
+    /// Returns the bucket of the file, or why there can be no such link.
+    pub fn bucket(&self) -> Result<&str, &'static str> {
+        match self.name.split_once('/') {
+            _ if !(1..=7 * 24 * 60 * 60).contains(&self.seconds) => {
+                Err("a link lasts from a second to a week")
+            }
+            Some((bucket, key)) if is_bucket(bucket) && !key.is_empty() => Ok(bucket),
+            _ => Err("only a file in a bucket can have a link: move it into one"),
+        }
     }
 }

@@ -42,3 +42,13 @@ pub impl Holder {
         Self { name, value, token, ttl_ms: ttl.as_millis() as u64 }
     }
 }
+
+/// A page of the locks that are held.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct HolderPage {
+    /// The locks, the oldest first.
+    pub locks: Vec<Holder>,
+    /// The index after which to continue, if there are more.
+    pub next: Option<u64>,
+}

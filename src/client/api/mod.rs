@@ -3,6 +3,7 @@
 
 pub mod attributes;
 pub mod blocks;
+pub(crate) mod buckets;
 mod cluster;
 pub(crate) mod files;
 pub(crate) mod keys;
@@ -12,17 +13,20 @@ pub(crate) mod locks;
 pub(crate) mod machine;
 pub(crate) mod uploads;
 
-pub use cluster::{ChangeMembers, Member, Membership, NewMember, Priority, Progress, Status};
+pub use buckets::{BucketPage, NewTags};
+pub use cluster::{
+    ChangeMembers, Member, Membership, NewMember, Overview, Priority, Progress, Status,
+};
 pub(crate) use files::without_verbatim;
 pub use files::{
     ATTRIBUTES, Appended, COPY, ChangeEvent, DELETE, Deleted, FILES, File, FilePart, Names, Page,
     Renamed, Stat, Version, encode, encode_path, etag, file_location, file_target,
 };
-pub use keys::{AccessKey, AccessKeys, KEYS, KeyRequest};
+pub use keys::{AccessKey, AccessKeys, KEYS, KeyRequest, Link, LinkRequest, is_bucket};
 pub use level::{ClusterLevel, MemberLevel, NewLevel};
 pub use limits::{LIMITS, NewLimits, StoreLimits};
 pub(crate) use locks::RELEASE;
-pub use locks::{Holder, IF_LOCK, LOCKS, MAX_VALUE_BYTES, RENEW};
+pub use locks::{Holder, HolderPage, IF_LOCK, LOCKS, MAX_VALUE_BYTES, RENEW};
 pub use machine::{MACHINE, MachineVersions, MemberVersion, NewVersion, Restored};
 pub(crate) use machine::{MACHINE_BACKUP, MACHINE_RESTORE, MACHINE_UPGRADE};
 pub(crate) use uploads::BEGIN;

@@ -410,7 +410,7 @@ mod tests {
         let hash = blake3::hash(b"set sail\n").to_string();
         let saved = Saved { size: 9, hash: hash.clone(), attributes: attributes.clone(), layout };
         let files = vec![(name.to_owned(), (uuid::Uuid::from_u128(7), 2), saved)];
-        let manifest = Manifest::new(5, files, left_out, None);
+        let manifest = Manifest::new(5, files, [].into(), left_out, None);
         let mut entries = [format!("{CONTENTS}/{hash}"), MANIFEST.to_owned()]
             .map(|path| (path, SpooledTempFile::new(IN_MEMORY)));
         entries[0].1.write_all(b"set sail\n").unwrap();

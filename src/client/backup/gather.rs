@@ -123,7 +123,9 @@ impl Client {
             }
         }
         let left_out = client.left_out(locks, consistency).await;
-        Ok(Manifest::new(index, saved, left_out, incomplete))
+        let buckets = client.configured_buckets(consistency).await?.into_iter();
+        let buckets = buckets.map(|bucket| (bucket.name, bucket.settings)).collect();
+        Ok(Manifest::new(index, saved, buckets, left_out, incomplete))
     }
 
     /// Returns why the server is not ready, if it is not. It may be far behind the others, or still
@@ -343,7 +345,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
         let target = with_query(&target(name, "/stat")?, &parameters);
         let mut others = self.client.endpoints().len() - 1;
         loop {
-            match self.client.call_needing_level_3(Request::get(&target)).await {
+            match self.client.call_recent_route(Request::get(&target)).await {
                 // The server that has listed the file knows of layouts.
                 Err(error) if error.code() == "needs_upgrade" && others > 0 => others -= 1,
                 answer => return answer?.json(),

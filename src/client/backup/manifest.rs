@@ -5,12 +5,13 @@
 //! feature level 3. A backup that needs neither is written in format 1, for older programs.
 //!
 //! A minor version adds fields that a program may ignore, so that older ones still restore the
-//! files. Minor version 1 adds `layouts`, by name, `left_out` and `checksum` to either format.
+//! files. Minor version 1 adds `layouts`, by name, `left_out` and `checksum` to either format. Minor
+//! version 2 adds the settings of `buckets`, by name, and is written only if there are any.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
-use jangada_files::{Attributes, FileName, MAX_PARTS};
+use jangada_files::{Attributes, BucketSettings, FileName, MAX_PARTS};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -83,6 +84,8 @@ struct Additions {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     layouts: BTreeMap<String, Vec<FilePart>>,
     left_out: LeftOut,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    buckets: BTreeMap<String, BucketSettings>,
     /// The BLAKE3 hash of all other fields, as compact JSON: it does not depend on blanks or on the
     /// encoding of the file.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -93,18 +96,19 @@ struct Additions {
 struct Fields(#[serde(with = "attributes")] Attributes);
 
 const FORMATS: [&str; 2] = ["jangada-backup-1", "jangada-backup-2"];
-const MINOR_VERSION: u32 = 1;
+const MINOR_VERSION: u32 = 2;
 
 impl Manifest {
     /// The manifest of these files, which are sorted by name.
     pub(super) fn new(
         index: u64,
         saved: Vec<(String, Version, Saved)>,
+        buckets: BTreeMap<String, BucketSettings>,
         left_out: LeftOut,
         incomplete: Option<String>,
     ) -> Self {
-        let mut additions =
-            Additions { minor_version: MINOR_VERSION, left_out, ..Additions::default() };
+        let minor_version = if buckets.is_empty() { 1 } else { MINOR_VERSION };
+        let mut additions = Additions { minor_version, left_out, buckets, ..Additions::default() };
         let mut files = Vec::new();
         for (name, (uuid, revision), Saved { size, hash, attributes, layout }) in saved {
             if attributes != Attributes::default() {
@@ -142,6 +146,10 @@ impl Manifest {
     /// Whether it says which files were joined from parts.
     pub(super) fn has_layouts(&self) -> bool {
         self.additions.minor_version > 0
+    }
+
+    pub(super) fn buckets(&self) -> &BTreeMap<String, BucketSettings> {
+        &self.additions.buckets
     }
 
     pub(super) fn left_out(&self) -> &LeftOut {
@@ -267,7 +275,8 @@ mod tests {
             file("twice", 7, &[]),
             file("twice", 7, &[]),
         ];
-        let text = serde_json::to_string(&Manifest::new(1, files, LeftOut::default(), None));
+        let text =
+            serde_json::to_string(&Manifest::new(1, files, [].into(), LeftOut::default(), None));
         let mut manifest = Manifest::parse(&text.unwrap()).unwrap();
         manifest.check_contents(|_| Some(7), str::to_owned);
         let damaged: Vec<_> = manifest.damaged().into_iter().map(|file| file.name).collect();

@@ -12,6 +12,7 @@
 //! [writes and reads](machine).
 
 pub(crate) mod archive;
+mod buckets;
 mod directory;
 pub(crate) mod folder;
 mod gather;

@@ -50,6 +50,13 @@ pub struct RestoreReport {
     pub losses: Vec<Loss>,
     /// The empty files that mark folders and buckets, if the cluster is too old to have them.
     pub skipped_markers: Vec<String>,
+    /// The buckets that have their saved settings.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub configured_buckets: Vec<String>,
+    /// The buckets that do not have them, each with the reason. Restoring them takes the role
+    /// `admin`, and feature level 4.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unconfigured_buckets: Vec<FailedFile>,
     /// What the saved cluster had besides its files.
     pub left_out: LeftOut,
     /// Why the backup may differ from what the saved cluster had, if it may.
@@ -176,6 +183,9 @@ impl Client {
         report.failed.sort_by(|one, other| one.name.cmp(&other.name));
         report.losses.sort_by(|one, other| one.name.cmp(&other.name));
         report.skipped_markers.sort();
+        if !has_given_up {
+            self.restore_buckets(manifest, replace, &mut report).await;
+        }
         if !has_given_up
             && report.left_out.limits.is_some_and(|limits| limits != Default::default())
             && let Ok(limits) = self.limits().await
@@ -482,7 +492,9 @@ impl RestoreReport {
     }
 
     fn summary(self) -> Result<RestoreSummary, Error> {
-        if let Some(FailedFile { error, .. }) = self.failed.into_iter().next() {
+        if let Some(FailedFile { error, .. }) =
+            self.failed.into_iter().chain(self.unconfigured_buckets).next()
+        {
             return Err(error);
         }
         let lacking = self.losses.len() + self.skipped_markers.len();

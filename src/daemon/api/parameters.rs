@@ -182,3 +182,15 @@ pub(crate) const LAST_EVENT: Parameter = in_header(
      `INDEX@FOUNDING`.",
     Kind::Number,
 );
+pub(crate) const BUCKET: Parameter = Parameter {
+    description: "The name of the bucket, which is a top folder.",
+    kind: Kind::Short(FileName::MAX_BUCKET_BYTES),
+    ..NAME
+};
+pub(crate) const CREATE: Parameter = in_query(
+    "create",
+    "Whether the bucket need not exist yet. Its settings keep it then.",
+    Kind::Flag,
+);
+pub(crate) const AFTER_TOKEN: Parameter =
+    in_query("after", "Only later locks: `next` of the previous page.", Kind::Number);

@@ -516,4 +516,105 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             Box::pin(api.revoke_key(call.request, call.auth, path.key_id()))
         },
     },
+    Route {
+        operation: Operation {
+            name: "buckets", method: "GET", path: "/v1/buckets", role: Some(Role::Read),
+            summary: "Lists the buckets that have settings, in pages",
+            parameters: &[AFTER, CONSISTENCY, PREFER],
+            answers: &[("200", "A page of buckets", Some(Media::Json("BucketPage")))],
+            codes: &[Code::NeedsUpgrade],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.buckets(call.request, call.token())),
+    },
+    Route {
+        operation: Operation {
+            name: "bucket", method: "GET", path: "/v1/buckets/{name}", role: Some(Role::Read),
+            summary: "Returns the size and the settings of a bucket",
+            parameters: &[BUCKET, PREFER],
+            answers: &[("200", "The bucket", Some(Media::Json("Bucket")))],
+            codes: &[Code::NoSuchFile, Code::NeedsUpgrade],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| Box::pin(api.bucket(call.request, path.file())),
+    },
+    Route {
+        operation: Operation {
+            name: "configure_bucket", method: "POST", path: "/v1/buckets/{name}",
+            role: Some(Role::Admin),
+            summary: "Changes the settings of a bucket that are given",
+            parameters: &[BUCKET, CREATE, KEY, PREFER, IF_LOCK, FENCED],
+            body: Some(Media::Json("BucketChange")),
+            answers: &[("204", "The bucket has them", None)],
+            codes: &[Code::NoSuchFile],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| Box::pin(api.configure_bucket(call, path.file())),
+    },
+    Route {
+        operation: Operation {
+            name: "delete_bucket", method: "DELETE", path: "/v1/buckets/{name}",
+            role: Some(Role::Admin),
+            summary: "Deletes an empty bucket, with its settings and unfinished uploads",
+            parameters: &[BUCKET, KEY, PREFER, IF_LOCK, FENCED],
+            answers: &[("204", "The bucket is gone", None)],
+            codes: &[Code::NoSuchFile, Code::Refused],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| Box::pin(api.delete_bucket(call, path.file())),
+    },
+    Route {
+        operation: Operation {
+            name: "set_tags", method: "PUT", path: "/v1/tags/{name}", role: Some(Role::Write),
+            summary: "Replaces the tags of a file, and keeps its time",
+            parameters: &[NAME, KEY, PREFER, IF_LOCK, FENCED],
+            body: Some(Media::Json("NewTags")),
+            answers: &[("204", "The file has them", None)],
+            codes: &[Code::NoSuchFile],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| Box::pin(api.set_tags(call, path.file())),
+    },
+    Route {
+        operation: Operation {
+            name: "folder_size", method: "GET", path: "/v1/size", role: Some(Role::Read),
+            summary: "Counts the files with a prefix: a top folder at once, others in pages",
+            parameters: &[BEGINNING, AFTER, CONSISTENCY, PREFER],
+            answers: &[("200", "The files of one page", Some(Media::Json("FolderSize")))],
+            codes: &[Code::NeedsUpgrade],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.folder_size(call.request)),
+    },
+    Route {
+        operation: Operation {
+            name: "holders", method: "GET", path: "/v1/locks", role: Some(Role::Read),
+            summary: "Lists the locks that are held, the oldest first, in pages",
+            parameters: &[AFTER_TOKEN, PREFER],
+            answers: &[("200", "A page of locks", Some(Media::Json("HolderPage")))],
+            codes: &[Code::NeedsUpgrade],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.holders(call.request, call.token())),
+    },
+    Route {
+        operation: Operation {
+            name: "overview", method: "GET", path: "/v1/overview", role: Some(Role::Read),
+            summary: "Returns the roles of the token, the free space, and this server's S3 port",
+            answers: &[("200", "The overview", Some(Media::Json("Overview")))],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.overview(call.auth)),
+    },
+    Route {
+        operation: Operation {
+            name: "link", method: "POST", path: "/v1/links", role: Some(Role::Admin),
+            summary: "Signs a URL at which anybody can read a file for a while",
+            body: Some(Media::Json("LinkRequest")),
+            answers: &[("200", "The link", Some(Media::Json("Link")))],
+            codes: KEY_CHANGES,
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.link(call.request, call.payload)),
+    },
 ];

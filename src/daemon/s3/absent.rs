@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use jangada_client::internal::api::LinkRequest;
 use jangada_host::internal::Responder;
 
 use super::S3Port;
@@ -28,5 +29,9 @@ pub(super) fn root_key(_: &[u8]) -> Option<RootKey> {
 impl S3Port {
     pub(crate) fn responder(self: Arc<Self>, _: StoreClients) -> Rc<dyn Responder> {
         match self.secret.root {}
+    }
+
+    pub(crate) fn sign_link(&self, _: &LinkRequest, _: u64) -> Option<String> {
+        None
     }
 }

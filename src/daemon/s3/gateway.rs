@@ -14,6 +14,7 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use futures_core::Stream;
+use jangada_client::internal::api::LinkRequest;
 use jangada_engine::{Client, Consistency};
 use jangada_host::internal::{
     Body, Code, HeadBody, InFlight, LocalFuture, Problem, RawResponse, RefusalFormat,
@@ -21,7 +22,7 @@ use jangada_host::internal::{
 };
 use jangada_net::internal::lock;
 use jangada_s3::internal::{
-    Answer, Direction, Host, Refusal, RequestBody, Reservation, Service, slow_down,
+    Answer, Direction, Host, Refusal, RequestBody, Reservation, Service, signer, slow_down,
 };
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
@@ -41,6 +42,12 @@ struct Gateway {
     store: Rc<StoreClients>,
     port: Arc<S3Port>,
     service: Service,
+}
+
+/// What the S3 service of one worker gets from the server.
+struct PortHost {
+    store: Rc<StoreClients>,
+    port: Arc<S3Port>,
 }
 
 /// The body of a request, in the pieces in which it arrives.
@@ -68,8 +75,27 @@ impl S3Port {
     /// Returns what answers the S3 requests of one worker.
     pub(crate) fn responder(self: Arc<Self>, store: StoreClients) -> Rc<dyn Responder> {
         let store = Rc::new(store);
-        let service = Service::new(store.clone(), self.secret.root.clone(), &self.domains);
+        let host = Rc::new(PortHost { store: Rc::clone(&store), port: Arc::clone(&self) });
+        let service = Service::new(host, self.secret.root.clone(), &self.domains);
         Rc::new(Gateway { store, port: self, service })
+    }
+
+    /// Returns a presigned URL; `None` if the endpoint is not one of HTTP or HTTPS without a path.
+    pub(crate) fn sign_link(&self, link: &LinkRequest, now: u64) -> Option<String> {
+        let endpoint: http02::Uri = link.endpoint.trim().to_ascii_lowercase().parse().ok()?;
+        let scheme = endpoint.scheme_str().filter(|_| endpoint.path() == "/")?;
+        let usual_port = match scheme {
+            "http" => ":80",
+            "https" => ":443",
+            _ => return None,
+        };
+        // Browsers leave that port out of `Host`, which is signed.
+        let host = endpoint.authority()?.as_str().trim_end_matches(usual_port);
+        let (path, secret) =
+            (format!("/{}", signer::encode(&link.name)), self.secret.of_key(&link.key));
+        let request = signer::Request::with_key("GET", &path, (&link.key, &secret), now);
+        let signed = request.header("host", host).presigned(link.seconds.into()).finish().ok()?;
+        Some(format!("{scheme}://{host}{}", signed.uri()))
     }
 }
 
@@ -179,17 +205,17 @@ impl Gateway {
     }
 }
 
-impl Host for StoreClients {
+impl Host for PortHost {
     fn reader(&self) -> Client {
-        StoreClients::reader(self, Consistency::Linearizable)
+        self.store.reader(Consistency::Linearizable)
     }
 
     fn local(&self) -> Client {
-        StoreClients::reader(self, Consistency::Stale)
+        self.store.reader(Consistency::Stale)
     }
 
     fn writer(&self) -> Option<Client> {
-        StoreClients::writer(self).ok()
+        self.store.writer().ok()
     }
 
     fn reserve(
@@ -198,24 +224,39 @@ impl Host for StoreClients {
         bytes: usize,
     ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>> {
         Box::pin(async move {
+            let (shared, mut public) = (&self.store.shared, None);
+            if direction == Direction::PublicResponse {
+                public = Some(
+                    Arc::clone(&self.port.public_memory)
+                        .try_acquire_many_owned(bytes as u32)
+                        .ok()?,
+                );
+            }
             let permits = match direction {
-                Direction::Request => self.shared.reserve_for_request(None, bytes).await,
-                Direction::Response => self.shared.reserve_for_response(None, bytes),
+                Direction::Request => shared.reserve_for_request(None, bytes).await,
+                Direction::Response | Direction::PublicResponse => {
+                    shared.reserve_for_response(None, bytes)
+                }
             };
-            Some(Box::new(permits.ok()?) as Reservation)
+            Some(Box::new((permits.ok()?, public)) as Reservation)
         })
     }
 
     fn check_room(&self, length: u64) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
-        Box::pin(StoreClients::check_room(self, length))
+        Box::pin(self.store.check_room(length))
     }
 
     fn full_disks(&self) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
-        Box::pin(StoreClients::full_disks(self))
+        Box::pin(self.store.full_disks())
     }
 
     fn now(&self) -> Duration {
-        self.shared.config.environment.now()
+        self.store.shared.config.environment.now()
+    }
+
+    fn admit_anonymous(&self) -> bool {
+        let (limiter, rate) = &self.port.anonymous;
+        limiter.try_acquire(*rate, Instant::now())
     }
 }
 

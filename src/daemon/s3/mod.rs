@@ -10,10 +10,11 @@ mod secret;
 
 use std::sync::{Arc, Mutex};
 
-use jangada_host::internal::{FileSystem, S3Settings, ServerError};
+use jangada_host::internal::{FileSystem, RateLimiter, S3Settings, ServerError};
 use jangada_net::internal::{Https, LogLimiter};
 use metrics::S3Metrics;
 use secret::Secret;
+use tokio::sync::Semaphore;
 
 /// What the workers of the S3 port share.
 pub(crate) struct S3Port {
@@ -21,7 +22,13 @@ pub(crate) struct S3Port {
     /// `None` for plain HTTP.
     pub(crate) tls: Option<Arc<Https>>,
     pub(crate) metrics: S3Metrics,
+    /// The scheme of the port, and the address on which it listens.
+    pub(crate) url: String,
     domains: Vec<String>,
+    /// Limits the requests without a signature to this many a second.
+    anonymous: (RateLimiter, u32),
+    /// Limits the memory of the responses to those, in bytes.
+    public_memory: Arc<Semaphore>,
     /// Limits how often refusals are logged: separately for requests without and with a valid
     /// signature, so that unknown senders cannot crowd out what the users of the port need to know.
     refusal_logs: [Mutex<LogLimiter>; 2],
@@ -33,8 +40,13 @@ impl S3Port {
         files: Arc<dyn FileSystem>,
         settings: &S3Settings,
         tls: Option<Arc<Https>>,
+        body_memory: usize,
     ) -> Result<Self, ServerError> {
         Ok(Self {
+            url: format!("{}://{}", if tls.is_some() { "https" } else { "http" }, settings.address),
+            anonymous: (RateLimiter::default(), settings.anonymous_rate),
+            // All responses may take three quarters, so one is left for signed requests.
+            public_memory: Arc::new(Semaphore::new((body_memory / 2).min(Semaphore::MAX_PERMITS))),
             secret: Secret::read(files, &settings.secret)?,
             tls,
             metrics: S3Metrics::new(),

@@ -6,6 +6,7 @@ pub(crate) mod control;
 pub(crate) mod jobs;
 pub(crate) mod why;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -207,6 +208,10 @@ impl Admin for AdminService {
 
     fn lack_of_room(&self, bytes: u64, hopeful: bool) -> AdminFuture<'_, Option<String>> {
         Box::pin(async move { Ok(self.handle.lack_of_room(bytes, hopeful).await) })
+    }
+
+    fn free_bytes(&self) -> BTreeMap<u64, u64> {
+        self.handle.free_bytes().into_iter().map(|(server, bytes)| (server.0, bytes)).collect()
     }
 
     fn snapshot(&self) {

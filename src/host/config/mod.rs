@@ -211,6 +211,12 @@ pub const KEYS: &[Key] = &[
         Some(""),
     ),
     key(
+        "s3-anonymous-rate",
+        "N",
+        "The most S3 requests a second without a signature: public reads and preflights",
+        Some("1000"),
+    ),
+    key(
         "s3-cert",
         "FILE",
         "A certificate for the S3 port from any authority, followed by its intermediate ones \

@@ -9,7 +9,7 @@ use jangada_net::tls::IdentityFiles;
 use jangada_text::list;
 
 use super::peers::parse_address;
-use super::values::{is_word, path};
+use super::values::{is_word, path, positive_u32};
 use super::{ConfigError, Layers};
 
 /// The settings of the S3 port.
@@ -24,13 +24,15 @@ pub struct S3Settings {
     pub domains: Vec<String>,
     /// A certificate for this port alone. Without one, it has that of the HTTP port, if any.
     pub certificate: Option<IdentityFiles>,
+    /// The most requests a second without a signature. The default is 1,000.
+    pub anonymous_rate: u32,
 }
 
 impl S3Settings {
     /// A port at this address, on which buckets are named in the path.
     pub fn new(address: impl Into<String>, secret: impl Into<PathBuf>) -> Self {
         let (address, secret) = (address.into(), secret.into());
-        Self { address, secret, domains: Vec::new(), certificate: None }
+        Self { address, secret, domains: Vec::new(), certificate: None, anonymous_rate: 1000 }
     }
 }
 
@@ -38,6 +40,7 @@ impl Layers {
     /// The settings of the S3 port, unless it is off.
     pub(super) fn s3(&self) -> Result<Option<S3Settings>, ConfigError> {
         let domains = self.required("s3-domains", domains)?;
+        let anonymous_rate = self.required("s3-anonymous-rate", positive_u32)?;
         let certificate = match (self.get("s3-cert", path)?, self.get("s3-key", path)?) {
             (Some(certificate), Some(key)) => Some(IdentityFiles { certificate, key }),
             (None, None) => None,
@@ -49,7 +52,7 @@ impl Layers {
                        give the same one to all servers";
             ConfigError(why.to_owned())
         })?;
-        Ok(Some(S3Settings { address, secret, domains, certificate }))
+        Ok(Some(S3Settings { address, secret, domains, certificate, anonymous_rate }))
     }
 }
 

@@ -32,7 +32,7 @@ const RENAME: Names = "x-amz-client-token x-amz-rename-source x-amz-rename-sourc
     x-amz-rename-source-if-none-match x-amz-rename-source-if-modified-since \
     x-amz-rename-source-if-unmodified-since";
 
-/// Headers of features that are not supported, with the values that ask for nothing, in any case.
+/// Headers that any write may have with the values that ask for nothing, in any case.
 /// An empty value asks for nothing either. Every bucket and object has the same owner.
 const DEFAULTS: [(Names, &[&str]); 10] = [
     ("x-amz-acl", &["private", "bucket-owner-full-control", "bucket-owner-read"]),
@@ -131,6 +131,30 @@ impl Operation {
         contains(COMMON_HEADERS, name)
             || own.iter().any(|names| contains(names, name))
             || DEFAULTS.iter().any(is_default)
+            || self.takes_setting(name, value)
+    }
+
+    /// Whether a header asks for a tag, an ACL or another setting that this operation can make.
+    fn takes_setting(self, name: &str, value: &str) -> bool {
+        // Clients repeat the headers of an upload with each of its steps.
+        let makes_object = matches!(
+            self,
+            Self::PutObject
+                | Self::CopyObject
+                | Self::CreateMultipartUpload
+                | Self::UploadPart
+                | Self::UploadPartCopy
+                | Self::CompleteMultipartUpload
+        );
+        let takes_acl =
+            matches!(self, Self::PutObjectAcl | Self::PutBucketAcl | Self::CreateBucket);
+        match name {
+            "x-amz-acl" => (makes_object || takes_acl) && value.eq_ignore_ascii_case("public-read"),
+            "x-amz-tagging" => makes_object,
+            "x-amz-object-ownership" => self == Self::CreateBucket,
+            "x-amz-transition-default-minimum-object-size" => self == Self::PutBucketSetting,
+            _ => false,
+        }
     }
 }
 

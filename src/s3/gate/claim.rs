@@ -52,12 +52,18 @@ pub(crate) struct V4<'a> {
 }
 
 impl<'a> Claim<'a> {
+    /// Whether a request has no signature in its head.
+    pub(crate) fn is_missing(head: &Head) -> bool {
+        head.header(AUTHORIZATION.as_str()).is_none_or(str::is_empty)
+            && head.parameter("X-Amz-Signature").or(head.parameter("Signature")).is_none()
+    }
+
     /// Finds the one signature of a request. `now` is in seconds since 1970.
     pub(crate) fn of(head: &'a Head, now: u64) -> S3Result<Self> {
         let header = head.header(AUTHORIZATION.as_str()).filter(|value| !value.is_empty());
         let claim = match (header, head.parameter("X-Amz-Signature"), head.parameter("Signature")) {
             (None, None, None) => {
-                return Err(s3_error!(AccessDenied, "sign the request with an access key"));
+                return Err(crate::error::unsigned());
             }
             (Some(header), None, None) => match header.split_once(' ') {
                 Some(("AWS4-HMAC-SHA256", fields)) => Self::v4_header(head, fields, now)?,
@@ -180,7 +186,7 @@ fn recent_date(head: &Head, now: u64) -> S3Result<u64> {
 }
 
 /// Returns the access key and the scope, which must be for S3 and for the day of `time`.
-fn split_credential<'a>(credential: &'a str, time: &str) -> Option<(&'a str, &'a str)> {
+pub(crate) fn split_credential<'a>(credential: &'a str, time: &str) -> Option<(&'a str, &'a str)> {
     let (access_key, scope) = credential.split_once('/')?;
     let (day, _) = time.split_once('T')?;
     let mut parts = scope.split('/');

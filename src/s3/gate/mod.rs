@@ -11,16 +11,16 @@ mod setting;
 
 use std::collections::BTreeMap;
 
-use http02::header::{CONTENT_TYPE, Entry, HOST};
+use http02::header::{Entry, HOST};
 use http02::request::Parts;
 use http02::uri::Scheme as UriScheme;
 use http02::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 
 pub(crate) use chunks::Chunks;
-pub(crate) use claim::{Claim, Scheme, V4};
+pub(crate) use claim::{Claim, Scheme, V4, split_credential};
 pub use operation::OPERATIONS;
 pub(crate) use operation::Operation;
-pub(crate) use setting::{Element, NO_TAGS, Setting, Unset, is_subresource};
+pub(crate) use setting::{Element, Setting, Unset, is_subresource};
 
 use crate::codes::{S3Error, S3Result, s3_error};
 use crate::text::{form_decode, number, url_decode, url_encode};
@@ -151,19 +151,15 @@ impl Head {
         Ok(())
     }
 
-    /// Refuses what only a page in a browser sends, and which has no signature in its head.
-    pub(crate) fn refuse_browsers(&self) -> S3Result {
-        let kind = self.header(CONTENT_TYPE.as_str()).unwrap_or_default();
-        let is_form = || kind.to_ascii_lowercase().contains("multipart/form-data");
-        // In an upload in parts, the type is that of the object, and not that of the body.
-        let is_upload = || ["uploads", "uploadId"].iter().any(|it| self.query.contains_key(*it));
-        if self.method == Method::POST && is_form() && !is_upload() {
-            return Err(s3_error!(NotImplemented, "forms are not supported: presign a PUT"));
+    /// Returns the `PutObject` for which a form stands.
+    pub(crate) fn as_put(&self, headers: HeaderMap) -> Self {
+        Self {
+            method: Method::PUT,
+            headers,
+            query: BTreeMap::new(),
+            from_parameters: Vec::new(),
+            ..self.clone()
         }
-        if self.method == Method::OPTIONS {
-            return Err(s3_error!(NotImplemented, "CORS is not supported"));
-        }
-        Ok(())
     }
 }
 

@@ -24,13 +24,16 @@ operations! {
     PutObject CopyObject RenameObject DeleteObject DeleteObjects
     GetObjectAcl PutObjectAcl GetObjectTagging PutObjectTagging DeleteObjectTagging
     CreateMultipartUpload UploadPart UploadPartCopy CompleteMultipartUpload AbortMultipartUpload
-    ListParts ListMultipartUploads
+    ListParts ListMultipartUploads PostObject Preflight
 }
 
 impl Operation {
     /// A request with a subresource that is not supported is `Unknown`, and never taken for one
     /// without it.
     pub(crate) fn of(head: &Head) -> Self {
+        if head.method == http02::Method::OPTIONS {
+            return Self::Preflight;
+        }
         let mut subresources = super::setting::subresources(head);
         let (subresource, None) = (subresources.next(), subresources.next()) else {
             return Self::Unknown;
@@ -64,6 +67,7 @@ impl Operation {
             ("PUT", "versioning") => Self::PutBucketVersioning,
             ("PUT", "acl") => Self::PutBucketAcl,
             ("PUT", _) if is_setting() => Self::PutBucketSetting,
+            ("POST", "") if crate::form::is_form(head) => Self::PostObject,
             ("POST", "delete") => Self::DeleteObjects,
             ("DELETE", "") => Self::DeleteBucket,
             ("DELETE", _) if is_setting() => Self::DeleteBucketSetting,
@@ -96,6 +100,19 @@ impl Operation {
             ("DELETE", "tagging") => Self::DeleteObjectTagging,
             _ => Self::Unknown,
         }
+    }
+
+    /// Whether a bucket can let everybody ask for this.
+    pub(crate) fn can_be_public(self) -> bool {
+        matches!(
+            self,
+            Self::GetObject
+                | Self::HeadObject
+                | Self::ListObjects
+                | Self::ListObjectsV2
+                | Self::HeadBucket
+                | Self::GetBucketLocation
+        )
     }
 
     pub(crate) fn name(self) -> &'static str {

@@ -3,7 +3,6 @@
 //! default.
 
 use super::names::{Names, contains};
-use crate::response::OWNER;
 
 /// The parameters that make a request be about something else than the object or the listing. The
 /// last line has those of MinIO.
@@ -18,7 +17,7 @@ const SUBRESOURCES: Names = "abac accelerate acl analytics annotation attributes
 /// The subresources that an object has. A read of an object ignores the others.
 const OF_OBJECT_READS: Names = "acl annotation attributes lambdaArn legal-hold retention select tagging torrent uploadId uploads";
 
-/// A setting of a feature that is not supported, and which therefore keeps its default.
+/// A setting of a bucket. Unless its feature is supported, it keeps its default.
 pub(crate) struct Setting {
     pub(crate) subresource: &'static str,
     pub(crate) default: Unset,
@@ -32,28 +31,14 @@ pub(crate) enum Unset {
     Document(&'static str, &'static [Element]),
     /// With an empty list under this root, or with 404 for an `id`.
     List(&'static str),
+    /// The feature is supported, and `documents/` has the answer.
+    Supported,
 }
 
-/// An element of the document of a setting.
-pub(crate) enum Element {
-    Parent(&'static str, &'static [Element]),
-    Text(&'static str, &'static str),
-    /// Any text may be put, because it means nothing.
-    Label(&'static str, &'static str),
-}
+/// The name and the text of an element in the document of a setting.
+pub(crate) type Element = (&'static str, &'static str);
 
-const PERSON: &[Element] = &[Element::Text("ID", OWNER), Element::Label("DisplayName", OWNER)];
-const GRANT: &[Element] =
-    &[Element::Parent("Grantee", PERSON), Element::Text("Permission", "FULL_CONTROL")];
-const ACL: &[Element] = &[
-    Element::Parent("Owner", PERSON),
-    Element::Parent("AccessControlList", &[Element::Parent("Grant", GRANT)]),
-];
-/// The content of a `Tagging` document without tags.
-pub(crate) const NO_TAGS: &[Element] = &[Element::Parent("TagSet", &[])];
-const OWNERSHIP: &[Element] =
-    &[Element::Parent("Rule", &[Element::Text("ObjectOwnership", "BucketOwnerEnforced")])];
-const PAYER: &[Element] = &[Element::Text("Payer", "BucketOwner")];
+const PAYER: &[Element] = &[("Payer", "BucketOwner")];
 
 const fn setting(subresource: &'static str, default: Unset) -> Setting {
     Setting { subresource, default }
@@ -61,45 +46,32 @@ const fn setting(subresource: &'static str, default: Unset) -> Setting {
 
 static OF_BUCKETS: [Setting; 20] = [
     setting("accelerate", Unset::Document("AccelerateConfiguration", &[])),
-    setting("acl", Unset::Document("AccessControlPolicy", ACL)),
+    setting("acl", Unset::Supported),
     setting("analytics", Unset::List("ListBucketAnalyticsConfigurationResult")),
-    setting("cors", Unset::Missing("NoSuchCORSConfiguration")),
+    setting("cors", Unset::Supported),
     setting("encryption", Unset::Missing("ServerSideEncryptionConfigurationNotFoundError")),
     setting("intelligent-tiering", Unset::List("ListBucketIntelligentTieringConfigurationsOutput")),
     setting("inventory", Unset::List("ListInventoryConfigurationsResult")),
-    setting("lifecycle", Unset::Missing("NoSuchLifecycleConfiguration")),
+    setting("lifecycle", Unset::Supported),
     setting("logging", Unset::Document("BucketLoggingStatus", &[])),
     setting("metrics", Unset::List("ListMetricsConfigurationsResult")),
     setting("notification", Unset::Document("NotificationConfiguration", &[])),
     setting("object-lock", Unset::Missing("ObjectLockConfigurationNotFoundError")),
-    setting("ownershipControls", Unset::Document("OwnershipControls", OWNERSHIP)),
-    setting("policy", Unset::Missing("NoSuchBucketPolicy")),
-    setting("policyStatus", Unset::Missing("NoSuchBucketPolicy")),
+    setting("ownershipControls", Unset::Supported),
+    setting("policy", Unset::Supported),
+    setting("policyStatus", Unset::Supported),
     setting("publicAccessBlock", Unset::Missing("NoSuchPublicAccessBlockConfiguration")),
     setting("replication", Unset::Missing("ReplicationConfigurationNotFoundError")),
     setting("requestPayment", Unset::Document("RequestPaymentConfiguration", PAYER)),
-    setting("tagging", Unset::Missing("NoSuchTagSet")),
+    setting("tagging", Unset::Supported),
     setting("website", Unset::Missing("NoSuchWebsiteConfiguration")),
 ];
 
-static OF_OBJECTS: [Setting; 2] = [
-    setting("acl", Unset::Document("AccessControlPolicy", ACL)),
-    setting("tagging", Unset::Document("Tagging", NO_TAGS)),
-];
-
-impl Element {
-    pub(crate) fn name(&self) -> &'static str {
-        let (Self::Parent(name, _) | Self::Text(name, _) | Self::Label(name, _)) = self;
-        name
-    }
-}
-
 impl Setting {
-    /// The setting of a bucket or an object that a request names.
+    /// The setting of a bucket that a request names.
     pub(crate) fn of(head: &super::Head) -> Option<&'static Self> {
-        let all: &[Self] = if head.key.is_empty() { &OF_BUCKETS } else { &OF_OBJECTS };
         let first = subresources(head).next()?;
-        all.iter().find(|setting| setting.subresource == first)
+        OF_BUCKETS.iter().find(|setting| setting.subresource == first)
     }
 }
 

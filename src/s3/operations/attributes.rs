@@ -6,6 +6,7 @@ use jangada_engine::ClientError;
 use jangada_files::Attributes;
 
 use crate::codes::S3Result;
+use crate::documents::{acl, tagging};
 use crate::error::OrS3;
 use crate::gate::Head;
 use crate::response::{Response, WithHeader};
@@ -16,7 +17,7 @@ const STORED: [&str; 5] =
 const METADATA: &str = "x-amz-meta-";
 
 /// Whether this standard header is kept with an object, and can be overridden for a download.
-pub(super) fn is_stored(name: &str) -> bool {
+pub(crate) fn is_stored(name: &str) -> bool {
     name == "content-type" || STORED.contains(&name)
 }
 
@@ -29,6 +30,17 @@ pub(super) fn of_request(head: &Head) -> S3Result<Attributes> {
             continue;
         }
         let value = match name {
+            "x-amz-acl" => {
+                attributes.set_public_acl(acl::is_public(head));
+                continue;
+            }
+            "x-amz-tagging" => {
+                attributes
+                    .set_tags(&tagging::of_request(head)?)
+                    .map_err(ClientError::Refused)
+                    .or_s3()?;
+                continue;
+            }
             "content-encoding" => without_framing(value),
             _ if is_stored(name) => value.to_owned(),
             _ => continue,

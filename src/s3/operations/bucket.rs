@@ -3,12 +3,13 @@
 //! objects.
 
 use http02::StatusCode;
-use jangada_files::Access;
+use jangada_files::{Access, BucketChange};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 
 use super::{Call, seconds};
 use crate::codes::{S3ErrorCode, S3Result, s3_error};
+use crate::documents::acl;
 use crate::error::{OrS3, unknown_key};
 use crate::gate::is_bucket_name;
 use crate::response::{REGION, Response, WithHeader, document, empty, write_owner};
@@ -83,7 +84,25 @@ impl Call<'_> {
             parsed?;
         }
         let bucket = &self.head.bucket;
+        let mut change = BucketChange::default();
+        acl::set(&mut change, acl::is_public(self.head));
+        if let Some(ownership) =
+            self.head.header("x-amz-object-ownership").filter(|it| !it.is_empty())
+        {
+            acl::set_ownership(&mut change, ownership)?;
+        }
+        let has_acls = change.public_acls == Some(true);
+        if has_acls {
+            self.require_settings().await?;
+        }
         let created = self.once(self.administrator()?, &[]).create_bucket(bucket).await.or_s3();
+        // A top folder that another API has filled is not new, although its record is.
+        if has_acls
+            && matches!(created, Ok(true))
+            && self.reader(Access::Admin).bucket_details(bucket).await.or_s3()?.files == 0
+        {
+            self.configure(change, b"acl").await?;
+        }
         // rclone creates the bucket before every upload. If it exists, that asks for nothing.
         if let Err(refused) = created {
             if refused.code != S3ErrorCode::AccessDenied {

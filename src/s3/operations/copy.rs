@@ -19,6 +19,7 @@ use super::once::{Change, unexpected};
 use super::{Call, attributes, file_name, seconds};
 use crate::checksum::{Algorithm, Checksum, Hasher, Kind};
 use crate::codes::{S3Result, s3_error};
+use crate::documents::{acl, tagging};
 use crate::error::{OrS3, no_versions};
 use crate::gate::{Head, parse_path};
 use crate::response::{Response, document, empty, quoted};
@@ -77,7 +78,13 @@ impl Call<'_> {
         mut attributes: Option<Attributes>,
         algorithm: Option<Algorithm>,
     ) -> S3Result<(Change, Option<(String, Checksum)>)> {
+        let directive = self.head.header("x-amz-tagging-directive").unwrap_or_default();
+        let tags =
+            directive.eq_ignore_ascii_case("REPLACE").then(|| tagging::of_request(self.head));
+        let (tags, is_public) = (tags.transpose()?, acl::is_public(self.head));
+        self.check_tags_and_acl(&tagging::of_request(self.head)?, is_public).await?;
         let changes = attributes.is_some()
+            || tags.is_some()
             || algorithm.is_some()
             || self.head.header("x-amz-storage-class").is_some();
         if original.name == name && !changes {
@@ -95,12 +102,18 @@ impl Call<'_> {
             attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
             computed = checksum.map(|checksum| (md5, checksum));
         }
-        let copy = Command::Copy {
-            file: format!("/{}", original.name),
-            uuid: self.host.local().new_uuid(),
-            name: name.to_owned(),
-            replace: true,
-            attributes: attributes.map(Box::new),
+        let (file, uuid) = (format!("/{}", original.name), self.host.local().new_uuid());
+        let attributes = attributes.map(Box::new);
+        let copy = match self.has_settings().await? {
+            true => Command::CopyObject {
+                file,
+                uuid,
+                name: name.to_owned(),
+                attributes,
+                tags,
+                is_public,
+            },
+            false => Command::Copy { file, uuid, name: name.to_owned(), replace: true, attributes },
         };
         let conditions = tests.map(|test| Condition::on(name, test));
         Ok((self.copying(original, hashed.as_ref(), conditions, copy)?, computed))

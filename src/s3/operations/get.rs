@@ -62,6 +62,13 @@ impl Call<'_> {
         response.set("accept-ranges", "bytes");
         attributes::set_headers(&mut response, &file.attributes);
         set_overrides(&mut response, head)?;
+        let tags = file.attributes.tags();
+        if !tags.is_empty() && !self.is_anonymous() {
+            response.set("x-amz-tagging-count", &tags.len().to_string());
+        }
+        if file.lock.is_none() {
+            self.set_expiration(&mut response, &file.info, file.attributes.modified, &tags).await;
+        }
         if head.header("x-amz-checksum-mode").is_some_and(|it| it.eq_ignore_ascii_case("ENABLED")) {
             self.set_checksum(&mut response, &file, wanted).await?;
         }

@@ -10,13 +10,19 @@ mod download;
 mod get;
 mod list;
 mod multipart;
+mod object_settings;
 mod once;
 mod put;
+mod remembered;
 mod settings;
 
-use jangada_engine::Client;
-use jangada_files::{Access, FileName, NameError, Timestamp};
+use std::time::Duration;
 
+use jangada_engine::Client;
+use jangada_files::{Access, AccessKey, FileName, NameError, Timestamp};
+
+pub(crate) use self::attributes::is_stored;
+pub(crate) use self::remembered::Remembered;
 use crate::codes::{S3ErrorCode, S3Result, s3_error};
 use crate::error::{not_implemented, overloaded};
 use crate::gate::{Head, Operation};
@@ -27,12 +33,16 @@ use crate::response::Response;
 /// The largest XML body, in bytes. That of 10,000 parts with their checksums has half as many.
 const MAX_XML: usize = 4 << 20;
 
-/// A request with a valid signature. Whether its key still exists, and what it may do, is tested by
-/// the cluster: so every operation has to use one of the clients below, which tell it the key.
+/// A request with a valid signature, or an anonymous one. Whether its key still exists, and what it
+/// may do, is tested by the cluster: so every operation has to use one of the clients below, which
+/// tell it the key.
 pub(crate) struct Call<'a> {
     pub(crate) host: &'a dyn Host,
     pub(crate) head: &'a Head,
     pub(crate) access_key: &'a str,
+    /// When the request arrived, since 1970.
+    pub(crate) now: Duration,
+    pub(crate) remembered: &'a Remembered,
 }
 
 impl Call<'_> {
@@ -55,10 +65,9 @@ impl Call<'_> {
             Operation::HeadBucket => self.head_bucket().await,
             Operation::GetBucketLocation => self.get_bucket_location().await,
             Operation::GetBucketVersioning => self.get_bucket_versioning().await,
-            Operation::GetBucketAcl
-            | Operation::GetBucketSetting
-            | Operation::GetObjectAcl
-            | Operation::GetObjectTagging => self.get_setting().await,
+            Operation::GetBucketAcl | Operation::GetBucketSetting => self.get_setting().await,
+            Operation::GetObjectAcl => self.get_object_acl().await,
+            Operation::GetObjectTagging => self.get_object_tagging().await,
             Operation::GetObjectRetention | Operation::GetObjectLegalHold => {
                 self.get_object_lock().await
             }
@@ -83,15 +92,13 @@ impl Call<'_> {
             Operation::DeleteObjects => self.delete_objects(&body).await,
             Operation::CompleteMultipartUpload => self.complete_multipart_upload(&body).await,
             Operation::PutBucketVersioning => self.put_bucket_versioning(&body).await,
-            Operation::PutBucketAcl
-            | Operation::PutBucketSetting
-            | Operation::PutObjectAcl
-            | Operation::PutObjectTagging => self.put_setting(&body).await,
+            Operation::PutBucketAcl | Operation::PutBucketSetting => self.put_setting(&body).await,
+            Operation::PutObjectAcl => self.put_object_acl(&body).await,
+            Operation::PutObjectTagging => self.put_object_tagging(&body).await,
             _ if !body.is_empty() => Err(s3_error!(NotImplemented, "a body is not supported here")),
             Operation::DeleteBucket => self.delete_bucket().await,
-            Operation::DeleteBucketSetting | Operation::DeleteObjectTagging => {
-                self.delete_setting().await
-            }
+            Operation::DeleteBucketSetting => self.delete_setting().await,
+            Operation::DeleteObjectTagging => self.delete_object_tagging().await,
             Operation::CopyObject => self.copy_object().await,
             Operation::RenameObject => self.rename_object().await,
             Operation::DeleteObject => self.delete_object().await,
@@ -113,10 +120,14 @@ impl Call<'_> {
         Ok(self.requiring_access(&writer, &self.head.bucket, Access::Write))
     }
 
-    /// A client whose changes demand that the key may create and delete the bucket.
+    /// A client whose changes demand that the key may create, configure and delete the bucket.
     fn administrator(&self) -> S3Result<Client> {
         let writer = self.host.writer().ok_or_else(overloaded)?;
         Ok(writer.granted(self.access_key, &self.head.bucket, Access::Admin))
+    }
+
+    fn is_anonymous(&self) -> bool {
+        self.access_key == AccessKey::ANONYMOUS
     }
 
     fn requiring_access(&self, client: &Client, bucket: &str, access: Access) -> Client {
@@ -136,6 +147,7 @@ impl Call<'_> {
         if bytes == 0 {
             return Ok(None);
         }
+        let direction = if self.is_anonymous() { Direction::PublicResponse } else { direction };
         let reservation = self.host.reserve(direction, bytes.min(MAX_RESERVATION)).await;
         reservation.map(Some).ok_or_else(overloaded)
     }

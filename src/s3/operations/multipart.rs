@@ -3,7 +3,7 @@
 
 use http02::StatusCode;
 use jangada_engine::Client;
-use jangada_engine::internal::ClientStagedExt;
+use jangada_engine::internal::{ClientExt, ClientStagedExt};
 use jangada_files::{
     Access, Answer, Command, Completion, MAX_LISTING, MAX_PARTS, Multipart, MultipartInfo,
     PartLabel, PartListing,
@@ -51,8 +51,15 @@ impl Call<'_> {
         };
         let mut attributes = attributes::of_request(head)?;
         attributes.checksum = plan.map(Plan::to_stored);
-        let writer = self.once(self.writer()?, &[]);
-        let upload = writer.begin_multipart(&self.name()?, attributes).await.or_s3()?;
+        let (name, writer) = (self.name()?, self.writer()?);
+        let allowed =
+            self.check_tags_and_acl(&attributes.tags(), attributes.has_public_acl()).await;
+        let (upload, attributes) = (Multipart::new(name, writer.new_uuid()), Box::new(attributes));
+        let command = Command::BeginMultipart { upload, attributes };
+        let prepared = allowed.map(|()| Change { writer, command, pinned: None });
+        let Answer::Begun(upload) = self.change(&[], prepared).await? else {
+            return Err(unexpected());
+        };
         let mut response = document("InitiateMultipartUploadResult", |xml| {
             xml.text("Bucket", &head.bucket);
             xml.text("Key", &head.key);

@@ -1,12 +1,13 @@
 //! The S3 operation `PutObject`, which writes an object or, with an offset, appends to one.
 
 use http02::StatusCode;
-use jangada_engine::internal::{ClientExt, ClientStagedExt};
+use jangada_engine::internal::{ClientBucketsExt, ClientExt, ClientStagedExt};
 use jangada_engine::{Client, ClientError, Staged};
 use jangada_files::{Access, Answer, Attributes, Command, Refusal, Test};
 
 use super::conditions::Conditions;
 use super::once::{Outcome, Received, unexpected};
+use super::remembered::PATIENCE;
 use super::{Call, attributes};
 use crate::checksum::{Checksum, Kind};
 use crate::codes::{S3Result, s3_error};
@@ -35,8 +36,9 @@ impl Call<'_> {
         if Kind::requested(head)? == Some(Kind::Composite) {
             return Err(s3_error!(InvalidRequest, "only an upload in parts has such a checksum"));
         }
+        let tags = attributes.tags();
         let (mode, checked) = match self.mode(&name, &attributes).await {
-            Ok(mode) => (mode, Ok(())),
+            Ok(mode) => (mode, self.check_tags_and_acl(&tags, attributes.has_public_acl()).await),
             Err(error) => (Mode::Create, Err(error)),
         };
         let upload = async |writer: &Client, payload: &mut Payload| match mode {
@@ -54,15 +56,19 @@ impl Call<'_> {
             }
             Received::Answered(answer) => *answer,
         };
+        let mut response = empty(StatusCode::OK);
         // A retry gets the answer of the first attempt, which may have chosen another mode.
         let (etag, size, is_whole) = match answer {
-            Answer::Written(written) => (written.etag, written.file.size, true),
+            Answer::Written(written) => {
+                self.set_expiration(&mut response, &written.file, written.modified, &tags).await;
+                (written.etag, written.file.size, true)
+            }
             Answer::Appended { uuid, revision, size, .. } => {
                 (format!("{}-{revision}", uuid.simple()), size, false)
             }
             _ => return Err(unexpected()),
         };
-        let mut response = empty(StatusCode::OK).with("etag", &quoted(&etag));
+        response.set("etag", &quoted(&etag));
         if !matches!(mode, Mode::Replace) {
             response.set("x-amz-object-size", &size.to_string());
         }
@@ -121,7 +127,22 @@ impl Call<'_> {
         if length > most {
             return Err(s3_error!(EntityTooLarge, "an object has at most {most} bytes"));
         }
+        // This server answers at once, but may be behind.
+        if self.excess(&self.host.local().with_timeout(PATIENCE), length).await.is_some()
+            && let Some(refusal) = self.excess(&self.host.reader(), length).await
+        {
+            return Err(refusal.into()).or_s3();
+        }
         self.host.check_room(length).await.map_or(Ok(()), |reason| Err(full(&reason)))
+    }
+
+    /// Returns the refusal that a content of this length is going to get for the bucket's quota.
+    async fn excess(&self, client: &Client, length: u64) -> Option<Refusal> {
+        // A part may replace another one, and is checked only when it has arrived.
+        if self.head.parameter("uploadId").is_some() {
+            return None;
+        }
+        client.excess_over_quota(&self.name().ok()?, length).await
     }
 }
 

@@ -1,16 +1,17 @@
-//! The S3 operations on the settings of buckets and objects, such as ACLs, tags and versioning.
-//! jangada lacks these features, but tools ask for them, so a setting can be read, and be set to
-//! its default.
+//! The S3 operations on the settings of buckets. Those that jangada has become a change in the
+//! store. Tools also ask for the others, such as versioning, which can be read, and be set to their
+//! defaults.
 
 use http02::StatusCode;
-use jangada_files::Access;
+use jangada_files::{Access, BucketChange, BucketSettings};
 
 use super::Call;
-use crate::codes::{S3Error, S3Result, s3_error};
-use crate::error::{OrS3, changed_meanwhile, custom, is_missing, not_implemented};
-use crate::gate::{Element, NO_TAGS, Setting, Unset};
+use crate::codes::{S3Error, S3ErrorCode, S3Result, s3_error};
+use crate::documents;
+use crate::error::{OrS3, changed_meanwhile, is_missing, not_implemented};
+use crate::gate::{Element, Setting, Unset};
 use crate::response::{Response, document, empty};
-use crate::xml::{self, Invalid, Parsed, Parser, Xml};
+use crate::xml::{self, Invalid, Parsed, Parser};
 
 /// The entry in the metadata of a bucket's record that says that versioning was suspended.
 const VERSIONING: &str = "versioning";
@@ -19,64 +20,88 @@ const SUSPENDED: &str = "Suspended";
 impl Call<'_> {
     pub(super) async fn get_setting(&self) -> S3Result<Response> {
         let Setting { subresource, default } = self.setting()?;
-        self.check_subject(Access::Read).await?;
-        let missing = |code| {
-            let message = format!("the bucket has no `{subresource}` configuration");
-            Err(custom(StatusCode::NOT_FOUND, code, &message))
-        };
+        let settings = self.settings(Access::Read).await?;
+        let missing = |code| Err(documents::missing(subresource, code));
         match default {
+            Unset::Supported => documents::show(subresource, &self.head.bucket, &settings),
             Unset::Missing(code) => missing(code),
             Unset::List(_) if self.head.parameter("id").is_some() => missing("NoSuchConfiguration"),
             Unset::List(root) => Ok(document(root, |xml| xml.text("IsTruncated", false))),
-            Unset::Document(root, content) => Ok(document(root, |xml| write(xml, content))),
+            Unset::Document(root, content) => Ok(document(root, |xml| {
+                content.iter().for_each(|(name, text)| xml.text(name, text));
+            })),
         }
     }
 
-    /// Accepts a request that sets a setting to its default, and refuses any other value.
     pub(super) async fn put_setting(&self, body: &[u8]) -> S3Result<Response> {
-        let (head, setting) = (self.head, self.setting()?);
-        let mut status = StatusCode::OK;
-        match (setting.subresource, &setting.default) {
-            // The gate has refused the headers of any other ACL.
-            ("acl", _) if body.is_empty() => {
-                let is_acl = |name: &str| name == "x-amz-acl" || name.starts_with("x-amz-grant-");
-                if !head.all_headers().any(|(name, value)| is_acl(name) && !value.is_empty()) {
-                    return Err(s3_error!(MissingSecurityHeader, "the request has no ACL"));
-                }
+        let Setting { subresource, default } = self.setting()?;
+        match default {
+            Unset::Supported => {
+                self.configure(documents::parse(subresource, self.head, body)?, body).await?;
             }
-            (subresource, Unset::Document(root, content)) => {
+            Unset::Document(root, content) => {
                 check_document(body, subresource, root, content)?;
+                self.check_bucket(Access::Write).await?;
             }
-            ("tagging", _) => {
-                check_document(body, "tagging", "Tagging", NO_TAGS)?;
-                status = StatusCode::NO_CONTENT;
-            }
-            (subresource, _) => return Err(cannot_change(subresource)),
+            _ => return Err(cannot_change(subresource)),
         }
-        self.check_subject(Access::Write).await?;
-        Ok(empty(status))
+        let has_no_content = matches!(*subresource, "tagging" | "policy");
+        Ok(empty(if has_no_content { StatusCode::NO_CONTENT } else { StatusCode::OK }))
     }
 
     /// Succeeds if the setting is not there.
     pub(super) async fn delete_setting(&self) -> S3Result<Response> {
         let Setting { subresource, default } = self.setting()?;
-        if matches!(default, Unset::Document(..)) && *subresource != "tagging" {
-            return Err(cannot_change(subresource));
+        match default {
+            Unset::Supported => {
+                self.configure(documents::removal(subresource)?, subresource.as_bytes()).await?;
+            }
+            Unset::Document(..) => return Err(cannot_change(subresource)),
+            _ => self.check_bucket(Access::Write).await?,
         }
-        self.check_subject(Access::Write).await?;
         Ok(empty(StatusCode::NO_CONTENT))
+    }
+
+    /// Returns the settings of the bucket, for a key with this access.
+    pub(super) async fn settings(&self, access: Access) -> S3Result<BucketSettings> {
+        if !self.has_settings().await? {
+            return self.check_bucket(access).await.map(|()| BucketSettings::default());
+        }
+        Ok(self.reader(access).bucket_details(&self.head.bucket).await.or_s3()?.settings)
+    }
+
+    /// Changes the settings of the bucket. Applications set them whenever they start, so a request
+    /// that changes nothing needs only the right to write, and no feature level.
+    pub(super) async fn configure(&self, change: BucketChange, content: &[u8]) -> S3Result {
+        let changed = async {
+            self.require_settings().await?;
+            let administrator = self.once(self.administrator()?, content);
+            administrator.configure_bucket(&self.head.bucket, change.clone()).await.or_s3()
+        };
+        let Err(refused) = changed.await else {
+            if let Some(rules) = change.expiry {
+                self.remember_rules(rules);
+            }
+            return Ok(());
+        };
+        if !matches!(refused.code, S3ErrorCode::AccessDenied | S3ErrorCode::NotImplemented) {
+            return Err(refused);
+        }
+        let (old, mut change) = (self.settings(Access::Write).await?, change);
+        change.s3_wording.clear();
+        if old.clone().changed(change) == Ok(old) { Ok(()) } else { Err(refused) }
     }
 
     /// The retention and the legal hold of an object, which only a bucket with object lock has.
     pub(super) async fn get_object_lock(&self) -> S3Result<Response> {
-        self.check_subject(Access::Read).await?;
+        self.attributes(Access::Read).await?;
         // The message has Amazon's words, because clients look for them.
         Err(s3_error!(InvalidRequest, "Bucket is missing Object Lock Configuration"))
     }
 
     /// Amazon writes `us-east-1` as an empty element.
     pub(super) async fn get_bucket_location(&self) -> S3Result<Response> {
-        self.check_subject(Access::Read).await?;
+        self.check_bucket(Access::Read).await?;
         Ok(document("LocationConstraint", |_| {}))
     }
 
@@ -91,11 +116,10 @@ impl Call<'_> {
 
     /// Suspending changes nothing about objects. It is noted because tools wait until they read it.
     pub(super) async fn put_bucket_versioning(&self, body: &[u8]) -> S3Result<Response> {
-        const OFF: &[Element] =
-            &[Element::Text("Status", SUSPENDED), Element::Text("MfaDelete", "Disabled")];
+        const OFF: &[Element] = &[("Status", SUSPENDED), ("MfaDelete", "Disabled")];
         let found = check_document(body, VERSIONING, "VersioningConfiguration", OFF)?;
         if !found.contains(&"Status") {
-            self.check_subject(Access::Admin).await?;
+            self.check_bucket(Access::Admin).await?;
             return Ok(empty(StatusCode::OK));
         }
         let writer = self.administrator()?.in_bucket(&self.head.bucket);
@@ -117,33 +141,14 @@ impl Call<'_> {
         Setting::of(self.head).ok_or_else(not_implemented)
     }
 
-    /// Checks that the bucket or the object of the request exists, and that the key has the access.
-    async fn check_subject(&self, access: Access) -> S3Result {
-        let reader = self.reader(access);
-        if self.head.key.is_empty() {
-            reader.bucket(&self.head.bucket).await.or_s3().map(drop)
-        } else {
-            reader.details(&self.lookup_name()?).await.or_s3().map(drop)
-        }
+    /// Checks that the bucket exists, and that the key has the access.
+    async fn check_bucket(&self, access: Access) -> S3Result {
+        self.reader(access).bucket(&self.head.bucket).await.or_s3().map(drop)
     }
 }
 
 fn cannot_change(subresource: &str) -> S3Error {
     s3_error!(NotImplemented, "changing `{subresource}` from its default is not supported")
-}
-
-fn write(xml: &mut Xml, elements: &[Element]) {
-    const GRANTEE: &str =
-        r#" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="CanonicalUser""#;
-    for element in elements {
-        match *element {
-            Element::Parent(name, children) => {
-                let attributes = if name == "Grantee" { GRANTEE } else { "" };
-                xml.element_with(name, attributes, |xml| write(xml, children));
-            }
-            Element::Text(name, text) | Element::Label(name, text) => xml.text(name, text),
-        }
-    }
 }
 
 /// Checks that a document has nothing but `allowed`, and returns the names of those that it has.
@@ -165,19 +170,11 @@ fn check_document(
 /// Reads the content of an element, and returns its name. `Invalid::Value` means that the element
 /// or its text is not among those `allowed`.
 fn read_element(parser: &mut Parser<'_>, name: &[u8], allowed: &[Element]) -> Parsed<&'static str> {
-    let element = allowed.iter().find(|element| element.name().as_bytes() == name);
-    let element = element.ok_or(Invalid::Value)?;
-    match *element {
-        Element::Parent(_, children) => {
-            parser
-                .for_each_element(|parser, name| read_element(parser, name, children).map(drop))?;
-        }
-        Element::Label(..) => drop(parser.text()?),
-        Element::Text(_, expected) => {
-            if !parser.text()?.trim().eq_ignore_ascii_case(expected) {
-                return Err(Invalid::Value);
-            }
-        }
+    let element = allowed.iter().find(|(known, _)| known.as_bytes() == name);
+    let (name, expected) = *element.ok_or(Invalid::Value)?;
+    if parser.text()?.trim().eq_ignore_ascii_case(expected) {
+        Ok(name)
+    } else {
+        Err(Invalid::Value)
     }
-    Ok(element.name())
 }

@@ -13,7 +13,7 @@ use jangada_engine::Source;
 use jangada_files::CHUNK_BYTES;
 
 use wire::Encoding;
-pub(crate) use wire::Wire;
+pub(crate) use wire::{Wire, receive};
 
 use crate::checksum::{Algorithm, Checksum, Digests, Hasher};
 use crate::codes::{S3Error, S3Result, s3_error};
@@ -54,7 +54,9 @@ impl Payload {
             // The framing would end up in the object.
             let message = "the body is in chunks, but `x-amz-content-sha256` does not say so";
             return Err(s3_error!(InvalidRequest, "{message}"));
-        } else if head.headers.contains_key("transfer-encoding") {
+        } else if head.headers.contains_key("transfer-encoding")
+            || matches!(wire.encoding, Encoding::Form(_))
+        {
             None
         } else if matches!(operation, Operation::PutObject | Operation::UploadPart) {
             Some(head.number_header("content-length")?.ok_or_else(|| missing("content-length"))?)

@@ -7,6 +7,7 @@ use std::io;
 use bytes::Bytes;
 
 use crate::codes::{S3Result, s3_error};
+use crate::form::FormBody;
 use crate::gate::{Chunks, Head};
 use crate::host::RequestBody;
 use crate::signature::Chain;
@@ -18,6 +19,8 @@ pub(super) enum Encoding {
     /// The body is plain, and must have this SHA-256.
     Hashed([u8; 32]),
     Chunked(Chunks),
+    /// The content is the file of a form, and its length is not known in advance.
+    Form(Box<FormBody>),
 }
 
 /// Yields the content of a body. Nothing is read before it is asked for.
@@ -45,15 +48,22 @@ impl Wire {
         Ok(Self { encoding, body: Some(body), rest: Bytes::new() })
     }
 
+    pub(crate) fn of_form(form: FormBody) -> Self {
+        Self { encoding: Encoding::Form(Box::new(form)), body: None, rest: Bytes::new() }
+    }
+
     /// Returns the next piece of the content, which may be empty; `None` at the end.
     pub(super) async fn next(&mut self) -> S3Result<Option<Bytes>> {
+        if let Encoding::Form(form) = &mut self.encoding {
+            return Box::pin(form.next()).await;
+        }
         if self.rest.is_empty() {
-            let Some(piece) = self.receive().await? else { return Ok(None) };
+            let Some(piece) = receive(&mut self.body).await? else { return Ok(None) };
             self.rest = piece;
         }
         match &mut self.encoding {
             Encoding::Chunked(chunks) => chunks.decode(&mut self.rest).map(Some),
-            Encoding::Unsigned | Encoding::Hashed(_) => Ok(Some(std::mem::take(&mut self.rest))),
+            _ => Ok(Some(std::mem::take(&mut self.rest))),
         }
     }
 
@@ -61,19 +71,20 @@ impl Wire {
     pub(super) fn trailer(&mut self, announced: Option<&str>) -> S3Result<Option<String>> {
         match &mut self.encoding {
             Encoding::Chunked(chunks) => chunks.finish(announced),
-            Encoding::Unsigned | Encoding::Hashed(_) => Ok(None),
+            _ => Ok(None),
         }
     }
+}
 
-    async fn receive(&mut self) -> S3Result<Option<Bytes>> {
-        let Some(body) = &mut self.body else { return Ok(None) };
-        let piece = poll_fn(|context| body.as_mut().poll_next(context)).await;
-        if piece.is_none() {
-            self.body = None;
-        }
-        piece.transpose().map_err(|error| match error.kind() {
-            io::ErrorKind::TimedOut => s3_error!(RequestTimeout, "{error}"),
-            _ => s3_error!(IncompleteBody, "{error}"),
-        })
+/// Returns the next piece of a body, and drops the body at its end.
+pub(crate) async fn receive(body: &mut Option<RequestBody>) -> S3Result<Option<Bytes>> {
+    let Some(pieces) = body else { return Ok(None) };
+    let piece = poll_fn(|context| pieces.as_mut().poll_next(context)).await;
+    if piece.is_none() {
+        *body = None;
     }
+    piece.transpose().map_err(|error| match error.kind() {
+        io::ErrorKind::TimedOut => s3_error!(RequestTimeout, "{error}"),
+        _ => s3_error!(IncompleteBody, "{error}"),
+    })
 }

@@ -7,15 +7,20 @@ mod bodies;
 mod buckets;
 mod conditions;
 mod copies;
+mod cors;
+mod expiry;
+mod forms;
 mod gate;
 mod listings;
 mod multipart;
 mod objects;
+mod public;
 mod races;
 mod responses;
 mod settings;
 mod signer;
 mod spellings;
+mod tags;
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -53,6 +58,8 @@ struct TestHost {
     wait: Cell<Option<Duration>>,
     /// How many clients were asked for: each goes to the cluster once.
     rounds: Cell<usize>,
+    /// Whether requests without a signature have exceeded their rate.
+    is_flooded: Cell<bool>,
 }
 
 struct Reserved(Rc<Cell<usize>>, usize);
@@ -101,8 +108,14 @@ fn with_options(options: SandboxOptions, test: impl AsyncFnOnce(&Rig)) {
 
 /// A service with a client of its own, as another server has it.
 fn serve(client: Client) -> (Rc<TestHost>, Service) {
-    let (reserved, rounds) = Default::default();
-    let host = Rc::new(TestHost { client, reserved, wait: Some(Duration::ZERO).into(), rounds });
+    let (reserved, rounds, is_flooded) = Default::default();
+    let host = Rc::new(TestHost {
+        client,
+        reserved,
+        wait: Some(Duration::ZERO).into(),
+        rounds,
+        is_flooded,
+    });
     (Rc::clone(&host), Service::new(host, root_key(), &["s3.test".to_owned()]))
 }
 
@@ -127,6 +140,16 @@ impl Rig {
     /// Returns the status and the code of the error, as in `404 NoSuchKey`.
     async fn error(&self, request: impl Into<Request>) -> String {
         self.send(request).await.outcome()
+    }
+
+    /// Puts a subresource of `box`, and returns the outcome.
+    async fn set(&self, subresource: &str, body: &str) -> String {
+        self.error(Request::new(&format!("PUT /box?{subresource}")).body(body)).await
+    }
+
+    /// Sends a request without a signature, and returns the outcome.
+    async fn unsigned(&self, line: &str) -> String {
+        self.error(Request::new(line).anonymous()).await
     }
 
     /// Writes an object of `box`, and returns its ETag.
@@ -218,6 +241,10 @@ impl Host for TestHost {
             tokio::time::sleep(self.wait.get()?).await;
             Some(reserved)
         })
+    }
+
+    fn admit_anonymous(&self) -> bool {
+        !self.is_flooded.get()
     }
 
     fn now(&self) -> Duration {

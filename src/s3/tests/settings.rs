@@ -1,4 +1,4 @@
-//! Tests that the settings of buckets and objects can be read, and be set only to their defaults.
+//! Tests the defaults of settings, and that those which are not supported keep them.
 
 use super::*;
 
@@ -79,13 +79,10 @@ fn a_setting_that_would_change_something_is_refused() {
     with_rig(async |rig| {
         rig.put("a", "content").await;
         let acl = rig.ok("GET /box?acl").await.text();
-        let tags = "<Tagging><TagSet><Tag><Key>a</Key></Tag></TagSet></Tagging>";
         let enable = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
         for (target, body) in [
             ("/box?acl", &*acl.replace("<ID>jangada</ID>", "<URI>AllUsers</URI>")),
             ("/box/a?acl", &acl.replace("<ID>jangada", "<ID>other")),
-            ("/box?tagging", tags),
-            ("/box/a?tagging", tags),
             ("/box?versioning", enable),
             ("/box?logging", "<BucketLoggingStatus><LoggingEnabled/></BucketLoggingStatus>"),
         ] {

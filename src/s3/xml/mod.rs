@@ -1,11 +1,13 @@
 //! Writes the XML documents of responses. `parser.rs` reads those of requests.
 
+mod node;
 mod parser;
 
 use std::fmt::{self, Display, Write};
 
 use bytes::Bytes;
 
+pub(crate) use node::Node;
 pub(crate) use parser::{Invalid, Parsed, Parser, any, field, parse};
 
 /// A document that is being written.
@@ -20,9 +22,9 @@ impl Xml {
         Self::with_root(root, r#" xmlns="http://s3.amazonaws.com/doc/2006-03-01/""#, content)
     }
 
-    /// Writes an error, which has no namespace.
-    pub(crate) fn error(content: impl FnOnce(&mut Self)) -> Bytes {
-        Self::with_root("Error", "", content)
+    /// Writes an error or the response to a form, which have no namespace.
+    pub(crate) fn without_namespace(root: &str, content: impl FnOnce(&mut Self)) -> Bytes {
+        Self::with_root(root, "", content)
     }
 
     fn with_root(root: &str, attributes: &str, content: impl FnOnce(&mut Self)) -> Bytes {

@@ -8,7 +8,11 @@ use quick_xml::events::{BytesRef, Event};
 use crate::codes::{S3Result, s3_error};
 
 /// Stands at the beginning of an element's content. Each method reads up to the end of the element.
-pub(crate) struct Parser<'a>(Reader<&'a [u8]>);
+pub(crate) struct Parser<'a> {
+    reader: Reader<&'a [u8]>,
+    /// Whether text has stood between elements, where it means nothing.
+    pub(super) has_skipped_text: bool,
+}
 
 /// Why a document is not accepted.
 pub(crate) enum Invalid {
@@ -29,8 +33,9 @@ pub(crate) fn parse<'a>(
     if document.windows(3).any(|start| start.starts_with(b"<!") && start[2] != b'-') {
         return Err(s3_error!(MalformedXML, "CDATA and document types are not accepted"));
     }
-    let (mut parser, mut has_root) = (Parser(Reader::from_reader(document)), false);
-    parser.0.config_mut().expand_empty_elements = true;
+    let (mut parser, mut has_root) =
+        (Parser { reader: Reader::from_reader(document), has_skipped_text: false }, false);
+    parser.reader.config_mut().expand_empty_elements = true;
     let end = parser.read_elements(&mut |parser, name| {
         if std::mem::replace(&mut has_root, true) || name != root.as_bytes() {
             return Err(Invalid::Structure);
@@ -81,6 +86,7 @@ impl<'a> Parser<'a> {
                 Event::GeneralRef(name) if character(&name).is_none() => {
                     return Err(Invalid::Structure);
                 }
+                Event::Text(text) => self.has_skipped_text |= !text.trim_ascii().is_empty(),
                 _ => {}
             }
         }
@@ -88,7 +94,7 @@ impl<'a> Parser<'a> {
 
     /// Returns the next event. The reader checks that each end tag matches its start.
     fn next(&mut self) -> Parsed<Event<'a>> {
-        self.0.read_event().or(Err(Invalid::Structure))
+        self.reader.read_event().or(Err(Invalid::Structure))
     }
 }
 

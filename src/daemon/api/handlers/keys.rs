@@ -4,10 +4,10 @@
 use actix_web::dev::Payload;
 use actix_web::http::header::CACHE_CONTROL;
 use actix_web::{HttpRequest, HttpResponse};
-use jangada_client::internal::api::{AccessKey, AccessKeys, KeyRequest};
+use jangada_client::internal::api::{AccessKey, AccessKeys, KeyRequest, Link, LinkRequest};
 use jangada_client::internal::{AccessKeyExt, KeyRequestExt};
 use jangada_engine::{ClientError, Consistency};
-use jangada_files::Command;
+use jangada_files::{Access, Command};
 use jangada_host::internal::{AuthContext, Code, Problem, json, parse_json};
 use uuid::Uuid;
 
@@ -93,6 +93,31 @@ impl FileApi {
         let mut keys: Vec<_> = keys.iter().map(|key| AccessKey::new(key, None)).collect();
         keys.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(json(HttpResponse::Ok(), &AccessKeys { keys }))
+    }
+
+    /// Signs a link with an access key, whose secret only the servers know.
+    pub(crate) async fn link(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<HttpResponse, Problem> {
+        let wanted: LinkRequest = parse_json(&self.worker.small_body(request, payload).await?)?;
+        let bucket = wanted.bucket().map_err(|why| Problem::new(Code::BadBody, why))?;
+        let reader = self.store.reader(Consistency::Linearizable);
+        let key = reader
+            .access_key(&wanted.key)
+            .await?
+            .filter(|key| key.access(bucket) >= Some(Access::Read));
+        let detail = || format!("there is no such access key, or it may not read `{bucket}`");
+        let port = self.port_for(&[key.ok_or_else(|| Problem::new(Code::Refused, detail()))?])?;
+        reader.stat(&wanted.name).await?;
+        let now = self.shared.config.environment.now().as_secs();
+        let detail = "`endpoint` must be the URL of the S3 port, such as https://s3.example.org";
+        let url =
+            port.sign_link(&wanted, now).ok_or_else(|| Problem::new(Code::BadBody, detail))?;
+        let mut response = HttpResponse::Ok();
+        response.insert_header((CACHE_CONTROL, "no-store"));
+        Ok(json(response, &Link { url, expires: now + u64::from(wanted.seconds) }))
     }
 
     pub(crate) async fn revoke_key(

@@ -4,6 +4,7 @@
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_client::internal::api::{NewLimits, StoreLimits};
+use jangada_engine::internal::ClientBucketsExt;
 use jangada_engine::{Client, ClientError, Consistency};
 use jangada_files::{Answer, ByteSize, CHUNK_BYTES, Command, FeatureLevel, Query, Refusal, Usage};
 use jangada_host::internal::{AuthContext, Code, Problem, json, parse_json};
@@ -83,10 +84,14 @@ impl FileApi {
 
     /// Whether the cluster is at the feature level of attributes.
     pub(crate) async fn keeps_attributes(&self) -> Result<bool, Problem> {
-        if self.level.get() < FeatureLevel::ATTRIBUTES {
+        self.has_level(FeatureLevel::ATTRIBUTES).await
+    }
+
+    async fn has_level(&self, needed: FeatureLevel) -> Result<bool, Problem> {
+        if self.level.get() < needed {
             self.level.set(self.recorded_level().await?);
         }
-        if self.level.get() < FeatureLevel::ATTRIBUTES {
+        if self.level.get() < needed {
             // This server may not have heard of a raise that is complete, or of its first leader.
             let asked = self.store.reader(Consistency::Linearizable).query(Query::Level).await;
             let applied = match asked.map(|done| done.answer) {
@@ -98,7 +103,7 @@ impl FileApi {
             // A new cluster records its level at once, and applies it with its first session.
             self.level.set(self.recorded_level().await?.max(applied));
         }
-        Ok(self.level.get() >= FeatureLevel::ATTRIBUTES)
+        Ok(self.level.get() >= needed)
     }
 
     /// Returns the highest feature level that this server has heard of.
@@ -109,10 +114,14 @@ impl FileApi {
     /// Fails unless the cluster is at the feature level of attributes. Handlers call this before
     /// they read a body or log anything.
     pub(crate) async fn require_attributes(&self) -> Result<(), Problem> {
-        if self.keeps_attributes().await? {
+        self.require_level(FeatureLevel::ATTRIBUTES).await
+    }
+
+    pub(super) async fn require_level(&self, needed: FeatureLevel) -> Result<(), Problem> {
+        if self.has_level(needed).await? {
             return Ok(());
         }
-        let (needed, level) = (FeatureLevel::ATTRIBUTES, self.level.get());
+        let level = self.level.get();
         Err(ClientError::Refused(Refusal::NeedsLevel { needed, level }).into())
     }
 }
@@ -144,7 +153,8 @@ async fn excess(client: &Client, file: &str, growth: Growth, length: u64) -> Opt
     } else if old.is_none() && files >= capacity.files {
         (Code::StoreFull, format!("the store has {files} files; its limit is {}", capacity.files))
     } else {
-        return None;
+        let refusal = client.excess_over_quota(file.strip_prefix('/')?, size).await?;
+        return Some(Problem::by_store(Code::StoreFull, refusal.to_string()));
     };
     Some(Problem::by_store(code, format!("{what} (see `jangada limits`)")))
 }

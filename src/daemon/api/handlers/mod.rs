@@ -2,9 +2,11 @@
 //! `routes.rs`, turns its request into commands or queries of the file store, and turns the answer
 //! into a response.
 
+mod buckets;
 pub(crate) mod keys;
 pub(crate) mod limits;
 pub(crate) mod locks;
+mod overview;
 pub(crate) mod reads;
 pub(crate) mod uploads;
 pub(crate) mod writes;

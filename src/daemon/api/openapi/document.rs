@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use actix_web::http::StatusCode;
 use jangada_client::internal::api::attributes::AttributeFields;
 use jangada_client::internal::api::{
-    AccessKey, AccessKeys, Appended, ChangeEvent, ChangeMembers, ClusterLevel, Deleted, File,
-    FilePart, Holder, KeyRequest, MachineVersions, Names, NewLevel, NewLimits, NewVersion, Page,
-    Parts, Renamed, Restored, Status, StoreLimits, UploadPage,
+    AccessKey, AccessKeys, Appended, BucketPage, ChangeEvent, ChangeMembers, ClusterLevel, Deleted,
+    File, FilePart, Holder, HolderPage, KeyRequest, Link, LinkRequest, MachineVersions, Names,
+    NewLevel, NewLimits, NewTags, NewVersion, Overview, Page, Parts, Renamed, Restored, Status,
+    StoreLimits, UploadPage,
 };
+use jangada_files::{BucketChange, FolderSize};
 use jangada_host::internal::{
     CLUSTER_ROUTES, Code, Details, HandOver, Health, Hosts, IF_LOCK, IF_MATCH, Kind, Location,
     Media, Operation, Parameter, REDIRECT, REFUSED_FILE_ROUTES, Version, in_header,
@@ -110,6 +112,14 @@ pub(super) fn document() -> String {
     add::<KeyRequest>(&mut schemas);
     add::<AccessKey>(&mut schemas);
     add::<AccessKeys>(&mut schemas);
+    add::<BucketPage>(&mut schemas);
+    add::<BucketChange>(&mut schemas);
+    add::<NewTags>(&mut schemas);
+    add::<FolderSize>(&mut schemas);
+    add::<HolderPage>(&mut schemas);
+    add::<Overview>(&mut schemas);
+    add::<LinkRequest>(&mut schemas);
+    add::<Link>(&mut schemas);
     add::<Health>(&mut schemas);
     add::<Version>(&mut schemas);
     add::<Details>(&mut schemas);

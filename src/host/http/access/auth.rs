@@ -13,7 +13,7 @@ use actix_web::http::header::{
 use actix_web::{HttpRequest, HttpResponse};
 use tokio::time::Instant;
 
-use super::tokens::Token;
+use super::tokens::{Role, Token};
 use crate::http::problem::{Code, Problem};
 use crate::http::routes::operation::{Hosts, Operation};
 use crate::http::worker::shared::Shared;
@@ -119,6 +119,11 @@ impl AuthContext {
         };
         let detail = "more requests per second than allowed";
         if taken { Ok(()) } else { Err(Problem::new(Code::TooManyRequests, detail)) }
+    }
+
+    /// Whether the sender, who was authorized for some route, has this role. Without tokens, all do.
+    pub fn has_role(&self, role: Role) -> bool {
+        self.token.as_ref().is_none_or(|token| token.has_role(role))
     }
 
     /// The owner of the request's idempotency key: the name of the token, or empty.

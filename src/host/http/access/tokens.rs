@@ -57,7 +57,7 @@ enum Hash {
 
 /// A token bucket that holds the requests of one second.
 #[derive(Debug, Default)]
-pub(crate) struct RateLimiter(Mutex<Option<Level>>);
+pub struct RateLimiter(Mutex<Option<Level>>);
 
 /// The level of a bucket at some time.
 #[derive(Clone, Copy, Debug)]
@@ -248,7 +248,7 @@ impl Token {
 
 impl RateLimiter {
     /// Counts a request; `false` if there are more than `rate` per second.
-    pub(crate) fn try_acquire(&self, rate: u32, now: Instant) -> bool {
+    pub fn try_acquire(&self, rate: u32, now: Instant) -> bool {
         let full = Duration::from_secs(1).as_nanos();
         let one = full / u128::from(rate.max(1));
         let mut level = lock(&self.0);

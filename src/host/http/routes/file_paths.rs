@@ -41,6 +41,15 @@ static ROUTES: &[Route<()>] = &[
     refused("GET", "/v1/keys", "keys", Admin),
     refused("POST", "/v1/keys", "create_key", Admin),
     refused("DELETE", "/v1/keys/{name}", "revoke_key", Admin),
+    refused("GET", "/v1/buckets", "buckets", Read),
+    refused("GET", "/v1/buckets/{name}", "bucket", Read),
+    refused("POST", "/v1/buckets/{name}", "configure_bucket", Admin),
+    refused("DELETE", "/v1/buckets/{name}", "delete_bucket", Admin),
+    refused("PUT", "/v1/tags/{name}", "set_tags", Write),
+    refused("GET", "/v1/size", "folder_size", Read),
+    refused("GET", "/v1/locks", "holders", Read),
+    refused("GET", "/v1/overview", "overview", Read),
+    refused("POST", "/v1/links", "link", Admin),
 ];
 
 /// Returns a route that accepts all parameters, and takes no place among the requests in flight.

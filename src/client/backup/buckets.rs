@@ -1,0 +1,83 @@
+//! Restores the settings of buckets. That comes after the files, so that no quota refuses what the
+//! saved bucket had.
+//!
+//! Settings can publish and delete files. So without `replace`, a bucket gets them only if it has
+//! none, and has no more files than the backup has for it.
+
+use std::collections::BTreeMap;
+
+use jangada_files::{Bucket, BucketChange, BucketSettings};
+
+use super::{FailedFile, Manifest, RestoreReport};
+use crate::call::Client;
+use crate::error::Error;
+
+impl Client {
+    /// Restores all settings, and reports what has become of each bucket.
+    pub(super) async fn restore_buckets(
+        &self,
+        manifest: &Manifest,
+        replace: bool,
+        report: &mut RestoreReport,
+    ) {
+        let mut saved_files: BTreeMap<_, u64> =
+            manifest.buckets().keys().map(|name| (name.as_str(), 0)).collect();
+        let names =
+            manifest.sound_files().map(|file| &file.name).filter(|name| !name.ends_with('/'));
+        for (bucket, _) in names.filter_map(|name| name.split_once('/')) {
+            saved_files.entry(bucket).and_modify(|count| *count += 1);
+        }
+        for (name, settings) in manifest.buckets() {
+            let restored = match &manifest.doubt {
+                Some(_) if !replace => Err(conflict("the manifest may be damaged")),
+                _ => {
+                    self.restore_bucket(
+                        name,
+                        settings,
+                        (!replace).then(|| saved_files[name.as_str()]),
+                    )
+                    .await
+                }
+            };
+            match restored {
+                Ok(()) => report.configured_buckets.push(name.clone()),
+                Err(error) => {
+                    report.unconfigured_buckets.push(FailedFile { name: name.clone(), error });
+                }
+            }
+        }
+    }
+
+    /// With `most_files`, a bucket that has other settings or more files stays as it is.
+    async fn restore_bucket(
+        &self,
+        name: &str,
+        saved: &BucketSettings,
+        most_files: Option<u64>,
+    ) -> Result<(), Error> {
+        let Bucket { files, settings, .. } = match self.bucket_details(name).await {
+            Err(error) if error.code() == "no_such_file" => Bucket::default(),
+            found => found?,
+        };
+        match most_files {
+            _ if settings == *saved => Ok(()),
+            Some(_) if settings != BucketSettings::default() => {
+                Err(conflict("it has other settings"))
+            }
+            Some(most) if files > most => {
+                Err(conflict("it has files that are not from this backup"))
+            }
+            _ => {
+                let mut change = BucketChange::from(saved.clone());
+                for subresource in settings.s3_wording.into_keys() {
+                    change.s3_wording.entry(subresource).or_default();
+                }
+                self.configure_new_bucket(name, &change).await
+            }
+        }
+    }
+}
+
+fn conflict(why: &str) -> Error {
+    Error::Conflict(format!("{why}; --replace restores them all the same"))
+}

@@ -1,0 +1,84 @@
+//! The calls that read and change the settings of buckets, and the tags of files.
+
+use http::Method;
+use jangada_engine::Consistency;
+use jangada_files::{Bucket, BucketChange, Tags};
+
+use super::api::buckets::{BUCKETS, TAGS};
+use super::api::{BucketPage, NewTags, encode_path};
+use super::call::{Client, Request};
+use super::error::Error;
+use super::files::{consistency_parameter, valid_name, with_query};
+
+impl Client {
+    /// Returns the size and the settings of a bucket.
+    ///
+    /// # Errors
+    /// See [`Error`]. Refused with `no_such_file` if there is no such bucket.
+    pub async fn bucket_details(&self, bucket: &str) -> Result<Bucket, Error> {
+        self.call_recent_route(Request::get(target(bucket)?)).await?.json()
+    }
+
+    /// Returns all buckets that have settings, by name.
+    pub async fn configured_buckets(&self, consistency: Consistency) -> Result<Vec<Bucket>, Error> {
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let target =
+                with_query(BUCKETS, &[("after", after), consistency_parameter(consistency)]);
+            let BucketPage { buckets, next } =
+                match self.call_recent_route(Request::get(target)).await {
+                    // A cluster with an older server has no settings.
+                    Err(error) if error.code() == "needs_upgrade" => return Ok(all),
+                    answer => answer?.json()?,
+                };
+            all.extend(buckets);
+            after = next;
+            if after.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Changes the settings of a bucket, on all servers at once.
+    ///
+    /// # Errors
+    /// See [`Error`]. It needs the role `admin`, feature level 4, and a bucket that exists.
+    pub async fn configure_bucket(&self, bucket: &str, change: &BucketChange) -> Result<(), Error> {
+        self.send_setting(self.change_request(Method::POST, target(bucket)?).json(change)).await
+    }
+
+    /// Changes the settings of a bucket that need not exist.
+    pub(super) async fn configure_new_bucket(
+        &self,
+        bucket: &str,
+        change: &BucketChange,
+    ) -> Result<(), Error> {
+        let target = target(bucket)? + "?create=true";
+        self.send_setting(self.change_request(Method::POST, target).json(change)).await
+    }
+
+    /// Deletes a bucket, with its settings and its unfinished uploads.
+    ///
+    /// # Errors
+    /// See [`Error`]. It needs the role `admin`, and a bucket without files.
+    pub async fn delete_bucket(&self, bucket: &str) -> Result<(), Error> {
+        self.send_setting(self.change_request(Method::DELETE, target(bucket)?)).await
+    }
+
+    /// Replaces the tags of a file. Its time stays.
+    ///
+    /// # Errors
+    /// See [`Error`]. It needs feature level 4.
+    pub async fn set_tags(&self, name: &str, tags: Tags) -> Result<(), Error> {
+        let target = format!("{TAGS}{}", encode_path(valid_name(name)?));
+        self.send_setting(self.change_request(Method::PUT, target).json(&NewTags { tags })).await
+    }
+
+    async fn send_setting(&self, request: Request) -> Result<(), Error> {
+        self.call_recent_route(request).await?.without_content()
+    }
+}
+
+fn target(bucket: &str) -> Result<String, Error> {
+    Ok(format!("{BUCKETS}/{}", encode_path(valid_name(bucket)?)))
+}

@@ -1,0 +1,125 @@
+//! These handlers read and change the settings of buckets, and the tags of files.
+
+use actix_web::{HttpRequest, HttpResponse};
+use jangada_client::internal::api::{BucketPage, NewTags};
+use jangada_engine::Consistency;
+use jangada_files::{Answer, Command, Condition, FeatureLevel, FileName, Query};
+use jangada_host::internal::{Body, Call, Code, Problem, Token, json, parse_json, query};
+use serde::Deserialize;
+
+use super::writes::{Sender, unexpected};
+use crate::api::FileApi;
+use crate::api::headers::fence;
+use crate::api::headers::prefer::with_wait;
+
+/// The largest settings as JSON, in bytes.
+const MAX_BODY: usize = 256 << 10;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Parameters {
+    after: Option<String>,
+    consistency: Consistency,
+    create: bool,
+    fenced: bool,
+}
+
+impl FileApi {
+    pub(crate) async fn buckets(
+        &self,
+        request: &HttpRequest,
+        token: Option<&Token>,
+    ) -> Result<HttpResponse, Problem> {
+        let Parameters { after, consistency, .. } = query::from_request(request)?;
+        let found = with_wait(self.store.reader(consistency), request)
+            .query(Query::Buckets { after })
+            .await?;
+        let Answer::Buckets { buckets, more } = found.answer else { return Err(unexpected()) };
+        let next = buckets.last().filter(|_| more).map(|bucket| bucket.name.clone());
+        self.large_json(token, &BucketPage { buckets, next })
+    }
+
+    pub(crate) async fn bucket(
+        &self,
+        request: &HttpRequest,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let reader = with_wait(self.store.reader(Consistency::Linearizable), request);
+        Ok(json(HttpResponse::Ok(), &reader.bucket_details(&top_folder(name)?).await?))
+    }
+
+    pub(crate) async fn configure_bucket(
+        &self,
+        call: Call<'_>,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let (Call { request, payload, auth }, name) = (call, top_folder(name)?);
+        let Parameters { create, fenced, .. } = query::from_request(request)?;
+        let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
+        let _memory = self.shared.reserve_for_request(auth.token.as_deref(), MAX_BODY).await?;
+        let body = Body::new(request, payload, &self.shared.config.limits, MAX_BODY as u64)?
+            .chunk(MAX_BODY + 1)
+            .await?;
+        let exists = Vec::from_iter((!create).then(|| Condition::Bucket { name: name.clone() }));
+        let command = Command::ConfigureBucket { name, change: parse_json(&body)? };
+        self.change_setting(request, sender, command.when(exists), &body).await
+    }
+
+    pub(crate) async fn delete_bucket(
+        &self,
+        Call { request, auth, .. }: Call<'_>,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let Parameters { fenced, .. } = query::from_request(request)?;
+        let command = Command::DeleteBucket { name: top_folder(name)? };
+        self.change_as_requested(
+            request,
+            Sender::of(request, auth, fence::of_change(request, fenced)?)?,
+            command,
+            &[],
+        )
+        .await?;
+        Ok(HttpResponse::NoContent().finish())
+    }
+
+    pub(crate) async fn set_tags(
+        &self,
+        Call { request, payload, auth }: Call<'_>,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let Parameters { fenced, .. } = query::from_request(request)?;
+        let body = self.worker.small_body(request, payload).await?;
+        let NewTags { tags } = parse_json(&body)?;
+        let command = Command::SetTags { file: format!("/{}", name.as_str()), tags };
+        self.change_setting(
+            request,
+            Sender::of(request, auth, fence::of_change(request, fenced)?)?,
+            command,
+            &body,
+        )
+        .await
+    }
+
+    async fn change_setting(
+        &self,
+        request: &HttpRequest,
+        sender: Sender,
+        command: Command,
+        body: &[u8],
+    ) -> Result<HttpResponse, Problem> {
+        match self.require_level(FeatureLevel::BUCKET_SETTINGS).await {
+            Ok(()) => self.change_as_requested(request, sender, command, body).await?,
+            Err(problem) => self.refuse_as_requested(request, sender, problem, body).await?,
+        };
+        Ok(HttpResponse::NoContent().finish())
+    }
+}
+
+fn top_folder(name: &FileName) -> Result<String, Problem> {
+    let name = name.as_str().trim_end_matches('/');
+    if name.contains('/') {
+        let detail = format!("`{}` is no bucket: name a top folder", name.escape_debug());
+        return Err(Problem::new(Code::BadName, detail));
+    }
+    Ok(name.to_owned())
+}

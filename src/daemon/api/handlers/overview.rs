@@ -1,0 +1,70 @@
+//! These handlers sum up the store for a program that shows it, as `jangada browse` does: the sizes
+//! of folders, all locks, the free space, and what the sender may do.
+
+use actix_web::{HttpRequest, HttpResponse};
+use jangada_client::internal::HolderExt;
+use jangada_client::internal::api::{Holder, HolderPage, Overview};
+use jangada_engine::Consistency;
+use jangada_files::{Answer, Excerpt, Query};
+use jangada_host::internal::{AuthContext, Problem, Role, Token, json, query};
+use serde::Deserialize;
+
+use super::writes::unexpected;
+use crate::api::FileApi;
+use crate::api::headers::prefer::with_wait;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Counting {
+    prefix: String,
+    after: Option<String>,
+    consistency: Consistency,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct LaterLocks {
+    after: u64,
+}
+
+impl FileApi {
+    pub(crate) async fn overview(&self, auth: &AuthContext) -> Result<HttpResponse, Problem> {
+        let roles =
+            [Role::Read, Role::Write, Role::Admin].into_iter().filter(|role| auth.has_role(*role));
+        let overview = Overview {
+            roles: roles.map(|role| role.to_string()).collect(),
+            free_bytes: self.shared.admin.free_bytes(),
+            s3: self.s3.as_ref().map(|port| port.url.clone()),
+        };
+        Ok(json(HttpResponse::Ok(), &overview))
+    }
+
+    pub(crate) async fn folder_size(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
+        let Counting { prefix, after, consistency } = query::from_request(request)?;
+        let found = with_wait(self.store.reader(consistency), request)
+            .query(Query::FolderSize { prefix, after })
+            .await?;
+        let Answer::FolderSize(size) = found.answer else { return Err(unexpected()) };
+        Ok(json(HttpResponse::Ok(), &size))
+    }
+
+    pub(crate) async fn holders(
+        &self,
+        request: &HttpRequest,
+        token: Option<&Token>,
+    ) -> Result<HttpResponse, Problem> {
+        let LaterLocks { after } = query::from_request(request)?;
+        let found = with_wait(self.store.reader(Consistency::Linearizable), request)
+            .query(Query::Locks { after })
+            .await?;
+        let Answer::Locks { locks, more } = found.answer else { return Err(unexpected()) };
+        let holder = |Excerpt { file, bytes, .. }| {
+            file.lock.map(|lock| {
+                Holder::new(file.info.name.as_str().to_owned(), &bytes, lock.token, lock.ttl)
+            })
+        };
+        let locks: Vec<_> = locks.into_iter().filter_map(holder).collect();
+        let next = locks.last().filter(|_| more).map(|lock| lock.token.index());
+        self.large_json(token, &HolderPage { locks, next })
+    }
+}

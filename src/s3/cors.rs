@@ -1,0 +1,93 @@
+//! Tells browsers which pages of other origins may use a bucket (CORS), by the rules in its settings.
+
+use std::time::Duration;
+
+use http02::header::VARY;
+use http02::{HeaderValue, StatusCode};
+use jangada_engine::{Client, ClientError};
+use jangada_files::CorsRule;
+
+use crate::codes::{S3Result, s3_error};
+use crate::gate::Head;
+use crate::host::Host;
+use crate::response::{Response, WithHeader, empty};
+
+/// How long the rules are waited for. Then this server's own copy counts, so that a page can still
+/// read the error of a cluster without a leader.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+const REQUEST_METHOD: &str = "access-control-request-method";
+
+/// Answers the request with which a browser asks whether it may send another.
+pub(crate) async fn preflight(host: &dyn Host, head: &Head) -> S3Result<Response> {
+    let (Some(origin), Some(method)) = (head.header("origin"), head.header(REQUEST_METHOD)) else {
+        return Err(s3_error!(InvalidRequest, "a preflight needs `Origin` and `{REQUEST_METHOD}`"));
+    };
+    let headers = head.header("access-control-request-headers").unwrap_or_default().split(',');
+    let headers: Vec<_> = headers.map(str::trim).filter(|name| !name.is_empty()).collect();
+    let rules = rules(host, &head.bucket, true).await;
+    let rule = rules.iter().find(|rule| rule.allows(origin, method, &headers)).ok_or_else(|| {
+        s3_error!(
+            AccessForbidden,
+            "no CORS rule of the bucket allows {origin} to {method} with the headers {headers:?}: \
+             see `jangada bucket set --cors`"
+        )
+    })?;
+    let mut response = empty(StatusCode::OK);
+    allow(&mut response, rule, origin);
+    if !headers.is_empty() {
+        response.set("access-control-allow-headers", &headers.join(", "));
+    }
+    Ok(response)
+}
+
+/// Lets the page that has sent a request read the response, also an error, if a rule allows that.
+/// Only a request that was signed or counted `may_ask_leader`.
+pub(crate) async fn share(
+    host: &dyn Host,
+    head: &Head,
+    origin: &str,
+    may_ask_leader: bool,
+    response: &mut Response,
+) {
+    let method = head.header(REQUEST_METHOD).unwrap_or(head.method.as_str());
+    let rules =
+        rules(host, &head.bucket, may_ask_leader && !response.status().is_server_error()).await;
+    if let Some(rule) = rules.iter().find(|rule| rule.allows(origin, method, &[])) {
+        allow(response, rule, origin);
+    }
+}
+
+/// Keeps a cache from giving a page the response to a request that came from no page.
+pub(crate) fn vary(response: &mut Response) {
+    response.headers_mut().insert(VARY, HeaderValue::from_static("Origin"));
+}
+
+async fn rules(host: &dyn Host, bucket: &str, asks_leader: bool) -> Vec<CorsRule> {
+    let ask =
+        async |client: Client| match client.with_timeout(PATIENCE).bucket_details(bucket).await {
+            Ok(bucket) => Some(bucket.settings.cors),
+            Err(ClientError::Refused(_)) => Some(Vec::new()),
+            Err(_) => None,
+        };
+    if asks_leader && let Some(rules) = ask(host.reader()).await {
+        return rules;
+    }
+    ask(host.local()).await.unwrap_or_default()
+}
+
+fn allow(response: &mut Response, rule: &CorsRule, origin: &str) {
+    if rule.origins.iter().any(|allowed| allowed == "*") {
+        response.set("access-control-allow-origin", "*");
+    } else {
+        response.set("access-control-allow-origin", origin);
+        response.set("access-control-allow-credentials", "true");
+    }
+    response.set("access-control-allow-methods", &rule.methods.join(", "));
+    if !rule.expose_headers.is_empty() {
+        response.set("access-control-expose-headers", &rule.expose_headers.join(", "));
+    }
+    if let Some(seconds) = rule.max_age {
+        response.set("access-control-max-age", &seconds.to_string());
+    }
+}

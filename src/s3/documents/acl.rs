@@ -1,0 +1,135 @@
+//! Reads and writes ACLs, of which there are two: `private` and `public-read`. As at Amazon, the
+//! ownership controls of a bucket say whether ACLs count in it.
+
+use jangada_files::BucketChange;
+
+use crate::codes::{S3Result, s3_error};
+use crate::gate::Head;
+use crate::response::{OWNER, Response, document, write_owner};
+use crate::xml::Node;
+
+const EVERYBODY: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
+const USER: &str =
+    r#" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="CanonicalUser""#;
+const GROUP: &str = r#" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="Group""#;
+
+/// The ownership that switches ACLs off, and the two that switch them on.
+pub(super) const ENFORCED: &str = "BucketOwnerEnforced";
+const WITH_ACLS: [&str; 2] = ["BucketOwnerPreferred", "ObjectWriter"];
+
+/// Whether the headers of a request ask for `public-read`. The gate has refused other public ACLs.
+pub(crate) fn is_public(head: &Head) -> bool {
+    head.header("x-amz-acl").is_some_and(|acl| acl.eq_ignore_ascii_case("public-read"))
+}
+
+/// Returns whether a request that puts an ACL, in its headers or its body, asks for `public-read`.
+pub(crate) fn parse(head: &Head, body: &[u8]) -> S3Result<bool> {
+    if body.is_empty() {
+        let is_acl = |name: &str| name == "x-amz-acl" || name.starts_with("x-amz-grant-");
+        if !head.all_headers().any(|(name, value)| is_acl(name) && !value.is_empty()) {
+            return Err(s3_error!(MissingSecurityHeader, "the request has no ACL"));
+        }
+        return Ok(is_public(head));
+    }
+    if is_public(head) {
+        return Err(s3_error!(
+            InvalidRequest,
+            "give the ACL in a header or in the body, not in both"
+        ));
+    }
+    let other =
+        || s3_error!(NotImplemented, "only the ACLs `private` and `public-read` are supported");
+    let mut root = Node::parse(
+        body,
+        "AccessControlPolicy",
+        &["Owner", "AccessControlList", "Grant", "Grantee"],
+    )?;
+    if !root.optional("Owner").is_none_or(|owner| is_owner(&owner)) {
+        return Err(other());
+    }
+    let (mut list, mut is_public) = (root.optional("AccessControlList").unwrap_or_default(), false);
+    for mut grant in list.all("Grant") {
+        let mut grantee = grant.required("Grantee")?;
+        match grant.text_of("Permission").trim().to_ascii_uppercase().as_str() {
+            "READ" if grantee.text_of("URI").trim() == EVERYBODY => is_public = true,
+            "FULL_CONTROL" if is_owner(&grantee) => {}
+            _ => return Err(other()),
+        }
+        grant.finish()?;
+    }
+    list.finish().and(root.finish()).map(|()| is_public)
+}
+
+/// Whether an element names nobody but the one owner that there is.
+fn is_owner(person: &Node) -> bool {
+    person.children.iter().all(|Node { name, text, .. }| {
+        name == "DisplayName" || name == "ID" && text.trim().eq_ignore_ascii_case(OWNER)
+    })
+}
+
+pub(crate) fn show(is_public: bool) -> Response {
+    document("AccessControlPolicy", |xml| {
+        write_owner(xml, "Owner");
+        xml.element("AccessControlList", |xml| {
+            xml.element("Grant", |xml| {
+                xml.element_with("Grantee", USER, |xml| {
+                    xml.text("ID", OWNER);
+                    xml.text("DisplayName", OWNER);
+                });
+                xml.text("Permission", "FULL_CONTROL");
+            });
+            if is_public {
+                xml.element("Grant", |xml| {
+                    xml.element_with("Grantee", GROUP, |xml| xml.text("URI", EVERYBODY));
+                    xml.text("Permission", "READ");
+                });
+            }
+        });
+    })
+}
+
+/// Sets the ACL of a bucket. An administrator who makes it public thereby lets ACLs count.
+pub(crate) fn set(change: &mut BucketChange, is_public: bool) {
+    (change.has_public_acl, change.public_acls) = (Some(is_public), is_public.then_some(true));
+}
+
+pub(crate) fn set_ownership(change: &mut BucketChange, ownership: &str) -> S3Result {
+    let with_acls = WITH_ACLS.into_iter().find(|it| it.eq_ignore_ascii_case(ownership));
+    if with_acls.is_none() {
+        if !ownership.eq_ignore_ascii_case(ENFORCED) {
+            return Err(s3_error!(
+                InvalidArgument,
+                "the ownership is {ENFORCED:?} or one of {WITH_ACLS:?}"
+            ));
+        }
+        if change.has_public_acl.replace(false) == Some(true) {
+            return Err(s3_error!(
+                AccessControlListNotSupported,
+                "{ENFORCED:?} excludes a public ACL"
+            ));
+        }
+    }
+    change.public_acls = Some(with_acls.is_some());
+    change
+        .s3_wording
+        .insert("ownershipControls".to_owned(), with_acls.unwrap_or_default().to_owned());
+    Ok(())
+}
+
+pub(super) fn parse_ownership(body: &[u8]) -> S3Result<String> {
+    let mut root = Node::parse(body, "OwnershipControls", &["Rule"])?;
+    let mut rule = root.required("Rule")?;
+    let ownership = rule.required("ObjectOwnership")?.text.trim().to_owned();
+    rule.finish().and(root.finish()).map(|()| ownership)
+}
+
+pub(super) fn show_ownership(has_acls: bool, wording: &str) -> Response {
+    let ownership = match has_acls {
+        true if WITH_ACLS.contains(&wording) => wording,
+        true => WITH_ACLS[0],
+        false => ENFORCED,
+    };
+    document("OwnershipControls", |xml| {
+        xml.element("Rule", |xml| xml.text("ObjectOwnership", ownership));
+    })
+}

@@ -1,0 +1,45 @@
+//! Reads and writes the document `CORSConfiguration`.
+
+use jangada_files::CorsRule;
+
+use crate::codes::S3Result;
+use crate::response::{Response, document};
+use crate::text::number;
+use crate::xml::Node;
+
+const ROOT: &str = "CORSConfiguration";
+/// The elements that a rule may repeat. It needs the first two.
+const LISTS: [&str; 4] = ["AllowedOrigin", "AllowedMethod", "AllowedHeader", "ExposeHeader"];
+
+pub(super) fn parse(body: &[u8]) -> S3Result<Vec<CorsRule>> {
+    let mut root = Node::parse(body, ROOT, &["CORSRule"])?;
+    let rules = [root.required("CORSRule")?].into_iter().chain(root.all("CORSRule"));
+    root.finish()?;
+    rules.map(parse_rule).collect()
+}
+
+fn parse_rule(mut node: Node) -> S3Result<CorsRule> {
+    let lists: [Vec<_>; 4] =
+        LISTS.map(|name| node.all(name).iter().map(|it| it.text.trim().to_owned()).collect());
+    if let Some(place) = lists[..2].iter().position(Vec::is_empty) {
+        return Err(node.lacks(LISTS[place]));
+    }
+    let mut rule = CorsRule::default();
+    [rule.origins, rule.methods, rule.headers, rule.expose_headers] = lists;
+    (rule.id, rule.max_age) = (node.text_of("ID"), node.value("MaxAgeSeconds", number)?);
+    node.finish().map(|()| rule)
+}
+
+pub(super) fn show(rules: &[CorsRule]) -> Response {
+    document(ROOT, |xml| {
+        for CorsRule { id, origins, methods, headers, expose_headers, max_age, .. } in rules {
+            xml.element("CORSRule", |xml| {
+                xml.optional("ID", Some(id).filter(|id| !id.is_empty()));
+                for (name, list) in LISTS.iter().zip([origins, methods, headers, expose_headers]) {
+                    list.iter().for_each(|item| xml.text(name, item));
+                }
+                xml.optional("MaxAgeSeconds", *max_age);
+            });
+        }
+    })
+}

@@ -1,0 +1,124 @@
+//! Reads and writes the document `LifecycleConfiguration`. Transitions are refused. What a rule says
+//! about earlier versions is accepted, and does nothing, as in any bucket without versions.
+
+use jangada_files::ExpiryRule;
+use jangada_files::internal::MAX_TAGS;
+
+use super::tagging;
+use crate::checksum::md5;
+use crate::codes::{S3Result, s3_error};
+use crate::response::{Response, WithHeader, document, of_xml};
+use crate::text::{hex, number, parse_date, xml_date};
+use crate::xml::{Node, Xml};
+
+const ROOT: &str = "LifecycleConfiguration";
+const ABORT: &str = "AbortIncompleteMultipartUpload";
+const NONCURRENT: &str = "NoncurrentVersionExpiration";
+const TRANSITIONS: [&str; 2] = ["Transition", "NoncurrentVersionTransition"];
+const PARENTS: &[&str] = &[
+    "Rule",
+    "Filter",
+    "And",
+    "Tag",
+    "Expiration",
+    ABORT,
+    NONCURRENT,
+    TRANSITIONS[0],
+    TRANSITIONS[1],
+];
+
+/// Returns the rules, and their wording. As at Amazon, a rule without an ID gets one.
+pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<ExpiryRule>, String)> {
+    let mut root = Node::parse(body, ROOT, PARENTS)?;
+    let stem = hex(&md5(body)[..4]);
+    for (place, rule) in (1..).zip(&mut root.children) {
+        let id = rule.optional("ID").filter(|id| !id.text.is_empty());
+        rule.children.insert(0, id.unwrap_or_else(|| Node::leaf("ID", &format!("{stem}-{place}"))));
+    }
+    let wording = Xml::document(ROOT, |xml| root.write_children(xml));
+    let rules = [root.required("Rule")?].into_iter().chain(root.all("Rule"));
+    root.finish()?;
+    Ok((rules.map(parse_rule).collect::<S3Result<_>>()?, String::from_utf8_lossy(&wording).into()))
+}
+
+fn parse_rule(mut node: Node) -> S3Result<ExpiryRule> {
+    if TRANSITIONS.iter().any(|name| node.optional(name).is_some()) {
+        return Err(s3_error!(
+            NotImplemented,
+            "transitions are not supported: there is one storage class"
+        ));
+    }
+    let mut rule = ExpiryRule::default();
+    rule.id = node.text_of("ID");
+    rule.disabled = match node.text_of("Status").trim() {
+        "Enabled" => false,
+        "Disabled" => true,
+        _ => return Err(s3_error!(MalformedXML, "`Status` must be `Enabled` or `Disabled`")),
+    };
+    match node.optional("Filter") {
+        Some(filter) => parse_filter(filter, &mut rule)?,
+        None => rule.prefix = node.text_of("Prefix"),
+    }
+    let mut actions =
+        ["Expiration", ABORT, NONCURRENT].map(|name| node.optional(name).unwrap_or_default());
+    node.finish()?;
+    if actions.iter().all(|action| action.children.is_empty()) {
+        return Err(s3_error!(InvalidRequest, "a rule needs an action, such as `Expiration`"));
+    }
+    let [expiration, abort, noncurrent] = &mut actions;
+    rule.days = expiration.value("Days", number)?;
+    rule.date = expiration.value("Date", parse_date)?.map(u64::cast_signed);
+    rule.upload_days = abort.value("DaysAfterInitiation", number)?;
+    expiration.value("ExpiredObjectDeleteMarker", |word| {
+        word.to_ascii_lowercase().parse::<bool>().ok()
+    })?;
+    noncurrent.value("NoncurrentDays", number::<u32>)?;
+    noncurrent.value("NewerNoncurrentVersions", number::<u32>)?;
+    actions.into_iter().try_for_each(Node::finish).map(|()| rule)
+}
+
+/// Reads the tests of a filter, all of which must hold, whether they are within `And` or beside it.
+fn parse_filter(mut filter: Node, rule: &mut ExpiryRule) -> S3Result {
+    let and = filter.optional("And").unwrap_or_default();
+    filter.children.extend(and.children);
+    rule.prefix = filter.text_of("Prefix");
+    rule.tags = tagging::take(&mut filter, MAX_TAGS)?;
+    rule.larger_than = filter.value("ObjectSizeGreaterThan", number)?;
+    rule.smaller_than = filter.value("ObjectSizeLessThan", number)?;
+    filter.finish()
+}
+
+pub(super) fn show(rules: &[ExpiryRule], wording: &str) -> Response {
+    let response = match parse(wording.as_bytes()) {
+        Ok((worded, text)) if worded == rules => of_xml(text.into()),
+        _ => document(ROOT, |xml| {
+            rules.iter().for_each(|rule| xml.element("Rule", |xml| write_rule(xml, rule)));
+        }),
+    };
+    // Amazon's default, which OpenTofu waits to read back.
+    response.with("x-amz-transition-default-minimum-object-size", "all_storage_classes_128K")
+}
+
+fn write_rule(xml: &mut Xml, rule: &ExpiryRule) {
+    xml.text("ID", &rule.id);
+    xml.text("Status", if rule.disabled { "Disabled" } else { "Enabled" });
+    let tests = |xml: &mut Xml| {
+        xml.text("Prefix", &rule.prefix);
+        tagging::write(xml, &rule.tags);
+        xml.optional("ObjectSizeGreaterThan", rule.larger_than);
+        xml.optional("ObjectSizeLessThan", rule.smaller_than);
+    };
+    let is_single = rule.tags.is_empty() && rule.larger_than.or(rule.smaller_than).is_none();
+    xml.element("Filter", |xml| if is_single { tests(xml) } else { xml.element("And", tests) });
+    if let Some(days) = rule.upload_days {
+        xml.element(ABORT, |xml| xml.text("DaysAfterInitiation", days));
+    }
+    let date = rule.date.map(|date| xml_date(date.try_into().unwrap_or(0)));
+    match (rule.days, date, rule.upload_days) {
+        (Some(days), ..) => xml.element("Expiration", |xml| xml.text("Days", days)),
+        (_, Some(date), _) => xml.element("Expiration", |xml| xml.text("Date", date)),
+        (.., Some(_)) => {}
+        // A rule needs an action to be put again, and this one does nothing.
+        _ => xml.element("Expiration", |xml| xml.text("ExpiredObjectDeleteMarker", true)),
+    }
+}

@@ -1,0 +1,89 @@
+//! Translates between the documents in which S3 has settings, and the store's [`BucketSettings`].
+//!
+//! Tools such as OpenTofu compare what they read back with what they have put, and S3 has several
+//! ways to say the same. So the client's wording is stored beside a setting, and is returned for as
+//! long as it still means that setting. Otherwise a document is generated.
+
+pub(crate) mod acl;
+mod cors;
+mod lifecycle;
+mod policy;
+pub(crate) mod tagging;
+
+use http02::StatusCode;
+use jangada_files::internal::MAX_BUCKET_TAGS;
+use jangada_files::{BucketChange, BucketSettings};
+
+use crate::codes::{S3Error, S3ErrorCode, S3Result, s3_error};
+use crate::error::{custom, not_implemented};
+use crate::gate::Head;
+use crate::response::{Response, document};
+
+/// Returns the response that shows one subresource of a bucket.
+pub(crate) fn show(
+    subresource: &str,
+    bucket: &str,
+    settings: &BucketSettings,
+) -> S3Result<Response> {
+    let wording = settings.s3_wording.get(subresource).map_or("", String::as_str);
+    let has_policy = !settings.public_read.is_empty() || !settings.public_list.is_empty();
+    let missing = |code| Err(missing(subresource, code));
+    match subresource {
+        "acl" => Ok(acl::show(settings.public_acls && settings.has_public_acl)),
+        "cors" if settings.cors.is_empty() => missing("NoSuchCORSConfiguration"),
+        "cors" => Ok(cors::show(&settings.cors)),
+        "lifecycle" if settings.expiry.is_empty() => missing("NoSuchLifecycleConfiguration"),
+        "lifecycle" => Ok(lifecycle::show(&settings.expiry, wording)),
+        "ownershipControls" => Ok(acl::show_ownership(settings.public_acls, wording)),
+        "policy" | "policyStatus" if !has_policy => missing("NoSuchBucketPolicy"),
+        "policy" => Ok(policy::show(bucket, settings, wording)),
+        "policyStatus" => Ok(document("PolicyStatus", |xml| xml.text("IsPublic", true))),
+        "tagging" if settings.tags.is_empty() => missing("NoSuchTagSet"),
+        "tagging" => Ok(tagging::show(&settings.tags)),
+        _ => Err(not_implemented()),
+    }
+}
+
+/// Returns the change that a `PUT` of a subresource asks for.
+pub(crate) fn parse(subresource: &str, head: &Head, body: &[u8]) -> S3Result<BucketChange> {
+    let (mut change, mut code) = (BucketChange::default(), S3ErrorCode::InvalidArgument);
+    match subresource {
+        "acl" => acl::set(&mut change, acl::parse(head, body)?),
+        "cors" => (change.cors, code) = (Some(cors::parse(body)?), S3ErrorCode::InvalidRequest),
+        "lifecycle" => {
+            let (rules, wording) = lifecycle::parse(body)?;
+            change.expiry = Some(rules);
+            change.s3_wording.insert(subresource.to_owned(), wording);
+        }
+        "ownershipControls" => acl::set_ownership(&mut change, &acl::parse_ownership(body)?)?,
+        "policy" => {
+            (change, code) = (policy::parse(&head.bucket, body)?, S3ErrorCode::MalformedPolicy);
+        }
+        "tagging" => change.tags = Some(tagging::parse(body, MAX_BUCKET_TAGS)?),
+        _ => return Err(not_implemented()),
+    }
+    // The store checks this, too, but does not know which code Amazon has for each document.
+    let checked = BucketSettings::default().changed(change.clone());
+    checked.map(|_| change).map_err(|refusal| S3Error::new(code, refusal.to_string()))
+}
+
+/// Returns the change that a `DELETE` of a subresource asks for.
+pub(crate) fn removal(subresource: &str) -> S3Result<BucketChange> {
+    let mut change = BucketChange::default();
+    match subresource {
+        "cors" => change.cors = Some(Vec::new()),
+        "lifecycle" => change.expiry = Some(Vec::new()),
+        "ownershipControls" => acl::set_ownership(&mut change, acl::ENFORCED)?,
+        "policy" => (change.public_read, change.public_list) = (Some(Vec::new()), Some(Vec::new())),
+        "policyStatus" => {}
+        "tagging" => change.tags = Some(Default::default()),
+        _ => return Err(s3_error!(NotImplemented, "`{subresource}` cannot be deleted")),
+    }
+    change.s3_wording.insert(subresource.to_owned(), String::new());
+    Ok(change)
+}
+
+/// Returns the error for a setting that was never made.
+pub(crate) fn missing(subresource: &str, code: &str) -> S3Error {
+    custom(StatusCode::NOT_FOUND, code, &format!("the bucket has no `{subresource}` configuration"))
+}

@@ -1,0 +1,193 @@
+//! Reads and writes the one kind of bucket policy that is supported: everybody may get, or list, the
+//! objects below some prefixes. Any other statement is refused, because ignoring a `Deny` or a
+//! condition would make more public than was meant.
+
+use jangada_files::{BucketChange, BucketSettings};
+use serde_json::{Map, Value, json};
+
+use crate::codes::{S3Error, S3Result, s3_error};
+use crate::host::Body;
+use crate::response::{Response, WithHeader};
+
+/// The largest policy, in bytes.
+const MAX_POLICY: usize = 20 << 10;
+const ARN: &str = "arn:aws:s3:::";
+
+/// The prefixes below which everybody may get objects, and may list them.
+#[derive(Default)]
+struct Grants {
+    read: Vec<String>,
+    list: Vec<String>,
+}
+
+pub(super) fn parse(bucket: &str, body: &[u8]) -> S3Result<BucketChange> {
+    if body.len() > MAX_POLICY {
+        return Err(s3_error!(MalformedPolicy, "a policy has at most {MAX_POLICY} bytes"));
+    }
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let policy: Value = serde_json::from_slice(body)
+        .map_err(|error| s3_error!(MalformedPolicy, "the policy is not JSON: {error}"))?;
+    object(&policy, &["Version", "Id", "Statement"])?;
+    let mut grants = Grants::default();
+    for statement in one_or_more(&policy["Statement"]) {
+        grants.add(bucket, statement)?;
+    }
+    if grants.read.is_empty() && grants.list.is_empty() {
+        return Err(s3_error!(MalformedPolicy, "the policy grants nothing: delete it instead"));
+    }
+    let mut change = BucketChange::default();
+    (change.public_read, change.public_list) = (Some(grants.read), Some(grants.list));
+    change.s3_wording.insert("policy".to_owned(), String::from_utf8_lossy(body).into());
+    Ok(change)
+}
+
+impl Grants {
+    fn add(&mut self, bucket: &str, statement: &Value) -> S3Result {
+        let negations = ["NotPrincipal", "NotAction", "NotResource"];
+        if statement["Effect"] == "Deny"
+            || negations.iter().any(|name| statement.get(name).is_some())
+        {
+            return Err(unsupported("a denial or an exception"));
+        }
+        object(statement, &["Sid", "Effect", "Principal", "Action", "Resource", "Condition"])?;
+        let (principal, condition) = (&statement["Principal"], &statement["Condition"]);
+        if statement["Effect"] != "Allow" || principal.is_null() {
+            return Err(s3_error!(
+                MalformedPolicy,
+                "a statement needs a `Principal`, and the `Effect` `Allow`"
+            ));
+        }
+        if one_or_more(principal.get("AWS").unwrap_or(principal)) != ["*"] {
+            return Err(unsupported("a principal other than `*`"));
+        }
+        let (mut patterns, mut names_bucket) = (Vec::new(), false);
+        for resource in texts(statement, "Resource")? {
+            match resource.strip_prefix(ARN).and_then(|rest| rest.strip_prefix(bucket)) {
+                Some("") => names_bucket = true,
+                Some(rest) if rest.starts_with('/') => patterns.push(&rest[1..]),
+                _ => {
+                    return Err(s3_error!(MalformedPolicy, "{resource:?} is not in {ARN}{bucket}"));
+                }
+            }
+        }
+        for action in texts(statement, "Action")? {
+            match action.to_ascii_lowercase().as_str() {
+                "s3:getobject" if !is_empty(condition) => {
+                    return Err(unsupported("a condition on reading"));
+                }
+                "s3:getobject" if !patterns.is_empty() => {
+                    for pattern in &patterns {
+                        self.read.push(prefix_of(pattern)?);
+                    }
+                }
+                "s3:listbucket" if names_bucket => self.add_listing(condition)?,
+                "s3:getobject" | "s3:listbucket" => {
+                    return Err(s3_error!(
+                        MalformedPolicy,
+                        "{action} applies to no resource of its statement"
+                    ));
+                }
+                // The usual policies have these, too, and they reveal nothing more.
+                "s3:getobjectversion" | "s3:getbucketlocation" => {}
+                _ => return Err(unsupported(&format!("the action {action:?}"))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Whoever may list exactly one prefix learns all names below it, so both operators mean the same.
+    fn add_listing(&mut self, condition: &Value) -> S3Result {
+        if is_empty(condition) {
+            self.list.push(String::new());
+            return Ok(());
+        }
+        let test = only_entry(condition)
+            .filter(|(_, test)| only_entry(test).is_some_and(|it| it.0 == "s3:prefix"));
+        let Some((operator @ ("StringEquals" | "StringLike"), test)) = test else {
+            return Err(unsupported("a condition on anything but `s3:prefix`"));
+        };
+        for value in texts(test, "s3:prefix")? {
+            let is_pattern = operator == "StringLike" && value.contains(['*', '?']);
+            self.list.push(if is_pattern { prefix_of(value)? } else { value.to_owned() });
+        }
+        Ok(())
+    }
+}
+
+/// The characters that mean something in a pattern, and how a policy has them stand for themselves.
+const ESCAPES: [(&str, &str); 3] = [("$", "${$}"), ("*", "${*}"), ("?", "${?}")];
+
+/// Returns the prefix in a pattern whose only wildcard is at its end.
+fn prefix_of(pattern: &str) -> S3Result<String> {
+    let prefix = pattern.trim_end_matches('*');
+    let bare = ESCAPES.iter().fold(prefix.to_owned(), |text, (_, code)| text.replace(code, " "));
+    if prefix == pattern || bare.contains(['*', '?']) || bare.contains("${") {
+        return Err(unsupported(&format!("the pattern {pattern:?}")));
+    }
+    Ok(ESCAPES.iter().rfold(prefix.to_owned(), |text, (plain, code)| text.replace(code, plain)))
+}
+
+pub(super) fn show(bucket: &str, settings: &BucketSettings, wording: &str) -> Response {
+    let BucketSettings { public_read, public_list, .. } = settings;
+    let is_current = parse(bucket, wording.as_bytes()).is_ok_and(|worded| {
+        worded.public_read.as_ref() == Some(public_read)
+            && worded.public_list.as_ref() == Some(public_list)
+    });
+    let text = if is_current { wording.to_owned() } else { generate(bucket, settings).to_string() };
+    Response::new(Body::Full(text.into())).with("content-type", "application/json")
+}
+
+fn generate(bucket: &str, settings: &BucketSettings) -> Value {
+    let pattern = |prefix: &String| {
+        ESCAPES.iter().fold(prefix.clone(), |text, (plain, code)| text.replace(plain, code)) + "*"
+    };
+    let allow = |action: &str, resource: String| json!({ "Effect": "Allow", "Principal": "*", "Action": action, "Resource": resource });
+    let reads = settings
+        .public_read
+        .iter()
+        .map(|prefix| allow("s3:GetObject", format!("{ARN}{bucket}/{}", pattern(prefix))));
+    let lists = settings.public_list.iter().map(|prefix| {
+        let mut statement = allow("s3:ListBucket", format!("{ARN}{bucket}"));
+        if !prefix.is_empty() {
+            statement["Condition"] = json!({ "StringLike": { "s3:prefix": pattern(prefix) } });
+        }
+        statement
+    });
+    json!({ "Version": "2012-10-17", "Statement": reads.chain(lists).collect::<Vec<_>>() })
+}
+
+/// Checks that a value is an object with no other fields than these.
+fn object(value: &Value, fields: &[&str]) -> S3Result {
+    match value.as_object().is_some_and(|it| it.keys().all(|key| fields.contains(&key.as_str()))) {
+        true => Ok(()),
+        false => {
+            Err(s3_error!(MalformedPolicy, "expected an object with only the fields {fields:?}"))
+        }
+    }
+}
+
+fn one_or_more(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+}
+
+fn texts<'a>(object: &'a Value, field: &str) -> S3Result<Vec<&'a str>> {
+    let texts: Option<_> = one_or_more(&object[field]).iter().map(Value::as_str).collect();
+    texts.ok_or_else(|| s3_error!(MalformedPolicy, "`{field}` must be a text, or a list of texts"))
+}
+
+fn only_entry(object: &Value) -> Option<(&str, &Value)> {
+    let (name, value) = object.as_object().filter(|it| it.len() == 1)?.iter().next()?;
+    Some((name, value))
+}
+
+fn is_empty(condition: &Value) -> bool {
+    condition.is_null() || condition.as_object().is_some_and(Map::is_empty)
+}
+
+fn unsupported(what: &str) -> S3Error {
+    s3_error!(
+        NotImplemented,
+        "{what} is not supported: a policy can only allow `*` to `s3:GetObject` or `s3:ListBucket` \
+         for patterns of the form PREFIX*"
+    )
+}

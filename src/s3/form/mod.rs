@@ -1,0 +1,169 @@
+//! The S3 operation `PostObject`, with which a browser uploads a file from a form. The form's fields
+//! have a policy and its signature. Once both are verified, the fields become the headers of an
+//! ordinary `PutObject`, and only then is the file read.
+
+mod parser;
+mod policy;
+
+use http02::{HeaderMap, HeaderName, StatusCode};
+use jangada_files::internal::MAX_TAGS;
+
+use self::parser::Fields;
+pub(crate) use self::parser::FormBody;
+pub(crate) use self::policy::Policy;
+use crate::codes::{S3Result, s3_error};
+use crate::documents::tagging;
+use crate::gate::{Head, split_credential};
+use crate::host::RequestBody;
+use crate::operations::is_stored;
+use crate::response::{Response, WithHeader, empty, of_xml};
+use crate::signature::verify_policy;
+use crate::text::url_encode;
+use crate::xml::Xml;
+
+/// The fields of a signature of version 4.
+const V4_FIELDS: [&str; 4] =
+    ["x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature"];
+
+/// How often `${filename}` is replaced in a key. Without a limit, a small form could take megabytes.
+const MAX_NAMES: usize = 8;
+
+/// The fields of a form.
+pub(crate) struct Form(Fields);
+
+pub(crate) fn is_form(head: &Head) -> bool {
+    let kind = head.header("content-type").and_then(|kind| kind.split(';').next());
+    kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("multipart/form-data"))
+}
+
+impl Form {
+    /// Reads a form up to its file, and puts its key into `head`.
+    pub(crate) async fn read(head: &mut Head, body: RequestBody) -> S3Result<(Self, FormBody)> {
+        let mut body = FormBody::new(head.header("content-type").unwrap_or_default(), body)?;
+        let (fields, path) = body.fields().await?;
+        let mut form = Self(fields);
+        // Some browsers send the whole path of a file.
+        let name = path.rsplit(['/', '\\']).next().unwrap_or_default();
+        head.key = form.field("key")?.replacen("${filename}", name, MAX_NAMES);
+        form.0.insert("key".to_owned(), head.key.clone());
+        if form
+            .0
+            .insert("bucket".to_owned(), head.bucket.clone())
+            .is_some_and(|it| it != head.bucket)
+        {
+            return Err(s3_error!(
+                AccessDenied,
+                "the field `bucket` names another bucket than the URL"
+            ));
+        }
+        Ok((form, body))
+    }
+
+    /// Returns the access key that claims to have signed the policy, and whether it has.
+    pub(crate) fn verify(&self, secret_of: impl Fn(&str) -> String) -> S3Result<(&str, S3Result)> {
+        let has = |name: &&str| self.0.contains_key(*name);
+        let (access_key, scope, signature) = if ["awsaccesskeyid", "signature"].iter().any(has) {
+            (self.field("awsaccesskeyid")?, None, self.field("signature")?)
+        } else if V4_FIELDS.iter().any(has) {
+            let [algorithm, credential, date, signature] = V4_FIELDS.map(|name| self.field(name));
+            let ("AWS4-HMAC-SHA256", Some((access_key, scope))) =
+                (algorithm?, split_credential(credential?, date?))
+            else {
+                return Err(s3_error!(
+                    InvalidArgument,
+                    "a form needs the algorithm AWS4-HMAC-SHA256, and a credential \
+                     ID/DAY/REGION/s3/aws4_request with the day of `x-amz-date`"
+                ));
+            };
+            (access_key, Some(scope), signature?)
+        } else {
+            return Err(s3_error!(
+                AccessDenied,
+                "a form needs a policy that an access key has signed"
+            ));
+        };
+        Ok((
+            access_key,
+            verify_policy(self.field("policy")?, scope, signature, &secret_of(access_key)),
+        ))
+    }
+
+    /// Checks the fields against the policy, and has `body` check the size of the file.
+    pub(crate) fn check_policy(&self, body: &mut FormBody, now: u64) -> S3Result {
+        let policy = Policy::decode(self.field("policy")?)?;
+        body.sizes = policy.sizes.clone();
+        policy.check(&self.0, now)
+    }
+
+    /// Returns the `PutObject` that the fields stand for. The request's own headers are not signed,
+    /// so it has none of them.
+    pub(crate) fn to_put(&self, head: &Head) -> S3Result<Head> {
+        let mut headers = HeaderMap::new();
+        for (field, value) in &self.0 {
+            let (name, value) = match field.as_str() {
+                "acl" => ("x-amz-acl", value.clone()),
+                "tagging" => {
+                    let tags = tagging::parse(value.as_bytes(), MAX_TAGS)?;
+                    ("x-amz-tagging", query(tags.iter().map(|(key, value)| (&**key, &**value))))
+                }
+                name if V4_FIELDS.contains(&name) => continue,
+                name if name.starts_with("x-amz-") || is_stored(name) || name == "content-md5" => {
+                    (name, value.clone())
+                }
+                _ => continue,
+            };
+            let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse()) else {
+                return Err(s3_error!(InvalidArgument, "the field {field:?} cannot be a header"));
+            };
+            headers.insert(name, value);
+        }
+        Ok(head.as_put(headers))
+    }
+
+    /// Turns the response of that `PutObject` into the one that the form asks for.
+    pub(crate) fn respond(&self, head: &Head, put: &Response) -> Response {
+        let etag = put.headers().get("etag").and_then(|it| it.to_str().ok()).unwrap_or_default();
+        let redirect =
+            self.field("success_action_redirect").or_else(|_| self.field("redirect")).ok();
+        let is_url = |url: &&str| {
+            ["http://", "https://"].iter().any(|it| url.starts_with(it))
+                && !url.contains(char::is_control)
+        };
+        let mut location = head.url();
+        let mut response = match (redirect.filter(is_url), self.field("success_action_status")) {
+            (Some(url), _) => {
+                let (url, fragment) = url.split_at(url.find('#').unwrap_or(url.len()));
+                let query = query([("bucket", &*head.bucket), ("key", &head.key), ("etag", etag)]);
+                location =
+                    [url, if url.contains('?') { "&" } else { "?" }, &query, fragment].concat();
+                empty(StatusCode::SEE_OTHER)
+            }
+            (None, Ok("200")) => empty(StatusCode::OK),
+            (None, Ok("201")) => {
+                let mut response = of_xml(Xml::without_namespace("PostResponse", |xml| {
+                    xml.text("Location", &location);
+                    xml.text("Bucket", &head.bucket);
+                    xml.text("Key", &head.key);
+                    xml.text("ETag", etag);
+                }));
+                *response.status_mut() = StatusCode::CREATED;
+                response
+            }
+            (None, _) => empty(StatusCode::NO_CONTENT),
+        };
+        response.headers_mut().extend(put.headers().clone());
+        response.with("location", &location)
+    }
+
+    fn field(&self, name: &str) -> S3Result<&str> {
+        let value = self.0.get(name).map(String::as_str).filter(|value| !value.is_empty());
+        value.ok_or_else(|| {
+            s3_error!(InvalidArgument, "the form needs the field `{name}` before its file")
+        })
+    }
+}
+
+fn query<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let pairs = pairs.into_iter().map(|(name, value)| [name, value].map(url_encode).join("="));
+    pairs.collect::<Vec<_>>().join("&")
+}

@@ -1,0 +1,139 @@
+//! The policy of a form is what its signer allows: until when it may be sent, which values its fields
+//! may have, and how large its file may be. A condition that is not understood is refused, and so
+//! is a field that no condition covers.
+
+use std::ops::RangeInclusive;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde_json::Value;
+
+use super::parser::Fields;
+use crate::codes::{S3Error, S3Result, s3_error};
+use crate::text::{number, parse_date};
+
+/// The fields that a policy cannot cover, because they sign it.
+const UNCOVERED: [&str; 4] = ["policy", "signature", "x-amz-signature", "awsaccesskeyid"];
+/// The beginnings of the fields that it need not cover. A checksum only adds a check.
+const HARMLESS: [&str; 2] = ["x-ignore-", "x-amz-checksum-"];
+
+pub(crate) struct Policy {
+    /// The second since 1970 from which the form is refused.
+    expiration: u64,
+    conditions: Vec<Condition>,
+    pub(super) sizes: RangeInclusive<u64>,
+}
+
+/// Demands that a field has a value, or begins with it. A missing field is empty.
+struct Condition {
+    field: String,
+    value: String,
+    is_prefix: bool,
+}
+
+impl Policy {
+    /// Reads the value of the field `policy`.
+    pub(super) fn decode(text: &str) -> S3Result<Self> {
+        let json = BASE64.decode(text.replace(['\r', '\n'], ""));
+        Self::parse(&json.map_err(|_| invalid("it is not Base64"))?)
+    }
+
+    pub(crate) fn parse(json: &[u8]) -> S3Result<Self> {
+        let json: Value = serde_json::from_slice(json)
+            .map_err(|error| invalid(&format!("it is not JSON: {error}")))?;
+        let expiration =
+            json["expiration"].as_str().filter(|it| !it.contains(' ')).and_then(parse_date);
+        let expiration = expiration
+            .ok_or_else(|| invalid("`expiration` must be a time such as 2030-12-01T12:00:00Z"))?;
+        let conditions = json["conditions"]
+            .as_array()
+            .filter(|_| json.as_object().is_some_and(|it| it.len() == 2));
+        let mut policy = Self { expiration, conditions: Vec::new(), sizes: 0..=u64::MAX };
+        for condition in conditions
+            .ok_or_else(|| invalid("it must have a list `conditions`, and no third field"))?
+        {
+            policy
+                .add(condition)
+                .ok_or_else(|| invalid(&format!("the condition {condition} is unknown")))?;
+        }
+        Ok(policy)
+    }
+
+    fn add(&mut self, condition: &Value) -> Option<()> {
+        let (field, value, is_prefix) = match condition {
+            Value::Object(object) if object.len() == 1 => {
+                object.iter().next().map(|(field, value)| (field.as_str(), value, false))?
+            }
+            _ => {
+                let [operator, first, second] = &condition.as_array()?[..] else { return None };
+                let field = || first.as_str()?.strip_prefix('$');
+                match operator.as_str()?.to_ascii_lowercase().as_str() {
+                    "eq" => (field()?, second, false),
+                    "starts-with" => (field()?, second, true),
+                    "content-length-range" => return self.narrow_sizes(first, second),
+                    _ => return None,
+                }
+            }
+        };
+        self.conditions.push(Condition {
+            field: field.to_ascii_lowercase(),
+            value: text(value)?,
+            is_prefix,
+        });
+        Some(())
+    }
+
+    fn narrow_sizes(&mut self, least: &Value, most: &Value) -> Option<()> {
+        let [least, most] = [least, most].map(|size| number::<u64>(&text(size)?));
+        self.sizes = least?.max(*self.sizes.start())..=most?.min(*self.sizes.end());
+        (!self.sizes.is_empty()).then_some(())
+    }
+
+    /// Checks the fields of a form, among which are its bucket and its final key.
+    pub(super) fn check(&self, fields: &Fields, now: u64) -> S3Result {
+        // These messages begin with Amazon's words, which programs look for.
+        let denied =
+            |why: String| Err(s3_error!(AccessDenied, "Invalid according to Policy: {why}"));
+        if now >= self.expiration {
+            return denied("Policy expired.".to_owned());
+        }
+        if let Some(Condition { field, value, is_prefix }) =
+            self.conditions.iter().find(|it| !it.holds(fields))
+        {
+            let verb = if *is_prefix { "begin with" } else { "be" };
+            return denied(format!(
+                "Policy Condition failed: the field {field:?} must {verb} {value:?}"
+            ));
+        }
+        let is_covered = |name: &String| {
+            UNCOVERED.contains(&name.as_str())
+                || HARMLESS.iter().any(|start| name.starts_with(start))
+                || self.conditions.iter().any(|condition| condition.field == *name)
+        };
+        fields
+            .keys()
+            .find(|name| !is_covered(name))
+            .map_or(Ok(()), |name| denied(format!("Extra input fields: {name}")))
+    }
+}
+
+impl Condition {
+    fn holds(&self, fields: &Fields) -> bool {
+        let found = fields.get(&self.field).map_or("", String::as_str);
+        match self.field.as_str() {
+            _ if !self.is_prefix => found == self.value,
+            // A browser takes the last type of a list, so `image/png, text/html` is a page.
+            "content-type" => found.split(',').all(|kind| kind.trim().starts_with(&self.value)),
+            _ => found.starts_with(&self.value),
+        }
+    }
+}
+
+/// Returns a value that is a text or a number, as text.
+fn text(value: &Value) -> Option<String> {
+    value.as_str().map(str::to_owned).or_else(|| value.as_u64().map(|number| number.to_string()))
+}
+
+fn invalid(why: &str) -> S3Error {
+    s3_error!(InvalidPolicyDocument, "the policy of the form is not valid: {why}")
+}

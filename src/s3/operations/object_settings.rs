@@ -1,0 +1,81 @@
+//! The S3 operations on the tags and the ACL of an object.
+
+use http02::StatusCode;
+use jangada_files::internal::MAX_TAGS;
+use jangada_files::{Access, Attributes, Command, Tags};
+
+use super::Call;
+use super::once::Change;
+use crate::codes::{S3Result, s3_error};
+use crate::documents::{acl, tagging};
+use crate::error::OrS3;
+use crate::response::{Response, empty};
+
+impl Call<'_> {
+    pub(super) async fn get_object_acl(&self) -> S3Result<Response> {
+        Ok(acl::show(self.attributes(Access::Read).await?.has_public_acl()))
+    }
+
+    pub(super) async fn get_object_tagging(&self) -> S3Result<Response> {
+        Ok(tagging::show(&self.attributes(Access::Read).await?.tags()))
+    }
+
+    pub(super) async fn put_object_acl(&self, body: &[u8]) -> S3Result<Response> {
+        let is_public = acl::parse(self.head, body)?;
+        let allowed = self.check_tags_and_acl(&Tags::new(), is_public).await;
+        self.amend(body, allowed, |file| Command::SetAcl { file, is_public }).await?;
+        Ok(empty(StatusCode::OK))
+    }
+
+    pub(super) async fn put_object_tagging(&self, body: &[u8]) -> S3Result<Response> {
+        let tags = tagging::parse(body, MAX_TAGS)?;
+        let allowed = self.check_tags_and_acl(&tags, false).await;
+        self.amend(body, allowed, |file| Command::SetTags { file, tags }).await?;
+        Ok(empty(StatusCode::OK))
+    }
+
+    pub(super) async fn delete_object_tagging(&self) -> S3Result<Response> {
+        self.amend(&[], Ok(()), |file| Command::SetTags { file, tags: Tags::new() }).await?;
+        Ok(empty(StatusCode::NO_CONTENT))
+    }
+
+    /// Checks that the object can have these tags and this ACL. `public-read` is refused where it
+    /// would have no effect, so that an application does not hand out links that nobody can open.
+    pub(super) async fn check_tags_and_acl(&self, tags: &Tags, is_public: bool) -> S3Result {
+        if is_public || !tags.is_empty() {
+            Box::pin(self.require_settings()).await?;
+        }
+        if is_public {
+            let bucket = &self.head.bucket;
+            let settings = Box::pin(self.settings(Access::Write)).await?;
+            if !settings.public_acls && !settings.lets_everybody_read(&self.head.key) {
+                return Err(s3_error!(
+                    AccessControlListNotSupported,
+                    "the bucket does not allow ACLs: run `jangada bucket set {bucket} --public-acls`"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a command for the object. Below its feature level, only the defaults are `allowed`,
+    /// which every object has already.
+    async fn amend(
+        &self,
+        body: &[u8],
+        allowed: S3Result,
+        command: impl FnOnce(String) -> Command,
+    ) -> S3Result {
+        if allowed.is_ok() && !self.has_settings().await? {
+            return self.attributes(Access::Write).await.map(drop);
+        }
+        let command = command(format!("/{}", self.lookup_name()?));
+        let prepared =
+            allowed.and_then(|()| Ok(Change { writer: self.writer()?, command, pinned: None }));
+        self.change(body, prepared).await.map(drop)
+    }
+
+    pub(super) async fn attributes(&self, access: Access) -> S3Result<Attributes> {
+        Ok(self.reader(access).details(&self.lookup_name()?).await.or_s3()?.attributes)
+    }
+}

@@ -1,0 +1,96 @@
+//! What a service remembers between requests, so that the frequent ones need no further query. No
+//! right and no deletion depends on it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use jangada_engine::Client;
+use jangada_files::{Answer, ExpiryRule, FeatureLevel, FileInfo, Query, Tags, Timestamp};
+
+use super::{Call, seconds};
+use crate::codes::{S3Result, s3_error};
+use crate::error::OrS3;
+use crate::response::{Response, WithHeader};
+use crate::text::{http_date, url_encode};
+
+/// For how long expiry rules are remembered, and for how many buckets.
+const LIFETIME: Duration = Duration::from_secs(1);
+const MAX_BUCKETS: usize = 256;
+/// How long this server's own copy of the state is waited for, where it only saves a round.
+pub(super) const PATIENCE: Duration = Duration::from_millis(100);
+
+type Rules = Rc<[ExpiryRule]>;
+
+#[derive(Default)]
+pub(crate) struct Remembered {
+    /// Whether the cluster was found to be at the feature level of settings, which never falls.
+    has_settings: Cell<bool>,
+    /// The expiry rules of buckets, and when they were read.
+    rules: RefCell<BTreeMap<String, (Duration, Rules)>>,
+}
+
+impl Call<'_> {
+    /// Whether the cluster is at the feature level that has tags, ACLs and the settings of buckets.
+    pub(super) async fn has_settings(&self) -> S3Result<bool> {
+        let ask = async |client: Client| {
+            let answer = client.query(Query::Level).await.or_s3()?.answer;
+            S3Result::Ok(
+                matches!(answer, Answer::Level(level) if level >= FeatureLevel::BUCKET_SETTINGS),
+            )
+        };
+        let known = &self.remembered.has_settings;
+        if !known.get()
+            && (ask(self.host.local().with_timeout(PATIENCE)).await.unwrap_or(false)
+                || ask(self.host.reader()).await?)
+        {
+            known.set(true);
+        }
+        Ok(known.get())
+    }
+
+    /// Fails unless the cluster [has settings](Self::has_settings).
+    pub(super) async fn require_settings(&self) -> S3Result {
+        if self.has_settings().await? {
+            return Ok(());
+        }
+        Err(s3_error!(NotImplemented, "this needs feature level 4: run `jangada upgrade --raise`"))
+    }
+
+    /// Tells the client when an object will expire, if a rule selects it.
+    pub(super) async fn set_expiration(
+        &self,
+        response: &mut Response,
+        file: &FileInfo,
+        modified: Option<Timestamp>,
+        tags: &Tags,
+    ) {
+        let known = self.remembered.rules.borrow().get(&self.head.bucket).cloned();
+        let rules = match known {
+            Some((read_at, rules)) if self.now.abs_diff(read_at) < LIFETIME => rules,
+            _ => Box::pin(self.read_rules()).await,
+        };
+        let expiries =
+            rules.iter().filter_map(|rule| Some((rule.expiry_of(file, modified, tags)?, &rule.id)));
+        if let Some((date, id)) = expiries.min() {
+            let (date, id) = (http_date(seconds(Some(date))), url_encode(id));
+            response.set("x-amz-expiration", &format!(r#"expiry-date="{date}", rule-id="{id}""#));
+        }
+    }
+
+    async fn read_rules(&self) -> Rules {
+        let found =
+            self.host.local().with_timeout(PATIENCE).bucket_details(&self.head.bucket).await;
+        self.remember_rules(found.unwrap_or_default().settings.expiry)
+    }
+
+    pub(super) fn remember_rules(&self, rules: Vec<ExpiryRule>) -> Rules {
+        let (mut all, rules) = (self.remembered.rules.borrow_mut(), Rules::from(rules));
+        if all.len() >= MAX_BUCKETS {
+            all.clear();
+        }
+        all.insert(self.head.bucket.clone(), (self.now, Rc::clone(&rules)));
+        rules
+    }
+}

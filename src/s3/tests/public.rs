@@ -1,0 +1,205 @@
+//! Tests what policies and ACLs let everybody read, and quotas.
+
+use jangada_files::{BucketChange, FeatureLevel, FileStore};
+
+use super::*;
+
+const DENIED: &str = "403 AccessDenied";
+const POLICY: &str = r#"{"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Principal": "*",
+    "Action": "s3:GetObject", "Resource": ["arn:aws:s3:::box/open/*"]}}"#;
+const WITH_ACLS: &str = "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>";
+
+fn public(line: &str) -> Request {
+    Request::new(line).header("x-amz-acl", "public-read").body("")
+}
+
+#[test]
+fn a_policy_opens_its_prefix_for_reading_and_nothing_else() {
+    with_rig(async |rig| {
+        let large = noise(300_000);
+        rig.put("open/a", &large).await;
+        rig.put("opener", "secret").await;
+        assert_eq!(rig.unsigned("GET /box/open/a").await, DENIED);
+        assert_eq!(rig.set("policy", POLICY).await, "204");
+        assert_eq!(rig.ok("GET /box?policy").await.text(), POLICY);
+
+        let read = rig.ok(Request::new("GET /box/open/a").anonymous()).await;
+        assert_eq!((read.body == large, read.header("content-security-policy")), (true, "sandbox"));
+        assert_eq!(rig.unsigned("GET /box/open/none").await, "404 NoSuchKey");
+        assert_eq!(rig.unsigned("GET /box/open/../opener").await, "404 NoSuchKey");
+        assert_eq!(
+            rig.unsigned("GET /box/open/a?response-content-type=text/html").await,
+            "400 InvalidRequest"
+        );
+        for line in [
+            "GET /box/opener",
+            "GET /box/none",
+            "GET /none/open/a",
+            "GET /box?prefix=open/",
+            "GET /box?policy",
+            "GET /box/open/a?tagging",
+            "PUT /box/open/a",
+            "DELETE /box/open/a",
+        ] {
+            assert_eq!(rig.unsigned(line).await, DENIED, "{line}");
+        }
+        rig.ok("DELETE /box?policy").await;
+        assert_eq!(rig.unsigned("GET /box/open/a").await, DENIED);
+    });
+}
+
+#[test]
+fn a_policy_that_says_more_is_refused_and_changes_nothing() {
+    with_rig(async |rig| {
+        let (other, malformed) = ("501 NotImplemented", "400 MalformedPolicy");
+        for (from, to, outcome) in [
+            ("Allow", "Deny", other),
+            ("GetObject", "*", other),
+            (r#""*","#, r#"{"AWS": "ada"},"#, other),
+            (r#""*","#, r#""*", "Condition": {"IpAddress": {}},"#, other),
+            ("open/*", "*.png", other),
+            ("open/*", "open", other),
+            ("open/", "${aws:username}/", other),
+            ("Resource", "NotResource", other),
+            ("box/", "boxes/", malformed),
+            ("/open/*", "", malformed),
+            ("Effect", "effect", malformed),
+            ("}}", "", malformed),
+            ("\n", &" ".repeat(21_000), malformed),
+        ] {
+            assert_eq!(rig.set("policy", &POLICY.replace(from, to)).await, outcome, "{from}");
+        }
+        assert_eq!(rig.error("GET /box?policy").await, "404 NoSuchBucketPolicy");
+    });
+}
+
+#[test]
+fn settings_from_another_api_are_read_as_a_policy_that_can_be_put_back() {
+    with_rig(async |rig| {
+        rig.set("policy", POLICY).await;
+        let mut change = BucketChange::default();
+        change.public_read = Some(vec!["a*${?}".to_owned()]);
+        change.public_list = Some(vec!["list/".to_owned()]);
+        rig.native.configure_bucket("box", change.clone()).await.unwrap();
+        assert_eq!(rig.set("policy", &rig.ok("GET /box?policy").await.text()).await, "204");
+        let settings = rig.native.bucket_details("box").await.unwrap().settings;
+        assert_eq!(Some(settings.public_read), change.public_read);
+        assert_eq!(rig.unsigned("GET /box?list-type=2&prefix=list/").await, "200");
+        assert_eq!(rig.unsigned("GET /box?prefix=lis").await, DENIED);
+    });
+}
+
+#[test]
+fn an_acl_counts_only_while_the_bucket_allows_it_and_is_not_copied() {
+    with_rig(async |rig| {
+        let copy = |request: Request| request.header("x-amz-copy-source", "box/a");
+        rig.put("a", "").await;
+        for request in [
+            public("PUT /box/a"),
+            public("PUT /box/a?acl"),
+            public("POST /box/a?uploads"),
+            copy(public("PUT /box/b")),
+        ] {
+            assert_eq!(rig.error(request).await, "400 AccessControlListNotSupported");
+        }
+        rig.set("ownershipControls", WITH_ACLS).await;
+        rig.ok(public("PUT /box/a")).await;
+        rig.ok(copy(Request::new("PUT /box/b"))).await;
+        assert_eq!(
+            [rig.unsigned("GET /box/a").await, rig.unsigned("GET /box/b").await],
+            ["200", DENIED]
+        );
+
+        rig.ok(Request::new("PUT /box/b?acl").body(rig.ok("GET /box/a?acl").await.body)).await;
+        rig.ok(Request::new("PUT /box/a?acl").header("x-amz-acl", "private")).await;
+        assert_eq!(
+            [rig.unsigned("GET /box/a").await, rig.unsigned("GET /box/b").await],
+            [DENIED, "200"]
+        );
+        rig.ok("DELETE /box?ownershipControls").await;
+        assert_eq!(rig.unsigned("GET /box/b").await, DENIED);
+    });
+}
+
+/// rclone creates the bucket before every upload, with the ACL that it gives to objects.
+#[test]
+fn creating_a_bucket_again_does_not_make_it_public() {
+    with_rig(async |rig| {
+        rig.native.load_bytes("native/a", "").await.unwrap();
+        for (bucket, outcome) in [("box", DENIED), ("native", DENIED), ("new", "200")] {
+            rig.ok(public(&format!("PUT /{bucket}"))).await;
+            assert_eq!(rig.unsigned(&format!("GET /{bucket}")).await, outcome, "{bucket}");
+        }
+    });
+}
+
+#[test]
+fn a_writer_may_repeat_a_setting_but_not_change_it() {
+    with_rig(async |rig| {
+        rig.add_key("APP", &[("box", Access::Write)]).await;
+        let put = || Request::new("PUT /box?policy").body(POLICY).by("APP");
+        assert_eq!(rig.error(put()).await, DENIED);
+        rig.set("policy", POLICY).await;
+        rig.ok(put()).await;
+        assert_eq!(rig.error(Request::new("DELETE /box?policy").by("APP")).await, DENIED);
+    });
+}
+
+#[test]
+fn a_flood_without_signatures_reaches_no_leader_and_stops_no_signed_request() {
+    with_rig(async |rig| {
+        rig.host.is_flooded.set(true);
+        let rounds = rig.host.rounds.get();
+        for line in ["GET /box/a", "OPTIONS /box/a"] {
+            let request = Request::new(line).header("origin", "https://a.test").anonymous();
+            assert_eq!(rig.error(request).await, "503 SlowDown");
+        }
+        assert_eq!(rig.host.rounds.get(), rounds);
+        rig.put("a", "").await;
+    });
+}
+
+#[test]
+fn uploads_that_run_at_once_do_not_overrun_a_quota() {
+    with_rig(async |rig| {
+        let mut change = BucketChange::default();
+        change.quota = Some(1_000_000);
+        rig.native.configure_bucket("box", change).await.unwrap();
+        let put = |key| rig.error(Request::new(&format!("PUT /box/{key}")).body(noise(600_000)));
+        let mut outcomes = <[_; 2]>::from(tokio::join!(biased; put("a"), put("b")));
+        outcomes.sort();
+        assert_eq!(outcomes, ["200", "403 QuotaExceeded"]);
+        assert_eq!(rig.native.bucket_details("box").await.unwrap().bytes, 600_000);
+        let announced = Request::new("PUT /box/c").header("content-length", "400001");
+        assert_eq!(rig.error(announced).await, "403 QuotaExceeded");
+    });
+}
+
+#[test]
+fn below_their_feature_level_settings_keep_their_defaults() {
+    let machine = || Box::new(FileStore::default().with_level(FeatureLevel::ATTRIBUTES)) as _;
+    with_options(
+        SandboxOptions { servers: 3, machine: Rc::new(machine), ..SandboxOptions::default() },
+        async |rig| {
+            rig.put("a", "").await;
+            let tagged = Request::new("PUT /box/a").header("x-amz-tagging", "a=b").body("");
+            for request in [
+                Request::new("PUT /box?policy").body(POLICY),
+                public("PUT /new"),
+                public("PUT /box/a"),
+                tagged,
+            ] {
+                let reply = rig.send(request).await;
+                assert!(
+                    reply.status == 501 && reply.text().contains("upgrade --raise"),
+                    "{}",
+                    reply.text()
+                );
+            }
+            for line in ["DELETE /box?cors", "DELETE /box/a?tagging", "GET /box?acl"] {
+                rig.ok(line).await;
+            }
+            rig.ok(Request::new("PUT /box/b").header("x-amz-copy-source", "box/a")).await;
+        },
+    );
+}

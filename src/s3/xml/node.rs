@@ -1,0 +1,111 @@
+//! Holds a small document as a tree, for the settings whose elements nest and may come in any order.
+//! A reader takes out the elements that it knows, and then demands that none is left.
+
+use super::{Invalid, Parsed, Parser, Xml, parse};
+use crate::codes::{S3Error, S3Result, s3_error};
+
+/// The largest document that becomes a tree, in bytes, and how deep its elements may nest.
+const MAX_BYTES: usize = 64 << 10;
+const MAX_DEPTH: usize = 6;
+
+/// An element with either text or other elements.
+#[derive(Clone, Default)]
+pub(crate) struct Node {
+    pub(crate) name: String,
+    pub(crate) text: String,
+    pub(crate) children: Vec<Node>,
+}
+
+impl Node {
+    /// Reads a document in which only the root and these `parents` have other elements.
+    pub(crate) fn parse(document: &[u8], root: &str, parents: &[&str]) -> S3Result<Self> {
+        if document.len() > MAX_BYTES {
+            return Err(s3_error!(
+                MaxMessageLengthExceeded,
+                "this body has at most {MAX_BYTES} bytes"
+            ));
+        }
+        let mut node = Self::leaf(root, "");
+        parse(document, root, |parser, name| node.read_child(parser, name, parents, MAX_DEPTH))?;
+        Ok(node)
+    }
+
+    pub(crate) fn leaf(name: &str, text: &str) -> Self {
+        Self { name: name.to_owned(), text: text.to_owned(), children: Vec::new() }
+    }
+
+    fn read_child(
+        &mut self,
+        parser: &mut Parser<'_>,
+        name: &[u8],
+        parents: &[&str],
+        depth: usize,
+    ) -> Parsed {
+        let mut child = Self::leaf(&String::from_utf8_lossy(name), "");
+        if parents.contains(&child.name.as_str()) {
+            let depth = depth.checked_sub(1).ok_or(Invalid::Structure)?;
+            parser
+                .for_each_element(|parser, name| child.read_child(parser, name, parents, depth))?;
+        } else {
+            child.text = parser.text()?;
+        }
+        self.children.push(child);
+        // `<Filter>tmp/</Filter>` must not pass for a filter that selects everything.
+        if parser.has_skipped_text { Err(Invalid::Structure) } else { Ok(()) }
+    }
+
+    /// Takes out all children with this name.
+    pub(crate) fn all(&mut self, name: &str) -> Vec<Self> {
+        self.children.extract_if(.., |child| child.name == name).collect()
+    }
+
+    /// Takes out the first child with this name.
+    pub(crate) fn optional(&mut self, name: &str) -> Option<Self> {
+        self.children.extract_if(.., |child| child.name == name).next()
+    }
+
+    pub(crate) fn required(&mut self, name: &str) -> S3Result<Self> {
+        self.optional(name).ok_or_else(|| self.lacks(name))
+    }
+
+    pub(crate) fn lacks(&self, name: &str) -> S3Error {
+        s3_error!(MalformedXML, "`{}` needs the element `{name}`", self.name)
+    }
+
+    /// Takes out a child, and returns its text; an empty one if it is missing.
+    pub(crate) fn text_of(&mut self, name: &str) -> String {
+        self.optional(name).unwrap_or_default().text
+    }
+
+    /// Takes out a child, and parses its text.
+    pub(crate) fn value<T>(
+        &mut self,
+        name: &str,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> S3Result<Option<T>> {
+        let parse = |Self { text, .. }| {
+            parse(text.trim())
+                .ok_or_else(|| s3_error!(InvalidArgument, "`{name}` cannot be {text:?}"))
+        };
+        self.optional(name).map(parse).transpose()
+    }
+
+    /// Checks that all children were taken out.
+    pub(crate) fn finish(self) -> S3Result {
+        let Some(Self { name, .. }) = self.children.first() else { return Ok(()) };
+        Err(s3_error!(
+            MalformedXML,
+            "the element {name:?} in `{}` is unknown, repeated or out of place",
+            self.name
+        ))
+    }
+
+    pub(crate) fn write_children(&self, xml: &mut Xml) {
+        for child in &self.children {
+            match child.children.is_empty() {
+                true => xml.text(&child.name, &child.text),
+                false => xml.element(&child.name, |xml| child.write_children(xml)),
+            }
+        }
+    }
+}
