@@ -16,7 +16,7 @@ fn groups() -> Vec<(&'static str, Vec<String>)> {
         ("Work with files", files.get_subcommands().map(|it| it.get_name().to_owned()).collect()),
         ("Coordinate programs", named("lock elect announce")),
         ("Set up servers", named("cluster serve init join config cert token")),
-        ("Operate a cluster", named("status member transfer snapshot key limits upgrade")),
+        ("Operate a cluster", named("status member transfer snapshot bucket key limits upgrade")),
         ("Back up and recover", named("backup restore log salvage adopt")),
         ("Look for bugs", named("sim explore check-history museum")),
         ("Get help", named("help man completions")),

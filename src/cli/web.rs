@@ -109,7 +109,7 @@ fn is_lesson(file: &Path) -> bool {
 
 /// Has the desktop open the page. Some browsers return only when they are closed.
 #[expect(clippy::disallowed_methods, reason = "waits for another program, and decides nothing")]
-fn open_browser(url: String) {
+pub(super) fn open_browser(url: String) {
     let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
     let opener = std::env::var_os("BROWSER").filter(|it| !it.is_empty()).unwrap_or(opener.into());
     std::thread::spawn(move || {

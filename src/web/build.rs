@@ -1,4 +1,4 @@
-//! This build script lists the files of the page and the example scenarios, so that the crate can
+//! This build script lists the files of the two pages and the example scenarios, so that the crate can
 //! embed them unchanged.
 
 use std::path::{Path, PathBuf};
@@ -7,6 +7,7 @@ use std::{env, fs, io};
 fn main() -> io::Result<()> {
     let out = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default());
     fs::write(out.join("page.rs"), table("page", &["html", "css", "js", "svg"])?)?;
+    fs::write(out.join("browse.rs"), table("browse", &["html", "css", "js", "svg"])?)?;
     // `scenarios` is a link to the project's examples, so that a package of this crate has them
     // too.
     fs::write(out.join("examples.rs"), table("scenarios", &["jangada", "txt"])?)

@@ -4,3 +4,5 @@
 pub use crate::sandbox::talk::Talk;
 #[cfg(unix)]
 pub use crate::server::ServerExt;
+#[cfg(unix)]
+pub use crate::server::store::StorePage;

@@ -11,6 +11,9 @@
 //! `JANGADA_PAGE` if that is set. For a page that needs no server, `scripts/page` builds the
 //! sandbox for `wasm32-wasip1`, where every example has the same trace, and puts it into one file
 //! with the page.
+//!
+//! `jangada browse` serves a second page (`browse/`), with the same look and the same guards, on which
+//! the owner of a store sees and changes its files.
 
 #![cfg_attr(unix, forbid(unsafe_code))]
 #![cfg_attr(not(unix), allow(dead_code, reason = "the single file has only the sandbox"))]

@@ -2,14 +2,17 @@
 //! problems, `member` changes the membership, `transfer` moves the leadership, and `snapshot` makes
 //! the servers take snapshots.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use clap::Args;
+use jangada::actors::Consistency;
 use jangada::client::{ChangeMembers, Client, Error, Member, Membership, NewMember};
+use jangada::files::{Bucket, FeatureLevel};
 use serde_json::json;
 
 use super::failure::{Failure, UNAVAILABLE, code_of};
-use super::{ClientCommand, Screen, options, print_error};
+use super::{ClientCommand, Screen, buckets, options, print_error};
 
 #[derive(Args)]
 pub(crate) struct Status {}
@@ -69,6 +72,21 @@ pub(crate) struct Snapshot {}
 /// up to 3 s.
 const SETTLING_SECONDS: u64 = 10;
 
+/// Says what is public in each bucket in which anything is. Without a leader, any server may answer.
+async fn public_buckets(
+    client: &Client,
+    screen: &Screen,
+    is_led: bool,
+) -> BTreeMap<String, String> {
+    const PATIENCE: Duration = Duration::from_secs(2);
+    let consistency = if is_led { Consistency::Linearizable } else { Consistency::Stale };
+    let found = client.with_timeout(PATIENCE).configured_buckets(consistency).await;
+    let found =
+        found.inspect_err(|error| screen.say(format!("it is not known what is public: {error}")));
+    let public = found.into_iter().flatten().filter(|bucket| bucket.settings.is_public());
+    public.map(|Bucket { name, settings, .. }| (name, buckets::public(&settings))).collect()
+}
+
 impl ClientCommand for Status {
     /// Shows the status of every server that answers, and lists those that should but do not.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
@@ -87,6 +105,16 @@ impl ClientCommand for Status {
         let (mut rows, mut entries, mut failed) = (Vec::new(), Vec::new(), None);
         let mut silent: BTreeSet<u64> = BTreeSet::new();
         let mut has_machines = false;
+        let has_settings = levels
+            .iter()
+            .filter_map(|(_, level)| level.as_ref().ok())
+            .any(|it| it.machine.is_none() && it.level >= FeatureLevel::BUCKET_SETTINGS.get());
+        let is_led = answers.iter().any(|it| it.leader.is_some());
+        let public = if has_settings {
+            public_buckets(client, screen, is_led).await
+        } else {
+            BTreeMap::new()
+        };
         for ((endpoint, status), (_, level)) in all.iter().zip(levels) {
             let address = endpoint.to_string();
             let (level, machine) = level.ok().map(|it| (it.level, it.machine)).unzip();
@@ -94,6 +122,9 @@ impl ClientCommand for Status {
                 Ok(status) => {
                     let mut entry =
                         json!({ "endpoint": address, "status": status, "level": level });
+                    if !public.is_empty() {
+                        entry["public"] = json!(public);
+                    }
                     // Feature levels say nothing about another machine.
                     let mut runs = level.map(|level| level.to_string());
                     if let Some(name) = machine.flatten() {
@@ -132,6 +163,9 @@ impl ClientCommand for Status {
             let runs = if has_machines { "MACHINE" } else { "LEVEL" };
             let titles = [&titles[..], &[runs, "UP", "ADDRESS"]].concat();
             screen.print_table(&titles, rows)?;
+            public.iter().for_each(|(bucket, what)| {
+                screen.say(format!("public in the bucket {bucket}: {what}"));
+            });
         }
         if !answers.is_empty() {
             let troubles = troubles(&answers, current, &silent);

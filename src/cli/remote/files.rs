@@ -18,8 +18,8 @@ use serde_json::json;
 use super::failure::Failure;
 use super::options::{ConsistencyArguments, PreconditionArguments};
 use super::{
-    ClientCommand, Fenced, Names, Screen, WithOptions, copy, delete, folder, limits, sync,
-    transfer, watch,
+    ClientCommand, Fenced, Names, Screen, WithOptions, browse, copy, delete, folder, limits, sync,
+    tag, transfer, watch,
 };
 
 #[derive(Subcommand)]
@@ -49,6 +49,11 @@ pub(crate) enum FileCommand {
     Stat(WithOptions<Stat>),
     /// Print the changes of files as they happen.
     Watch(WithOptions<watch::Watch>),
+    /// Replace the tags of a file.
+    Tag(Fenced<tag::Tag>),
+    /// Open the store in a browser.
+    #[command(after_help = browse::DETAILS)]
+    Browse(WithOptions<browse::Browse>),
 }
 
 impl FileCommand {
@@ -66,6 +71,8 @@ impl FileCommand {
             Self::Uploads(command) => command.run(),
             Self::Stat(command) => command.run(),
             Self::Watch(command) => command.run(),
+            Self::Tag(command) => command.run(),
+            Self::Browse(command) => command.run(),
         }
     }
 }
@@ -309,15 +316,18 @@ impl ClientCommand for Stat {
         writeln!(out, "version   {}", file.version())?;
         writeln!(out, "index     {}", file.index)?;
         let attributes = stat.attributes;
+        let tags =
+            attributes.tags().into_iter().map(|(key, value)| ("tag", format!("{key}={value}")));
         let single = [
             ("modified", attributes.modified.map(format_time)),
             ("mode", attributes.mode.map(format_mode)),
+            ("acl", attributes.has_public_acl().then(|| "public-read".to_owned())),
             ("type", attributes.content_type),
         ];
         let single = single.into_iter().filter_map(|(label, value)| Some((label, value?)));
         let meta =
             attributes.metadata.iter().map(|(name, value)| ("meta", format!("{name}={value}")));
-        for (label, value) in single.chain(meta) {
+        for (label, value) in single.chain(meta).chain(tags) {
             writeln!(out, "{label:<10}{}", escape_control(&value))?;
         }
         if let Some(ttl) = stat.ttl_ms {

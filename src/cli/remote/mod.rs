@@ -4,6 +4,8 @@
 
 mod attributes;
 mod backup;
+mod browse;
+mod buckets;
 mod cluster;
 mod copy;
 mod delete;
@@ -18,6 +20,7 @@ mod recursive;
 mod report;
 mod screen;
 mod sync;
+mod tag;
 mod transfer;
 mod twins;
 mod upgrade;
@@ -82,6 +85,11 @@ pub(crate) enum Remote {
     Member {
         #[command(subcommand)]
         command: Member,
+    },
+    /// Make or list buckets; make them public, or set CORS, expiry and quotas.
+    Bucket {
+        #[command(subcommand)]
+        command: buckets::BucketCommand,
     },
     /// Make, list or revoke access keys for S3.
     Key {
@@ -149,6 +157,7 @@ pub(crate) fn run(remote: Remote) -> ExitCode {
     match remote {
         Remote::File(command) => command.run(),
         Remote::Limits(with) => with.run(),
+        Remote::Bucket { command } => command.run(),
         Remote::Lock(with) => with.run(),
         Remote::Elect(with) => with.run(),
         Remote::Announce(with) => with.run(),

@@ -1,6 +1,6 @@
 //! This check keeps other web sites, and other users of the machine, away from the engine. A
 //! request is answered only if its `Host` is this machine, any `Origin` is the page, and its path
-//! begins with the secret that `jangada web` has printed.
+//! begins with the secret that the command has printed.
 
 use actix_web::HttpRequest;
 use actix_web::http::header::{HOST, ORIGIN};
@@ -20,7 +20,7 @@ pub(super) fn check<'a>(request: &'a HttpRequest, secret: &str) -> Result<&'a st
     // Hashes are compared in constant time.
     match blake3::hash(given.as_bytes()) == blake3::hash(secret.as_bytes()) {
         true => Ok(rest),
-        false => Err("open the whole address that `jangada web` has printed: it has a secret"),
+        false => Err("open the whole address that jangada has printed: it has a secret"),
     }
 }
 

@@ -2,17 +2,17 @@
 //! machine, and passes the page's requests to an engine.
 
 mod guard;
+pub(crate) mod store;
 mod subject;
 mod tabs;
 
-use std::borrow::Cow;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 use actix_web::http::{Method, StatusCode, header};
 use actix_web::middleware::DefaultHeaders;
 use actix_web::web::{self, Data, Payload};
-use actix_web::{App, HttpRequest, HttpResponse, HttpServer};
+use actix_web::{App, Handler, HttpRequest, HttpResponse, HttpServer};
 use easy_ext::ext;
 use uuid::Uuid;
 
@@ -64,23 +64,30 @@ impl Server {
     /// # Errors
     /// If the system refuses a thread or a runtime.
     pub fn serve(self) -> io::Result<()> {
-        let site = Data::new(self.site);
-        let app = move || {
-            let headers = DefaultHeaders::new()
-                .add((header::CONTENT_SECURITY_POLICY, POLICY))
-                .add((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
-                // The address contains the secret, and so must not be sent to other sites.
-                .add((header::REFERRER_POLICY, "same-origin"))
-                .add((header::CACHE_CONTROL, "no-store"))
-                .add(("cross-origin-resource-policy", "same-origin"));
-            App::new().app_data(site.clone()).wrap(headers).default_service(web::to(respond))
-        };
-        actix_rt::System::new().block_on(async {
-            let server = HttpServer::new(app).workers(1).max_connections(MAX_CONNECTIONS);
-            // A frame is small, and the page waits for each.
-            server.tcp_nodelay(true).disable_signals().listen(self.listener)?.run().await
-        })
+        actix_rt::System::new().block_on(serve(self.listener, self.site, respond))
     }
+}
+
+/// Answers all requests to a listener with one handler, on one thread.
+async fn serve<S: Send + Sync + 'static>(
+    listener: TcpListener,
+    site: S,
+    respond: impl Handler<(HttpRequest, Payload, Data<S>), Output = HttpResponse> + Send,
+) -> io::Result<()> {
+    let site = Data::new(site);
+    let app = move || {
+        let headers = DefaultHeaders::new()
+            .add((header::CONTENT_SECURITY_POLICY, POLICY))
+            .add((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
+            // The address contains the secret, and so must not be sent to other sites.
+            .add((header::REFERRER_POLICY, "same-origin"))
+            .add((header::CACHE_CONTROL, "no-store"))
+            .add(("cross-origin-resource-policy", "same-origin"));
+        App::new().app_data(site.clone()).wrap(headers).default_service(web::to(respond.clone()))
+    };
+    let server = HttpServer::new(app).workers(1).max_connections(MAX_CONNECTIONS);
+    // A frame is small, and the page waits for each.
+    server.tcp_nodelay(true).disable_signals().listen(listener)?.run().await
 }
 
 /// The methods of [`Server`] that are for the other crates, and not for programs.
@@ -114,15 +121,7 @@ async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpR
         (&Method::GET | &Method::HEAD, None) if path.is_empty() => HttpResponse::Found()
             .insert_header((header::LOCATION, format!("/{}/", site.secret)))
             .finish(),
-        (&Method::GET | &Method::HEAD, None) => {
-            let name = if path == "/" { "index.html" } else { &path[1..] };
-            match file(name) {
-                Some(text) => {
-                    HttpResponse::Ok().content_type(media_type(name)).body(text.into_owned())
-                }
-                None => refuse(StatusCode::NOT_FOUND, "the page has no such file"),
-            }
-        }
+        (&Method::GET | &Method::HEAD, None) => respond_with_file(PAGE, "", &path[1..]),
         _ => refuse(StatusCode::METHOD_NOT_ALLOWED, "GET a file, or POST to the engine"),
     }
 }
@@ -131,15 +130,20 @@ fn refuse(status: StatusCode, why: &str) -> HttpResponse {
     HttpResponse::build(status).content_type("text/plain; charset=utf-8").body(format!("{why}\n"))
 }
 
-/// Returns a file of the page. For work on the page, a build for debugging takes it from the folder
-/// `JANGADA_PAGE`, if that is set.
-fn file(name: &str) -> Option<Cow<'static, str>> {
-    match std::env::var_os("JANGADA_PAGE").filter(|_| cfg!(debug_assertions)) {
+/// Responds with a file of a page. For work on the pages, a build for debugging reads it from the
+/// disk if `JANGADA_PAGE` names the laboratory's folder, to which `folder` is relative.
+fn respond_with_file(page: &[(&str, &str)], folder: &str, name: &str) -> HttpResponse {
+    let name = if name.is_empty() { "index.html" } else { name };
+    let text = match std::env::var_os("JANGADA_PAGE").filter(|_| cfg!(debug_assertions)) {
         Some(_) if name.split('/').any(|part| part.is_empty() || part.starts_with('.')) => None,
-        Some(folder) => {
-            std::fs::read_to_string(std::path::Path::new(&folder).join(name)).ok().map(Cow::from)
+        Some(root) => {
+            std::fs::read_to_string(std::path::Path::new(&root).join(folder).join(name)).ok()
         }
-        None => PAGE.iter().find(|(known, _)| *known == name).map(|(_, text)| Cow::from(*text)),
+        None => page.iter().find(|(known, _)| *known == name).map(|(_, text)| (*text).to_owned()),
+    };
+    match text {
+        Some(text) => HttpResponse::Ok().content_type(media_type(name)).body(text),
+        None => refuse(StatusCode::NOT_FOUND, "the page has no such file"),
     }
 }
 

@@ -57,8 +57,8 @@ pub(crate) struct Restore {
     archive: Option<BackupSource>,
     #[arg(skip)]
     machine: Option<MachineSource>,
-    /// Replace existing files that have other contents or attributes; or the state of a node's
-    /// machine, although it has been given commands
+    /// Replace existing files that have other contents or attributes, and the settings of buckets;
+    /// or the state of a node's machine, although it has been given commands
     #[arg(long)]
     replace: bool,
 }

@@ -64,6 +64,15 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
         left_out(&report.left_out).for_each(|it| screen.say(format!("not part of a backup: {it}")));
     }
     print_failures(failed);
+    for FailedFile { name, error, .. } in &report.unconfigured_buckets {
+        warn(format!("not restored: the settings of the bucket `{name}`: {error}"));
+    }
+    if !report.configured_buckets.is_empty() && !screen.is_json() {
+        screen.say(format!(
+            "the saved settings are in force for {}",
+            some_of(&report.configured_buckets)
+        ));
+    }
     let mut message = format!("{} restored, {present} already there", files(*stored));
     if !failed.is_empty() {
         message += &format!(", {} failed", failed.len());
@@ -72,7 +81,8 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
         message += &format!(", {not_tried} not tried: repeat the command to go on");
     }
     screen.show(report, message)?;
-    let mut codes = failed.iter().map(|file| code_of(&file.error));
+    let mut codes =
+        failed.iter().chain(&report.unconfigured_buckets).map(|file| code_of(&file.error));
     match codes.next() {
         None if !report.is_altered => Ok(()),
         Some(first) if codes.all(|code| code == first) => Err(Failure::AlreadyReported(first)),

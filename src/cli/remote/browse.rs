@@ -1,0 +1,43 @@
+//! `jangada browse` serves a page with the files, buckets, keys, locks and servers of a cluster, and
+//! opens it in a browser.
+
+use std::net::{Ipv4Addr, TcpListener};
+
+use clap::Args;
+use jangada::client::{Client, Error};
+use jangada_web::internal::StorePage;
+
+use super::{ClientCommand, Failure, Screen, print_result};
+use crate::cli::web::open_browser;
+
+pub(super) const DETAILS: &str = "\
+It prints the address of the page, and serves it until it is interrupted. The page is served on the
+loopback interface only. Its address has a secret: whoever knows that acts with your token. From
+another machine, use a tunnel: `ssh -L 8080:127.0.0.1:8080 HOST jangada browse --port 8080 --no-open`.";
+
+#[derive(Args)]
+pub(crate) struct Browse {
+    /// The port to listen on [default: a free one]
+    #[arg(long, value_name = "N")]
+    port: Option<u16>,
+    /// Only print the address, and open no browser
+    #[arg(long)]
+    no_open: bool,
+}
+
+impl ClientCommand for Browse {
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        // A wrong address or token is reported here, and not in a browser.
+        client.status().await?;
+        let port = self.port.unwrap_or(0);
+        let failed = |error| Error::Local { what: format!("port {port}"), error };
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(failed)?;
+        let page = StorePage::new(client.clone(), listener).map_err(failed)?;
+        print_result(format!("{}\n", page.url()).as_bytes())?;
+        if !self.no_open {
+            open_browser(page.url_for_one_visit());
+        }
+        screen.say("the page is served at this address; Ctrl-C ends it");
+        Ok(page.serve().await.map_err(failed)?)
+    }
+}

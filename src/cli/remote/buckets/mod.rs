@@ -1,0 +1,249 @@
+//! `jangada bucket` creates, shows and deletes buckets, and changes their settings. `jangada status`
+//! uses it to say what is public.
+
+mod flags;
+mod report;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use jangada::actors::Consistency;
+use jangada::client::{Client, Content, Precondition};
+use jangada::files::{Bucket, BucketChange, BucketSettings, ByteSize, CorsRule};
+use jangada_client::internal::api::is_bucket;
+use serde_json::json;
+
+use self::flags::{
+    parse_name, parse_origin, parse_prefix, parse_quota, parse_rule, read_settings, unless_none,
+};
+pub(super) use self::report::public;
+use self::report::{describe, quota};
+use super::{ClientCommand, Failure, Screen, WithOptions, print_result};
+
+const EXAMPLES: &str = "\
+Examples:
+  jangada bucket create media --public '*' --cors https://app.example.org
+  jangada bucket set media --expire tmp/=7 --quota 50GiB
+  jangada bucket set media --private
+Each flag replaces its own setting, and leaves the others. A prefix does not have the bucket's name.";
+
+#[derive(Subcommand)]
+pub(crate) enum BucketCommand {
+    /// Make a bucket, unless it exists, and give it these settings.
+    #[command(after_help = EXAMPLES)]
+    Create(WithOptions<Create>),
+    /// Change the settings of a bucket.
+    #[command(after_help = EXAMPLES)]
+    Set(WithOptions<Set>),
+    /// Show the size and the settings of a bucket.
+    Show(WithOptions<Show>),
+    /// List the buckets, with their sizes and what is public.
+    List(WithOptions<List>),
+    /// Delete an empty bucket, with its settings and its unfinished uploads.
+    Delete(WithOptions<Delete>),
+}
+
+#[derive(Args)]
+pub(crate) struct Create {
+    #[command(flatten)]
+    set: Set,
+}
+
+#[derive(Args)]
+pub(crate) struct Set {
+    /// The bucket
+    #[arg(value_parser = parse_name)]
+    name: String,
+    /// Let everybody read the files with this prefix at the S3 port, or all with '*'; may be repeated
+    #[arg(long, value_name = "PREFIX", value_parser = parse_prefix)]
+    public: Option<Vec<String>>,
+    /// Let everybody list the names with this prefix there; may be repeated
+    #[arg(long, value_name = "PREFIX", value_parser = parse_prefix)]
+    public_list: Option<Vec<String>>,
+    /// Let everybody read the files to which an application gives the ACL `public-read`
+    #[arg(long)]
+    public_acls: bool,
+    /// Take back all public access that this command does not give again
+    #[arg(long)]
+    private: bool,
+    /// Let the pages of these origins use the bucket from a browser; or `none`
+    #[arg(long, value_name = "ORIGIN,...")]
+    cors: Option<Vec<String>>,
+    /// Delete files so many days after their time, which `put` and `sync` take from the local
+    /// file; or `none`; may be repeated
+    #[arg(long, value_name = "[PREFIX=]DAYS")]
+    expire: Option<Vec<String>>,
+    /// Limit the size of its files and unfinished uploads, such as `50GiB`; or `none`
+    #[arg(long, value_name = "SIZE", value_parser = parse_quota)]
+    quota: Option<u64>,
+    /// Begin with the settings in this file, as `bucket show -o json` prints them
+    #[arg(long, value_name = "FILE")]
+    from: Option<PathBuf>,
+    #[arg(skip)]
+    change: Box<BucketChange>,
+}
+
+#[derive(Args)]
+pub(crate) struct Show {
+    /// The bucket
+    #[arg(value_parser = parse_name)]
+    name: String,
+}
+
+#[derive(Args)]
+pub(crate) struct List {}
+
+#[derive(Args)]
+pub(crate) struct Delete {
+    /// The bucket
+    #[arg(value_parser = parse_name)]
+    name: String,
+}
+
+impl BucketCommand {
+    pub(super) fn run(self) -> ExitCode {
+        match self {
+            Self::Create(command) => command.run(),
+            Self::Set(command) => command.run(),
+            Self::Show(command) => command.run(),
+            Self::List(command) => command.run(),
+            Self::Delete(command) => command.run(),
+        }
+    }
+}
+
+impl Set {
+    /// Returns the change that the file and the flags ask for together.
+    fn read_change(&self) -> Result<BucketChange, String> {
+        let mut change = BucketChange::default();
+        if let Some(path) = &self.from {
+            change = read_settings(path)
+                .map_err(|why| format!("{}: {why}", jangada_text::name(path)))?;
+        }
+        if self.private {
+            (change.public_read, change.public_list) = (Some(Vec::new()), Some(Vec::new()));
+            (change.public_acls, change.has_public_acl) = (Some(false), Some(false));
+        }
+        change.public_read = self.public.clone().or(change.public_read);
+        change.public_list = self.public_list.clone().or(change.public_list);
+        change.public_acls = self.public_acls.then_some(true).or(change.public_acls);
+        change.quota = self.quota.or(change.quota);
+        if let Some(lists) = &self.cors {
+            let origins = unless_none(lists).iter().flat_map(|list| jangada_text::list(list));
+            let origins: Vec<_> = origins.map(parse_origin).collect::<Result<_, _>>()?;
+            change.cors = Some(Vec::from_iter(
+                (!unless_none(lists).is_empty()).then(|| CorsRule::for_origins(origins)),
+            ));
+        }
+        if let Some(rules) = &self.expire {
+            change.expiry = Some(
+                (1..)
+                    .zip(unless_none(rules))
+                    .map(|(place, rule)| parse_rule(place, rule))
+                    .collect::<Result<_, _>>()?,
+            );
+        }
+        BucketSettings::default().changed(change.clone()).map_err(|refusal| refusal.to_string())?;
+        Ok(change)
+    }
+}
+
+impl ClientCommand for Set {
+    fn reads_standard_input(&self) -> bool {
+        self.from.as_deref().is_some_and(jangada_text::is_standard)
+    }
+
+    fn prepare(&mut self) -> Result<(), Failure> {
+        *self.change = self.read_change().map_err(Failure::Usage)?;
+        Ok(())
+    }
+
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        if *self.change != BucketChange::default() {
+            client.configure_bucket(&self.name, &self.change).await?;
+        }
+        let bucket = client.bucket_details(&self.name).await?;
+        if screen.is_json() {
+            return Ok(screen.print_json(&bucket)?);
+        }
+        describe(&bucket).iter().for_each(|line| screen.say(line));
+        Ok(())
+    }
+}
+
+impl ClientCommand for Create {
+    fn reads_standard_input(&self) -> bool {
+        self.set.reads_standard_input()
+    }
+
+    fn prepare(&mut self) -> Result<(), Failure> {
+        if !is_bucket(&self.set.name) {
+            let why = "the name of a bucket has 3 to 63 small letters, digits, `-` and `.`";
+            return Err(Failure::Usage(why.to_owned()));
+        }
+        self.set.prepare()
+    }
+
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let record = format!("{}/", self.set.name);
+        match client.put(&record, &Content::from_bytes(""), Precondition::Absent, |_| {}).await {
+            Err(error) if error.code() != "name_exists" => Err(error.into()),
+            _ => self.set.run(client, screen).await,
+        }
+    }
+}
+
+impl ClientCommand for Show {
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let bucket = client.bucket_details(&self.name).await?;
+        if screen.is_json() {
+            return Ok(screen.print_json(&bucket)?);
+        }
+        Ok(print_result((describe(&bucket).join("\n") + "\n").as_bytes())?)
+    }
+}
+
+impl ClientCommand for List {
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let configured = client.configured_buckets(Consistency::Linearizable).await?;
+        let mut all: BTreeMap<_, _> =
+            configured.into_iter().map(|it| (it.name.clone(), it)).collect();
+        let mut top = client.list_level("", Consistency::Linearizable);
+        while let Some(page) = top.next_page().await? {
+            for name in page.folders.iter().map(|folder| folder.trim_end_matches('/')) {
+                if is_bucket(name) && !all.contains_key(name) {
+                    match client.bucket_details(name).await {
+                        Err(error) if error.code() == "no_such_file" => {}
+                        found => drop(all.insert(name.to_owned(), found?)),
+                    }
+                }
+            }
+        }
+        if screen.is_json() {
+            return Ok(all.values().try_for_each(|bucket| screen.print_json(bucket))?);
+        }
+        let row = |Bucket { name, files, bytes, settings, .. }| {
+            vec![
+                name,
+                files.to_string(),
+                ByteSize(bytes).to_string(),
+                quota(&settings),
+                public(&settings),
+            ]
+        };
+        Ok(screen.print_table(
+            &["NAME", "FILES", "SIZE", "QUOTA", "PUBLIC"],
+            all.into_values().map(row).collect(),
+        )?)
+    }
+}
+
+impl ClientCommand for Delete {
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        client.delete_bucket(&self.name).await?;
+        Ok(screen
+            .show(&json!({ "name": self.name }), format!("deleted the bucket {}", self.name))?)
+    }
+}

@@ -1,0 +1,59 @@
+//! Puts the settings of a bucket into words.
+
+use jangada::files::{Bucket, BucketSettings, ByteSize, ExpiryRule, Timestamp, escape_control};
+use jangada_client::internal::api::attributes::format_time;
+
+/// Returns a line for the size of a bucket, and for each of its settings and rules.
+pub(super) fn describe(Bucket { name, files, bytes, settings, .. }: &Bucket) -> Vec<String> {
+    let mut lines = vec![
+        ("bucket", name.clone()),
+        ("files", files.to_string()),
+        ("size", ByteSize(*bytes).to_string()),
+        ("quota", quota(settings)),
+        ("public", public(settings)),
+    ];
+    lines.extend(settings.cors.iter().map(|rule| {
+        ("cors", format!("{} from {}", rule.methods.join(", "), rule.origins.join(", ")))
+    }));
+    lines.extend(settings.expiry.iter().map(|rule| ("expire", expiry(rule))));
+    lines.extend(settings.tags.iter().map(|(key, value)| ("tag", format!("{key}={value}"))));
+    lines.iter().map(|(label, text)| format!("{label:<8}{}", escape_control(text))).collect()
+}
+
+pub(super) fn quota(settings: &BucketSettings) -> String {
+    if settings.quota == 0 { "none".to_owned() } else { ByteSize(settings.quota).to_string() }
+}
+
+/// Says what everybody can get from a bucket.
+pub(in crate::cli) fn public(settings: &BucketSettings) -> String {
+    let mut all =
+        Vec::from_iter(settings.public_read.iter().map(|prefix| selection("files", prefix)));
+    all.extend(settings.public_acls.then(|| "files with the ACL public-read".to_owned()));
+    match settings.lets_everybody_list("") {
+        true => all.push(selection("names", "")),
+        false => all.extend(settings.public_list.iter().map(|prefix| selection("names", prefix))),
+    }
+    if all.is_empty() { "nothing".to_owned() } else { all.join(", ") }
+}
+
+fn selection(things: &str, prefix: &str) -> String {
+    if prefix.is_empty() { format!("all {things}") } else { format!("the {things} {prefix}*") }
+}
+
+fn expiry(rule: &ExpiryRule) -> String {
+    let after = |days| format!("after {days} day{}", if days == 1 { "" } else { "s" });
+    let mut files = vec![selection("files", &rule.prefix)];
+    files.extend(rule.tags.iter().map(|(key, value)| format!("tagged {key}={value}")));
+    files.extend(rule.larger_than.map(|size| format!("above {}", ByteSize(size))));
+    files.extend(rule.smaller_than.map(|size| format!("below {}", ByteSize(size))));
+    let date = rule.date.map(|date| format!("from {}", format_time(Timestamp::from_seconds(date))));
+    let files = rule.days.map(after).or(date).map(|when| format!("{} {when}", files.join(" ")));
+    let uploads = rule
+        .upload_days
+        .map(|days| format!("{} {}", selection("unfinished uploads", &rule.prefix), after(days)));
+    match Vec::from_iter(files.into_iter().chain(uploads)).join("; ") {
+        text if text.is_empty() => "nothing".to_owned(),
+        text if rule.disabled => text + " (disabled)",
+        text => text,
+    }
+}

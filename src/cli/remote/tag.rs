@@ -1,0 +1,37 @@
+//! `jangada tag` replaces the tags of a file, by which the expiry rules of a bucket can select it.
+
+use clap::Args;
+use jangada::client::Client;
+use jangada::files::Tags;
+use serde_json::json;
+
+use super::{ClientCommand, Failure, Screen};
+
+#[derive(Args)]
+pub(crate) struct Tag {
+    /// The file
+    name: String,
+    /// All of its tags, ten at most
+    #[arg(value_name = "KEY=VALUE", required_unless_present = "clear")]
+    tags: Vec<String>,
+    /// Remove all tags
+    #[arg(long, conflicts_with = "tags")]
+    clear: bool,
+}
+
+impl ClientCommand for Tag {
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let pairs = self.tags.iter().filter_map(|tag| tag.split_once('='));
+        let tags: Tags = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        if tags.len() < self.tags.len() {
+            return Err(Failure::Usage(
+                "write each tag as KEY=VALUE, and each key once".to_owned(),
+            ));
+        }
+        client.set_tags(&self.name, tags.clone()).await?;
+        Ok(screen.show(
+            &json!({ "name": self.name, "tags": tags }),
+            format!("set the tags of {}", self.name),
+        )?)
+    }
+}

@@ -1,0 +1,170 @@
+//! This is the HTTP server of `jangada browse`. It keeps the operator's token from the browser, and
+//! passes the page's requests on to the cluster. Behind the secret, it has these paths:
+//!
+//! | path | what it is |
+//! |---|---|
+//! | `browse/`, `page/` | the files of the page, and those that it shares with the laboratory |
+//! | `v1/...` | the routes of the HTTP API that the page needs, if they answer with JSON |
+//! | `servers` | the status of each endpoint |
+//! | `content?name=` | a file to download; with `picture=SUBTYPE` to show; with `first=N` its beginning |
+//! | `changes?prefix=` | a server-sent event whenever such files may have changed |
+
+mod streams;
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use actix_web::http::{Method, StatusCode, header};
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use jangada_client::internal::{ClientForwardExt, Forwarded};
+use jangada_client::{Client, Error};
+use serde_json::json;
+use tokio::sync::Semaphore;
+use uuid::Uuid;
+
+use super::{PAGE, guard, refuse, respond_with_file, serve};
+
+const BROWSE: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/browse.rs"));
+
+/// The routes that are passed on. The page has no way to change the members or to inject a fault.
+const ROUTES: [&str; 11] = [
+    "buckets", "delete", "files", "keys", "links", "locks", "overview", "size", "tags", "upload",
+    "uploads",
+];
+
+/// The largest body, in bytes: the largest file has 10,000 such parts. And how many are in memory.
+const MAX_BODY: usize = 128 << 20;
+const MAX_BODIES: usize = 6;
+
+/// A port on the loopback interface, at which the page of a store will be served.
+pub struct StorePage {
+    listener: TcpListener,
+    address: SocketAddr,
+    site: Site,
+}
+
+struct Site {
+    client: Client,
+    /// The first segment of every path.
+    secret: String,
+    /// Stands in for the secret once.
+    ticket: String,
+    is_ticket_used: AtomicBool,
+    bodies: Semaphore,
+}
+
+impl StorePage {
+    /// Takes a listener on the loopback interface.
+    pub fn new(client: Client, listener: TcpListener) -> io::Result<Self> {
+        let [secret, ticket] = [(); 2].map(|()| Uuid::new_v4().simple().to_string());
+        let site = Site {
+            client,
+            secret,
+            ticket,
+            is_ticket_used: false.into(),
+            bodies: Semaphore::new(MAX_BODIES),
+        };
+        Ok(Self { address: listener.local_addr()?, listener, site })
+    }
+
+    /// Returns the address of the page, which contains the secret.
+    pub fn url(&self) -> String {
+        format!("http://{}/{}/browse/", self.address, self.site.secret)
+    }
+
+    /// Returns an address that leads to the page once. It is for the command line of a browser,
+    /// which other users of the machine can read.
+    pub fn url_for_one_visit(&self) -> String {
+        format!("http://{}/{}/", self.address, self.site.ticket)
+    }
+
+    /// Serves until the process ends.
+    pub async fn serve(self) -> io::Result<()> {
+        serve(self.listener, self.site, respond).await
+    }
+}
+
+async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpResponse {
+    let has_ticket = || {
+        guard::check(&request, &site.ticket).is_ok()
+            && !site.is_ticket_used.swap(true, Ordering::Relaxed)
+    };
+    let path = match guard::check(&request, &site.secret) {
+        Ok(path) => path,
+        Err(_) if has_ticket() => "",
+        Err(why) => return refuse(StatusCode::FORBIDDEN, why),
+    };
+    let (client, query) = (&site.client, request.query_string());
+    let answer = match path.splitn(3, '/').collect::<Vec<_>>()[1..] {
+        ["v1", route] if route.split('/').next().is_some_and(|it| ROUTES.contains(&it)) => {
+            forward(&site, &request, path, body).await
+        }
+        _ if request.method() != Method::GET => {
+            Ok(refuse(StatusCode::METHOD_NOT_ALLOWED, "only GET is allowed here"))
+        }
+        ["browse", name] => Ok(respond_with_file(BROWSE, "../browse", name)),
+        ["page", name] => Ok(respond_with_file(PAGE, "", name)),
+        ["servers"] => Ok(servers(client).await),
+        ["content"] => streams::content(client, query).await,
+        ["changes"] => streams::changes(client, query).await,
+        [] | ["" | "browse"] => Ok(HttpResponse::Found()
+            .insert_header((header::LOCATION, format!("/{}/browse/", site.secret)))
+            .finish()),
+        _ => Ok(refuse(StatusCode::NOT_FOUND, "the page has no such file")),
+    };
+    answer.unwrap_or_else(|error| problem(&error))
+}
+
+async fn forward(
+    site: &Site,
+    request: &HttpRequest,
+    path: &str,
+    body: Payload,
+) -> Result<HttpResponse, Error> {
+    let (_permit, most) = match *request.method() {
+        Method::GET => (None, 0),
+        _ => (site.bodies.acquire().await.ok(), MAX_BODY),
+    };
+    let Ok(Ok(body)) = body.to_bytes_limited(most).await else {
+        return Err(Error::InvalidRequest(format!(
+            "the body broke off, or has more than {most} bytes"
+        )));
+    };
+    let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
+    let target = format!("{path}?{}", request.query_string());
+    let forwarded = Forwarded {
+        method: request.method().as_str(),
+        target: target.trim_end_matches('?'),
+        if_match: header(header::IF_MATCH),
+        body,
+        is_json: header(header::CONTENT_TYPE) == Some("application/json"),
+    };
+    let (status, text) = site.client.forward(forwarded).await?;
+    Ok(HttpResponse::build(status_of(status)).content_type("application/json").body(text))
+}
+
+async fn servers(client: &Client) -> HttpResponse {
+    let servers = client.statuses().await.into_iter().map(|(endpoint, status)| match status {
+        Ok(status) => json!({ "endpoint": endpoint.to_string(), "status": status }),
+        Err(error) => json!({ "endpoint": endpoint.to_string(), "error": error.to_string() }),
+    });
+    HttpResponse::Ok().json(servers.collect::<Vec<_>>())
+}
+
+/// Describes an error as the HTTP API does, by a code and a sentence.
+fn problem(error: &Error) -> HttpResponse {
+    let (status, code) = match error {
+        Error::Refused(refusal) => (refusal.status, refusal.code.as_str()),
+        Error::InvalidRequest(_) => (400, "bad_request"),
+        Error::Unknown(_) => (504, "outcome_unknown"),
+        _ => (503, "unavailable"),
+    };
+    HttpResponse::build(status_of(status))
+        .json(json!({ "code": code, "detail": error.to_string() }))
+}
+
+fn status_of(number: u16) -> StatusCode {
+    StatusCode::from_u16(number).unwrap_or(StatusCode::BAD_GATEWAY)
+}

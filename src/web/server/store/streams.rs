@@ -1,0 +1,116 @@
+//! The two responses of `jangada browse` that go on for long: the content of a file, and the news
+//! that files have changed.
+
+use std::cell::Cell;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use actix_web::HttpResponse;
+use actix_web::body::{BodySize, MessageBody};
+use actix_web::http::header::{CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY};
+use actix_web::web::Query;
+use bytes::Bytes;
+use jangada_client::internal::api::encode;
+use jangada_client::{Client, Error, ReadOptions};
+use serde::Deserialize;
+use tokio::sync::mpsc;
+
+/// The pictures that are shown. The stored type of a file is never sent, since it may be a page.
+const PICTURES: [&str; 7] = ["avif", "bmp", "gif", "jpeg", "png", "svg+xml", "webp"];
+/// An SVG that is opened by itself is of no origin, runs no script, and loads nothing.
+const SANDBOX: &str = "sandbox; default-src 'none'; style-src 'unsafe-inline'";
+
+/// The shortest time between two events.
+const EVENT_INTERVAL: Duration = Duration::from_millis(400);
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Parameters {
+    name: String,
+    picture: String,
+    first: Option<u64>,
+    prefix: String,
+}
+
+/// A body that a task produces, one piece ahead. An error breaks the connection.
+struct Pieces(BodySize, mpsc::Receiver<Result<Bytes, Error>>);
+
+pub(super) async fn content(client: &Client, query: &str) -> Result<HttpResponse, Error> {
+    let Parameters { name, picture, first, .. } = parse(query)?;
+    let options = ReadOptions { range: first.map(|bytes| 0..bytes), ..ReadOptions::default() };
+    let mut download = client.read(&name, options).await?;
+    let ((sender, pieces), size) = (mpsc::channel(1), BodySize::Sized(download.length()));
+    actix_rt::spawn(async move {
+        // Each piece waits for the next, so a content with a wrong hash never arrives whole.
+        let mut held = Bytes::new();
+        let last = loop {
+            match download.next().await {
+                Ok(Some(piece)) => {
+                    let piece = std::mem::replace(&mut held, piece);
+                    if !piece.is_empty() && sender.send(Ok(piece)).await.is_err() {
+                        return;
+                    }
+                }
+                end => break end.map(|_| held),
+            }
+        };
+        drop(sender.send(last).await);
+    });
+    let mut response = HttpResponse::Ok();
+    match PICTURES.contains(&picture.as_str()) {
+        true => response.content_type(format!("image/{picture}")),
+        false => response.content_type("application/octet-stream"),
+    };
+    let file = encode(name.rsplit('/').next().unwrap_or_default());
+    response.insert_header((CONTENT_DISPOSITION, format!("attachment; filename*=UTF-8''{file}")));
+    Ok(response.insert_header((CONTENT_SECURITY_POLICY, SANDBOX)).body(Pieces(size, pieces)))
+}
+
+/// Sends an event at once, and then after changes. The stream ends if changes were missed.
+pub(super) async fn changes(client: &Client, query: &str) -> Result<HttpResponse, Error> {
+    let mut watch = client.watch(None, &parse(query)?.prefix).await?;
+    let (sender, pieces) = mpsc::channel(1);
+    actix_rt::spawn(async move {
+        let has_news = Cell::new(true);
+        let follow = async {
+            while watch.next().await.is_ok() {
+                has_news.set(true);
+            }
+        };
+        let tell = async {
+            // Writing a comment finds out whether the page is still there.
+            let next = || Bytes::from(if has_news.take() { "data: changed\n\n" } else { ":\n" });
+            while sender.send(Ok(next())).await.is_ok() {
+                tokio::time::sleep(EVENT_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = tell => {}
+            () = follow => {}
+        }
+    });
+    Ok(HttpResponse::Ok().content_type("text/event-stream").body(Pieces(BodySize::Stream, pieces)))
+}
+
+fn parse(query: &str) -> Result<Parameters, Error> {
+    Query::from_query(query)
+        .map(Query::into_inner)
+        .map_err(|error| Error::InvalidRequest(error.to_string()))
+}
+
+impl MessageBody for Pieces {
+    type Error = Error;
+
+    fn size(&self) -> BodySize {
+        self.0
+    }
+
+    fn poll_next(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Error>>> {
+        self.1.poll_recv(context)
+    }
+}
