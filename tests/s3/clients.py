@@ -89,7 +89,7 @@ def use_boto3(s3, prefix: str, tls: ssl.SSLContext | None = None) -> None:
 
 
 def boto3_works_over_http(cluster: Cluster) -> None:
-    example = block("import boto3")
+    example = block("IfNoneMatch")
     exec(example, {})
     assert shell("jangada cat notes/leader") == "bob"
     try:

@@ -16,7 +16,9 @@ from system import PATIENCE_SECONDS, shell, until
 
 ROOT = Path(__file__).resolve().parents[2]
 
-unused_blocks: list[str] = re.findall(r"```\w+\n(.*?)```", (ROOT / "docs/s3.md").read_text(), re.DOTALL)
+MANUAL = "".join((ROOT / "docs" / page).read_text() for page in ("s3.md", "buckets.md"))
+
+unused_blocks: list[str] = re.findall(r"```\w+\n(.*?)```", MANUAL, re.DOTALL)
 
 
 def block(part: str) -> str:

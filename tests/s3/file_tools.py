@@ -51,7 +51,7 @@ def s3cmd_makes_a_bucket_syncs_moves_and_removes(cluster: Cluster) -> None:
         assert "FULL_CONTROL" in shell(f"s3cmd {signature} info 's3://cmd/odd/my file'")
     assert fetch(shell("s3cmd signurl s3://cmd/odd/my+file +600")) == "my+file"
     shell("s3cmd setacl --acl-private s3://cmd/odd/empty; s3cmd modify --add-header=x-amz-meta-a:b s3://cmd/odd/empty")
-    refused("s3cmd setacl --acl-public s3://cmd/odd/empty", "501")
+    refused("s3cmd setacl --acl-public s3://cmd/odd/empty", "--public-acls")
     move_each("s3cmd mv s3://cmd/{} s3://cmd/{}", "cmd")
     shell("s3cmd put huge s3://cmd")
     assert is_stored_in_parts(cluster, "cmd", "huge")

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests the S3 port with real clients, and the commands of docs/s3.md: run.py PROGRAM
+"""Tests the S3 port with real clients, and the commands of docs/s3.md and buckets.md: run.py PROGRAM
 
 Needs Linux, and on the PATH what `scripts/need s3` installs. Everything runs in namespaces of its own,
 whose only network is loopback, with made-up keys, and leaves nothing behind.
@@ -35,6 +35,7 @@ def set_up(folder: Path, program: Path) -> None:
 
 def test() -> bool:
     # Not before the environment is clean: libraries read it when they are loaded.
+    import buckets
     import clients
     import file_tools
     import races
@@ -64,7 +65,7 @@ def test() -> bool:
     os.environ.update(exported(shell("jangada cluster env")))
     clients.make_tree()
     file_tools.make_files()
-    run(file_tools.TESTS + clients.TESTS, steady)
+    run(buckets.TESTS + file_tools.TESTS + clients.TESTS, steady)
     up = "jangada cluster up --s3 --servers 3 --port 6000 --dir races"
     run(races.TESTS, Cluster(up, "races", "JANGADA_CHAOS=true JANGADA_ELECTION_TIMEOUT=600ms..1200ms"))
     passed, failed = results.count(True), results.count(False)
