@@ -16,6 +16,7 @@ mod archives;
 mod attributes;
 mod backups;
 mod blocking;
+mod buckets;
 mod commands;
 mod downloads;
 mod failures;

@@ -140,11 +140,14 @@ fn names_are_encoded_as_they_were() {
         one.set_address(S2, "s2:4000");
         let (mut stream, _) = listener.accept().await.expect("a connection");
         let hello = read_frame(&mut stream).await;
-        assert!(hello == golden("bank-hello") || hello == golden("bank-hello-bulk"), "{hello:x?}");
+        assert!(
+            hello == golden("level-4-bank-hello") || hello == golden("level-4-bank-hello-bulk"),
+            "{hello:x?}"
+        );
         for (hello, reply) in [
-            ("bank-hello-client", "bank-welcome"),
-            ("any-hello-client", "bank-welcome"),
-            ("shop-hello-client", "bank-refused"),
+            ("bank-hello-client", "level-4-bank-welcome"),
+            ("any-hello-client", "level-4-bank-welcome"),
+            ("shop-hello-client", "level-4-bank-refused"),
         ] {
             assert_eq!(say(&framed(&golden(hello))).await.1, golden(reply), "{hello}");
         }

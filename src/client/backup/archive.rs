@@ -357,7 +357,7 @@ impl Read for Tee<'_> {
 
 #[cfg(test)]
 mod tests {
-    use jangada_files::{Attributes, Timestamp};
+    use jangada_files::{Attributes, BucketSettings, Timestamp};
 
     use super::super::LeftOut;
     use super::super::manifest::Saved;
@@ -406,11 +406,18 @@ mod tests {
         name: &str,
         (attributes, layout): (Attributes, Vec<FilePart>),
         left_out: LeftOut,
+        settings: Option<BucketSettings>,
     ) {
         let hash = blake3::hash(b"set sail\n").to_string();
         let saved = Saved { size: 9, hash: hash.clone(), attributes: attributes.clone(), layout };
         let files = vec![(name.to_owned(), (uuid::Uuid::from_u128(7), 2), saved)];
-        let manifest = Manifest::new(5, files, [].into(), left_out, None);
+        let manifest = Manifest::new(
+            5,
+            files,
+            settings.map(|it| ("notes".to_owned(), it)).into_iter().collect(),
+            left_out,
+            None,
+        );
         let mut entries = [format!("{CONTENTS}/{hash}"), MANIFEST.to_owned()]
             .map(|path| (path, SpooledTempFile::new(IN_MEMORY)));
         entries[0].1.write_all(b"set sail\n").unwrap();
@@ -432,7 +439,7 @@ mod tests {
 
     #[test]
     fn format_1_1_is_written_and_read_as_in_its_golden_file() {
-        assert_golden("1.1", "notes/\u{e4}.txt", Default::default(), LeftOut::default());
+        assert_golden("1.1", "notes/\u{e4}.txt", Default::default(), LeftOut::default(), None);
     }
 
     #[test]
@@ -442,7 +449,21 @@ mod tests {
         let [locks, uploads, keys] = ["master", "big", "ci"].map(|it| Some(vec![it.to_owned()]));
         let limits = Some(NewLimits { files: Some(9), ..NewLimits::default() });
         let left_out = LeftOut { locks, uploads, keys, limits };
-        assert_golden("2.1", "notes/", (all_attributes(), layout), left_out);
+        assert_golden("2.1", "notes/", (all_attributes(), layout), left_out, None);
+    }
+
+    #[test]
+    fn format_2_2_is_written_and_read_as_in_its_golden_file() {
+        let settings = r#"{"public_read": [""], "cors": [{"origins": ["*"], "methods": ["GET"]}],
+            "expiry": [{"days": 7, "tags": {"a": "b"}}], "quota": 9}"#;
+        let settings = serde_json::from_str(settings).unwrap();
+        assert_golden(
+            "2.2",
+            "notes/",
+            (all_attributes(), Vec::new()),
+            LeftOut::default(),
+            settings,
+        );
     }
 
     #[test]

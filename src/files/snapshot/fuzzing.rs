@@ -13,9 +13,9 @@ use super::RestoreError;
 use super::record::{MAGIC, Record, VERSION};
 use crate::protocol::operation::{expire_locks, report_ages, timed};
 use crate::{
-    AccessKey, Attributes, ChunkStore, Command, Completion, ContentHash, FeatureLevel, FileStore,
-    IdempotencyKey, LockToken, Multipart, PartLabel, Query, Request, Selection, Span, Timestamp,
-    open_session, renew,
+    AccessKey, Attributes, BucketChange, ChunkStore, Command, Completion, ContentHash,
+    FeatureLevel, FileStore, IdempotencyKey, LockToken, Multipart, PartLabel, Query, Request,
+    Selection, Span, Timestamp, open_session, renew,
 };
 
 /// Restores a store from chunks: either valid ones with some of their bytes changed, or arbitrary
@@ -91,6 +91,8 @@ fn valid_chunks() -> Vec<Bytes> {
     }
     ask(complete(6), b"");
     ask(Command::PutAccessKey { key: AccessKey::new("K", [1; 32]), replace: false }, b"");
+    let change = Box::new(BucketChange { quota: Some(1 << 20), ..BucketChange::default() });
+    ask(Command::ConfigureBucket { name: "b".to_owned(), change }, b"");
     store.apply(INDEX, &report_ages(vec![(9, 2000)]));
     chunks(&store, None)
 }

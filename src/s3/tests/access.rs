@@ -69,7 +69,8 @@ fn every_operation_needs_a_living_key_with_the_right() {
         rig.add_key("REVOKED", &[("*", Access::Admin)]).await;
         rig.ok(Request::new("GET /box/a").by("REVOKED")).await;
         rig.native.revoke_access_key("REVOKED").await.unwrap();
-        let mut seen = vec!["Unknown", "ListBuckets"];
+        // Forms and preflights have no signature in their heads, and are tested on their own.
+        let mut seen = vec!["Unknown", "ListBuckets", "PostObject", "Preflight"];
         for (needs, request) in every_operation(&upload) {
             let mut refused = vec![
                 (request.clone().anonymous(), "AccessDenied"),

@@ -122,6 +122,17 @@ fn a_form_that_its_policy_does_not_allow_stores_nothing() {
     });
 }
 
+#[test]
+fn the_file_of_a_stranger_is_not_read() {
+    with_rig(async |rig| {
+        let mut request =
+            Request::new("POST /box").secret("guessed").body(noise(100)).in_form(&[KEY], "{}", 60);
+        request.body.truncate(request.body.len() - 100);
+        request.failure = Some(std::io::ErrorKind::TimedOut);
+        assert_eq!(rig.error(request).await, "403 SignatureDoesNotMatch");
+    });
+}
+
 proptest! {
     #[test]
     fn a_form_is_read_alike_however_it_arrives(

@@ -33,7 +33,7 @@ fn headers_in_a_presigned_url_count() {
     with_rig(async |rig| {
         rig.ok(Request::new("PUT /box/a?x-amz-meta-by=me&x-id=PutObject").presigned(60)).await;
         assert_eq!(rig.ok("HEAD /box/a").await.header("x-amz-meta-by"), "me");
-        let public = Request::new("PUT /box/a?x-amz-acl=public-read").presigned(60);
+        let public = Request::new("PUT /box/a?x-amz-acl=public-read-write").presigned(60);
         assert_eq!(rig.error(public).await, "501 NotImplemented");
 
         // The holder of a URL may repeat its header, but cannot give it another value.
@@ -44,20 +44,15 @@ fn headers_in_a_presigned_url_count() {
 }
 
 #[test]
-fn a_body_is_not_read_for_a_form_or_a_stranger() {
+fn a_body_is_not_read_for_a_stranger() {
     with_rig(async |rig| {
-        let form =
-            Request::new("POST /box").header("content-type", "Multipart/Form-Data; boundary=x");
         let stranger = Request::new("PUT /box/a").body("data").secret("guessed");
-        for (request, status) in [
-            (form.clone().anonymous(), 501),
-            (form, 501),
-            (stranger.clone().in_signed_chunks(2, None), 403),
-            (stranger, 403),
-        ] {
+        for request in
+            [stranger.clone().anonymous(), stranger.clone().in_signed_chunks(2, None), stranger]
+        {
             let request =
                 request.build().map(|_| Box::pin(Untouchable) as crate::host::RequestBody);
-            assert_eq!(rig.service.answer(request).await.response.status(), status);
+            assert_eq!(rig.service.answer(request).await.response.status(), 403);
         }
     });
 }
@@ -79,7 +74,7 @@ impl futures_core::Stream for Untouchable {
 fn what_is_not_supported_gets_501_and_changes_nothing() {
     with_rig(async |rig| {
         rig.put("a", "kept").await;
-        let settings = "cors encryption lifecycle object-lock policy replication website";
+        let settings = "encryption object-lock replication website";
         let of_bucket = settings.split(' ').map(|setting| format!("PUT /box?{setting}"));
         let lines = [
             "DELETE /box?acl",
@@ -93,13 +88,11 @@ fn what_is_not_supported_gets_501_and_changes_nothing() {
             "PUT /box/a?append&position=4",
             "PUT /box/a?partNumber=1",
             "POST /box/a?restore",
-            "OPTIONS /box/a",
         ];
         let headers = [
-            ("x-amz-acl", "public-read"),
+            ("x-amz-acl", "public-read-write"),
             ("x-amz-grant-read", "id=somebody"),
             ("x-amz-storage-class", "GLACIER"),
-            ("x-amz-tagging", "a=b"),
             ("x-amz-server-side-encryption", "AES256"),
             ("x-amz-object-lock-mode", "COMPLIANCE"),
             ("x-amz-website-redirect-location", "/b"),

@@ -83,7 +83,8 @@ fn a_304_renews_a_stored_answer_without_changing_it() {
 fn a_refusal_has_its_reason_and_nothing_secret() {
     with_rig(async |rig| {
         let refusal = async |request: Request| rig.send(request).await.refusal;
-        let public = Request::new("PUT /box/a").header("x-amz-acl", "public-read").presigned(60);
+        let public =
+            Request::new("PUT /box/a").header("x-amz-acl", "public-read-write").presigned(60);
         let refused = refusal(public.clone()).await.unwrap();
         assert_eq!((&*refused.code, &*refused.request), ("NotImplemented", "PUT /box/a"));
         assert!(refused.reason.contains("x-amz-acl") && refused.access_key.unwrap() == ADMIN);

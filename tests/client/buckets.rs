@@ -1,0 +1,48 @@
+//! These tests use `jangada bucket` and `jangada tag`, and carry their settings through a backup.
+
+use crate::process::Cluster;
+use crate::sync::Place;
+
+#[test]
+fn mistakes_in_the_flags_change_no_setting() {
+    Place::new(Cluster::alone(&[])).sh(
+        r#"jangada bucket create media --cors HTTPS://App.example.org:443/ --expire 30d
+        jangada bucket show media > before; grep 'from https://app.example.org$' before
+        for flag in --public= --public=none '--public=*.png' --expire==7 --expire=0 --expire=1h \
+            --cors= --cors=example.org --quota=0; do
+            fails 2 jangada bucket set media "$flag"
+        done
+        echo '{"quote": 1}' | fails 2 jangada bucket set media --from -
+        fails 3 jangada bucket set medai --public '*'
+        jangada bucket show media | cmp - before"#,
+    );
+}
+
+#[test]
+fn a_quota_holds_for_the_commands() {
+    Place::new(Cluster::alone(&[])).sh(
+        "jangada bucket create media --quota 1MiB; head -c 1048576 /dev/zero > full
+        jangada put full media/a; jangada put full media/a
+        fails 4 jangada put full media/b; fails 4 jangada cp media/a media/b
+        fails 5 jangada bucket delete media
+        jangada bucket set media --quota none; jangada cp media/a media/b
+        jangada bucket list | grep -E 'media +2 '",
+    );
+}
+
+#[test]
+fn a_restore_brings_settings_back_but_does_not_publish_other_files() {
+    Place::new(Cluster::alone(&[])).sh(
+        "echo content | jangada put - media/a; jangada tag media/a 'kind=a&b'
+        jangada bucket set media --public a --quota 1 --expire 9 -o json > before
+        jangada backup saved; jangada rm media/a; jangada bucket delete media
+        jangada restore saved
+        jangada bucket show media -o json | cmp - before; jangada stat media/a | grep 'kind=a&b'
+
+        jangada bucket set media --private; fails 5 jangada restore saved
+        jangada bucket set media --quota none --expire none
+        echo secret | jangada put - media/another; fails 5 jangada restore saved
+        jangada bucket show media | grep 'public  nothing'
+        jangada restore saved --replace; jangada status 2>&1 | grep -F 'media: the files a*'",
+    );
+}
