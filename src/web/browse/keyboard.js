@@ -6,7 +6,8 @@ import { amend, here } from "./place.js";
 /** @param {KeyboardEvent} event */
 export function handleKey(event) {
   const { key, target } = event;
-  if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog")) return;
+  if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]"))
+    return;
   if (!(target instanceof Element)) return;
   const search = document.getElementById("search");
   const row = target.closest("tbody tr");

@@ -22,6 +22,7 @@ function draw() {
   frame = 0;
   const focused = document.activeElement;
   const opener = document.querySelector("tr.current a");
+  const pager = document.querySelector(".pager");
   document.title = `${visible(here().folder) || tabOf(here()).title} · jangada`;
   document.documentElement.dataset.theme = recall("theme");
   render(byId("header"), header());
@@ -29,11 +30,15 @@ function draw() {
   render(byId("view"), state.view());
   render(byId("uploads"), progress());
 
+  // Each page of a list has a pager of its own, and is read from its top.
+  if (pager && !pager.isConnected) scrollTo(0, 0);
+
   // The focus goes into a new preview, back to its file afterwards, and is never left nowhere.
   const preview = document.getElementById("preview");
   if (preview && preview.dataset.name !== previewed) preview.focus();
   else if (!focused?.isConnected) {
-    (opener instanceof HTMLElement && opener.isConnected ? opener : byId("view")).focus();
+    if (opener instanceof HTMLElement && opener.isConnected) opener.focus();
+    else byId("view").focus({ preventScroll: true });
   }
   previewed = preview?.dataset.name;
 }

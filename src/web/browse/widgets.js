@@ -9,7 +9,6 @@ const ICONS = {
   check: "M5 13l4 4 10-10",
   close: "M6 6l12 12M18 6L6 18",
   delete: "M4 7h16M9 7V4h6v3M6 7l1 13h10l1-13",
-  download: "M12 4v11M8 11l4 4 4-4M5 20h14",
   file: "M6 3h8l4 4v14H6zM13 3v5h5",
   folder: "M3 5h6l2 3h10v11H3z",
   lock: "M5 11h14v9H5zM8 11V8a4 4 0 0 1 8 0v3",

@@ -4,13 +4,17 @@ import { here } from "../place.js";
 import { may } from "../state.js";
 import { enqueue } from "./queue.js";
 
+/** This outlives the dialog, since a field that is collected as garbage reports nothing. */
+const input = Object.assign(document.createElement("input"), { type: "file", multiple: true });
+
 /**
  * Opens the browser's dialog for files or for a folder.
  * @param {string} folder
- * @param {{ multiple: true } | { webkitdirectory: true }} kind
+ * @param {"files" | "folder"} kind
  */
 export function choose(folder, kind) {
-  const input = Object.assign(document.createElement("input"), { type: "file" }, kind);
+  input.value = "";
+  input.webkitdirectory = kind === "folder";
   input.onchange = () =>
     enqueue(
       [...(input.files ?? [])].map((file) => ({

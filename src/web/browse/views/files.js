@@ -91,8 +91,8 @@ function tools(folder, chosen) {
         ? button(`Delete ${chosen.length} selected`, () => remove(chosen), { class: "danger" })
         : [
             button("New folder", () => createFolder(folder)),
-            button("Upload folder", () => choose(folder, { webkitdirectory: true })),
-            button([icon("upload"), "Upload files"], () => choose(folder, { multiple: true }), {
+            button("Upload folder", () => choose(folder, "folder")),
+            button([icon("upload"), "Upload files"], () => choose(folder, "files"), {
               class: "primary",
             }),
           ]),

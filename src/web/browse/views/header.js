@@ -17,7 +17,7 @@ export function header() {
   return [
     h("h1", {}, h("svg", { viewBox: "0 0 24 24", "aria-hidden": true }, sail, hull), "jangada"),
     h("nav", { "aria-label": "Views" }, links),
-    h("small", {}, state.overview && `Your roles: ${state.overview.roles.join(", ")}`),
+    h("small", {}, state.overview && `Roles: ${state.overview.roles.join(", ")}`),
     iconButton("theme", "Switch between light and dark", switchTheme),
   ];
 }

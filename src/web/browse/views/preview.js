@@ -12,7 +12,7 @@ import { amend } from "../place.js";
 import { bucketOf, isPublic } from "../rules.js";
 import { may, state } from "../state.js";
 import { count, pairs, size, visible, when } from "../text.js";
-import { button, facts, icon, iconButton, sentence, stored } from "../widgets.js";
+import { button, facts, iconButton, sentence, stored } from "../widgets.js";
 
 const MAX_TEXT = 64 << 10;
 const MAX_PICTURE = 32 << 20;
@@ -61,14 +61,14 @@ function details(file, content, settings) {
       h(
         "a.button",
         { href: `../content${parameters({ name })}`, download: true },
-        icon("download"),
+
         "Download",
       ),
       isAtS3 && may("admin") && button("Share", () => share(name)),
       may("write") && [
         button("Tags", () => editTags(name, tags)),
-        button("Rename", () => rename({ name, file })),
-        button("Delete", () => remove([{ name, file }])),
+        iconButton("rename", "Rename", () => rename({ name, file })),
+        iconButton("delete", "Delete", () => remove([{ name, file }])),
       ],
     ),
     content,
