@@ -42,8 +42,7 @@ export function ignore(...codes) {
 export function explain(error) {
   const detail = (error instanceof Error ? error.message : String(error)).replace(/\.?$/, ".");
   if (hasCode(error, "unavailable")) return `The cluster cannot be reached: ${detail}`;
-  if (hasCode(error, "needs_upgrade", "no_such_route"))
-    return `The cluster is too old for this: ${detail}`;
+  if (hasCode(error, "needs_upgrade", "no_such_route")) return `The cluster is too old: ${detail}`;
   if (hasCode(error, "precondition_failed"))
     return "Somebody has changed or deleted the file meanwhile. Look at it again first.";
   return detail.replace(/^./, (letter) => letter.toUpperCase());

@@ -3,7 +3,7 @@
 
 /** @import { FolderSize } from "./protocol.js" */
 import { get } from "./api.js";
-import { redraw } from "./state.js";
+import { redraw, showProgress } from "./state.js";
 
 /** The pages of a folder that are counted unless the user asks for all. */
 const MAX_PAGES = 3;
@@ -67,6 +67,7 @@ async function round() {
     // The listing reports an outage, and its next success begins another round.
   }
   isCounting = false;
+  redraw();
 }
 
 /** @param {string} prefix */
@@ -82,7 +83,7 @@ async function count(prefix) {
     sum.next = page.next;
     sum.pages++;
     counts.set(prefix, sum);
-    redraw();
+    showProgress();
   } while (sum.next && (sum.pages < MAX_PAGES || wantedWhole.has(prefix)));
   wantedWhole.delete(prefix);
 }

@@ -18,6 +18,17 @@ export function redraw() {
   events.dispatchEvent(new Event("redraw"));
 }
 
+const PROGRESS_MS = 200;
+let progressTimer = 0;
+
+/** Redraws a little later, so that work of many quick steps does not wait for a picture of each. */
+export function showProgress() {
+  progressTimer ||= setTimeout(() => {
+    progressTimer = 0;
+    redraw();
+  }, PROGRESS_MS);
+}
+
 export function refresh() {
   events.dispatchEvent(new Event("refresh"));
 }

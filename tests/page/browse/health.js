@@ -42,5 +42,5 @@ test("the page says that the cluster is too old", async (t) => {
   const json = { code: "needs_upgrade", detail: "run `jangada upgrade --raise`" };
   await user.page.route(/v1\/locks/, (route) => route.fulfill({ status: 409, json }));
   await user.link("Locks").click();
-  await user.reads("#trouble", "too old for this: run jangada upgrade --raise.");
+  await user.reads("#trouble", "too old: run jangada upgrade --raise.");
 });

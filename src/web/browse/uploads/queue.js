@@ -3,7 +3,7 @@
 
 /** @import { Job } from "./send.js" */
 import { explain, hasCode } from "../api.js";
-import { redraw, refresh } from "../state.js";
+import { redraw, refresh, showProgress } from "../state.js";
 import { count } from "../text.js";
 import { send } from "./send.js";
 
@@ -81,7 +81,8 @@ function advance() {
     run(job);
   }
   window.onbeforeunload = isBusy() ? (event) => event.preventDefault() : null;
-  if (!isBusy()) refresh();
+  if (isBusy()) return showProgress();
+  refresh();
   redraw();
 }
 
