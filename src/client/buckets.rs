@@ -7,8 +7,9 @@ use jangada_files::{Bucket, BucketChange, Tags};
 use super::api::buckets::{BUCKETS, TAGS};
 use super::api::{BucketPage, NewTags, encode_path};
 use super::call::{Client, Request};
+use super::content::Content;
 use super::error::Error;
-use super::files::{consistency_parameter, valid_name, with_query};
+use super::files::{Precondition, consistency_parameter, valid_name, with_query};
 
 impl Client {
     /// Returns the size and the settings of a bucket.
@@ -45,6 +46,27 @@ impl Client {
     /// See [`Error`]. It needs the role `admin`, feature level 4, and a bucket that exists.
     pub async fn configure_bucket(&self, bucket: &str, change: &BucketChange) -> Result<(), Error> {
         self.send_setting(self.change_request(Method::POST, target(bucket)?).json(change)).await
+    }
+
+    /// Makes a bucket unless it exists, and changes its settings. If they are refused, no bucket is made.
+    ///
+    /// # Errors
+    /// See [`Error`]. It needs the role `write`, and for any setting `admin` and feature level 4.
+    pub async fn create_bucket_with(
+        &self,
+        bucket: &str,
+        change: &BucketChange,
+    ) -> Result<(), Error> {
+        if *change != BucketChange::default() {
+            self.configure_new_bucket(bucket, change).await?;
+        }
+        match self
+            .put(&format!("{bucket}/"), &Content::from_bytes(""), Precondition::Absent, |_| {})
+            .await
+        {
+            Err(error) if error.code() != "name_exists" => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Changes the settings of a bucket that need not exist.

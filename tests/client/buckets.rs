@@ -13,6 +13,7 @@ fn mistakes_in_the_flags_change_no_setting() {
             fails 2 jangada bucket set media "$flag"
         done
         echo '{"quote": 1}' | fails 2 jangada bucket set media --from -
+        jangada bucket create other --public other/a 2>&1 | grep 'means other/other/a'
         fails 3 jangada bucket set medai --public '*'
         jangada bucket show media | cmp - before"#,
     );
@@ -43,6 +44,8 @@ fn a_restore_brings_settings_back_but_does_not_publish_other_files() {
         jangada bucket set media --quota none --expire none
         echo secret | jangada put - media/another; fails 5 jangada restore saved
         jangada bucket show media | grep 'public  nothing'
-        jangada restore saved --replace; jangada status 2>&1 | grep -F 'media: the files a*'",
+        jangada stat media/a | fails 1 grep expires
+        jangada restore saved --replace 2>&1 | grep 'public in'; jangada stat media/a | grep expires
+        jangada status 2>&1 | grep -F 'media: the files a*'",
     );
 }

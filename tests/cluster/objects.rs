@@ -60,11 +60,10 @@ fn a_change_has_the_time_of_its_leader_on_every_server() {
             client.details(FILE).await.unwrap().attributes.modified.unwrap().seconds()
         };
         let (created, first) = (seconds(&client).await, leader(sandbox).await);
-        order(sandbox, Order::ClockJump { servers: only(first), by: 60 * MINUTE, back: true })
-            .await;
+        order(sandbox, Order::ClockJump { servers: only(first), by: MINUTE / 2, back: true }).await;
         append(&client, "line").await.unwrap();
         for server in others(5, &[]) {
-            assert_eq!(seconds(&client.at(server)).await, created - 3600);
+            assert_eq!(seconds(&client.at(server)).await, created - 30);
         }
     });
 }
@@ -219,7 +218,8 @@ fn the_next_leader_expires_an_abandoned_upload() {
         order(sandbox, Order::Crash(only(leader(sandbox).await))).await;
         sleep(ms(2000)).await;
         assert_eq!(open().await, ["busy", "idle"]);
-        sleep(MINUTE).await;
+        // The date for expiry is two minutes behind the clocks.
+        sleep(3 * MINUTE).await;
         assert_eq!(open().await, ["busy"]);
     });
 }

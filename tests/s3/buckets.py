@@ -58,6 +58,7 @@ def servers_agree_on_the_date_and_expire_what_a_rule_selects(cluster: Cluster) -
     s3 = cluster.client(cluster.s3[2])
     s3.put_bucket_lifecycle_configuration(Bucket="media", LifecycleConfiguration={"Rules": [rule]})
     until("the draft has expired", lambda: attempt("jangada stat media/tmp/a.txt").returncode == 3)
+    shell("grep 'expiry rules delete files of the bucket .media' cluster/*/log")
     assert json.loads(shell("jangada bucket show media -o json"))["files"] == 3
     shell("aws s3 rb --force s3://media; jangada key revoke app")
 

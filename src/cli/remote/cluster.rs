@@ -3,12 +3,11 @@
 //! the servers take snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use clap::Args;
 use jangada::actors::Consistency;
 use jangada::client::{ChangeMembers, Client, Error, Member, Membership, NewMember};
-use jangada::files::{Bucket, FeatureLevel};
+use jangada::files::FeatureLevel;
 use serde_json::json;
 
 use super::failure::{Failure, UNAVAILABLE, code_of};
@@ -72,21 +71,6 @@ pub(crate) struct Snapshot {}
 /// up to 3 s.
 const SETTLING_SECONDS: u64 = 10;
 
-/// Says what is public in each bucket in which anything is. Without a leader, any server may answer.
-async fn public_buckets(
-    client: &Client,
-    screen: &Screen,
-    is_led: bool,
-) -> BTreeMap<String, String> {
-    const PATIENCE: Duration = Duration::from_secs(2);
-    let consistency = if is_led { Consistency::Linearizable } else { Consistency::Stale };
-    let found = client.with_timeout(PATIENCE).configured_buckets(consistency).await;
-    let found =
-        found.inspect_err(|error| screen.say(format!("it is not known what is public: {error}")));
-    let public = found.into_iter().flatten().filter(|bucket| bucket.settings.is_public());
-    public.map(|Bucket { name, settings, .. }| (name, buckets::public(&settings))).collect()
-}
-
 impl ClientCommand for Status {
     /// Shows the status of every server that answers, and lists those that should but do not.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
@@ -110,11 +94,14 @@ impl ClientCommand for Status {
             .filter_map(|(_, level)| level.as_ref().ok())
             .any(|it| it.machine.is_none() && it.level >= FeatureLevel::BUCKET_SETTINGS.get());
         let is_led = answers.iter().any(|it| it.leader.is_some());
-        let public = if has_settings {
-            public_buckets(client, screen, is_led).await
-        } else {
-            BTreeMap::new()
-        };
+        let consistency = if is_led { Consistency::Linearizable } else { Consistency::Stale };
+        let mut public = BTreeMap::new();
+        if has_settings {
+            match buckets::public_buckets(client, consistency).await {
+                Ok(found) => public = found,
+                Err(error) => screen.say(format!("it is not known what is public: {error}")),
+            }
+        }
         for ((endpoint, status), (_, level)) in all.iter().zip(levels) {
             let address = endpoint.to_string();
             let (level, machine) = level.ok().map(|it| (it.level, it.machine)).unzip();
@@ -163,9 +150,7 @@ impl ClientCommand for Status {
             let runs = if has_machines { "MACHINE" } else { "LEVEL" };
             let titles = [&titles[..], &[runs, "UP", "ADDRESS"]].concat();
             screen.print_table(&titles, rows)?;
-            public.iter().for_each(|(bucket, what)| {
-                screen.say(format!("public in the bucket {bucket}: {what}"));
-            });
+            buckets::say_what_is_public(screen, &public);
         }
         if !answers.is_empty() {
             let troubles = troubles(&answers, current, &silent);

@@ -18,8 +18,8 @@ use serde_json::json;
 use super::failure::Failure;
 use super::options::{ConsistencyArguments, PreconditionArguments};
 use super::{
-    ClientCommand, Fenced, Names, Screen, WithOptions, browse, copy, delete, folder, limits, sync,
-    tag, transfer, watch,
+    ClientCommand, Fenced, Names, Screen, WithOptions, browse, buckets, copy, delete, folder,
+    limits, sync, tag, transfer, watch,
 };
 
 #[derive(Subcommand)]
@@ -306,6 +306,7 @@ impl ClientCommand for Stat {
             screen.print_json(&stat)?;
             return Ok(());
         }
+        let expires = buckets::expiry_of(client, &stat).await.filter(|_| self.at.is_none());
         let (file, mut out) = (stat.file, screen.out());
         writeln!(out, "name      {}", escape_control(&file.name))?;
         writeln!(out, "size      {}", file.size)?;
@@ -320,6 +321,7 @@ impl ClientCommand for Stat {
             attributes.tags().into_iter().map(|(key, value)| ("tag", format!("{key}={value}")));
         let single = [
             ("modified", attributes.modified.map(format_time)),
+            ("expires", expires.map(format_time)),
             ("mode", attributes.mode.map(format_mode)),
             ("acl", attributes.has_public_acl().then(|| "public-read".to_owned())),
             ("type", attributes.content_type),

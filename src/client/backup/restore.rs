@@ -73,7 +73,7 @@ pub struct Loss {
     /// The name of the file.
     pub name: String,
     /// Some of `modified`, `mode`, `content_type`, `metadata`, `s3_headers`, `s3_etag`,
-    /// `s3_checksum`, `layout` and `part_checksums`.
+    /// `s3_checksum`, `layout` and `part_checksums`. `tags` and `acl` are among the `s3_headers`.
     pub lacks: Vec<&'static str>,
 }
 
@@ -514,6 +514,8 @@ fn differences(saved: &Attributes, found: &Attributes) -> Vec<&'static str> {
         ("content_type", saved.content_type != found.content_type),
         ("metadata", saved.metadata != found.metadata),
         ("s3_headers", saved.headers != found.headers),
+        ("tags", saved.tags() != found.tags()),
+        ("acl", saved.has_public_acl() != found.has_public_acl()),
         ("s3_etag", saved.etag.is_some() && saved.etag != found.etag),
         ("s3_checksum", saved.checksum != found.checksum),
     ];

@@ -45,7 +45,15 @@ impl Sweeper {
         if self.rest.is_none() && self.occasion.replace(occasion) != Some(occasion) {
             self.rest = Some(Sweep::Uploads(None));
         }
-        let (due, rest) = store.sweep(self.rest.take()?, date);
+        let sweep = self.rest.take()?;
+        let things = match &sweep {
+            Sweep::Uploads(_) => "unfinished uploads".to_owned(),
+            Sweep::Files { bucket, .. } => format!("files of the bucket `{bucket}`"),
+        };
+        let (due, rest) = store.sweep(sweep, date);
+        if !due.is_empty() {
+            log::info!(count = due.len(); "expiry rules delete {things}");
+        }
         (self.rest, self.next_step) = (rest, now + STEP_INTERVAL);
         (!due.is_empty()).then(|| expire_by_rules(date, due))
     }

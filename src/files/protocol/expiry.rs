@@ -3,7 +3,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::metadata::FileInfo;
 use super::tags::{MAX_TAGS, Tags, check_tags};
 use super::timestamp::Timestamp;
 
@@ -38,15 +37,15 @@ pub struct ExpiryRule {
 }
 
 impl ExpiryRule {
-    /// Returns when this rule deletes a file of its bucket with this time and these tags, if it does.
+    /// Returns when this rule deletes such a file of its bucket, if it does. `name` is its full name.
     pub fn expiry_of(
         &self,
-        file: &FileInfo,
+        name: &str,
+        size: u64,
         modified: Option<Timestamp>,
         tags: &Tags,
     ) -> Option<Timestamp> {
-        self.expiry_if_tagged(file.name.as_str(), file.size, modified)
-            .filter(|_| self.selects_tags(tags))
+        self.expiry_if_tagged(name, size, modified).filter(|_| self.selects_tags(tags))
     }
 
     /// Returns when this rule deletes such a file, provided that it has the right tags.

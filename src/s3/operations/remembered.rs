@@ -71,8 +71,9 @@ impl Call<'_> {
             Some((read_at, rules)) if self.now.abs_diff(read_at) < LIFETIME => rules,
             _ => Box::pin(self.read_rules()).await,
         };
-        let expiries =
-            rules.iter().filter_map(|rule| Some((rule.expiry_of(file, modified, tags)?, &rule.id)));
+        let expiries = rules.iter().filter_map(|rule| {
+            Some((rule.expiry_of(file.name.as_str(), file.size, modified, tags)?, &rule.id))
+        });
         if let Some((date, id)) = expiries.min() {
             let (date, id) = (http_date(seconds(Some(date))), url_encode(id));
             response.set("x-amz-expiration", &format!(r#"expiry-date="{date}", rule-id="{id}""#));

@@ -148,7 +148,11 @@ impl Call<'_> {
 }
 
 fn cannot_change(subresource: &str) -> S3Error {
-    s3_error!(NotImplemented, "changing `{subresource}` from its default is not supported")
+    let advice = match subresource {
+        "publicAccessBlock" => ": `jangada bucket set --private` takes all public access back",
+        _ => "",
+    };
+    s3_error!(NotImplemented, "changing `{subresource}` from its default is not supported{advice}")
 }
 
 /// Checks that a document has nothing but `allowed`, and returns the names of those that it has.

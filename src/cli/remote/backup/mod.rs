@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use self::machine::Input;
 use super::options::ConsistencyArguments;
 use super::transfer::{is_standard_output, is_stream};
-use super::{ClientCommand, Failure, Screen, print_error};
+use super::{ClientCommand, Failure, Screen, buckets, print_error};
 use crate::cli::bootstrap::file;
 
 #[derive(Args)]
@@ -234,6 +234,13 @@ impl ClientCommand for Restore {
         let bar = screen.files("restore");
         let done = client.restore_from(source, self.replace, progress_on(&bar)).await;
         bar.finish_and_clear();
+        // The files may have been private when they were saved.
+        if done.is_ok()
+            && !screen.is_json()
+            && let Ok(public) = buckets::public_buckets(client, Consistency::Linearizable).await
+        {
+            buckets::say_what_is_public(screen, &public);
+        }
         match done {
             Err(Error::Refused(mut refusal)) if refusal.code == OTHER_MACHINE => {
                 let what = jangada_text::name(&self.dir);

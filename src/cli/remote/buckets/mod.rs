@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use jangada::actors::Consistency;
-use jangada::client::{Client, Content, Precondition};
+use jangada::client::Client;
 use jangada::files::{Bucket, BucketChange, BucketSettings, ByteSize, CorsRule};
 use jangada_client::internal::api::is_bucket;
 use serde_json::json;
@@ -18,8 +18,8 @@ use serde_json::json;
 use self::flags::{
     parse_name, parse_origin, parse_prefix, parse_quota, parse_rule, read_settings, unless_none,
 };
-pub(super) use self::report::public;
-use self::report::{describe, quota};
+use self::report::{describe, public, quota};
+pub(super) use self::report::{expiry_of, public_buckets, say_what_is_public};
 use super::{ClientCommand, Failure, Screen, WithOptions, print_result};
 
 const EXAMPLES: &str = "\
@@ -71,8 +71,8 @@ pub(crate) struct Set {
     /// Let the pages of these origins use the bucket from a browser; or `none`
     #[arg(long, value_name = "ORIGIN,...")]
     cors: Option<Vec<String>>,
-    /// Delete files so many days after their time, which `put` and `sync` take from the local
-    /// file; or `none`; may be repeated
+    /// Delete files so many days after their time, which `put -p` and `sync` take from the
+    /// local file; or `none`; may be repeated
     #[arg(long, value_name = "[PREFIX=]DAYS")]
     expire: Option<Vec<String>>,
     /// Limit the size of its files and unfinished uploads, such as `50GiB`; or `none`
@@ -115,6 +115,34 @@ impl BucketCommand {
 }
 
 impl Set {
+    /// Shows the bucket after the change, which stands even if the token may not read.
+    async fn report(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let bucket = match client.bucket_details(&self.name).await {
+            Ok(bucket) if screen.is_json() => return Ok(screen.print_json(&bucket)?),
+            Ok(bucket) => bucket,
+            Err(error) => {
+                return Ok(screen.show(
+                    &json!({ "name": self.name }),
+                    format!("done, but the bucket cannot be shown: {error}"),
+                )?);
+            }
+        };
+        describe(&bucket).iter().for_each(|line| screen.say(line));
+        let (BucketSettings { public_read, public_list, expiry, .. }, name) =
+            (&bucket.settings, &self.name);
+        let mut prefixes =
+            public_read.iter().chain(public_list).chain(expiry.iter().map(|rule| &rule.prefix));
+        if let Some(prefix) = prefixes.find(|prefix| prefix.starts_with(&format!("{name}/"))) {
+            screen.say(format!(
+                "a prefix begins within the bucket, so `{prefix}` means {name}/{prefix}"
+            ));
+        }
+        if self.change.expiry.as_ref().is_some_and(|rules| !rules.is_empty()) && bucket.files > 0 {
+            screen.say("files that are too old already are deleted now");
+        }
+        Ok(())
+    }
+
     /// Returns the change that the file and the flags ask for together.
     fn read_change(&self) -> Result<BucketChange, String> {
         let mut change = BucketChange::default();
@@ -161,15 +189,11 @@ impl ClientCommand for Set {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        if *self.change != BucketChange::default() {
-            client.configure_bucket(&self.name, &self.change).await?;
+        if *self.change == BucketChange::default() {
+            return Err(Failure::Usage("name a setting to change; see --help".to_owned()));
         }
-        let bucket = client.bucket_details(&self.name).await?;
-        if screen.is_json() {
-            return Ok(screen.print_json(&bucket)?);
-        }
-        describe(&bucket).iter().for_each(|line| screen.say(line));
-        Ok(())
+        client.configure_bucket(&self.name, &self.change).await?;
+        self.report(client, screen).await
     }
 }
 
@@ -187,11 +211,8 @@ impl ClientCommand for Create {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let record = format!("{}/", self.set.name);
-        match client.put(&record, &Content::from_bytes(""), Precondition::Absent, |_| {}).await {
-            Err(error) if error.code() != "name_exists" => Err(error.into()),
-            _ => self.set.run(client, screen).await,
-        }
+        client.create_bucket_with(&self.set.name, &self.set.change).await?;
+        self.set.report(client, screen).await
     }
 }
 

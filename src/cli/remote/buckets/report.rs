@@ -1,7 +1,41 @@
-//! Puts the settings of a bucket into words.
+//! Puts the settings of a bucket into words, also for `status`, `stat` and `restore`.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jangada::actors::Consistency;
+use jangada::client::{Client, Error, FileDetails};
 use jangada::files::{Bucket, BucketSettings, ByteSize, ExpiryRule, Timestamp, escape_control};
 use jangada_client::internal::api::attributes::format_time;
+
+use super::Screen;
+
+/// How long a command waits for settings that it only mentions.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Returns what is public in each bucket in which anything is.
+pub(in crate::cli) async fn public_buckets(
+    client: &Client,
+    consistency: Consistency,
+) -> Result<BTreeMap<String, String>, Error> {
+    let all = client.with_timeout(PATIENCE).configured_buckets(consistency).await?.into_iter();
+    Ok(all.filter(|it| it.settings.is_public()).map(|it| (it.name, public(&it.settings))).collect())
+}
+
+pub(in crate::cli) fn say_what_is_public(screen: &Screen, public: &BTreeMap<String, String>) {
+    for (bucket, what) in public {
+        screen.say(format!("public in the bucket {bucket}: {what}"));
+    }
+}
+
+/// Returns when the rules of its bucket delete a file, if they do and can be read.
+pub(in crate::cli) async fn expiry_of(client: &Client, details: &FileDetails) -> Option<Timestamp> {
+    let FileDetails { file, attributes, ttl_ms: None, .. } = details else { return None };
+    let bucket =
+        client.with_timeout(PATIENCE).bucket_details(file.name.split_once('/')?.0).await.ok()?;
+    let (rules, tags) = (bucket.settings.expiry.iter(), attributes.tags());
+    rules.filter_map(|rule| rule.expiry_of(&file.name, file.size, attributes.modified, &tags)).min()
+}
 
 /// Returns a line for the size of a bucket, and for each of its settings and rules.
 pub(super) fn describe(Bucket { name, files, bytes, settings, .. }: &Bucket) -> Vec<String> {
@@ -25,7 +59,7 @@ pub(super) fn quota(settings: &BucketSettings) -> String {
 }
 
 /// Says what everybody can get from a bucket.
-pub(in crate::cli) fn public(settings: &BucketSettings) -> String {
+pub(super) fn public(settings: &BucketSettings) -> String {
     let mut all =
         Vec::from_iter(settings.public_read.iter().map(|prefix| selection("files", prefix)));
     all.extend(settings.public_acls.then(|| "files with the ACL public-read".to_owned()));
