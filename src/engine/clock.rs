@@ -203,12 +203,10 @@ impl AgreedDate {
     const TOLERANCE: i64 = 60;
 
     /// Returns the time for a change: that of the leader's `own` clock, unless it is far behind.
-    pub(crate) fn for_change(self, own: Timestamp) -> Timestamp {
-        if own.seconds() + Self::TOLERANCE < self.not_passed.seconds() {
-            self.not_passed
-        } else {
-            own
-        }
+    /// If the clocks that are known leave that open, a change that `may_expire` gets the later time.
+    pub(crate) fn for_change(self, own: Timestamp, may_expire: bool) -> Timestamp {
+        let others = if may_expire { self.not_passed } else { self.reached };
+        if own.seconds() + Self::TOLERANCE < others.seconds() { others } else { own }
     }
 
     /// Returns the date up to which things may expire. It makes up for the tolerance.
@@ -216,6 +214,7 @@ impl AgreedDate {
         Timestamp::from_seconds(self.reached.seconds() - 2 * Self::TOLERANCE)
     }
 }
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

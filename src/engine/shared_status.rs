@@ -33,6 +33,8 @@ struct StatusCells {
     removals: Cell<Removals>,
     feature_level: KnownLevel,
     agreed_date: Cell<Option<AgreedDate>>,
+    /// The term of the last applied entry, if nothing in the state expires by its date.
+    term_without_expiry: Cell<Option<Term>>,
     machine_home: OnceCell<MachineHome>,
     gate: OnceCell<Arc<dyn Gate>>,
     snapshot_pace: Cell<SnapshotPace>,
@@ -145,6 +147,15 @@ impl SharedStatus {
 
     pub(super) fn set_agreed_date(&self, date: Option<AgreedDate>) {
         self.0.agreed_date.set(date);
+    }
+
+    /// Whether a change may expire by its date. A new leader may not have applied such a rule yet.
+    pub(crate) fn may_expire(&self) -> bool {
+        self.0.term_without_expiry.get() != self.role().map(|(_, term)| term)
+    }
+
+    pub(crate) fn set_term_without_expiry(&self, term: Option<Term>) {
+        self.0.term_without_expiry.set(term);
     }
 
     pub(crate) fn is_paused(&self) -> bool {

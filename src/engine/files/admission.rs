@@ -4,6 +4,7 @@
 //! leader writes what the store needs into each command: the feature level, the time, and the
 //! identity of the cluster. This module also ranks commands when the disks are full.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,11 +31,33 @@ pub(crate) struct FileAdmission {
     founding: Option<Uuid>,
     /// Whether all servers understood commands with a time when the current batch began.
     adds_time: bool,
+    /// Whether the last command has got its time from the clocks of other servers.
+    is_clock_behind: Cell<bool>,
 }
 
 impl FileAdmission {
     pub(crate) fn new(cluster: Uuid, clock: Clock, shared: SharedStatus) -> Self {
-        Self { cluster, shared, renewals: Renewals::new(clock), founding: None, adds_time: false }
+        Self {
+            cluster,
+            shared,
+            renewals: Renewals::new(clock),
+            founding: None,
+            adds_time: false,
+            is_clock_behind: Cell::new(false),
+        }
+    }
+
+    /// Returns the time for a command when this server's clock shows `own`.
+    fn corrected(&self, own: Timestamp) -> Timestamp {
+        let time = self
+            .shared
+            .agreed_date()
+            .map_or(own, |it| it.for_change(own, self.shared.may_expire()));
+        if !self.is_clock_behind.replace(time != own) && time != own {
+            let seconds = time.seconds() - own.seconds();
+            log::warn!(seconds; "other servers' clocks are ahead, and give files their times: set all clocks");
+        }
+        time
     }
 }
 
@@ -53,9 +76,7 @@ impl Admission for FileAdmission {
     fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
         // The level comes first, because the envelope with the time would count as raising it.
         let command = self.shared.feature_level().impose_on(command);
-        let corrected =
-            |own| self.shared.agreed_date().map_or(own, |agreed| agreed.for_change(own));
-        let command = if self.adds_time { timed(command, corrected(date())) } else { command };
+        let command = if self.adds_time { timed(command, self.corrected(date())) } else { command };
         if is_on(Bug::TokensIgnoreFounding) {
             return with_cluster(command, self.cluster);
         }

@@ -40,7 +40,7 @@ impl Sweeper {
         }
         self.next_step = now + IDLE_INTERVAL;
         let date = date?;
-        let occasion = (term, store.settings_checksum(), date.seconds().div_euclid(HOUR));
+        let occasion = (term, store.rules_checksum(), date.seconds().div_euclid(HOUR));
         // A sweep is never begun anew, or frequent changes would keep it from the last buckets.
         if self.rest.is_none() && self.occasion.replace(occasion) != Some(occasion) {
             self.rest = Some(Sweep::Uploads(None));

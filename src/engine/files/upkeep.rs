@@ -225,7 +225,12 @@ impl FileUpkeep {
 
     /// Proposes to delete what the rules of buckets select, if this server leads. Returns when to go on.
     fn expire_by_rules(&mut self, store: &FileStore) -> Option<Time> {
-        store.settings_checksum()?;
+        let has_rules = store.rules_checksum().is_some();
+        self.shared.set_term_without_expiry((!has_rules).then_some(self.applied_term));
+        if !has_rules {
+            self.sweeper = Sweeper::default();
+            return None;
+        }
         let (RoleKind::Leader, term) = self.shared.role()? else { return None };
         let date = self.shared.agreed_date().map(AgreedDate::for_expiry);
         if let Some(entry) = self.sweeper.step(store, term, self.server.clock.now(), date) {

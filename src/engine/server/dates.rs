@@ -52,3 +52,19 @@ fn agree(
         [reached, not_passed].map(|date| Timestamp::from_seconds(date.as_secs().cast_signed()));
     Some(AgreedDate { reached, not_passed })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Of three servers, one has told nothing, so nobody knows which of the other two is wrong.
+    #[test]
+    fn two_clocks_that_differ_delay_expiry_and_leave_other_times_alone() {
+        let members = Configuration::new([1, 2, 3].map(ServerId));
+        let told =
+            |ServerId(id)| (id < 3).then(|| (Duration::from_secs(id * 10_000), Duration::ZERO));
+        let (agreed, own) = (agree(&members, told).unwrap(), Timestamp::from_seconds(10_000));
+        assert!(agreed.for_expiry() < own);
+        assert_eq!([false, true].map(|it| agreed.for_change(own, it).seconds()), [10_000, 20_000]);
+    }
+}

@@ -36,9 +36,9 @@ pub enum Sweep {
 /// The methods of [`FileStore`] that are for the other crates, and not for programs.
 #[ext(FileStoreExpiryExt)]
 pub impl FileStore {
-    /// Returns a checksum of the settings of all buckets, if there are any.
-    fn settings_checksum(&self) -> Option<u64> {
-        (self.files.buckets.len() > 0).then(|| self.files.buckets.checksum())
+    /// Returns a checksum of the settings of all buckets, if any has an expiry rule.
+    fn rules_checksum(&self) -> Option<u64> {
+        self.files.buckets.has_expiry_rules().then(|| self.files.buckets.checksum())
     }
 
     /// Takes one short step of a sweep. Returns what has expired at this time, which fits into one

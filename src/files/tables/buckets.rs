@@ -14,6 +14,8 @@ pub(crate) struct Buckets {
     settings: BTreeMap<String, Rc<BucketSettings>>,
     /// The sum of their checksums.
     checksum: u64,
+    /// The number of their expiry rules.
+    expiry_rules: usize,
 }
 
 impl Buckets {
@@ -23,6 +25,10 @@ impl Buckets {
 
     pub(crate) fn checksum(&self) -> u64 {
         self.checksum
+    }
+
+    pub(crate) fn has_expiry_rules(&self) -> bool {
+        self.expiry_rules > 0
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&BucketSettings> {
@@ -42,9 +48,11 @@ impl Buckets {
         let checksum_of = |settings: &BucketSettings| checksum::of(&encode(&(name, settings)));
         if let Some(old) = self.settings.remove(name) {
             self.checksum = self.checksum.wrapping_sub(checksum_of(&old));
+            self.expiry_rules -= old.expiry.len();
         }
         if settings != BucketSettings::default() {
             self.checksum = self.checksum.wrapping_add(checksum_of(&settings));
+            self.expiry_rules += settings.expiry.len();
             self.settings.insert(name.to_owned(), Rc::new(settings));
         }
     }

@@ -55,8 +55,10 @@ struct Queue {
     notice: Option<u64>,
     /// A ping that says how much room the disk has.
     room: Option<u64>,
-    /// A ping that says what the clock shows.
+    /// The latest ping that says what the clock shows, and whether this connection has carried it.
+    /// It outlasts a connection, so that a new leader has it before any vote.
     date: Option<u64>,
+    has_sent_date: bool,
     messages: PacketQueue,
     /// Calls, or answers to calls.
     calls: PacketQueue,
@@ -113,8 +115,9 @@ impl Outbox {
 
     /// Empties the queue after the connection broke. Returns the outcome of all unanswered calls.
     pub(super) fn close(&self) -> Vec<(u64, CallError)> {
-        let Queue { messages, calls, unanswered, dropped, .. } =
+        let Queue { messages, calls, unanswered, dropped, date, .. } =
             std::mem::take(&mut *lock(&self.queue));
+        lock(&self.queue).date = date;
         lock(&self.queue).dropped = dropped + messages.packets.len() as u64;
         self.room.notify_one();
         let unsent = calls.packets.into_iter().filter_map(|(packet, _)| match packet {
@@ -220,7 +223,8 @@ impl Outbox {
     }
 
     pub(super) fn tell_date(&self, number: u64) {
-        lock(&self.queue).date = Some(number);
+        let queue = &mut *lock(&self.queue);
+        (queue.date, queue.has_sent_date) = (Some(number), false);
         self.wake.notify_one();
     }
 
@@ -240,7 +244,9 @@ impl Outbox {
         let queue = &mut *lock(&self.queue);
         // These reports go before the keepalive ping. An older server takes them for ordinary pings,
         // and answers only the last of several.
-        batch.extend(queue.date.take().map(Frame::Ping));
+        if !std::mem::replace(&mut queue.has_sent_date, true) {
+            batch.extend(queue.date.map(Frame::Ping));
+        }
         batch.extend(queue.room.take().map(Frame::Ping));
         batch.extend(queue.ping.take().map(Frame::Ping));
         batch.extend(queue.notice.take().map(Frame::Ping));
@@ -486,5 +492,18 @@ mod tests {
         let unknown = Packet::Answer { number: 63, answer: Err(CallError::Unknown) };
         assert_eq!(frames.len(), 64);
         assert_eq!(frames.last(), Some(&Frame::Packet(unknown)));
+    }
+
+    #[test]
+    fn every_connection_begins_with_the_date() {
+        let outbox = Outbox::default();
+        outbox.tell_date(7);
+        for _ in 0..2 {
+            outbox.open();
+            let mut batch = Vec::new();
+            (0..2).for_each(|_| _ = outbox.try_next_batch(&mut batch));
+            assert_eq!(batch, [Frame::Ping(7)]);
+            outbox.close();
+        }
     }
 }
