@@ -64,7 +64,8 @@ pub trait Host {
     }
 
     /// Counts a request without a signature. Returns whether it is within the rate for those.
-    fn admit_anonymous(&self) -> bool {
+    /// Preflights are counted apart, so that a popular picture does not stop uploads.
+    fn admit_anonymous(&self, _is_preflight: bool) -> bool {
         true
     }
 

@@ -125,6 +125,7 @@ impl Service {
         let (form, mut file) = Form::read(head, body).await?;
         let (access_key, verified) = form.verify(|access_key| self.root.secret(access_key))?;
         if let Err(error) = verified {
+            self.admit_anonymous(false)?;
             return Err(self.explain(error, access_key).await);
         }
         *signer = Some(access_key.to_owned());
@@ -148,12 +149,7 @@ impl Service {
         if operation != Operation::Preflight && !operation.can_be_public() {
             return Err(unsigned());
         }
-        if !self.host.admit_anonymous() {
-            return Err(s3_error!(
-                SlowDown,
-                "requests without a signature exceed `s3-anonymous-rate`"
-            ));
-        }
+        self.admit_anonymous(operation == Operation::Preflight)?;
         let anonymous = signer.insert(AccessKey::ANONYMOUS.to_owned());
         if operation == Operation::Preflight {
             return cors::preflight(&*self.host, head).await;
@@ -174,6 +170,15 @@ impl Service {
                 _ => error,
             }
         })
+    }
+
+    fn admit_anonymous(&self, is_preflight: bool) -> S3Result {
+        match self.host.admit_anonymous(is_preflight) {
+            true => Ok(()),
+            false => {
+                Err(s3_error!(SlowDown, "requests without a signature exceed `s3-anonymous-rate`"))
+            }
+        }
     }
 
     fn call<'a>(&'a self, head: &'a Head, access_key: &'a str, now: Duration) -> Call<'a> {

@@ -254,9 +254,9 @@ impl Host for PortHost {
         self.store.shared.config.environment.now()
     }
 
-    fn admit_anonymous(&self) -> bool {
-        let (limiter, rate) = &self.port.anonymous;
-        limiter.try_acquire(*rate, Instant::now())
+    fn admit_anonymous(&self, is_preflight: bool) -> bool {
+        let (limiters, rate) = &self.port.anonymous;
+        limiters[usize::from(is_preflight)].try_acquire(*rate, Instant::now())
     }
 }
 

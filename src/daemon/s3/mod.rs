@@ -25,8 +25,8 @@ pub(crate) struct S3Port {
     /// The scheme of the port, and the address on which it listens.
     pub(crate) url: String,
     domains: Vec<String>,
-    /// Limits the requests without a signature to this many a second.
-    anonymous: (RateLimiter, u32),
+    /// Limits public reads, and preflights, each to this many a second.
+    anonymous: ([RateLimiter; 2], u32),
     /// Limits the memory of the responses to those, in bytes.
     public_memory: Arc<Semaphore>,
     /// Limits how often refusals are logged: separately for requests without and with a valid
@@ -44,7 +44,7 @@ impl S3Port {
     ) -> Result<Self, ServerError> {
         Ok(Self {
             url: format!("{}://{}", if tls.is_some() { "https" } else { "http" }, settings.address),
-            anonymous: (RateLimiter::default(), settings.anonymous_rate),
+            anonymous: (Default::default(), settings.anonymous_rate),
             // All responses may take three quarters, so one is left for signed requests.
             public_memory: Arc::new(Semaphore::new((body_memory / 2).min(Semaphore::MAX_PERMITS))),
             secret: Secret::read(files, &settings.secret)?,

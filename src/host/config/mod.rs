@@ -213,7 +213,7 @@ pub const KEYS: &[Key] = &[
     key(
         "s3-anonymous-rate",
         "N",
-        "The most S3 requests a second without a signature: public reads and preflights",
+        "The most S3 reads a second without a signature, and the most CORS preflights",
         Some("1000"),
     ),
     key(

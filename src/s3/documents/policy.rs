@@ -27,6 +27,10 @@ pub(super) fn parse(bucket: &str, body: &[u8]) -> S3Result<BucketChange> {
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     let policy: Value = serde_json::from_slice(body)
         .map_err(|error| s3_error!(MalformedPolicy, "the policy is not JSON: {error}"))?;
+    // Of a repeated field, the parser keeps the last, and would lose a `Deny` before it.
+    if count_fields(body) != count_fields(policy.to_string().as_bytes()) {
+        return Err(s3_error!(MalformedPolicy, "an object of the policy has a field twice"));
+    }
     object(&policy, &["Version", "Id", "Statement"])?;
     let mut grants = Grants::default();
     for statement in one_or_more(&policy["Statement"]) {
@@ -164,6 +168,12 @@ fn object(value: &Value, fields: &[&str]) -> S3Result {
             Err(s3_error!(MalformedPolicy, "expected an object with only the fields {fields:?}"))
         }
     }
+}
+
+/// Counts the colons of valid JSON that are not within a text.
+fn count_fields(json: &[u8]) -> usize {
+    let unescaped = String::from_utf8_lossy(json).replace(r"\\", "").replace(r#"\""#, "");
+    unescaped.split('"').step_by(2).map(|outside| outside.matches(':').count()).sum()
 }
 
 fn one_or_more(value: &Value) -> &[Value] {

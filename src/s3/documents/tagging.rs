@@ -9,6 +9,9 @@ use crate::response::{Response, document};
 use crate::text::form_decode;
 use crate::xml::{Node, Xml};
 
+/// The most bytes of a tag, on average. Ten such tags leave room among the headers of an object.
+const TAG_BYTES: usize = 128 + 256;
+
 /// Reads a `Tagging` document with at most `limit` tags.
 pub(crate) fn parse(body: &[u8], limit: usize) -> S3Result<Tags> {
     let mut root = Node::parse(body, "Tagging", &["TagSet", "Tag"])?;
@@ -50,6 +53,11 @@ fn collect(
         }
     }
     check_tags(&tags, limit).map_err(|refusal| s3_error!(InvalidTag, "{refusal}"))?;
+    let (bytes, most) =
+        (tags.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>(), limit * TAG_BYTES);
+    if bytes > most {
+        return Err(s3_error!(InvalidTag, "the tags have {bytes} bytes; the limit is {most}"));
+    }
     Ok(tags)
 }
 

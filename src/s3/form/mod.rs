@@ -40,10 +40,17 @@ impl Form {
     /// Reads a form up to its file, and puts its key into `head`.
     pub(crate) async fn read(head: &mut Head, body: RequestBody) -> S3Result<(Self, FormBody)> {
         let mut body = FormBody::new(head.header("content-type").unwrap_or_default(), body)?;
+        body.length = head.number_header("content-length")?.unwrap_or(0);
         let (fields, path) = body.fields().await?;
         let mut form = Self(fields);
         // Some browsers send the whole path of a file.
         let name = path.rsplit(['/', '\\']).next().unwrap_or_default();
+        if name.is_empty() && form.field("key")?.contains("${filename}") {
+            return Err(s3_error!(
+                InvalidArgument,
+                "the file of the form has no name: choose a file"
+            ));
+        }
         head.key = form.field("key")?.replacen("${filename}", name, MAX_NAMES);
         form.0.insert("key".to_owned(), head.key.clone());
         if form

@@ -29,6 +29,8 @@ pub(crate) struct FormBody {
     delimiter: Vec<u8>,
     /// What has arrived, and was not passed on yet.
     buffer: BytesMut,
+    /// The length of the whole body, or 0 if that is not known.
+    pub(super) length: u64,
     /// How many more bytes may come before the file.
     allowance: usize,
     /// The sizes that the file may have, and how much of it was read.
@@ -48,6 +50,7 @@ impl FormBody {
             delimiter: format!("\r\n--{boundary}").into(),
             // The first delimiter needs no line break before it.
             buffer: BytesMut::from("\r\n"),
+            length: 0,
             allowance: MAX_FIELDS,
             sizes: 0..=u64::MAX,
             read: 0,
@@ -82,6 +85,11 @@ impl FormBody {
                 return Err(s3_error!(InvalidArgument, "the field {name:?} has two values"));
             }
         }
+    }
+
+    /// Returns how many bytes the file has at least, unless its policy refuses it before.
+    pub(crate) fn least_size(&self) -> u64 {
+        self.length.saturating_sub(2 * MAX_FIELDS as u64).min(*self.sizes.end())
     }
 
     /// Returns the next piece of the file; `None` at its end.

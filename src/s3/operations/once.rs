@@ -103,7 +103,7 @@ impl Call<'_> {
         let is_large = length.is_none_or(|length| length > CHUNK_BYTES as u64);
         let head_key = if is_large { self.key_of_head(part, length) } else { None };
         let checked = match checked {
-            Ok(()) if is_large => Box::pin(self.admit_upload(length.unwrap_or(0))).await,
+            Ok(()) if is_large => Box::pin(self.admit_upload(payload.least_length())).await,
             checked => checked,
         };
         if let Err(error) = checked {

@@ -17,6 +17,14 @@ use crate::xml::{self, Invalid, Parsed, Parser};
 const VERSIONING: &str = "versioning";
 const SUSPENDED: &str = "Suspended";
 
+/// The public access block that blocks nothing, which recipes for Amazon put before a policy.
+const NO_BLOCK: &[Element] = &[
+    ("BlockPublicAcls", "false"),
+    ("IgnorePublicAcls", "false"),
+    ("BlockPublicPolicy", "false"),
+    ("RestrictPublicBuckets", "false"),
+];
+
 impl Call<'_> {
     pub(super) async fn get_setting(&self) -> S3Result<Response> {
         let Setting { subresource, default } = self.setting()?;
@@ -41,6 +49,10 @@ impl Call<'_> {
             }
             Unset::Document(root, content) => {
                 check_document(body, subresource, root, content)?;
+                self.check_bucket(Access::Write).await?;
+            }
+            _ if *subresource == "publicAccessBlock" => {
+                check_document(body, subresource, "PublicAccessBlockConfiguration", NO_BLOCK)?;
                 self.check_bucket(Access::Write).await?;
             }
             _ => return Err(cannot_change(subresource)),

@@ -99,6 +99,14 @@ impl Payload {
         self.length
     }
 
+    /// The length that the content is known to have at least.
+    pub(crate) fn least_length(&self) -> u64 {
+        match &self.wire.encoding {
+            Encoding::Form(form) => form.least_size(),
+            _ => self.length.unwrap_or(0),
+        }
+    }
+
     /// Computes this checksum, too. Nothing must have been read.
     pub(crate) fn also_compute(&mut self, algorithm: Algorithm) {
         self.hasher.add(algorithm);

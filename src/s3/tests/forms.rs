@@ -96,6 +96,11 @@ fn a_form_that_its_policy_does_not_allow_stores_nothing() {
             (form(&[KEY], &[sizes], "x"), "400 EntityTooSmall"),
             (form(&[KEY], &[sizes], noise(1_000_001)), "400 EntityTooLarge"),
             (form(&[], &[], ""), "400 InvalidArgument"),
+            (
+                edited(form(&[("key", "up/${filename}")], &[], ""), "a; b.png", ""),
+                "400 InvalidArgument",
+            ),
+            (valid().header("content-length", u64::MAX.to_string()), "400 EntityTooLarge"),
             (form(&[KEY, ("KEY", "up/b")], &[], ""), "400 InvalidArgument"),
             (form(&[("key", "up/../a")], &[], ""), "400 InvalidArgument"),
             (edited(valid(), "\"file\"", "\"x-ignore-file\""), "400 InvalidArgument"),

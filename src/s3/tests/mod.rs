@@ -243,7 +243,7 @@ impl Host for TestHost {
         })
     }
 
-    fn admit_anonymous(&self) -> bool {
+    fn admit_anonymous(&self, _: bool) -> bool {
         !self.is_flooded.get()
     }
 

@@ -65,6 +65,7 @@ fn a_policy_that_says_more_is_refused_and_changes_nothing() {
             ("/open/*", "", malformed),
             ("Effect", "effect", malformed),
             ("}}", "", malformed),
+            (r#""Effect""#, r#""Effect": "Deny", "Effect""#, malformed),
             ("\n", &" ".repeat(21_000), malformed),
         ] {
             assert_eq!(rig.set("policy", &POLICY.replace(from, to)).await, outcome, "{from}");
@@ -202,4 +203,15 @@ fn below_their_feature_level_settings_keep_their_defaults() {
             rig.ok(Request::new("PUT /box/b").header("x-amz-copy-source", "box/a")).await;
         },
     );
+}
+
+#[test]
+fn a_public_access_block_is_accepted_only_if_it_blocks_nothing() {
+    with_rig(async |rig| {
+        for (blocks, outcome) in [(false, "200"), (true, "501 NotImplemented")] {
+            let root = "PublicAccessBlockConfiguration";
+            let body = format!("<{root}><BlockPublicPolicy>{blocks}</BlockPublicPolicy></{root}>");
+            assert_eq!(rig.set("publicAccessBlock", &body).await, outcome);
+        }
+    });
 }

@@ -15,7 +15,13 @@ fn tags_are_replaced_up_to_their_limits_and_the_object_stays() {
         let put = |body: String| Request::new("PUT /box/a?tagging").body(body);
         rig.ok(put(document(10, 128, 256))).await;
         let twice = document(2, 1, 1).replace('1', "0");
-        for body in [document(11, 2, 1), document(1, 129, 1), document(1, 1, 257), twice] {
+        for body in [
+            document(11, 2, 1),
+            document(1, 129, 1),
+            document(1, 1, 257),
+            twice,
+            document(10, 1, 256).replace('0', "é"),
+        ] {
             assert_eq!(rig.error(put(body)).await, "400 InvalidTag");
         }
         let read = rig.ok("GET /box/a").await;

@@ -166,12 +166,13 @@ fn a_check_finds_what_is_wrong_with_the_port() {
 #[test]
 fn requests_without_a_signature_have_a_rate_of_their_own() {
     let (cluster, key) = start(1, &["--s3-anonymous-rate", "1"]);
-    let unsigned = || {
+    let unsigned = |method: &str| {
         let mut stream = connect(&cluster.s3(1), PATIENCE).unwrap();
-        stream.write_all(b"GET /notes HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+        write!(stream, "{method} /notes HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
         Response::read(stream, false).unwrap()
     };
-    assert_eq!(unsigned().outcome(), (403, "AccessDenied"));
-    assert!((0..100).any(|_| unsigned().outcome() == (503, "SlowDown")));
+    assert_eq!(unsigned("GET").outcome(), (403, "AccessDenied"));
+    assert!((0..100).any(|_| unsigned("GET").outcome() == (503, "SlowDown")));
+    assert_eq!(unsigned("OPTIONS").outcome(), (400, "InvalidRequest"));
     assert_eq!(key.ask(&cluster.s3(1), "GET", "/notes", "").outcome(), OK);
 }
