@@ -21,6 +21,9 @@ impl Client {
     }
 
     /// Returns all buckets that have settings, by name.
+    ///
+    /// # Errors
+    /// See [`Error`].
     pub async fn configured_buckets(&self, consistency: Consistency) -> Result<Vec<Bucket>, Error> {
         let (mut all, mut after) = (Vec::new(), None);
         loop {
@@ -64,6 +67,13 @@ impl Client {
             .put(&format!("{bucket}/"), &Content::from_bytes(""), Precondition::Absent, |_| {})
             .await
         {
+            Err(Error::Refused(mut refusal))
+                if refusal.code != "name_exists" && *change != BucketChange::default() =>
+            {
+                refusal.detail =
+                    format!("the settings are in force, but the bucket has no marker: {refusal}");
+                Err(Error::Refused(refusal))
+            }
             Err(error) if error.code() != "name_exists" => Err(error),
             _ => Ok(()),
         }

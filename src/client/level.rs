@@ -58,8 +58,8 @@ impl Client {
         Err(Refusal::predicted(409, "refused", detail))
     }
 
-    /// Sends a request whose path or parameters came with feature level 3. The refusal of an older
-    /// server becomes `needs_upgrade`.
+    /// Sends a request whose path or parameters an older server does not know. Its refusal becomes
+    /// `needs_upgrade`.
     pub(super) async fn call_recent_route(&self, request: Request) -> Result<Answer, Error> {
         self.call(request).await.map_err(|error| match &error {
             Error::Refused(Refusal { code, detail, .. })

@@ -14,8 +14,10 @@ fn mistakes_in_the_flags_change_no_setting() {
         done
         echo '{"quote": 1}' | fails 2 jangada bucket set media --from -
         jangada bucket create other --public other/a 2>&1 | grep 'means other/other/a'
+        echo '{"expiry": [{"prefix": "a"}]}' | fails 2 jangada bucket set media --from -
         fails 3 jangada bucket set medai --public '*'
-        jangada bucket show media | cmp - before"#,
+        jangada bucket show media | cmp - before
+        mkdir old; touch old/a; jangada sync old media/old 2>&1 | grep 'all files after 30 days'"#,
     );
 }
 
@@ -27,6 +29,8 @@ fn a_quota_holds_for_the_commands() {
         fails 4 jangada put full media/b; fails 4 jangada cp media/a media/b
         fails 5 jangada bucket delete media
         jangada bucket set media --quota none; jangada cp media/a media/b
+        jangada bucket set media --quota 1MiB; jangada backup saved; jangada rm media/b
+        jangada bucket set media --quota 1; jangada restore saved --replace
         jangada bucket list | grep -E 'media +2 '",
     );
 }
@@ -45,7 +49,9 @@ fn a_restore_brings_settings_back_but_does_not_publish_other_files() {
         echo secret | jangada put - media/another; fails 5 jangada restore saved
         jangada bucket show media | grep 'public  nothing'
         jangada stat media/a | fails 1 grep expires
-        jangada restore saved --replace 2>&1 | grep 'public in'; jangada stat media/a | grep expires
-        jangada status 2>&1 | grep -F 'media: the files a*'",
+        jangada bucket set media --public '*'
+        jangada restore saved --no-settings -q 2>&1 | grep 'media shows everybody all files'
+        jangada restore saved --replace; jangada stat media/a | grep expires
+        jangada status -q | grep -F 'media: the files a*'",
     );
 }

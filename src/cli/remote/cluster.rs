@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use jangada::actors::Consistency;
 use jangada::client::{ChangeMembers, Client, Error, Member, Membership, NewMember};
-use jangada::files::FeatureLevel;
+use jangada::files::{FeatureLevel, escape_control};
 use serde_json::json;
 
 use super::failure::{Failure, UNAVAILABLE, code_of};
-use super::{ClientCommand, Screen, buckets, options, print_error};
+use super::{ClientCommand, Screen, buckets, options, print_error, print_result};
 
 #[derive(Args)]
 pub(crate) struct Status {}
@@ -95,13 +95,10 @@ impl ClientCommand for Status {
             .any(|it| it.machine.is_none() && it.level >= FeatureLevel::BUCKET_SETTINGS.get());
         let is_led = answers.iter().any(|it| it.leader.is_some());
         let consistency = if is_led { Consistency::Linearizable } else { Consistency::Stale };
-        let mut public = BTreeMap::new();
-        if has_settings {
-            match buckets::public_buckets(client, consistency).await {
-                Ok(found) => public = found,
-                Err(error) => screen.say(format!("it is not known what is public: {error}")),
-            }
-        }
+        let public = match has_settings {
+            true => buckets::public_buckets(client, consistency).await,
+            false => Ok(BTreeMap::new()),
+        };
         for ((endpoint, status), (_, level)) in all.iter().zip(levels) {
             let address = endpoint.to_string();
             let (level, machine) = level.ok().map(|it| (it.level, it.machine)).unzip();
@@ -109,8 +106,10 @@ impl ClientCommand for Status {
                 Ok(status) => {
                     let mut entry =
                         json!({ "endpoint": address, "status": status, "level": level });
-                    if !public.is_empty() {
-                        entry["public"] = json!(public);
+                    match &public {
+                        Ok(public) if public.is_empty() => {}
+                        Ok(public) => entry["public"] = json!(public),
+                        Err(error) => entry["public_error"] = error.to_string().into(),
                     }
                     // Feature levels say nothing about another machine.
                     let mut runs = level.map(|level| level.to_string());
@@ -150,7 +149,19 @@ impl ClientCommand for Status {
             let runs = if has_machines { "MACHINE" } else { "LEVEL" };
             let titles = [&titles[..], &[runs, "UP", "ADDRESS"]].concat();
             screen.print_table(&titles, rows)?;
-            buckets::say_what_is_public(screen, &public);
+            let public = public.inspect_err(|error| {
+                screen.say(format!("it is not known what is public: {error}"));
+            });
+            for (bucket, what) in public.unwrap_or_default() {
+                print_result(
+                    format!(
+                        "public in the bucket {}: {}\n",
+                        escape_control(&bucket),
+                        escape_control(&what)
+                    )
+                    .as_bytes(),
+                )?;
+            }
         }
         if !answers.is_empty() {
             let troubles = troubles(&answers, current, &silent);

@@ -1,11 +1,12 @@
 //! Restores the settings of buckets. That comes after the files, so that no quota refuses what the
-//! saved bucket had.
+//! saved bucket had. Settings that are to be replaced are withdrawn before the files.
 //!
 //! Settings can publish and delete files. So without `replace`, a bucket gets them only if it has
 //! none, and has no more files than the backup has for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use jangada_engine::Consistency;
 use jangada_files::{Bucket, BucketChange, BucketSettings};
 
 use super::{FailedFile, Manifest, RestoreReport};
@@ -13,6 +14,26 @@ use crate::call::Client;
 use crate::error::Error;
 
 impl Client {
+    /// Takes from buckets what is not among their saved settings, and would publish, delete or refuse
+    /// the saved files. A failure is met again after the files.
+    pub(super) async fn withdraw_settings(&self, manifest: &Manifest) {
+        if manifest.buckets().is_empty() {
+            return;
+        }
+        for Bucket { name, mut settings, .. } in
+            self.configured_buckets(Consistency::Linearizable).await.unwrap_or_default()
+        {
+            let Some(saved) = manifest.buckets().get(&name) else { continue };
+            settings.public_read.retain(|prefix| saved.lets_everybody_read(prefix));
+            settings.public_list.retain(|prefix| saved.lets_everybody_list(prefix));
+            settings.public_acls &= saved.public_acls;
+            settings.has_public_acl &= saved.has_public_acl;
+            settings.expiry.retain(|rule| saved.expiry.contains(rule));
+            settings.quota = 0;
+            drop(self.configure_bucket(&name, &settings.into()).await);
+        }
+    }
+
     /// Restores all settings, and reports what has become of each bucket.
     pub(super) async fn restore_buckets(
         &self,
@@ -22,8 +43,11 @@ impl Client {
     ) {
         let mut saved_files: BTreeMap<_, u64> =
             manifest.buckets().keys().map(|name| (name.as_str(), 0)).collect();
-        let names =
-            manifest.sound_files().map(|file| &file.name).filter(|name| !name.ends_with('/'));
+        let failed: BTreeSet<_> = report.failed.iter().map(|file| &file.name).collect();
+        let names = manifest
+            .sound_files()
+            .map(|file| &file.name)
+            .filter(|name| !name.ends_with('/') && !failed.contains(name));
         for (bucket, _) in names.filter_map(|name| name.split_once('/')) {
             saved_files.entry(bucket).and_modify(|count| *count += 1);
         }

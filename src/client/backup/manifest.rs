@@ -152,6 +152,10 @@ impl Manifest {
         &self.additions.buckets
     }
 
+    pub(super) fn forget_buckets(&mut self) {
+        self.additions.buckets.clear();
+    }
+
     pub(super) fn left_out(&self) -> &LeftOut {
         &self.additions.left_out
     }

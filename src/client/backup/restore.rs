@@ -73,7 +73,7 @@ pub struct Loss {
     /// The name of the file.
     pub name: String,
     /// Some of `modified`, `mode`, `content_type`, `metadata`, `s3_headers`, `s3_etag`,
-    /// `s3_checksum`, `layout` and `part_checksums`. `tags` and `acl` are among the `s3_headers`.
+    /// `s3_checksum`, `tags`, `acl`, `layout` and `part_checksums`.
     pub lacks: Vec<&'static str>,
 }
 
@@ -154,6 +154,9 @@ impl Client {
     ) -> Result<RestoreReport, Error> {
         let manifest = &source.manifest;
         let mut report = RestoreReport::about(manifest);
+        if replace {
+            self.withdraw_settings(manifest).await;
+        }
         let missing = self.missing_files(manifest, replace, &mut report).await?;
         let repeated = missing.windows(2).filter(|pair| pair[0].0.hash == pair[1].0.hash);
         let originals = repeated.map(|pair| (&*pair[0].0.hash, AsyncMutex::default())).collect();
@@ -513,13 +516,21 @@ fn differences(saved: &Attributes, found: &Attributes) -> Vec<&'static str> {
         ("mode", saved.mode != found.mode),
         ("content_type", saved.content_type != found.content_type),
         ("metadata", saved.metadata != found.metadata),
-        ("s3_headers", saved.headers != found.headers),
+        ("s3_headers", other_headers(saved) != other_headers(found)),
         ("tags", saved.tags() != found.tags()),
         ("acl", saved.has_public_acl() != found.has_public_acl()),
         ("s3_etag", saved.etag.is_some() && saved.etag != found.etag),
         ("s3_checksum", saved.checksum != found.checksum),
     ];
     all.into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect()
+}
+
+/// Returns the headers of a file without its tags and its ACL.
+fn other_headers(attributes: &Attributes) -> BTreeMap<String, String> {
+    let mut rest = attributes.clone();
+    rest.set_public_acl(false);
+    rest.set_tags(&Default::default()).expect("invariant: no tags are valid");
+    rest.headers
 }
 
 /// Whether other files may fare better. They do not if no server answers or accepts the client, or

@@ -58,6 +58,12 @@ impl BackupSource {
         &self.manifest.backup
     }
 
+    /// Leaves out the settings of buckets, so that a restore publishes nothing and lets nothing expire.
+    pub fn without_settings(mut self) -> Self {
+        self.manifest.forget_buckets();
+        self
+    }
+
     /// Opens the content of a file that is not damaged.
     pub(super) fn content(&self, entry: &BackupEntry) -> Result<Content, Error> {
         match &self.place {

@@ -61,6 +61,15 @@ pub(crate) struct Restore {
     /// or the state of a node's machine, although it has been given commands
     #[arg(long)]
     replace: bool,
+    /// Leave out the settings of buckets, for example to get a file that has expired since
+    #[arg(long)]
+    no_settings: bool,
+}
+
+impl Restore {
+    fn select(&self, source: BackupSource) -> BackupSource {
+        if self.no_settings { source.without_settings() } else { source }
+    }
 }
 
 /// The code with which a node refuses a request about files.
@@ -212,7 +221,8 @@ impl ClientCommand for Restore {
         match open_input(&self.dir)? {
             None => {}
             Some(Input { is_of_machine: false, consumed, file, what }) => {
-                self.archive = Some(BackupSource::archive_after(&consumed, file, &what)?);
+                self.archive =
+                    Some(self.select(BackupSource::archive_after(&consumed, file, &what)?));
             }
             Some(pipe) if !pipe.consumed.is_empty() || self.reads_standard_input() => {
                 let (all, what) = pipe.into_reader();
@@ -229,18 +239,12 @@ impl ClientCommand for Restore {
         }
         let source = match &self.archive {
             Some(archive) => archive,
-            None => &BackupSource::folder(&self.dir).await?,
+            None => &self.select(BackupSource::folder(&self.dir).await?),
         };
+        buckets::warn_before_restore(client, source.backup()).await;
         let bar = screen.files("restore");
         let done = client.restore_from(source, self.replace, progress_on(&bar)).await;
         bar.finish_and_clear();
-        // The files may have been private when they were saved.
-        if done.is_ok()
-            && !screen.is_json()
-            && let Ok(public) = buckets::public_buckets(client, Consistency::Linearizable).await
-        {
-            buckets::say_what_is_public(screen, &public);
-        }
         match done {
             Err(Error::Refused(mut refusal)) if refusal.code == OTHER_MACHINE => {
                 let what = jangada_text::name(&self.dir);

@@ -69,7 +69,7 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
     }
     if !report.configured_buckets.is_empty() && !screen.is_json() {
         screen.say(format!(
-            "the saved settings are in force for {}",
+            "the saved settings, with any public access and expiry, are in force for {}",
             some_of(&report.configured_buckets)
         ));
     }

@@ -83,5 +83,13 @@ pub(super) fn read_settings(path: &Path) -> Result<BucketChange, String> {
     let json = serde_json::from_str(&text)
         .or_else(|_| serde_json::from_str(&jangada_text::plain_blanks(&text)));
     let settings = json.map(|json: Value| json.get("settings").cloned().unwrap_or(json));
-    settings.and_then(serde_json::from_value).map_err(|error| error.to_string())
+    let change: BucketChange =
+        settings.and_then(serde_json::from_value).map_err(|error| error.to_string())?;
+    // A rule from S3 may only be about earlier versions, of which there are none.
+    let is_idle =
+        |rule: &ExpiryRule| rule.days.or(rule.upload_days).is_none() && rule.date.is_none();
+    if change.expiry.iter().flatten().any(is_idle) && !change.s3_wording.contains_key("lifecycle") {
+        return Err("an expiry rule needs `days`, `date` or `upload_days`".to_owned());
+    }
+    Ok(change)
 }

@@ -19,7 +19,7 @@ use self::flags::{
     parse_name, parse_origin, parse_prefix, parse_quota, parse_rule, read_settings, unless_none,
 };
 use self::report::{describe, public, quota};
-pub(super) use self::report::{expiry_of, public_buckets, say_what_is_public};
+pub(super) use self::report::{expiry_of, public_buckets, warn_before_restore, warn_of_expiry};
 use super::{ClientCommand, Failure, Screen, WithOptions, print_result};
 
 const EXAMPLES: &str = "\

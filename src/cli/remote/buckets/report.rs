@@ -1,14 +1,14 @@
 //! Puts the settings of a bucket into words, also for `status`, `stat` and `restore`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jangada::actors::Consistency;
-use jangada::client::{Client, Error, FileDetails};
+use jangada::client::{Backup, Client, Error, FileDetails};
 use jangada::files::{Bucket, BucketSettings, ByteSize, ExpiryRule, Timestamp, escape_control};
 use jangada_client::internal::api::attributes::format_time;
 
-use super::Screen;
+use crate::cli::print_error;
 
 /// How long a command waits for settings that it only mentions.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -22,9 +22,37 @@ pub(in crate::cli) async fn public_buckets(
     Ok(all.filter(|it| it.settings.is_public()).map(|it| (it.name, public(&it.settings))).collect())
 }
 
-pub(in crate::cli) fn say_what_is_public(screen: &Screen, public: &BTreeMap<String, String>) {
-    for (bucket, what) in public {
-        screen.say(format!("public in the bucket {bucket}: {what}"));
+/// Names the present settings that would publish or delete the files of a backup.
+pub(in crate::cli) async fn warn_before_restore(client: &Client, backup: &Backup) {
+    let saved: BTreeSet<_> =
+        backup.files.iter().filter_map(|file| Some(file.name.split_once('/')?.0)).collect();
+    if saved.is_empty() {
+        return;
+    }
+    let all = client.with_timeout(PATIENCE).configured_buckets(Consistency::Linearizable).await;
+    for Bucket { name, settings, .. } in all.iter().flatten().filter(|it| saved.contains(&*it.name))
+    {
+        let public = settings.is_public().then(|| format!("shows everybody {}", public(settings)));
+        for effect in public
+            .into_iter()
+            .chain(settings.expiry.iter().map(|it| format!("deletes {}", expiry(it))))
+        {
+            print_error(&format!("jangada: at present, the bucket {name} {effect}"));
+        }
+    }
+}
+
+/// Names the rules that delete old files below a prefix, for a command that keeps the times of files.
+pub(in crate::cli) async fn warn_of_expiry(client: &Client, prefix: &str) {
+    let Some((name, rest)) = prefix.split_once('/') else { return };
+    let bucket = client.with_timeout(PATIENCE).bucket_details(name).await.unwrap_or_default();
+    for rule in bucket.settings.expiry.iter().filter(|rule| rule.days.is_some() && !rule.disabled) {
+        if rest.starts_with(&rule.prefix) || rule.prefix.starts_with(rest) {
+            print_error(&format!(
+                "jangada: the bucket {name} deletes {}, counted from their local times",
+                expiry(rule)
+            ));
+        }
     }
 }
 

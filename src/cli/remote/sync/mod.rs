@@ -90,6 +90,9 @@ impl ClientCommand for Synchronize {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let stored = self.job.list_stored(client).await?;
+        if !self.down && !screen.is_quiet() {
+            super::buckets::warn_of_expiry(client, &self.job.prefix).await;
+        }
         let report = Report::of_changes(screen, self.dry_run);
         self.job.run((&RealFileSystem, &self.local), (client, stored), &report).await;
         report.finish()
