@@ -269,6 +269,17 @@ catalogue! {
     /// A page of changes ends amid those of one entry, so a watcher misses the others.
     WatchSplitsEntry: "files", "a watch has no gaps", "linearizable";
 
+    // The settings of buckets.
+
+    /// A leader expires files by its own clock, so one clock that is ahead deletes them early.
+    ExpiresByOwnClock: "actors", "no single clock may destroy data", "linearizable";
+    /// What a leader has found to be expired is deleted, although it or the rules have changed.
+    ExpiryNotTestedAgain: "files", "time of check and time of use", "linearizable";
+    /// A quota does not count the parts of open uploads, so these overrun it together.
+    QuotaIgnoresParts: "files", "rustfs #5943", "linearizable";
+    /// The ACL `public-read` makes a file public although its bucket does not allow that.
+    AclIgnoresBucket: "files", "S3, IgnorePublicAcls", "linearizable";
+
     // Founding, salvage and restore. From here on, each source is the commit that mended the bug.
 
     /// The servers of a cluster that is founded again mix their log with that of the old ones.

@@ -7,6 +7,8 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::{Configuration, RoleKind, ServerId, Time};
 
 use super::Server;
@@ -35,6 +37,10 @@ impl Server {
         };
         let agreed = leads.then(|| agree(self.node.configuration(), date_of));
         self.shared.set_agreed_date(agreed.flatten());
+        if is_on(Bug::ExpiresByOwnClock) {
+            let by_own = |agreed| AgreedDate { reached: self.local.date(now), ..agreed };
+            self.shared.set_agreed_date(agreed.flatten().map(by_own));
+        }
     }
 }
 

@@ -6,6 +6,8 @@ use std::cell::LazyCell;
 use std::ops::Bound;
 
 use easy_ext::ext;
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use uuid::Uuid;
 
 use super::FileStore;
@@ -73,6 +75,9 @@ impl Files {
     pub(crate) fn expire_by_rules(&mut self, index: u64, now: Timestamp, due: &[Uuid]) -> Answer {
         let mut files = 0;
         for &uuid in due {
+            if is_on(Bug::ExpiryNotTestedAgain) {
+                files += u64::from(self.remove(index, uuid).is_ok());
+            }
             if self.catalogue.get(uuid).is_some_and(|file| self.is_file_due(uuid, file, now)) {
                 files += u64::from(self.remove(index, uuid).is_ok());
             }

@@ -6,6 +6,9 @@ mod tests;
 
 use std::ops::Bound;
 
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+
 use super::execute::{Files, extended_name};
 use crate::protocol::bucket::{Bucket, BucketChange};
 use crate::protocol::limits::check_count;
@@ -80,6 +83,10 @@ impl Files {
             && let Some(bucket) = bucket_of(name)
             && let Some(settings) = self.buckets.get(bucket)
         {
+            if is_on(Bug::QuotaIgnoresParts) {
+                let (_, used) = self.catalogue.bucket_sizes.of(bucket);
+                return settings.check_quota(bucket, used, added.saturating_sub(freed));
+            }
             settings.check_quota(bucket, self.bytes_in(bucket), added.saturating_sub(freed))?;
         }
         Ok(())
@@ -123,6 +130,9 @@ impl Files {
             settings.lets_everybody_read(key)
                 || match self.catalogue.named(name) {
                     Some((_, file)) => {
+                        if is_on(Bug::AclIgnoresBucket) {
+                            return Some(file.attributes.unpack().has_public_acl());
+                        }
                         settings.public_acls && file.attributes.unpack().has_public_acl()
                     }
                     None => settings.lets_everybody_list(key),
