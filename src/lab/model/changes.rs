@@ -6,10 +6,11 @@ use std::rc::Rc;
 use bytes::Bytes;
 use jangada_files::{
     Answer, Attributes, Change, ChangeKind, Command, Condition, Deletion, FeatureLevel, FileName,
-    Removal, Timestamp,
+    Removal, Tags, Timestamp,
 };
 use uuid::Uuid;
 
+use super::buckets::split;
 use super::seen::{Layout, Seen, Verdict, in_batch, require};
 use super::state::{File, State};
 
@@ -70,6 +71,7 @@ impl State {
             Command::Create { uuid, name, size, upload, replace } => {
                 let freed =
                     self.check_new(entry, check_no_trailing_slash(name)?, *size, *replace)?;
+                self.check_quota(name, *size, freed)?;
                 let content = self.content(entry, *upload, *size, freed)?;
                 let attributes = with_entry_time(&Attributes::default(), entry);
                 let replaced = self.add(*uuid, name, content, attributes, Vec::new());
@@ -77,6 +79,7 @@ impl State {
             }
             Command::Put { uuid, name, size, upload, replace, attributes } => {
                 let freed = self.check_new(entry, name, *size, *replace)?;
+                self.check_quota(name, *size, freed)?;
                 let content = self.content(entry, *upload, *size, freed)?;
                 let attributes = with_entry_time(attributes, entry);
                 let replaced = self.add(*uuid, name, content, attributes, Vec::new());
@@ -85,6 +88,7 @@ impl State {
             Command::Copy { file, uuid, name, replace, attributes } => {
                 let mut copy = self.file(file)?.clone();
                 let freed = self.check_new(entry, name, copy.size(), *replace)?;
+                self.check_quota(name, copy.size(), freed)?;
                 self.check_room(entry, copy.size().saturating_sub(freed))?;
                 match attributes {
                     Some(attributes) => relabel(&mut copy, attributes, entry),
@@ -92,6 +96,21 @@ impl State {
                 }
                 let replaced = self.add(*uuid, name, copy.content, copy.attributes, copy.layout);
                 Ok(written(self.file(name)?, replaced))
+            }
+            Command::CopyObject { file, uuid, name, attributes, tags, is_public } => {
+                let mut original = self.file(file)?.attributes.clone();
+                original.modified = None;
+                let tags = tags.clone().unwrap_or_else(|| original.tags());
+                let mut attributes = attributes.clone().unwrap_or_else(|| Box::new(original));
+                set_tags(&mut attributes, &tags);
+                attributes.set_public_acl(*is_public);
+                let (file, name, attributes) = (file.clone(), name.clone(), Some(attributes));
+                let copy = Command::Copy { file, uuid: *uuid, name, replace: true, attributes };
+                self.execute(entry, &copy)
+            }
+            Command::SetTags { file, tags } => self.amend(file, |it| set_tags(it, tags)),
+            Command::SetAcl { file, is_public } => {
+                self.amend(file, |it| it.set_public_acl(*is_public))
             }
             Command::SetAttributes { file, attributes } => {
                 let mut file = self.file(file)?.clone();
@@ -113,14 +132,26 @@ impl State {
                 let is_empty = self.below(&record).all(|file| file.name.as_str() == record);
                 require(is_empty, "BucketNotEmpty")?;
                 self.uploads.retain(|_, upload| !upload.name.starts_with(&record));
-                self.delete(&record).and(DONE)
+                self.buckets.remove(name);
+                if self.files.contains_key(&record) {
+                    self.delete(&record)?;
+                }
+                DONE
             }
+            Command::ConfigureBucket { name, change } => self.configure(name, (**change).clone()),
             Command::Rename { file, name } => {
                 self.file(file)?;
                 self.rename(file, check_no_trailing_slash(name)?, false)
             }
             Command::Move { file, name, replace } => self.rename(file, name, *replace),
             Command::RenameFolder { folder, name } => self.rename_folder(folder, name),
+            _ => self.change_store(entry, command),
+        }
+    }
+
+    /// Executes a command on the limits, the access keys or the uploads in parts.
+    fn change_store(&mut self, entry: Entry<'_>, command: &Command) -> Verdict {
+        match command {
             Command::SetCapacity { file_bytes, store_bytes, files } => {
                 let capacity = &mut self.capacity;
                 capacity.file_bytes = file_bytes.unwrap_or(capacity.file_bytes);
@@ -223,6 +254,14 @@ impl State {
         file
     }
 
+    /// Changes some attributes of a file, which keeps its time and its ETag.
+    fn amend(&mut self, file: &str, change: impl FnOnce(&mut Attributes)) -> Verdict {
+        let mut file = self.file(file)?.clone();
+        file.attributes.etag = Some(file.etag());
+        change(&mut file.attributes);
+        Ok(written(&self.revise(file, ChangeKind::AttributesSet), None))
+    }
+
     fn announce(&mut self, file: &File, kind: ChangeKind) {
         let (index, File { uuid, revision, .. }) = (self.index, file);
         let name = file.name.clone();
@@ -239,6 +278,7 @@ impl State {
         let mut file = self.file(file)?.clone();
         let size = file.size() + added;
         self.check_size(size)?;
+        self.check_quota(file.name.as_str(), added, 0)?;
         file.content = joined(&file.content, &self.content(entry, upload, added, 0)?);
         let attributes = &mut file.attributes;
         (attributes.modified, attributes.etag, attributes.checksum) = (entry.time, None, None);
@@ -248,7 +288,7 @@ impl State {
         Ok(Seen::Plain(Answer::Appended { uuid, name, size, revision, added }))
     }
 
-    fn delete(&mut self, file: &str) -> Verdict {
+    pub(super) fn delete(&mut self, file: &str) -> Verdict {
         let file = self.file(file)?.clone();
         let size = file.size();
         self.files.remove(file.name.as_str());
@@ -269,6 +309,9 @@ impl State {
         let (uuid, from, name) = (file.uuid, file.name.clone(), file_name(to));
         let mut revision = file.revision;
         require(replace || !self.files.contains_key(to), "NameExists")?;
+        if split(from.as_str()).0 != split(to).0 {
+            self.check_quota(to, file.size(), self.file(to).map_or(0, File::size))?;
+        }
         if from != name {
             if self.files.contains_key(to) {
                 self.delete(to)?;
@@ -286,8 +329,9 @@ impl State {
         let moves = names.map(|old| (old.to_owned(), format!("{name}{}", &old[folder.len()..])));
         let moves: Vec<_> = moves.collect();
         require(!moves.is_empty(), "NoSuchFile")?;
-        require(moves.iter().all(|(_, new)| !self.files.contains_key(new)), "NameExists")?;
+        let before = self.files.clone();
         for (old, new) in moves {
+            require(!before.contains_key(&new), "NameExists")?;
             self.rename(&old, &new, false)?;
         }
         Ok(Seen::Plain(Answer::FolderRenamed))
@@ -296,22 +340,26 @@ impl State {
 
 /// Returns the feature level that a command needs.
 pub(super) fn level_of(command: &Command) -> FeatureLevel {
-    fn is_old(command: &Command) -> bool {
-        match command {
-            Command::If { command, .. } | Command::IfVersion { command, .. } => is_old(command),
-            Command::Batch { parts } => parts.iter().all(|part| is_old(&part.command)),
-            Command::Stage { .. }
-            | Command::Discard { .. }
-            | Command::Create { .. }
-            | Command::Append { .. }
-            | Command::AppendStaged { .. }
-            | Command::Delete { .. }
-            | Command::Rename { .. }
-            | Command::RenameFolder { .. } => true,
-            _ => false,
+    match command {
+        Command::If { command, .. } | Command::IfVersion { command, .. } => level_of(command),
+        Command::When { command, .. } => level_of(command).max(FeatureLevel::ATTRIBUTES),
+        Command::Batch { parts } => {
+            parts.iter().map(|part| level_of(&part.command)).fold(FeatureLevel::FIRST, Ord::max)
         }
+        Command::Stage { .. }
+        | Command::Discard { .. }
+        | Command::Create { .. }
+        | Command::Append { .. }
+        | Command::AppendStaged { .. }
+        | Command::Delete { .. }
+        | Command::Rename { .. }
+        | Command::RenameFolder { .. } => FeatureLevel::FIRST,
+        Command::ConfigureBucket { .. }
+        | Command::SetTags { .. }
+        | Command::SetAcl { .. }
+        | Command::CopyObject { .. } => FeatureLevel::BUCKET_SETTINGS,
+        _ => FeatureLevel::ATTRIBUTES,
     }
-    if is_old(command) { FeatureLevel::FIRST } else { FeatureLevel::ATTRIBUTES }
 }
 
 /// Returns the staged contents that a command uses up.
@@ -351,6 +399,10 @@ fn relabel(file: &mut File, attributes: &Attributes, entry: Entry<'_>) {
 /// Refuses a name that ends with `/`, as the commands of the first feature level do.
 fn check_no_trailing_slash(name: &str) -> Result<&str, String> {
     require(!name.ends_with('/'), "BadName").map(|()| name)
+}
+
+fn set_tags(attributes: &mut Attributes, tags: &Tags) {
+    attributes.set_tags(tags).expect("invariant: the clients use valid tags");
 }
 
 fn file_name(name: &str) -> FileName {

@@ -13,7 +13,9 @@
 //! exactly the model's changes between its two indexes. Only the refusal of a query about the past
 //! is not predicted, because each server forgets its history in its own time.
 
+mod buckets;
 mod changes;
+mod clocks;
 mod multiparts;
 mod queries;
 mod seen;
@@ -26,12 +28,15 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use jangada_engine::{ClientError, ClientResponse};
-use jangada_files::internal::{LoggedRequest, expiry_of, request_of};
+use jangada_files::internal::{LoggedRequest, expiry_by_rules_of, expiry_of, request_of};
 use jangada_files::{
     Answer, Command, FeatureLevel, FileStore, IdempotencyKey, KEY_WINDOW, Request, Timestamp,
 };
+use uuid::Uuid;
 
+pub(crate) use self::buckets::DAY;
 use self::changes::{Entry, level_of, uploads_of};
+pub(crate) use self::clocks::{Clocks, FIRST_DATE};
 use self::seen::{Seen, Verdict, require};
 pub(crate) use self::state::{File, State, Upload};
 
@@ -55,6 +60,8 @@ pub(crate) struct Model {
     sessions: BTreeMap<u64, Session>,
     /// The answers to idempotency keys, by the client that each key names.
     keys: BTreeMap<u64, Keys>,
+    /// The clocks of the servers; `None` beside a store that has no servers.
+    pub(crate) clocks: Option<Clocks>,
     /// The first difference from the store. From then on, nothing is checked.
     violation: Option<String>,
     /// How often each kind of command and query was run, and how often it was not refused.
@@ -113,6 +120,7 @@ impl Model {
             others: (0, 0),
             sessions: BTreeMap::new(),
             keys: BTreeMap::new(),
+            clocks: None,
             violation: None,
             run: Counts::new(),
             done: Counts::new(),
@@ -196,9 +204,10 @@ impl Model {
         let logged = request_of(payload);
         let expected = match logged.filter(|it| self.sessions.contains_key(&it.request.session)) {
             Some(logged) => self.request(logged, store.level()),
-            None => match expiry_of(payload) {
-                Some(now) => self.expire(now),
-                None => return self.follow_others(store),
+            None => match (expiry_of(payload), expiry_by_rules_of(payload)) {
+                (Some(now), _) => self.expire(now),
+                (_, Some((now, due))) => self.expire_by_rules(now, &due),
+                _ => return self.follow_others(store),
             },
         };
         let (found, usage) = (Seen::of_reply(&Answer::decode(answer)), store.usage());
@@ -310,6 +319,21 @@ impl Model {
         let files = next.expire_uploads(now);
         self.push(next);
         self.count("expire multiparts", 1, u64::from(files > 0));
+        Ok(Seen::Plain(Answer::Expired { files }))
+    }
+
+    fn expire_by_rules(&mut self, now: Timestamp, due: &[Uuid]) -> Verdict {
+        if self.clocks.as_ref().is_some_and(|clocks| !clocks.majority_has_reached(now)) {
+            let (index, seconds) = (self.applied, now.seconds() - FIRST_DATE);
+            self.fail(format!(
+                "entry {index} expires files as of {seconds} s after the start, a date that the \
+                 clocks of a majority have not reached"
+            ));
+        }
+        let mut next = self.next_state();
+        let files = next.expire_by_rules(now, due);
+        self.push(next);
+        self.count("expire by rules", 1, u64::from(files > 0));
         Ok(Seen::Plain(Answer::Expired { files }))
     }
 

@@ -82,7 +82,8 @@ impl State {
     fn check_part(&self, upload: &Multipart, label: &PartLabel, size: u64) -> Result<u64, String> {
         let open = self.upload(upload)?;
         let freed = open.parts.get(&label.number).map_or(0, |part| part.content.len() as u64);
-        self.check_size(open.bytes() - freed + size).map(|()| freed)
+        self.check_size(open.bytes() - freed + size)?;
+        self.check_quota(&open.name, size, freed).map(|()| freed)
     }
 
     fn add_part(

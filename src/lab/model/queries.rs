@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use jangada_engine::{ClientError, ClientResponse};
-use jangada_files::{Answer, Change, Query, Refusal, Selection, Span, VersionInfo};
+use jangada_files::{
+    Access, AccessKey, Answer, Change, Query, Refusal, Selection, Span, VersionInfo,
+};
 use uuid::Uuid;
 
-use super::seen::{Seen, Verdict};
+use super::seen::{Seen, Verdict, require};
 use super::state::{File, State};
 use super::{Model, PREFIX};
 
@@ -134,6 +136,11 @@ impl State {
     fn answer(&self, query: &Query) -> Verdict {
         match query {
             Query::InBucket { bucket, query } => self.check_bucket(bucket).and(self.answer(query)),
+            Query::Granted { key, bucket, access: Access::Read, query }
+                if key == AccessKey::ANONYMOUS =>
+            {
+                require(self.is_public(bucket, query), "NotGranted").and(self.answer(query))
+            }
             Query::Granted { key, bucket, access, query } => {
                 self.check_grant(key, bucket, *access).and(self.answer(query))
             }
@@ -155,6 +162,18 @@ impl State {
                 let parts = later.by_ref().take(*limit as usize).collect();
                 let upload = Box::new(open.seen(upload.id));
                 Ok(Seen::Parts { upload, parts, more: later.next().is_some() })
+            }
+            Query::Bucket { name } => {
+                self.check_bucket(name)?;
+                Ok(Seen::Plain(Answer::Bucket(Box::new(self.bucket(name)))))
+            }
+            Query::Buckets { after } => {
+                let names = self.buckets.keys().filter(|name| Some(*name) > after.as_ref());
+                let buckets = names.map(|name| self.bucket(name)).collect();
+                Ok(Seen::Plain(Answer::Buckets { buckets, more: false }))
+            }
+            Query::FolderSize { prefix, after } => {
+                Ok(Seen::Plain(Answer::FolderSize(self.folder_size(prefix, after.as_deref()))))
             }
             Query::Usage => Ok(Seen::Capacity(self.capacity)),
             Query::AccessKeys { id } => {

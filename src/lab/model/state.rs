@@ -1,13 +1,13 @@
-//! The state of the model consists of plain maps of files, uploads and access keys. This module
-//! defines it, and evaluates the conditions of commands against it.
+//! The state of the model consists of plain maps of files, uploads, access keys and settings. This
+//! module defines it, and evaluates the conditions of commands against it.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use jangada_files::{
-    Access, AccessKey, Attributes, Capacity, Change, Condition, ContentHash, FileInfo, FileName,
-    PartLabel, Test, Timestamp,
+    Access, AccessKey, Attributes, BucketSettings, Capacity, Change, Condition, ContentHash,
+    FileInfo, FileName, PartLabel, Test, Timestamp,
 };
 use uuid::Uuid;
 
@@ -23,6 +23,8 @@ pub(crate) struct State {
     pub(crate) staged: BTreeMap<(u64, Uuid), Bytes>,
     pub(crate) uploads: BTreeMap<Uuid, Rc<Upload>>,
     pub(super) access_keys: BTreeMap<String, AccessKey>,
+    /// The settings of the buckets that have any.
+    pub(super) buckets: BTreeMap<String, Rc<BucketSettings>>,
     pub(crate) capacity: Capacity,
 }
 
@@ -93,7 +95,8 @@ impl State {
     }
 
     pub(super) fn check_bucket(&self, name: &str) -> Result<(), String> {
-        require(self.below(&format!("{name}/")).count() > 0, "NoSuchBucket")
+        let has_files = self.below(&format!("{name}/")).count() > 0;
+        require(has_files || self.buckets.contains_key(name), "NoSuchBucket")
     }
 
     pub(super) fn check_grant(&self, id: &str, bucket: &str, access: Access) -> Result<(), String> {

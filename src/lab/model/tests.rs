@@ -4,7 +4,6 @@
 use jangada_engine::NotDone;
 use jangada_files::{Query, Refusal, open_session};
 use jangada_raft::Index;
-use uuid::Uuid;
 
 use super::*;
 

@@ -1,11 +1,12 @@
 //! Some simulated worlds test the whole interface of the file store. This module adds what they
-//! need: clients that use all commands, the feature level for these, and a jump past the week after
-//! which uploads expire.
+//! need: clients that use all commands, the feature level for these, a jump past the week after
+//! which uploads expire, and one clock that is a day ahead of the others.
 
 use std::time::Duration;
 
 use jangada_engine::{Consistency, Order, Servers};
 use jangada_files::{FeatureLevel, MULTIPART_LIFETIME};
+use jangada_raft::ServerId;
 use jangada_script::internal::{Clients, MAX_DURATION, Statement, Workload};
 
 use super::Fault;
@@ -29,8 +30,11 @@ pub(super) fn add_clients(
     }
     let rng = &mut SimRng::for_extra_clients(seed);
     if rng.below(3) == 0 {
-        let from = *rng.choose(&[FeatureLevel::FIRST, FeatureLevel::LOCKS]);
-        script.raise_level(from, FeatureLevel::NEWEST, time, rng);
+        let from =
+            *rng.choose(&[FeatureLevel::FIRST, FeatureLevel::LOCKS, FeatureLevel::ATTRIBUTES]);
+        let stays_behind = from < FeatureLevel::ATTRIBUTES && rng.below(3) == 0;
+        let to = if stays_behind { FeatureLevel::ATTRIBUTES } else { FeatureLevel::NEWEST };
+        script.raise_level(from, to, time, rng);
     }
     let (count, every) = (rng.within(2, 4), ms(*rng.choose(&[40, 80, 160])));
     let leases = leases_hold(faults);
@@ -44,6 +48,9 @@ pub(super) fn add_clients(
             let (servers, by) = (Servers::All, MAX_DURATION);
             script.order(at, Order::ClockJump { servers, by, back: false });
         }
+        let (at, servers) =
+            (rng.duration_around(time / 4), vec![ServerId(rng.within(1, 3))].into());
+        script.order(at, Order::ClockJump { servers, by: MAX_DURATION, back: false });
     }
     true
 }

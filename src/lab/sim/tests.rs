@@ -136,7 +136,7 @@ fn every_fourth_world_has_locks_and_some_begin_without() {
 #[test]
 fn every_kind_of_command_and_query_succeeds() {
     let text = "servers 3\nsnapshots every 150 keep 0\nlevel 1\n\
-                clients 4 for 9s every 10ms using all\nwait 1s\nlevel 3\nwait 4s\n\
+                clients 4 for 9s every 10ms using all\nwait 1s\nlevel 4\nwait 4s\n\
                 crash 1\nwait 1s\nrecover 1\nwait jobs\n";
     // Only a new leader looks for abandoned uploads at once.
     let week = "clock-jump all +24h\n".repeat(7);
@@ -146,13 +146,15 @@ fn every_kind_of_command_and_query_succeeds() {
     let (outcome, calls) = super::run::run_counting_calls(&world).unwrap();
     assert_eq!(outcome.violation, None);
     let done = calls.commands_done.iter().filter(|(_, count)| **count > 0);
-    let expected = "abort multipart, access keys, append, append staged, attributes at, batch, \
-        begin multipart, complete multipart, copy, copy part, create, delete, delete bucket, \
-        delete each, discard, expire multiparts, get, if granted, if revision, if version, \
-        in bucket, layout, list, list multiparts, list parts, move, new key, put, put access key, \
-        put part, range, range at, range of a revision, rename, rename folder, repeated key, \
-        revoke access key, set attributes, set limits, stage, stage part, stat, stat at, usage, \
-        watch, when absent, when bucket, when etag, when exists, when granted, when size, when time";
+    let expected = "abort multipart, access keys, append, append staged, attributes at, \
+        batch, begin multipart, bucket, buckets, complete multipart, configure bucket, copy, \
+        copy object, copy part, create, delete, delete bucket, delete each, discard, \
+        expire by rules, expire multiparts, folder size, get, if granted, if public, if revision, \
+        if version, in bucket, layout, list, list multiparts, list parts, move, new key, put, \
+        put access key, put part, range, range at, range of a revision, rename, rename folder, \
+        repeated key, revoke access key, set acl, set attributes, set limits, set tags, stage, \
+        stage part, stat, stat at, usage, watch, when absent, when bucket, when etag, \
+        when exists, when granted, when size, when time";
     assert_eq!(Vec::from_iter(done.map(|(kind, _)| *kind)).join(", "), expected);
     assert_eq!(calls.commands.len(), expected.split(", ").count());
 }
@@ -176,9 +178,9 @@ fn every_twelfth_world_uses_all_commands_and_some_begin_without() {
     let text = |seed| world(seed, Profile::Calm).scenario.to_string();
     let with = |part| Vec::from_iter((0..240).filter(|seed| text(*seed).contains(part)));
     assert_eq!(with(" using all"), Vec::from_iter((9..240).step_by(12)));
-    let old = world(with(" level 3\n")[0], Profile::Calm);
+    let old = world(with(" level 4\n")[0], Profile::Calm);
     let machine = (old.scenario.sandbox().machine)();
-    assert!(machine.file_store().unwrap().level() < FeatureLevel::ATTRIBUTES);
+    assert!(machine.file_store().unwrap().level() < FeatureLevel::BUCKET_SETTINGS);
     assert_eq!(run(&old).unwrap(), run(&old).unwrap());
     assert_eq!(run(&old).unwrap().violation, None);
 }

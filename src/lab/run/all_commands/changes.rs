@@ -14,8 +14,8 @@ use uuid::Uuid;
 use super::AllCommands;
 use crate::model::{File, Upload};
 
-/// Folders to rename, into each other and into themselves.
-const FOLDERS: [&str; 3] = ["model-a/d", "model-a/e", "model-a/d/e"];
+/// Folders to rename, into each other, into themselves and into another bucket.
+const FOLDERS: [&str; 4] = ["model-a/d", "model-a/e", "model-a/d/e", "model-b"];
 pub(super) const ACCESS: [Access; 3] = [Access::Read, Access::Write, Access::Admin];
 /// With more files, uploads in parts or bytes in a file, the clients tidy up.
 const MANY_FILES: usize = 12;
@@ -27,11 +27,11 @@ type Change = (Command, Bytes);
 
 impl AllCommands {
     pub(super) async fn make_a_change(&mut self) {
-        let (command, data) = match self.below(16) {
+        let (command, data) = match self.below(19) {
             0..4 if self.has_lowered_limits() => (self.restore_limits(), Bytes::new()),
-            0..7 => self.on_a_file().await,
-            7..11 => self.on_an_upload().await,
-            11..13 => {
+            0..8 => self.on_a_file().await,
+            8..12 => self.on_an_upload().await,
+            12..14 => {
                 let mut parts = Vec::new();
                 for _ in 0..2 + self.below(2) {
                     let (command, data) = self.on_a_file().await;
@@ -40,6 +40,7 @@ impl AllCommands {
                 let parts = parts.iter().map(|(command, data)| (command.clone(), &data[..]));
                 self.kind("batch", Command::batch(parts))
             }
+            14..16 => (self.configure_bucket(), Bytes::new()),
             _ => (self.on_the_store(), Bytes::new()),
         };
         let (command, key) = (self.with_condition(command, 3), self.key());
@@ -50,7 +51,7 @@ impl AllCommands {
     async fn on_a_file(&mut self) -> Change {
         let (uuid, name, file) = (self.new_uuid(), self.any_name(), self.reference());
         let replace = !self.one_in(4);
-        let command = match self.below(12) {
+        let command = match self.below(15) {
             _ if self.state.files.len() > MANY_FILES => {
                 self.kind("delete", Command::Delete { file })
             }
@@ -76,6 +77,20 @@ impl AllCommands {
             }
             9 => self.kind("rename", Command::Rename { file, name }),
             10 => self.kind("move", Command::Move { file, name, replace }),
+            11 => {
+                let tags = self.tags();
+                self.kind("set tags", Command::SetTags { file, tags })
+            }
+            12 => {
+                let is_public = !self.one_in(4);
+                self.kind("set acl", Command::SetAcl { file, is_public })
+            }
+            13 => {
+                let (attributes, tags) = (self.maybe(Self::attributes), self.maybe(Self::tags));
+                let is_public = self.one_in(2);
+                let copy = Command::CopyObject { file, uuid, name, attributes, tags, is_public };
+                self.kind("copy object", copy)
+            }
             _ => self.kind("delete", Command::Delete { file }),
         };
         (command, Bytes::new())
@@ -330,6 +345,7 @@ fn target_of(command: &Command) -> Option<&str> {
         Command::Create { name, .. }
         | Command::Put { name, .. }
         | Command::Copy { name, .. }
+        | Command::CopyObject { name, .. }
         | Command::Move { name, .. } => Some(name),
         Command::Append { file }
         | Command::AppendStaged { file, .. }

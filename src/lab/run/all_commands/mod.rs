@@ -4,6 +4,7 @@
 //! They look at the model to choose names, revisions and ETags that are right when they ask, and
 //! are often wrong by the time that the command is applied.
 
+mod buckets;
 mod changes;
 mod queries;
 
@@ -12,12 +13,12 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use jangada_engine::internal::{ClientSessionExt, RecorderExt};
-use jangada_engine::{ClientError, ClientResponse, Consistency};
+use jangada_engine::{ClientError, ClientResponse, Consistency, Servers};
 use jangada_files::{Capacity, Command, IdempotencyKey, Query};
 
 use super::workload::WorkloadClient;
 use super::{Cluster, Failure, Runner};
-use crate::model::{Call, Counts, File, Model, State};
+use crate::model::{Call, Clocks, Counts, File, Model, State};
 
 const BUCKETS: [&str; 2] = ["model-a", "model-b"];
 /// The names of the files. The second bucket has few, so that it is sometimes empty.
@@ -51,9 +52,19 @@ impl<C: Cluster> Runner<C> {
     /// Returns the model, which follows the log from its first use on.
     pub(super) fn model(&self) -> Result<Rc<RefCell<Model>>, Failure> {
         let recorder = self.sandbox()?.events();
+        let servers = self.sandbox()?.resolve(&Servers::All)?;
         let calls = &mut *self.calls.borrow_mut();
         let model = calls.model.get_or_insert_with(|| {
             let model = Rc::new(RefCell::new(Model::new()));
+            let mut clocks = Clocks::new(recorder.clock(), servers);
+            recorder.latest(usize::MAX).iter().for_each(|event| clocks.follow(&event.kind));
+            model.borrow_mut().clocks = Some(clocks);
+            let follower = Rc::clone(&model);
+            recorder.watch(move |event| {
+                if let Some(clocks) = &mut follower.borrow_mut().clocks {
+                    clocks.follow(&event.kind);
+                }
+            });
             let follower = Rc::clone(&model);
             recorder.watch_commands(move |index, payload, answer, store| {
                 follower.borrow_mut().follow(index.0, payload, answer, store);

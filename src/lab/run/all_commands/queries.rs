@@ -2,7 +2,7 @@
 //! earlier versions, and for pages of changes.
 
 use jangada_engine::{ClientError, ClientResponse};
-use jangada_files::{Answer, Multipart, Query, Refusal, Selection, Span};
+use jangada_files::{Access, AccessKey, Answer, Multipart, Query, Refusal, Selection, Span};
 use uuid::Uuid;
 
 use super::changes::ACCESS;
@@ -11,7 +11,7 @@ use crate::model::PREFIX;
 
 impl AllCommands {
     pub(super) async fn ask(&mut self) {
-        let query = match self.below(12) {
+        let query = match self.below(15) {
             0..2 => return self.watch().await,
             2..4 => self.about_the_past(),
             4 => {
@@ -29,6 +29,8 @@ impl AllCommands {
                 let id = self.maybe(Self::access_key);
                 self.kind("access keys", Query::AccessKeys { id })
             }
+            7 => self.about_buckets(),
+            8..10 => self.without_a_key(),
             _ => self.about_the_present(),
         };
         let _ = self.query(query).await;
@@ -45,6 +47,37 @@ impl AllCommands {
             }
             _ => {}
         }
+    }
+
+    fn about_buckets(&mut self) -> Query {
+        match self.below(3) {
+            0 => {
+                let name = self.bucket();
+                self.kind("bucket", Query::Bucket { name })
+            }
+            1 => {
+                let after = self.maybe(Self::bucket);
+                self.kind("buckets", Query::Buckets { after })
+            }
+            _ => {
+                let Selection { prefix, after, .. } = self.selection();
+                self.kind("folder size", Query::FolderSize { prefix, after })
+            }
+        }
+    }
+
+    fn without_a_key(&mut self) -> Query {
+        let query = Box::new(match self.one_in(2) {
+            true => Query::Get {
+                file: format!("/{}", self.some_file().0),
+                span: Span::From(0),
+                limit: 9,
+            },
+            false => self.about_the_present(),
+        });
+        let (key, bucket) = (AccessKey::ANONYMOUS.to_owned(), self.bucket());
+        let access = if self.one_in(10) { Access::Write } else { Access::Read };
+        self.kind("if public", Query::Granted { key, bucket, access, query })
     }
 
     fn about_the_present(&mut self) -> Query {

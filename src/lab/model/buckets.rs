@@ -1,0 +1,133 @@
+//! This part of the model predicts what the settings of buckets do: which writes a quota refuses,
+//! what everybody may read, and what expires.
+
+use std::rc::Rc;
+
+use jangada_files::{
+    Answer, Bucket, BucketChange, BucketSettings, ExpiryRule, FolderSize, Query, Timestamp,
+};
+use uuid::Uuid;
+
+use super::seen::{Seen, Verdict, require};
+use super::state::{File, State, Upload};
+
+/// The seconds of a day.
+pub(crate) const DAY: i64 = 24 * 60 * 60;
+
+impl State {
+    pub(super) fn configure(&mut self, name: &str, change: BucketChange) -> Verdict {
+        let mut it = Rc::unwrap_or_clone(self.buckets.remove(name).unwrap_or_default());
+        it.public_read = change.public_read.unwrap_or(it.public_read);
+        it.public_list = change.public_list.unwrap_or(it.public_list);
+        it.public_acls = change.public_acls.unwrap_or(it.public_acls);
+        it.has_public_acl = change.has_public_acl.unwrap_or(it.has_public_acl);
+        it.cors = change.cors.unwrap_or(it.cors);
+        it.expiry = change.expiry.unwrap_or(it.expiry);
+        it.quota = change.quota.unwrap_or(it.quota);
+        it.tags = change.tags.unwrap_or(it.tags);
+        require(it.expiry.iter().all(|rule| rule.days != Some(0)), "BadValue")?;
+        if it != BucketSettings::default() {
+            self.buckets.insert(name.to_owned(), Rc::new(it));
+        }
+        Ok(Seen::Plain(Answer::Done))
+    }
+
+    /// Describes a bucket. Its bytes include those of its uploads in parts.
+    pub(crate) fn bucket(&self, name: &str) -> Bucket {
+        let FolderSize { files, bytes, .. } = self.folder_size(&format!("{name}/"), None);
+        let uploads = self.uploads.values().filter(|it| split(&it.name).0 == name);
+        let mut bucket = Bucket::default();
+        (bucket.name, bucket.files) = (name.to_owned(), files);
+        bucket.bytes = bytes + uploads.map(|it| it.bytes()).sum::<u64>();
+        bucket.settings = self.buckets.get(name).map(|it| (**it).clone()).unwrap_or_default();
+        bucket
+    }
+
+    pub(super) fn folder_size(&self, prefix: &str, after: Option<&str>) -> FolderSize {
+        let mut size = FolderSize::default();
+        for file in self.below(prefix).filter(|file| Some(file.name.as_str()) > after) {
+            size.files += u64::from(!file.name.as_str().ends_with('/'));
+            size.bytes += file.size();
+        }
+        size
+    }
+
+    /// Checks that the bucket of this name can take `added` bytes in place of `freed` ones.
+    pub(super) fn check_quota(&self, name: &str, added: u64, freed: u64) -> Result<(), String> {
+        let Bucket { bytes, settings, .. } = self.bucket(split(name).0);
+        let fits = settings.quota == 0 || added <= freed || bytes + added - freed <= settings.quota;
+        require(fits, "QuotaExceeded")
+    }
+
+    /// Whether a query in this bucket is answered without an access key.
+    pub(super) fn is_public(&self, bucket: &str, query: &Query) -> bool {
+        let Some(settings) = self.buckets.get(bucket) else { return false };
+        let is_below = |name: &str, prefix: &str| name.starts_with(&format!("{bucket}/{prefix}"));
+        let has_acls = |name: &str| settings.public_acls && is_below(name, "");
+        let may_list = |name: &str| {
+            has_acls(name) && settings.has_public_acl
+                || settings.public_list.iter().any(|prefix| is_below(name, prefix))
+        };
+        let may_read = |name: &str| match self.files.get(name) {
+            _ if settings.public_read.iter().any(|prefix| is_below(name, prefix)) => true,
+            Some(file) => has_acls(name) && file.attributes.has_public_acl(),
+            // Whoever may list a name may know that it is missing.
+            None => may_list(name),
+        };
+        match query {
+            Query::Browse(selection) => may_list(&selection.prefix),
+            Query::Get { file, .. } => file.strip_prefix('/').is_some_and(may_read),
+            Query::Layout { uuid } => {
+                self.with_uuid(*uuid).is_some_and(|file| may_read(file.name.as_str()))
+            }
+            _ => false,
+        }
+    }
+
+    /// Deletes those of these files and uploads that a rule selects now, and returns how many.
+    pub(super) fn expire_by_rules(&mut self, now: Timestamp, due: &[Uuid]) -> u64 {
+        let mut count = 0;
+        for uuid in due {
+            if let Some(file) = self.with_uuid(*uuid).filter(|it| self.is_due(it, now)).cloned() {
+                count += u64::from(self.delete(file.name.as_str()).is_ok());
+            }
+            if let Some(Upload { name, began, .. }) = self.uploads.get(uuid).map(Rc::as_ref)
+                && self.rules_for(name).any(|rule| have_passed(rule.upload_days, *began, now))
+            {
+                self.uploads.remove(uuid);
+                count += 1;
+            }
+        }
+        count
+    }
+
+    fn is_due(&self, file: &File, now: Timestamp) -> bool {
+        let (size, tags) = (file.size(), file.attributes.tags());
+        self.rules_for(file.name.as_str()).any(|rule| {
+            let is_old = rule.date.is_some_and(|date| date <= now.seconds())
+                || have_passed(rule.days, file.attributes.modified, now);
+            is_old
+                && Some(size) > rule.larger_than
+                && size < rule.smaller_than.unwrap_or(u64::MAX)
+                && rule.tags.iter().all(|wanted| tags.iter().any(|tag| tag == wanted))
+        })
+    }
+
+    /// Returns the rules that are in force for a name. The record of a bucket has none.
+    fn rules_for(&self, name: &str) -> impl Iterator<Item = &ExpiryRule> {
+        let (bucket, key) = split(name);
+        let rules = self.buckets.get(bucket).into_iter().flat_map(|it| &it.expiry);
+        rules.filter(move |it| !it.disabled && !key.is_empty() && key.starts_with(&it.prefix))
+    }
+}
+
+/// Returns the bucket and the key of a name.
+pub(super) fn split(name: &str) -> (&str, &str) {
+    name.split_once('/').unwrap_or(("", name))
+}
+
+/// Whether so many whole days of the calendar lie between two times.
+fn have_passed(days: Option<u32>, since: Option<Timestamp>, now: Timestamp) -> bool {
+    let (Some(days), Some(since)) = (days, since) else { return false };
+    now.seconds() / DAY - since.seconds() / DAY > i64::from(days)
+}

@@ -1,0 +1,59 @@
+//! The clients that use all commands draw the settings of buckets here, and the tags that their
+//! rules select by.
+
+use jangada_files::{BucketChange, BucketSettings, Command, CorsRule, ExpiryRule, Tags};
+
+use super::AllCommands;
+use crate::model::{DAY, FIRST_DATE};
+
+impl AllCommands {
+    pub(super) fn configure_bucket(&mut self) -> Command {
+        let (name, mut change) = (self.bucket(), BucketChange::default());
+        if self.one_in(8) {
+            change = BucketSettings::default().into();
+        } else {
+            // A quota is nearly used up, or exceeded already. Mostly it is lifted again.
+            let quota = (self.state.bucket(&name).bytes + self.below(2000)).saturating_sub(500);
+            change.quota = Some(if self.one_in(3) { quota } else { 0 });
+            change.public_read = self.maybe(Self::prefixes);
+            change.public_list = self.maybe(Self::prefixes);
+            change.public_acls = self.maybe(|this| this.one_in(2));
+            change.has_public_acl = self.maybe(|this| this.one_in(2));
+            change.cors = self.maybe(|this| vec![CorsRule::for_origins(vec![this.text()])]);
+            change.tags = self.maybe(Self::tags);
+            change.expiry = (!self.one_in(4)).then(|| vec![self.rule(), self.rule()]);
+        }
+        self.kind("configure bucket", Command::ConfigureBucket { name, change: Box::new(change) })
+    }
+
+    pub(super) fn tags(&mut self) -> Tags {
+        let tags =
+            *self.choose(&[&[][..], &[("a", "1")], &[("a", "2")], &[("a", "1"), ("&", "=")]]);
+        tags.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()
+    }
+
+    fn prefix(&mut self) -> String {
+        (*self.choose(&["", "", "d", "d/", "x"])).to_owned()
+    }
+
+    fn prefixes(&mut self) -> Vec<String> {
+        Vec::from_iter(self.maybe(Self::prefix))
+    }
+
+    /// Draws a rule that is due at once, or only when clocks have jumped. One of 0 days is invalid.
+    fn rule(&mut self) -> ExpiryRule {
+        let mut rule = ExpiryRule::default();
+        (rule.prefix, rule.disabled) = (self.prefix(), self.one_in(8));
+        match self.one_in(3) {
+            true => rule.days = Some(*self.choose(&[0, 1, 1, 1, 6, 7])),
+            false => rule.date = Some((FIRST_DATE / DAY + self.choose(&[0, 0, 0, 1, 8])) * DAY),
+        }
+        match self.below(6) {
+            0 => rule.tags = self.tags(),
+            1 => rule.larger_than = Some(1024),
+            2 => rule.smaller_than = Some(1024),
+            _ => rule.upload_days = self.maybe(|this| *this.choose(&[1, 6, 7])),
+        }
+        rule
+    }
+}
