@@ -55,6 +55,8 @@ impl Plan {
                 self.run_era(1, &cluster, rng).await?;
             }
         }
+        (0..cluster.history.expired_files()).for_each(|_| cluster.count("files expired"));
+        users::quotas::lift(&cluster, rng).await?;
         users::native::check_abandoned_upload(&cluster, rng).await?;
         let clean_up = async {
             users::delete_everything(&cluster, rng).await?;

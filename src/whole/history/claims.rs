@@ -34,7 +34,7 @@ pub(super) fn check(claims: &[Claim], transitions: &[Rc<Transition>]) -> Check {
         }
     }
     let mut changes = Matching::default();
-    for transition in transitions.iter().filter(|it| !it.names.is_empty() && !it.after.is_expiry) {
+    for transition in transitions.iter().filter(|it| needs_call(it)) {
         let fitting: Vec<_> = (0..).zip(claims).filter(|(_, it)| it.fits(transition)).collect();
         if fitting.iter().any(|(_, claim)| matches!(claim, Claim::Any(_))) {
             continue;
@@ -51,6 +51,11 @@ pub(super) fn check(claims: &[Claim], transitions: &[Rc<Transition>]) -> Check {
         }
     }
     Ok(())
+}
+
+fn needs_call(Transition { before, after, names }: &Transition) -> bool {
+    let is_expiry = after.is_expiry || after.expired_by.is_some();
+    !names.is_empty() && !is_expiry || before.buckets != after.buckets
 }
 
 impl Claim {

@@ -11,8 +11,10 @@
 //! - Each read and each refusal matches a state between the beginning and the end of its [`Call`].
 //! - Each acknowledged change is one [`Transition`] in that window, which no other call claims.
 //! - A change with an unknown outcome is at most one transition, at any later time.
-//! - Each change of a file is [claimed](claims) by a call, or is the expiry of a lock.
+//! - Each change of a file or of settings is [claimed](claims) by a call, or is an expiry.
+//! - Each transition keeps to the quotas and the expiry rules of the [buckets].
 
+mod buckets;
 mod call;
 mod claims;
 mod reference;
@@ -104,6 +106,12 @@ impl History {
         self.0.borrow().first.index
     }
 
+    /// Returns how many files the rules of buckets have deleted.
+    pub(crate) fn expired_files(&self) -> usize {
+        let all = self.transitions_since(0);
+        all.iter().filter(|it| it.after.expired_by.is_some()).map(|it| it.names.len()).sum()
+    }
+
     pub(crate) fn latest(&self) -> Rc<State> {
         self.state_at(u64::MAX)
     }
@@ -146,6 +154,7 @@ impl History {
     pub(crate) fn check(&self) -> Check {
         self.check_log()?;
         let timeline = self.0.borrow();
+        timeline.transitions.iter().try_for_each(|it| it.check_buckets())?;
         claims::check(&timeline.claims, &timeline.transitions)
     }
 

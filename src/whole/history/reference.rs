@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_files::internal::{AnswerExt, FileStoreExt, keeps_time};
+use jangada_files::internal::{AnswerExt, FileStoreExt, expiry_by_rules_of, keeps_time};
 use jangada_files::{
-    Answer, ChangeKind, FileDetails, FileInfo, FileStore, PartListing, Query, Selection, Span,
+    Answer, BucketSettings, ChangeKind, FileDetails, FileInfo, FileStore, PartListing, Query,
+    Selection, Span,
 };
 use jangada_raft::{Entry, Payload};
 use tokio::time::Instant;
@@ -74,10 +75,15 @@ impl Reference {
                 _ => files.remove(&name),
             };
         }
-        let after = State { is_expiry: keeps_time(command), ..state_of(&self.store, index, files) };
+        let after = State {
+            is_expiry: keeps_time(command),
+            expired_by: expiry_by_rules_of(command).map(|(date, _)| date),
+            ..state_of(&self.store, index, files)
+        };
         let (before, after) = (self.state(), Rc::new(after));
         if Rc::ptr_eq(&before.files, &after.files)
             && (&before.uploads, &before.access_keys) == (&after.uploads, &after.access_keys)
+            && before.buckets == after.buckets
             && (before.level, before.usage) == (after.level, after.usage)
         {
             return None;
@@ -110,11 +116,22 @@ fn state_of(store: &FileStore, index: u64, files: Rc<BTreeMap<String, Rc<File>>>
         at: Instant::now(),
         changes,
         is_expiry: false,
+        expired_by: None,
         files,
         uploads: uploads_of(store),
         access_keys: ask!(store, Query::AccessKeys { id: None }, Answer::AccessKeys),
+        buckets: buckets_of(store),
         level: store.level(),
         usage: store.usage(),
+    }
+}
+
+fn buckets_of(store: &FileStore) -> BTreeMap<String, BucketSettings> {
+    match Answer::decode(&store.query(&Query::Buckets { after: None }.encode())) {
+        Ok(Answer::Buckets { buckets, more: false }) => {
+            buckets.into_iter().map(|it| (it.name, it.settings)).collect()
+        }
+        other => unreachable!("invariant: the buckets fit on one page, not {other:?}"),
     }
 }
 

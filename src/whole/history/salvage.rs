@@ -88,6 +88,11 @@ impl History {
             PROPERTY,
             "the uploads after the salvage are not those at index {index}"
         );
+        ensure!(
+            expected.buckets == kept.buckets || !is_exact,
+            PROPERTY,
+            "the settings of buckets after the salvage are not those at index {index}"
+        );
         Ok(())
     }
 }

@@ -7,7 +7,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use jangada_files::{
-    AccessKey, Attributes, Change, FeatureLevel, JoinedPart, LockInfo, PartListing, Usage,
+    AccessKey, Attributes, BucketSettings, Change, FeatureLevel, JoinedPart, LockInfo, PartListing,
+    Timestamp, Usage,
 };
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -22,10 +23,14 @@ pub(crate) struct State {
     pub(crate) changes: Vec<Change>,
     /// Whether the entry kept the time of locks, so that whatever it deleted has expired.
     pub(crate) is_expiry: bool,
+    /// The date by which the entry has carried out the expiry rules of buckets, if it has.
+    pub(super) expired_by: Option<Timestamp>,
     pub(crate) files: Rc<BTreeMap<String, Rc<File>>>,
     /// The unfinished uploads in parts, by their IDs.
     pub(crate) uploads: BTreeMap<Uuid, PartListing>,
     pub(crate) access_keys: Vec<AccessKey>,
+    /// The settings of the buckets that have any.
+    pub(crate) buckets: BTreeMap<String, BucketSettings>,
     pub(crate) level: FeatureLevel,
     pub(crate) usage: Usage,
 }

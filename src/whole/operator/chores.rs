@@ -119,7 +119,7 @@ pub(crate) async fn snapshot(cluster: &Cluster, rng: &mut Rng) -> Check {
 
 /// Raises the feature level, or tries to take it to one that does not exist.
 pub(crate) async fn raise_level(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let level = *rng.pick(&[2, NEWEST_LEVEL, NEWEST_LEVEL, NEWEST_LEVEL, NEWEST_LEVEL + 1]);
+    let level = *rng.pick(&[2, 3, NEWEST_LEVEL, NEWEST_LEVEL, NEWEST_LEVEL, NEWEST_LEVEL + 1]);
     let raised = client(cluster, rng).raise_level(level).await;
     ensure!(raised.is_err() || level <= NEWEST_LEVEL, "commands_work", "level {level} is accepted");
     note(cluster, &format!("upgrade --raise --to {level}"), &raised)

@@ -2,8 +2,7 @@
 //! of the ways that the manual describes.
 
 use jangada_client::Error;
-use jangada_files::Attributes;
-use jangada_raft::internal::NEWEST_LEVEL;
+use jangada_files::{Attributes, FeatureLevel};
 use tokio::time::sleep;
 
 use super::{found, heal, members};
@@ -68,7 +67,7 @@ async fn write_a_file(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 fn has_founding_id(setup: &Setup) -> bool {
-    setup.init_level.is_none_or(|level| level == NEWEST_LEVEL)
+    setup.init_level.is_none_or(|level| FeatureLevel::new(level) >= FeatureLevel::ATTRIBUTES)
 }
 
 pub(super) async fn switch_off(cluster: &Cluster) {

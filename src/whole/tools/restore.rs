@@ -3,6 +3,7 @@
 //! A restore may write only saved files, and replace others only with `--replace`. Whatever it has
 //! not brought back, its report must name.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use jangada_client::internal::BackupSourceFolderExt;
@@ -55,8 +56,12 @@ pub(crate) async fn restore_into(cluster: &Cluster, rng: &mut Rng, saved: &Saved
     let state = cluster.history.latest();
     let keeps_all = keeps_attributes(&state);
     let names = saved.files.keys().filter(|name| keeps_all || FileName::new(name).is_ok());
-    let has_all = state.files.keys().eq(names)
-        && state.files.iter().all(|(name, file)| is_restored(&saved.files[name], file, keeps_all));
+    // The restored rules may have deleted some of the files already.
+    let states = cluster.history.states_since(0);
+    let files: BTreeMap<_, _> = states.iter().flat_map(|it| (*it.files).clone()).collect();
+    let has_all = (state.buckets == saved.buckets || !state.has_settings())
+        && files.keys().eq(names)
+        && files.iter().all(|(name, file)| is_restored(&saved.files[name], file, keeps_all));
     ensure!(
         has_all,
         BRINGS_ALL_BACK,
@@ -101,7 +106,9 @@ impl Restore<'_> {
             Err(error) => return run.excuse(&error).map(|()| None),
         };
         let (files, keeps_all) = (saved.files.clone(), keeps_attributes(&states[0]));
-        let is_done = report.as_ref().is_some_and(|report| report.failed.is_empty());
+        let is_done = report
+            .as_ref()
+            .is_some_and(|it| it.failed.is_empty() && it.unconfigured_buckets.is_empty());
         call.may_change_many(is_done, move |name, before, after| {
             before.is_none_or(|before| replace && before.lock.is_none())
                 && files
@@ -111,6 +118,7 @@ impl Restore<'_> {
         });
         if let Some(report) = &report {
             self.check(&run, report, &states)?;
+            self.check_settings(&run, report, &states)?;
         }
         Ok(report)
     }
@@ -119,6 +127,27 @@ impl Restore<'_> {
     fn conflicts_with(&self, state: &State) -> bool {
         let mut files = self.saved.files.iter();
         files.any(|(name, saved)| state.file(name).is_some_and(|it| it.content != saved.content))
+    }
+
+    /// Checks that each bucket has got its settings, or that the report says why not.
+    fn check_settings(&self, run: &Run<'_>, report: &RestoreReport, states: &[Rc<State>]) -> Check {
+        for (name, mut saved) in self.saved.buckets.clone() {
+            match report.unconfigured_buckets.iter().find(|it| it.name == name).map(|it| &it.error)
+            {
+                Some(Error::Conflict(_)) if !self.replace => {}
+                Some(error) => run.excuse(error)?,
+                // A restore that gives up on the files does not get to the settings.
+                None if !report.failed.is_empty() && !report.configured_buckets.contains(&name) => {
+                }
+                None => {
+                    saved.s3_wording.clear();
+                    let had_them = states.iter().any(|state| state.settings(&name) == saved);
+                    ensure!(had_them, BRINGS_ALL_BACK, "`{name}` never had {saved:?}: {report:?}");
+                    self.cluster.count("settings restored");
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Checks a report against the states that the store had during the run.

@@ -5,6 +5,7 @@ pub(crate) mod http;
 pub(crate) mod locks;
 pub(crate) mod names;
 pub(crate) mod native;
+pub(crate) mod quotas;
 pub(crate) mod s3;
 pub(crate) mod watch;
 

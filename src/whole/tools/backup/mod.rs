@@ -1,5 +1,6 @@
 //! Takes backups while the store is in use. Each must be the store at the index that it names, with
-//! all attributes and layouts, and that must be a moment at which the backup ran.
+//! all attributes and layouts, and that must be a moment at which the backup ran. The settings of
+//! buckets may be those of another such moment.
 
 mod folder;
 
@@ -11,6 +12,7 @@ use jangada_client::internal::api::{FilePart, attributes};
 use jangada_client::internal::{ClientFolderExt, ReadFolder, VerificationExt};
 use jangada_client::{Backup, BackupEntry, Verification};
 use jangada_engine::Consistency;
+use jangada_files::BucketSettings;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -23,10 +25,11 @@ use crate::violation::{Check, Violation, ensure};
 
 const IS_ONE_MOMENT: &str = "backup_is_one_moment";
 
-/// A finished backup, and the files that it has been found to have.
+/// A finished backup, and the files and settings that it has been found to have.
 pub(crate) struct Saved {
     pub(super) folder: Arc<Folder>,
     pub(super) files: BTreeMap<String, Rc<File>>,
+    pub(super) buckets: BTreeMap<String, BucketSettings>,
 }
 
 /// Takes a backup, now and then from the state of a single server.
@@ -91,14 +94,19 @@ async fn check(run: &Run<'_>, oldest: u64, backup: &Backup, folder: Arc<Folder>)
     }
     let mut files = (*state.files).clone();
     files.retain(|_, file| file.lock.is_none());
-    let saved = Saved { folder, files };
-    saved.check_folder(backup, &state)?;
+    let manifest = folder.manifest().ok().and_then(|it| it.parse::<Value>().ok());
+    let manifest = manifest.expect("invariant: the backup was verified");
+    let buckets = serde_json::from_value(manifest["buckets"].clone()).unwrap_or_default();
+    let is_known = history.states_since(oldest).iter().any(|it| it.buckets == buckets);
+    ensure!(is_known, IS_ONE_MOMENT, "no state since index {oldest} has the settings {buckets:?}");
+    let saved = Saved { folder, files, buckets };
+    saved.check_folder(backup, &manifest, &state)?;
     Ok(saved)
 }
 
 impl Saved {
     /// Checks that the folder has exactly the files, and names the locks of their state.
-    fn check_folder(&self, backup: &Backup, state: &State) -> Check {
+    fn check_folder(&self, backup: &Backup, manifest: &Value, state: &State) -> Check {
         let compare = |what: &str, found: &Value, expected: Value| {
             let index = backup.index;
             ensure!(
@@ -108,12 +116,6 @@ impl Saved {
             );
             Ok(())
         };
-        let manifest: Value = self
-            .folder
-            .manifest()
-            .ok()
-            .and_then(|it| it.parse().ok())
-            .expect("invariant: the backup was verified");
         let names = Value::from_iter(backup.files.iter().map(|entry| &*entry.name));
         compare("its names", &names, self.files.keys().cloned().collect())?;
         let locks = state.files.keys().filter(|name| !self.files.contains_key(*name));

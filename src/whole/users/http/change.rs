@@ -256,6 +256,7 @@ impl Change {
                 parts.iter().any(|part| !parts_of(state, upload).contains(part))
             }
             ("too_large", _) => size > usage.capacity.file_bytes,
+            ("store_full", _) if self.exceeds_quota(state, added) => true,
             ("store_full", action) => {
                 added > usage.capacity.store_bytes.saturating_sub(usage.bytes)
                     || (!action.needs_file()
@@ -265,6 +266,16 @@ impl Change {
             ("needs_upgrade", _) => state.level < FeatureLevel::ATTRIBUTES && !self.is_basic(),
             _ => false,
         }
+    }
+
+    /// Returns whether a quota has no room for what it adds, or moves into another bucket.
+    fn exceeds_quota(&self, state: &State, added: u64) -> bool {
+        let (to, moved) = match &self.action {
+            Action::Rename { to, .. } => (to, state.file(&self.name).map_or(0, File::size)),
+            Action::RenameFolder { to, .. } => (to, state.bytes_in(&self.name)),
+            _ => return state.exceeds_quota(&self.name, added),
+        };
+        to.split('/').next() != self.name.split('/').next() && state.exceeds_quota(to, moved)
     }
 
     /// Returns how many bytes it adds to the store, and how large it makes its file or upload.

@@ -196,6 +196,7 @@ fn explain(cluster: &Cluster, call: &Call<'_>, name: &str, refusal: &Refusal) ->
         Refusal::FileTooLarge { .. } | Refusal::StoreFull { .. } | Refusal::TooManyFiles { .. } => {
             cluster.has_happened("lower-limits")
         }
+        Refusal::QuotaExceeded { bytes, .. } => state.exceeds_quota(name, *bytes),
         Refusal::NeedsLevel { needed, .. } => state.level < *needed,
         // Other users abort the uploads that they find, and a server may have restarted.
         Refusal::NoSuchMultipart { .. } | Refusal::HistoryGone { .. } => true,

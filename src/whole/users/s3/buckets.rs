@@ -1,4 +1,4 @@
-//! Specifies the S3 operations on buckets, and on the settings of buckets and objects.
+//! Specifies the S3 operations on buckets, and on those settings that keep their defaults.
 
 use std::collections::BTreeSet;
 
@@ -17,34 +17,26 @@ use crate::users::names::BUCKET;
 type Setting = (Method, &'static str, &'static str, Result<u16, Refusal>);
 
 const NO_TAGS: &str = "<Tagging><TagSet></TagSet></Tagging>";
-const A_TAG: &str = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
 const OWN_ACL: &str = "<AccessControlPolicy><Owner><ID>jangada</ID></Owner></AccessControlPolicy>";
 const SUSPEND: &str =
     "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>";
 const IN_REGION: &str = "<CreateBucketConfiguration><LocationConstraint>sa-east-1\
     </LocationConstraint></CreateBucketConfiguration>";
 
-static OF_BUCKETS: [Setting; 10] = [
+static OF_BUCKETS: [Setting; 8] = [
     (Method::GET, "acl", "", Ok(200)),
     (Method::GET, "location", "", Ok(200)),
     (Method::GET, "metrics", "", Ok(200)),
-    (Method::GET, "cors", "", Err((404, "NoSuchCORSConfiguration"))),
     (Method::PUT, "acl", OWN_ACL, Ok(200)),
     (Method::PUT, "acl", "", Err((400, "MissingSecurityHeader"))),
     (Method::PUT, "tagging", NO_TAGS, Ok(204)),
-    (Method::PUT, "policy", "{}", Err(NOT_IMPLEMENTED)),
-    (Method::DELETE, "lifecycle", "", Ok(204)),
+    (Method::PUT, "policy", "{}", Err((400, "MalformedPolicy"))),
     (Method::DELETE, "logging", "", Err(NOT_IMPLEMENTED)),
 ];
 
-static OF_OBJECTS: [Setting; 7] = [
-    (Method::GET, "tagging", "", Ok(200)),
+static OF_OBJECTS: [Setting; 2] = [
     (Method::GET, "retention", "", Err((400, "InvalidRequest"))),
-    (Method::PUT, "acl", OWN_ACL, Ok(200)),
-    (Method::PUT, "tagging", NO_TAGS, Ok(200)),
-    (Method::PUT, "tagging", A_TAG, Err(NOT_IMPLEMENTED)),
     (Method::PUT, "legal-hold", "", Err(NOT_IMPLEMENTED)),
-    (Method::DELETE, "tagging", "", Ok(204)),
 ];
 
 pub(super) fn any(rng: &mut Rng, key: &AccessKey) -> Operation {
@@ -88,7 +80,11 @@ fn delete(bucket: &'static str) -> Operation {
     delete.needs_bucket(bucket, Access::Admin);
     let has_objects = move |state: &State| state.files_in(&prefix).any(|(name, _)| name != prefix);
     delete.refuses_if((409, "BucketNotEmpty"), has_objects);
-    delete.makes(move |it| it.deletes(&record(bucket)).map(|_| Expected::status(204)))
+    delete.makes(move |it| {
+        let is_meant =
+            !has_bucket(&it.after, bucket) && it.names.iter().all(|name| *name == record(bucket));
+        is_meant.then(|| Expected::status(204))
+    })
 }
 
 fn list(rng: &mut Rng, key: &AccessKey) -> Operation {
@@ -99,6 +95,7 @@ fn list(rng: &mut Rng, key: &AccessKey) -> Operation {
     list.request.parameter("continuation-token", after);
     list.answers(move |state| {
         let folders = state.files_in(BUCKET).filter_map(|(name, _)| Some(name.split_once('/')?.0));
+        let folders = folders.chain(state.buckets.keys().map(String::as_str));
         let all: BTreeSet<_> = folders.filter(|it| *it > after && covers(&readable, it)).collect();
         let token = all.iter().nth(limit - 1).filter(|_| all.len() > limit);
         let expected = Expected::status(200).with_all("ContinuationToken", token);
@@ -107,7 +104,7 @@ fn list(rng: &mut Rng, key: &AccessKey) -> Operation {
 }
 
 /// Whether a list of a key's rights applies to a bucket.
-fn covers(rights: &[String], bucket: &str) -> bool {
+pub(super) fn covers(rights: &[String], bucket: &str) -> bool {
     rights.iter().any(|it| it == bucket || it == "*")
 }
 
@@ -135,7 +132,7 @@ fn versioning<'a>(state: &'a State, bucket: &str) -> Option<&'a String> {
 
 /// Reads a setting that always has its default, or tries to change it. No file may change.
 fn setting(rng: &mut Rng, bucket: &'static str) -> Operation {
-    let object = rng.chance(0.5).then(|| Object::draw_in(rng, bucket));
+    let object = rng.chance(0.2).then(|| Object::draw_in(rng, bucket));
     let (path, all) =
         object.as_ref().map_or((bucket, &OF_BUCKETS[..]), |it| (&it.name, &OF_OBJECTS));
     let (method, subresource, body, outcome) = rng.pick(all).clone();

@@ -4,6 +4,7 @@
 //! the store. It [sends](request) the request as an SDK does, and has the history judge the reply.
 //! Some writes are sent once more much later, like an attempt that was held up on its way.
 
+mod browsers;
 mod buckets;
 mod checksum;
 mod conditions;
@@ -15,16 +16,19 @@ mod operation;
 mod reads;
 mod reply;
 mod request;
+mod settings;
+mod tags;
 mod uploads;
 mod writes;
 
 use jangada_client::AccessKey;
 use tokio::time::sleep;
 
+pub(super) use self::object::has_bucket;
 use self::operation::Operation;
 use self::reply::Reply;
-use self::request::Invocation;
-use super::names;
+use self::request::{Invocation, Sender};
+use super::{names, quotas};
 use crate::cluster::Cluster;
 use crate::history::Call;
 use crate::random::Rng;
@@ -54,12 +58,15 @@ pub(crate) async fn user(cluster: &Cluster, rng: &mut Rng) -> Check {
     if user.rng.chance(0.7) {
         user.call(buckets::create(names::BUCKET, &user.key)).await?;
     }
-    for _ in 0..user.rng.range(10..40) {
+    for _ in 0..user.rng.range(12..48) {
         user.act().await?;
         if cluster.now() > end {
             break;
         }
         sleep(user.rng.millis(0..longest_pause)).await;
+    }
+    if user.rng.chance(0.7) {
+        quotas::lift(cluster, user.rng).await?;
     }
     if user.rng.chance(0.2) {
         keys::revoke(cluster, user.rng, &user.key).await?;
@@ -75,10 +82,8 @@ impl User<'_> {
     async fn act(&mut self) -> Check {
         // A look at the store lets conditions, offsets and ranges be nearly right.
         let (rng, state) = (&mut *self.rng, &*self.cluster.history.latest());
-        let mut operation = match rng.below(100) {
-            0..50 if !object::has_bucket(state, names::BUCKET) => {
-                buckets::create(names::BUCKET, &self.key)
-            }
+        let mut operation = match rng.below(127) {
+            0..50 if !has_bucket(state, names::BUCKET) => buckets::create(names::BUCKET, &self.key),
             0..16 => writes::put(rng, state),
             16..22 => writes::append(rng, state),
             22..31 => writes::copy(rng, state),
@@ -89,9 +94,15 @@ impl User<'_> {
             64..73 => buckets::any(rng, &self.key),
             73..81 => return self.list().await,
             81..88 => return self.upload_in_parts().await,
+            88..96 => settings::any(rng, state, &self.key),
+            96..104 => tags::any(rng, state),
+            104..109 => browsers::get(rng, state),
+            109..112 => browsers::post(rng),
+            112 => return quotas::impose(self.cluster, rng).await,
+            113..115 => return quotas::lift(self.cluster, rng).await,
             _ => return self.repeat().await,
         };
-        if rng.chance(0.03) {
+        if operation.request.sender == Sender::Sdk && rng.chance(0.03) {
             operation.spoil(rng);
         }
         self.call(operation).await.map(drop)
@@ -116,6 +127,11 @@ impl User<'_> {
             return Ok(None);
         };
         cluster.count(if reply.is_success() { "S3 calls answered" } else { "S3 calls refused" });
+        match request.sender {
+            Sender::Anybody if reply.is_success() => cluster.count("S3 public reads"),
+            Sender::Form { .. } if reply.is_success() => cluster.count("S3 forms stored"),
+            _ => {}
+        }
         operation.judge(&call, &self.key.id, &reply)?;
         if operation.is_remembered && invocation.has_id() && self.rng.chance(0.4) {
             self.repeats.push(Repeat { call, operation, invocation, first: reply.clone() });

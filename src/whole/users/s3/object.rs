@@ -52,8 +52,8 @@ pub(super) fn draw_bucket(rng: &mut Rng) -> &'static str {
     if rng.chance(0.1) { SMALL_BUCKET } else { BUCKET }
 }
 
-pub(super) fn has_bucket(state: &State, bucket: &str) -> bool {
-    state.files_in(&record(bucket)).next().is_some()
+pub(crate) fn has_bucket(state: &State, bucket: &str) -> bool {
+    state.files_in(&record(bucket)).next().is_some() || state.buckets.contains_key(bucket)
 }
 
 /// Returns the name of the file that keeps a bucket in existence while it has no objects.

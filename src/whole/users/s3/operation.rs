@@ -12,7 +12,7 @@ use jangada_files::Access;
 use super::checksum::content_md5;
 use super::object::{Object, has_bucket};
 use super::reply::{Expected, Refusal, Reply};
-use super::request::Request;
+use super::request::{Request, Sender};
 use crate::history::{Call, State, Transition};
 use crate::random::Rng;
 use crate::violation::{Check, ensure};
@@ -27,6 +27,8 @@ type SideEffect = Rc<dyn Fn(&Transition) -> bool>;
 pub(super) struct Operation {
     pub(super) request: Request,
     demands: Demands,
+    /// The refusals that a state allows, but does not demand.
+    excuses: Vec<Rule<State, Refusal>>,
     answer: Rule<State, Expected>,
     effect: Option<Rule<Transition, Expected>>,
     /// What each attempt may do besides, at any time.
@@ -40,6 +42,7 @@ pub(super) struct Operation {
 /// What a request demands of its key, and of the rest of the state.
 #[derive(Clone, Default)]
 struct Demands {
+    is_anonymous: bool,
     rights: Vec<(&'static str, Access)>,
     rules: Vec<Rule<State, Refusal>>,
 }
@@ -49,6 +52,7 @@ impl Operation {
         Self {
             request: Request::new(method, path),
             demands: Demands::default(),
+            excuses: Vec::new(),
             answer: Rc::new(|_| None),
             effect: None,
             side_effects: Vec::new(),
@@ -69,6 +73,13 @@ impl Operation {
         Self::within(object.bucket, method, &object.name)
     }
 
+    /// Begins an operation that is sent without a signature.
+    pub(super) fn anonymous(method: Method, path: &str) -> Self {
+        let mut operation = Self::new(method, path);
+        (operation.request.sender, operation.demands.is_anonymous) = (Sender::Anybody, true);
+        operation
+    }
+
     pub(super) fn needs_right(&mut self, bucket: &'static str, access: Access) {
         self.demands.rights.push((bucket, access));
     }
@@ -83,8 +94,14 @@ impl Operation {
         self.refuses_if(NO_SUCH_KEY, move |state| state.file(&name).is_none());
     }
 
-    /// Demands that the limit for one file allows the size that the result would have.
+    /// Demands that the limit for one file allows the size that the result would have. A quota may
+    /// refuse it, too; the history checks that none is overrun.
     pub(super) fn needs_size(&mut self, size: impl Fn(&State) -> Option<u64> + 'static) {
+        let (size, (bucket, _)) = (Rc::new(size), self.demands.rights[0]);
+        let added = Rc::clone(&size);
+        self.may_refuse_if((403, "QuotaExceeded"), move |state| {
+            added(state).is_some_and(|added| state.exceeds_quota(bucket, added))
+        });
         let exceeds = move |state: &State| size(state) > Some(state.usage.capacity.file_bytes);
         self.refuses_if((400, "EntityTooLarge"), exceeds);
     }
@@ -95,6 +112,15 @@ impl Operation {
 
     pub(super) fn refuses_if(&mut self, refusal: Refusal, test: impl Fn(&State) -> bool + 'static) {
         self.refuses(move |state| test(state).then_some(refusal));
+    }
+
+    /// Allows a refusal for something that is tested before the change, and not with it.
+    pub(super) fn may_refuse_if(
+        &mut self,
+        refusal: Refusal,
+        test: impl Fn(&State) -> bool + 'static,
+    ) {
+        self.excuses.push(Rc::new(move |state| test(state).then_some(refusal)));
     }
 
     /// Gives the reply for each state in which the request succeeds without a change.
@@ -135,7 +161,10 @@ impl Operation {
     pub(super) fn judge(&self, call: &Call<'_>, key: &str, reply: &Reply) -> Check {
         let demands = &self.demands;
         if !reply.is_success() {
-            return call.saw(reply, |state| demands.refusals(state, key).any(|it| reply.is(it)));
+            return call.saw(reply, |state| {
+                let excuses = self.excuses.iter().filter_map(|rule| rule(state));
+                demands.refusals(state, key).chain(excuses).any(|it| reply.is(it))
+            });
         }
         // A revocation affects a read only if that begins later.
         let states = call.states();
@@ -194,6 +223,9 @@ impl Demands {
     }
 
     fn refusal_of_key(&self, state: &State, id: &str) -> Option<Refusal> {
+        if self.is_anonymous {
+            return None;
+        }
         let Some(key) = state.access_keys.iter().find(|key| key.id == id) else {
             return Some((403, "InvalidAccessKeyId"));
         };

@@ -11,9 +11,18 @@ use bytes::Bytes;
 /// The field that has all user metadata, each entry as `NAME=VALUE`.
 pub(super) const METADATA: &str = "x-amz-meta-";
 
-/// The fields that describe the exchange, and not what became of the request.
-const INCIDENTAL: [&str; 7] =
-    ["connection", "date", "x-amz-request-id", "HostId", "Location", "Message", "RequestId"];
+/// The fields that describe the exchange, and not what became of the request. The date of an expiry
+/// follows the rules that a server knows when it replies.
+const INCIDENTAL: [&str; 8] = [
+    "connection",
+    "date",
+    "x-amz-expiration",
+    "x-amz-request-id",
+    "HostId",
+    "Location",
+    "Message",
+    "RequestId",
+];
 
 /// The status and the code of an error.
 pub(super) type Refusal = (u16, &'static str);

@@ -32,6 +32,17 @@ pub(super) struct Request {
     pub(super) checksum: Option<Checksum>,
     /// By how many seconds the clock of the client is behind.
     pub(super) clock_lag: u64,
+    pub(super) sender: Sender,
+}
+
+#[derive(Default, PartialEq)]
+pub(super) enum Sender {
+    #[default]
+    Sdk,
+    /// A browser that has no access key.
+    Anybody,
+    /// A browser with a signed form, whose policy allows a file of up to `most_bytes`.
+    Form { key: String, most_bytes: usize },
 }
 
 /// One call of an SDK, which may take several attempts.
@@ -55,6 +66,8 @@ enum Signing {
     UnsignedChunks,
     Version2,
     PresignedVersion2,
+    /// The [`Sender`] is a browser, which signs nothing itself.
+    Browser,
 }
 
 impl Request {
@@ -86,6 +99,9 @@ impl Request {
 impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "S3 {} {:.200}", self.method, self.target)?;
+        if let Sender::Form { key, .. } = &self.sender {
+            write!(f, ", a form for {key:.80}")?;
+        }
         self.headers.iter().try_for_each(|(name, value)| write!(f, ", {name}: {value:.80}"))?;
         if self.body.is_empty() { Ok(()) } else { write!(f, ", {} B", self.body.len()) }
     }
@@ -96,6 +112,7 @@ impl Invocation {
         let is_bare = request.headers.is_empty() && !request.target.contains('?');
         let fits_version_2 = is_bare && request.target.matches('/').count() > 1;
         let signing = match rng.below(12) {
+            _ if request.sender != Sender::Sdk => Signing::Browser,
             0 => Signing::UnsignedPayload,
             1 => Signing::Presigned,
             2 if fits_version_2 => Signing::Version2,
@@ -104,7 +121,8 @@ impl Invocation {
             7..10 if request.checksum.is_some() => Signing::UnsignedChunks,
             _ => Signing::Header,
         };
-        let is_url = matches!(signing, Signing::Presigned | Signing::PresignedVersion2);
+        let is_url =
+            matches!(signing, Signing::Presigned | Signing::PresignedVersion2 | Signing::Browser);
         let (id, is_host_style) = ((!is_url).then(|| rng.uuid()), !is_bare && rng.chance(0.2));
         Self { id, key: key.clone(), signing, is_host_style, attempts: 0 }
     }
@@ -173,6 +191,14 @@ impl Invocation {
             Signing::UnsignedChunks => it.in_chunks(chunk, &trailer.unwrap_or_default()),
             Signing::Version2 => it.signed_v2(),
             Signing::PresignedVersion2 => it.presigned_v2(600),
+            Signing::Browser => match &request.sender {
+                Sender::Form { key, most_bytes } => {
+                    let any = r#"["starts-with","$bucket",""],["starts-with","$key",""]"#;
+                    let policy = format!(r#"{any},["content-length-range",0,{most_bytes}]"#);
+                    it.in_form(&[("key", key)], &policy, 600)
+                }
+                Sender::Sdk | Sender::Anybody => it.anonymous(),
+            },
         };
         const VALID: &str = "invariant: the target and the headers are encoded";
         // The simulated clients have a newer version of `http` than the server.

@@ -94,6 +94,10 @@ pub(super) fn copy(rng: &mut Rng, now: &State) -> Operation {
             Some(checksum) => (Some(plain_etag(&old.content)), Some(checksum.to_stored())),
             None => (old.attributes.etag.clone(), old.attributes.checksum.clone()),
         };
+        if it.before.has_settings() {
+            attributes.set_tags(&old.attributes.tags()).ok()?;
+            attributes.set_public_acl(false);
+        }
         let expected = Expected::status(200)
             .with("ETag", etag(new))
             .with("LastModified", xml_date(modified(new)))

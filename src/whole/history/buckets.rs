@@ -1,0 +1,71 @@
+//! Says what the settings of buckets mean for a state, and checks what they promise of every
+//! transition, whoever has caused it.
+
+use jangada_files::{BucketSettings, ExpiryRule, FeatureLevel};
+
+use super::{State, Transition};
+use crate::violation::{Check, ensure};
+
+impl State {
+    /// Whether its feature level has tags, ACLs and the settings of buckets.
+    pub(crate) fn has_settings(&self) -> bool {
+        self.level >= FeatureLevel::BUCKET_SETTINGS
+    }
+
+    /// Returns the settings of a bucket, without the words in which an S3 client has put them.
+    pub(crate) fn settings(&self, bucket: &str) -> BucketSettings {
+        let mut settings = self.buckets.get(bucket).cloned().unwrap_or_default();
+        settings.s3_wording.clear();
+        settings
+    }
+
+    /// Whether so many more bytes would exceed the quota of the bucket that a path begins with.
+    pub(crate) fn exceeds_quota(&self, path: &str, added: u64) -> bool {
+        let bucket = path.split('/').next().unwrap_or(path);
+        let quota = self.buckets.get(bucket).map_or(0, |it| it.quota);
+        quota > 0 && added > quota.saturating_sub(self.bytes_in(bucket))
+    }
+
+    /// Returns the bytes of the files and of the uploads in parts in a folder.
+    pub(crate) fn bytes_in(&self, folder: &str) -> u64 {
+        let prefix = format!("{folder}/");
+        let uploads = self.uploads.values().map(|it| &it.upload);
+        let parts = uploads.filter(|it| it.upload.name.starts_with(&prefix)).map(|it| it.bytes);
+        self.files_in(&prefix).map(|(_, file)| file.size()).chain(parts).sum()
+    }
+}
+
+impl Transition {
+    /// Whether it has made this change to the settings of a bucket, and changed no file.
+    pub(crate) fn configures(&self, bucket: &str, change: impl Fn(&mut BucketSettings)) -> bool {
+        let mut expected = self.before.settings(bucket);
+        change(&mut expected);
+        self.names.is_empty()
+            && self.before.buckets.get(bucket) != self.after.buckets.get(bucket)
+            && self.after.settings(bucket) == expected
+    }
+
+    /// Checks that no bucket has grown beyond its quota, and that only what is due has expired.
+    pub(super) fn check_buckets(&self) -> Check {
+        let Self { before, after, names } = self;
+        for bucket in before.buckets.keys() {
+            let added = after.bytes_in(bucket).saturating_sub(before.bytes_in(bucket));
+            let fits = !before.exceeds_quota(bucket, added);
+            ensure!(fits, "quota_holds", "`{bucket}` grows beyond its quota in {self}");
+        }
+        let Some(now) = after.expired_by else { return Ok(()) };
+        for name in names {
+            let (bucket, key) = name.split_once('/').unwrap_or_default();
+            let file = before.file(name).filter(|it| it.lock.is_none());
+            // The users make only rules with a date, a prefix and one tag.
+            let selects = |rule: &ExpiryRule| {
+                rule.date.is_some_and(|date| date <= now.seconds())
+                    && key.starts_with(&rule.prefix)
+                    && file.is_some_and(|it| it.attributes.tags() == rule.tags)
+            };
+            let is_due = before.settings(bucket).expiry.iter().any(selects);
+            ensure!(is_due, "expires_by_a_rule", "no rule selects `{name}` in {self}");
+        }
+        Ok(())
+    }
+}

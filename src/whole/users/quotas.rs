@@ -1,0 +1,46 @@
+//! An administrator gives the bucket a quota through the HTTP client, so low that the users meet it.
+
+use jangada_client::Error;
+use jangada_files::{BucketChange, CHUNK_BYTES};
+
+use super::names::BUCKET;
+use crate::cluster::Cluster;
+use crate::history::Transition;
+use crate::random::Rng;
+use crate::violation::{Check, ensure};
+
+/// Sets a quota a little above what the bucket has.
+pub(crate) async fn impose(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let room = *rng.pick(&[10, 1000, CHUNK_BYTES as u64]);
+    let quota = cluster.history.latest().bytes_in(BUCKET) + rng.range(1..room);
+    set(cluster, rng, quota).await
+}
+
+/// Lifts the quota if there is one.
+pub(crate) async fn lift(cluster: &Cluster, rng: &mut Rng) -> Check {
+    match cluster.history.latest().settings(BUCKET).quota {
+        0 => Ok(()),
+        _ => set(cluster, rng, 0).await,
+    }
+}
+
+async fn set(cluster: &Cluster, rng: &mut Rng, quota: u64) -> Check {
+    let (mut change, was_healed) = (BucketChange::default(), cluster.is_healed());
+    change.quota = Some(quota);
+    let call = cluster.history.begin(format!("setting the quota to {quota}"));
+    let told = cluster.client(rng).configure_bucket(BUCKET, &change).await;
+    cluster.note(format_args!("{}: {told:?}", call.what));
+    let is_meant = move |it: &Transition| it.configures(BUCKET, |it| it.quota = quota);
+    if matches!(told, Ok(()) | Err(Error::Unknown(_))) {
+        call.may_change(is_meant);
+    }
+    match told.as_ref().map_err(Error::code) {
+        Ok(()) => call.saw(&told, |state| state.settings(BUCKET).quota == quota),
+        Err("needs_upgrade") => call.saw(&told, |state| !state.has_settings()),
+        Err("no_such_file") => call.saw(&told, |state| !super::s3::has_bucket(state, BUCKET)),
+        Err(_) => {
+            ensure!(!was_healed, "healed_cluster_answers", "{} got {told:?}", call.what);
+            Ok(())
+        }
+    }
+}

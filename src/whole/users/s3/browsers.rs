@@ -1,0 +1,48 @@
+//! Specifies what browsers do over S3: they read without a key, and upload from forms.
+
+use http::Method;
+use jangada_files::Attributes;
+
+use super::checksum::plain_etag;
+use super::object::{Object, etag, has_attributes};
+use super::operation::{ACCESS_DENIED, NO_SUCH_KEY, Operation};
+use super::reply::Expected;
+use super::request::Sender;
+use crate::history::State;
+use crate::random::Rng;
+use crate::users::names;
+
+/// An unsigned `GetObject`, which must not tell whether a private object exists.
+pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
+    let object = Object::draw_from(rng, now);
+    let (mut get, name) = (Operation::anonymous(Method::GET, &object.name), object.name.clone());
+    get.refuses(move |state| {
+        let (settings, file) = (state.settings(object.bucket), state.file(&object.name));
+        let is_public = settings.public_read.iter().any(|it| object.key().starts_with(it))
+            || settings.public_acls && file.is_some_and(|it| it.attributes.has_public_acl());
+        if is_public { file.is_none().then_some(NO_SUCH_KEY) } else { Some(ACCESS_DENIED) }
+    });
+    get.answers(move |state| {
+        let file = state.file(&name)?;
+        Some(Expected::status(200).with("etag", etag(file)).with_body(file.content.clone()))
+    })
+}
+
+/// `PostObject`, with a file that just fits its policy, or is one byte too large.
+pub(super) fn post(rng: &mut Rng) -> Operation {
+    let (object, content) = (Object::draw(rng), names::content(rng));
+    let size = content.len();
+    let most_bytes = size.saturating_sub(usize::from(rng.chance(0.1)));
+    let mut post = Operation::within(object.bucket, Method::POST, object.bucket);
+    post.request.sender = Sender::Form { key: object.key().to_owned(), most_bytes };
+    post.request.body = content.clone();
+    post.refuses_if((400, "EntityTooLarge"), move |_| size > most_bytes);
+    post.needs_size(move |_| Some(size as u64));
+    let mut attributes = Attributes::default();
+    attributes.etag = Some(plain_etag(&content));
+    post.makes(move |it| {
+        let file = it.writes(&object.name, &content)?;
+        has_attributes(file, attributes.clone())
+            .then(|| Expected::status(204).with("etag", etag(file)))
+    })
+}

@@ -1,0 +1,114 @@
+//! Specifies the S3 operations on the policy of a bucket, its CORS and lifecycle rules, and whether
+//! it allows ACLs.
+
+use std::rc::Rc;
+
+use http::Method;
+use jangada_client::AccessKey;
+use jangada_files::{BucketSettings, CorsRule, ExpiryRule};
+use jangada_s3::internal::signer::xml_date;
+use serde_json::json;
+
+use super::buckets::covers;
+use super::object::draw_bucket;
+use super::operation::{ACCESS_DENIED, NOT_IMPLEMENTED, Operation};
+use super::reply::Expected;
+use super::tags::draw_tag;
+use crate::history::State;
+use crate::journal::EPOCH;
+use crate::random::Rng;
+
+const DAY: u64 = 24 * 60 * 60;
+
+/// A subresource, its document, and what that means. Without a document, the setting is deleted.
+type Setting = (&'static str, Option<String>, Rc<dyn Fn(&mut BucketSettings)>);
+
+pub(super) fn any(rng: &mut Rng, now: &State, key: &AccessKey) -> Operation {
+    let bucket = draw_bucket(rng);
+    let setting: Setting = match rng.below(20) {
+        0..4 => policy(rng, bucket),
+        4..9 => lifecycle(rng),
+        9..11 => cors(rng),
+        11..14 => ownership(rng.chance(0.7)),
+        14 => ("policy", None, Rc::new(|it| it.public_read.clear())),
+        15 => ("lifecycle", None, Rc::new(|it| it.expiry.clear())),
+        16 => ("cors", None, Rc::new(|it| it.cors.clear())),
+        _ => return get_cors(bucket),
+    };
+    set(now, bucket, covers(&key.admin, bucket), setting)
+}
+
+/// A request that changes nothing needs neither an administrator nor the feature level.
+fn set(now: &State, bucket: &'static str, is_admin: bool, setting: Setting) -> Operation {
+    let (subresource, document, change) = setting;
+    let method = if document.is_some() { Method::PUT } else { Method::DELETE };
+    let status = if document.is_some() && subresource != "policy" { 200 } else { 204 };
+    let (mut set, meant) = (Operation::within(bucket, method, bucket), Rc::clone(&change));
+    set.request.parameter(subresource, "").body = document.unwrap_or_default().into();
+    let is_idle = move |state: &State| {
+        let mut settings = state.settings(bucket);
+        change(&mut settings);
+        settings == state.settings(bucket)
+    };
+    let is_answered = is_idle.clone();
+    set.may_refuse_if(NOT_IMPLEMENTED, |state| !state.has_settings());
+    set.refuses_if(ACCESS_DENIED, move |state| !is_admin && !is_idle(state));
+    set = set.makes(move |it| it.configures(bucket, &*meant).then(|| Expected::status(status)));
+    set.is_remembered = is_admin && now.has_settings();
+    set.answers(move |state| is_answered(state).then(|| Expected::status(status)))
+}
+
+fn policy(rng: &mut Rng, bucket: &str) -> Setting {
+    let prefix = *rng.pick(&["", "a", "dir/"]);
+    let document = json!({"Version": "2012-10-17", "Statement": {
+        "Effect": "Allow",
+        "Principal": "*",
+        "Action": "s3:GetObject",
+        "Resource": format!("arn:aws:s3:::{bucket}/{prefix}*"),
+    }});
+    ("policy", Some(document.to_string()), Rc::new(|it| it.public_read = vec![prefix.to_owned()]))
+}
+
+/// Draws a rule whose date is the midnight before the run, or the one after it.
+fn lifecycle(rng: &mut Rng) -> Setting {
+    let date = (EPOCH.as_secs() / DAY + u64::from(rng.chance(0.2))) * DAY;
+    let (prefix, (tags, tag)) = (*rng.pick(&["", "", "a"]), draw_tag(rng));
+    let document = format!(
+        "<LifecycleConfiguration><Rule><ID>old</ID><Status>Enabled</Status>\
+         <Filter><And><Prefix>{prefix}</Prefix>{tag}</And></Filter>\
+         <Expiration><Date>{}</Date></Expiration></Rule></LifecycleConfiguration>",
+        xml_date(date)
+    );
+    let mut rule = ExpiryRule::default();
+    (rule.id, rule.prefix) = ("old".to_owned(), prefix.to_owned());
+    (rule.tags, rule.date) = (tags, Some(date.cast_signed()));
+    ("lifecycle", Some(document), Rc::new(move |it| it.expiry = vec![rule.clone()]))
+}
+
+fn cors(rng: &mut Rng) -> Setting {
+    let origin = format!("https://{}.example.org", rng.below(100));
+    let document = format!(
+        "<CORSConfiguration><CORSRule><AllowedOrigin>{origin}</AllowedOrigin>\
+         <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>"
+    );
+    let mut rule = CorsRule::default();
+    (rule.origins, rule.methods) = (vec![origin], vec!["GET".to_owned()]);
+    ("cors", Some(document), Rc::new(move |it| it.cors = vec![rule.clone()]))
+}
+
+fn ownership(allows_acls: bool) -> Setting {
+    let owner = if allows_acls { "ObjectWriter" } else { "BucketOwnerEnforced" };
+    let rule = format!("<Rule><ObjectOwnership>{owner}</ObjectOwnership></Rule>");
+    let document = format!("<OwnershipControls>{rule}</OwnershipControls>");
+    ("ownershipControls", Some(document), Rc::new(move |it| it.public_acls = allows_acls))
+}
+
+fn get_cors(bucket: &'static str) -> Operation {
+    let mut get = Operation::within(bucket, Method::GET, bucket);
+    get.request.parameter("cors", "");
+    get.refuses_if((404, "NoSuchCORSConfiguration"), move |it| it.settings(bucket).cors.is_empty());
+    get.answers(move |state| {
+        let origins = state.settings(bucket).cors.into_iter().flat_map(|rule| rule.origins);
+        Some(Expected::status(200).with_all("CORSRule/AllowedOrigin", origins))
+    })
+}

@@ -1,0 +1,88 @@
+//! Specifies the S3 operations on the tags and the ACL of an object.
+
+use http::Method;
+use jangada_files::{Attributes, Tags};
+
+use super::object::{Object, etag};
+use super::operation::{NOT_IMPLEMENTED, Operation};
+use super::reply::Expected;
+use crate::history::State;
+use crate::random::Rng;
+
+pub(super) fn any(rng: &mut Rng, now: &State) -> Operation {
+    let object = Object::draw_from(rng, now);
+    match rng.below(10) {
+        0..2 => get(object),
+        2..5 => set_acl(now, object, rng.chance(0.7)),
+        5 => {
+            let mut delete = Operation::on(Method::DELETE, &object);
+            delete.request.parameter("tagging", "");
+            amending(delete, now, object, 204, |it| set_tags(it, &Tags::new()))
+        }
+        _ => {
+            let (mut put, (tags, tag)) = (Operation::on(Method::PUT, &object), draw_tag(rng));
+            let document = format!("<Tagging><TagSet>{tag}</TagSet></Tagging>");
+            put.request.parameter("tagging", "").body = document.into();
+            amending(put, now, object, 200, move |it| set_tags(it, &tags))
+        }
+    }
+}
+
+/// Draws one tag, and returns it with its XML.
+pub(super) fn draw_tag(rng: &mut Rng) -> (Tags, String) {
+    let value = *rng.pick(&["draft", "draft", "draft", "a+b=c d"]);
+    let xml = format!("<Tag><Key>kind</Key><Value>{value}</Value></Tag>");
+    (Tags::from([("kind".to_owned(), value.to_owned())]), xml)
+}
+
+fn set_tags(attributes: &mut Attributes, tags: &Tags) {
+    attributes.set_tags(tags).expect("invariant: the users draw valid tags");
+}
+
+fn get(object: Object) -> Operation {
+    let mut get = Operation::on(Method::GET, &object);
+    get.request.parameter("tagging", "");
+    get.needs_object(&object);
+    get.answers(move |state| {
+        let tags = state.file(&object.name)?.attributes.tags();
+        let expected = Expected::status(200).with_all("TagSet/Tag/Key", tags.keys());
+        Some(expected.with_all("TagSet/Tag/Value", tags.values()))
+    })
+}
+
+fn set_acl(now: &State, object: Object, is_public: bool) -> Operation {
+    let (mut put, bucket) = (Operation::on(Method::PUT, &object), object.bucket);
+    let acl = if is_public { "public-read" } else { "private" };
+    put.request.parameter("acl", "").header("x-amz-acl", acl);
+    put.may_refuse_if((400, "AccessControlListNotSupported"), move |state| {
+        is_public && !state.settings(bucket).public_acls
+    });
+    amending(put, now, object, 200, move |it| it.set_public_acl(is_public))
+}
+
+/// Completes an operation that changes some attributes, but neither the time nor the ETag. Below
+/// its feature level, one that asks for the defaults succeeds without a change.
+fn amending(
+    mut operation: Operation,
+    now: &State,
+    object: Object,
+    status: u16,
+    change: impl Fn(&mut Attributes) + 'static,
+) -> Operation {
+    let (mut wanted, has_level) = (Attributes::default(), now.has_settings());
+    change(&mut wanted);
+    let is_default = wanted == Attributes::default();
+    operation.needs_object(&object);
+    operation.refuses_if(NOT_IMPLEMENTED, move |state| !is_default && !state.has_settings());
+    operation = operation.makes(move |it| {
+        let (old, new) = (it.before.file(&object.name)?, it.after.file(&object.name)?);
+        let mut attributes = old.attributes.clone();
+        attributes.etag = Some(etag(old).trim_matches('"').to_owned());
+        change(&mut attributes);
+        let is_meant = it.changes_exactly([&object.name])
+            && (new.uuid, &new.content, &new.attributes) == (old.uuid, &old.content, &attributes);
+        is_meant.then(|| Expected::status(status))
+    });
+    operation.is_remembered = has_level;
+    operation.answers(move |_| (is_default && !has_level).then(|| Expected::status(status)))
+}
