@@ -44,7 +44,8 @@ pub(super) fn add_clients(
     script.add(Duration::ZERO, Statement::Clients(clients));
     if !leases {
         let at = rng.duration_around(time / 2);
-        for _ in 0..MULTIPART_LIFETIME.as_secs().div_ceil(MAX_DURATION.as_secs()) {
+        // It takes more than the week, because expiry allows for clocks that are a little off.
+        for _ in 0..=MULTIPART_LIFETIME.as_secs().div_ceil(MAX_DURATION.as_secs()) {
             let (servers, by) = (Servers::All, MAX_DURATION);
             script.order(at, Order::ClockJump { servers, by, back: false });
         }

@@ -139,10 +139,10 @@ fn every_kind_of_command_and_query_succeeds() {
                 clients 4 for 9s every 10ms using all\nwait 1s\nlevel 4\nwait 4s\n\
                 crash 1\nwait 1s\nrecover 1\nwait jobs\n";
     // Only a new leader looks for abandoned uploads at once.
-    let week = "clock-jump all +24h\n".repeat(7);
+    let days = "clock-jump all +24h\n".repeat(8);
     let end = "crash all\nrecover all\nexpect progress within 5s\nwait 1s\nexpect linearizable";
     let mut world = world(9, Profile::Calm);
-    world.scenario = Scenario::parse([text, &week, end].concat().as_bytes()).unwrap();
+    world.scenario = Scenario::parse([text, &days, end].concat().as_bytes()).unwrap();
     let (outcome, calls) = super::run::run_counting_calls(&world).unwrap();
     assert_eq!(outcome.violation, None);
     let done = calls.commands_done.iter().filter(|(_, count)| **count > 0);

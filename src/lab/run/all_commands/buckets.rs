@@ -1,12 +1,23 @@
 //! The clients that use all commands draw the settings of buckets here, and the tags that their
 //! rules select by.
 
+use bytes::Bytes;
 use jangada_files::{BucketChange, BucketSettings, Command, CorsRule, ExpiryRule, Tags};
 
 use super::AllCommands;
 use crate::model::{DAY, FIRST_DATE};
 
 impl AllCommands {
+    /// Changes settings without a pause, so that a rule changes between the moment when a leader
+    /// finds a file to be due, and the one when its entry is applied.
+    pub(super) async fn keep_configuring(&mut self) {
+        for _ in 0..12 {
+            self.kinds.clear();
+            let command = self.configure_bucket();
+            self.change(command, Bytes::new(), None).await;
+        }
+    }
+
     pub(super) fn configure_bucket(&mut self) -> Command {
         let (name, mut change) = (self.bucket(), BucketChange::default());
         if self.one_in(8) {
@@ -45,14 +56,14 @@ impl AllCommands {
         let mut rule = ExpiryRule::default();
         (rule.prefix, rule.disabled) = (self.prefix(), self.one_in(8));
         match self.one_in(3) {
-            true => rule.days = Some(*self.choose(&[0, 1, 1, 1, 6, 7])),
-            false => rule.date = Some((FIRST_DATE / DAY + self.choose(&[0, 0, 0, 1, 8])) * DAY),
+            true => rule.days = Some(*self.choose(&[0, 1, 1, 1, 7, 8])),
+            false => rule.date = Some((FIRST_DATE / DAY + self.choose(&[0, 0, 0, 1, 9])) * DAY),
         }
         match self.below(6) {
             0 => rule.tags = self.tags(),
             1 => rule.larger_than = Some(1024),
             2 => rule.smaller_than = Some(1024),
-            _ => rule.upload_days = self.maybe(|this| *this.choose(&[1, 6, 7])),
+            _ => rule.upload_days = self.maybe(|this| *this.choose(&[1, 7, 8])),
         }
         rule
     }

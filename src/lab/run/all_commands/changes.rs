@@ -40,6 +40,7 @@ impl AllCommands {
                 let parts = parts.iter().map(|(command, data)| (command.clone(), &data[..]));
                 self.kind("batch", Command::batch(parts))
             }
+            14 if self.one_in(2) => return self.keep_configuring().await,
             14..16 => (self.configure_bucket(), Bytes::new()),
             _ => (self.on_the_store(), Bytes::new()),
         };
