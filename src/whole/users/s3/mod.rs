@@ -57,6 +57,11 @@ pub(crate) async fn user(cluster: &Cluster, rng: &mut Rng) -> Check {
     let mut user = User { cluster, rng, key, repeats: Vec::new() };
     if user.rng.chance(0.7) {
         user.call(buckets::create(names::BUCKET, &user.key)).await?;
+        // Applications configure their bucket when they start.
+        for _ in 0..user.rng.below(4) {
+            let operation = settings::any(user.rng, &cluster.history.latest(), &user.key);
+            user.call(operation).await?;
+        }
     }
     for _ in 0..user.rng.range(12..48) {
         user.act().await?;
