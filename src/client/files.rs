@@ -199,7 +199,9 @@ impl Client {
     ///
     /// An S3 ETag of its own stays the same when a file is stored again. If one of the files has
     /// such an ETag, their versions are compared instead. Then there may be at most
-    /// [`MAX_BATCH`](jangada_files::MAX_BATCH) files, and all stay if one has changed.
+    /// [`MAX_BATCH`](jangada_files::MAX_BATCH) files, and all stay if one has changed. Otherwise the
+    /// ETags are compared. A file keeps its ETag from when it gets tags or an ACL until its content
+    /// changes, and counts as unchanged for so long.
     ///
     /// # Errors
     /// Fails for the same reasons as [`delete_each`](Self::delete_each). Servers up to release
