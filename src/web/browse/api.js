@@ -1,6 +1,6 @@
 // Sends requests to `jangada browse`, which adds the token and passes them on to the cluster.
 
-/** @import { Stat } from "./protocol.js" */
+/** @import { Settings, Stat } from "./protocol.js" */
 /** @typedef {Record<string, string | number | boolean | null | undefined>} Query */
 /** @typedef {{ query?: Query, json?: unknown, body?: BodyInit, unchanged?: Stat, signal?: AbortSignal }} Options */
 
@@ -45,7 +45,8 @@ export function explain(error) {
   if (hasCode(error, "needs_upgrade", "no_such_route")) return `The cluster is too old: ${detail}`;
   if (hasCode(error, "precondition_failed"))
     return "Somebody has changed or deleted the file meanwhile. Look at it again first.";
-  return detail.replace(/^./, (letter) => letter.toUpperCase());
+  // An address or a name at the beginning keeps its spelling.
+  return detail.replace(/^[a-z](?=[a-z]*[,:]? )/, (letter) => letter.toUpperCase());
 }
 
 /**
@@ -54,7 +55,7 @@ export function explain(error) {
  */
 export function encode(name) {
   if (/(^|\/)\.\.?(\/|$)/.test(name))
-    throw new Problem("bad_name", "No part of a name can be `.` or `..`.");
+    throw new Problem("bad_name", "No part of a name can be just one or two dots.");
   return name.split("/").map(encodeURIComponent).join("/");
 }
 
@@ -121,6 +122,18 @@ export function get(path, query, signal) {
  */
 export async function stat(name, signal) {
   return get(`v1/files/${encode(name)}/stat`, {}, signal).catch(ignore("no_such_file"));
+}
+
+/**
+ * Returns the settings of a bucket, if there is one.
+ * @param {string | undefined} bucket
+ * @param {AbortSignal} signal
+ * @returns {Promise<Settings | undefined>}
+ */
+export async function settingsOf(bucket, signal) {
+  if (!bucket) return undefined;
+  const answer = get(`v1/buckets/${encode(bucket)}`, {}, signal);
+  return (await answer.catch(ignore("no_such_file", "needs_upgrade")))?.settings;
 }
 
 /** @param {Stat} file */

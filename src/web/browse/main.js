@@ -3,6 +3,7 @@
 
 import { byId, render } from "../page/dom.js";
 import { recall } from "../page/preferences.js";
+import { placeFocus, rememberRow } from "./focus.js";
 import { handleKey } from "./keyboard.js";
 import { follow } from "./live.js";
 import { here } from "./place.js";
@@ -15,13 +16,10 @@ import { progress } from "./views/uploads.js";
 import { sentence } from "./widgets.js";
 
 let frame = 0;
-/** @type {string | undefined} */
-let previewed;
 
 function draw() {
   frame = 0;
   const focused = document.activeElement;
-  const opener = document.querySelector("tr.current a");
   const pager = document.querySelector(".pager");
   document.title = `${visible(here().folder) || tabOf(here()).title} · jangada`;
   document.documentElement.dataset.theme = recall("theme");
@@ -33,19 +31,13 @@ function draw() {
   // Each page of a list has a pager of its own, and is read from its top.
   if (pager && !pager.isConnected) scrollTo(0, 0);
 
-  // The focus goes into a new preview, back to its file afterwards, and is never left nowhere.
-  const preview = document.getElementById("preview");
-  if (preview && preview.dataset.name !== previewed) preview.focus();
-  else if (!focused?.isConnected) {
-    if (opener instanceof HTMLElement && opener.isConnected) opener.focus();
-    else byId("view").focus({ preventScroll: true });
-  }
-  previewed = preview?.dataset.name;
+  placeFocus(focused);
 }
 
 events.addEventListener("redraw", () => (frame ||= requestAnimationFrame(draw)));
 addEventListener("hashchange", follow);
 addEventListener("hashchange", redraw);
+addEventListener("focusin", () => rememberRow(document.activeElement));
 addEventListener("keydown", handleKey);
 document.addEventListener("visibilitychange", follow);
 acceptDrops();

@@ -3,6 +3,8 @@
 /** @import { ExpiryRule, Settings, Stat } from "./protocol.js" */
 import { count, pairs, size } from "./text.js";
 
+const DAY = 24 * 60 * 60;
+
 /**
  * Returns the bucket of a file or a folder, or nothing if S3 cannot reach it.
  * @param {string} name
@@ -17,7 +19,73 @@ export function bucketOf(name) {
  */
 export function isPublic({ name, s3_headers }, settings) {
   if (settings?.public_acls && s3_headers?.["x-amz-acl"] === "public-read") return true;
-  return !!settings?.public_read.some((prefix) => name.startsWith(prefix, name.indexOf("/") + 1));
+  return !!settings?.public_read.some((prefix) => keyOf(name).startsWith(prefix));
+}
+
+/**
+ * Returns whether everybody may see the name of a file.
+ * @param {Stat} file
+ * @param {Settings} [settings]
+ */
+export function isListed({ name }, settings) {
+  return !!settings && listed(settings).some((prefix) => keyOf(name).startsWith(prefix));
+}
+
+/** @param {Settings} settings */
+function listed({ public_list, public_acls, has_public_acl }) {
+  return public_acls && has_public_acl ? [""] : public_list;
+}
+
+/** @param {string} name */
+function keyOf(name) {
+  return name.slice(name.indexOf("/") + 1);
+}
+
+/** @param {Stat} file */
+export function tagsOf(file) {
+  return Object.fromEntries(new URLSearchParams(file.s3_headers?.["x-amz-tagging"]));
+}
+
+/**
+ * Returns when a file expires, in seconds of Unix time, or `Infinity`. This follows
+ * src/files/protocol/expiry.rs.
+ * @param {Stat} file
+ * @param {Settings} [settings]
+ */
+export function expiryOf(file, settings) {
+  const [key, tags] = [keyOf(file.name), tagsOf(file)];
+  if (!settings || !key || file.ttl_ms) return Infinity;
+  const day = Math.floor(Date.parse(file.modified ?? "") / 1000 / DAY);
+  const times = settings.expiry
+    .filter(
+      (rule) =>
+        !rule.disabled &&
+        key.startsWith(rule.prefix) &&
+        file.size > (rule.larger_than ?? -1) &&
+        file.size < (rule.smaller_than ?? Infinity) &&
+        Object.entries(rule.tags ?? {}).every(([tag, value]) => tags[tag] === value),
+    )
+    .map(({ date, days }) => date ?? (day + (days ?? Infinity) + 1) * DAY);
+  return Math.min(...times.filter(Number.isFinite));
+}
+
+/**
+ * Returns a sentence for each rule of public access or expiry that reaches into a folder.
+ * @param {string} folder
+ * @param {Settings} settings
+ */
+export function describeFolder(folder, settings) {
+  const key = keyOf(folder);
+  const reaches = (/** @type {string} */ prefix) =>
+    key.startsWith(prefix) || prefix.startsWith(key);
+  return [
+    ...describePublic({
+      ...settings,
+      public_read: settings.public_read.filter(reaches),
+      public_list: settings.public_list.filter(reaches),
+    }),
+    ...settings.expiry.filter((rule) => !rule.disabled && reaches(rule.prefix)).map(describeExpiry),
+  ];
 }
 
 /** @param {string} prefix */
@@ -29,11 +97,11 @@ function files(prefix) {
  * Returns a sentence for each thing that needs no signature.
  * @param {Settings} settings
  */
-export function describePublic({ public_read, public_list, public_acls, has_public_acl }) {
-  const listed = public_acls && has_public_acl ? [""] : public_list;
+export function describePublic(settings) {
+  const { public_read, public_acls } = settings;
   return [
     ...public_read.map((prefix) => `Everybody may read ${files(prefix)}.`),
-    ...listed.map((prefix) => `Everybody may list ${files(prefix)}.`),
+    ...listed(settings).map((prefix) => `Everybody may list ${files(prefix)}.`),
     ...(public_acls ? ["Everybody may read files with the ACL public-read."] : []),
   ];
 }

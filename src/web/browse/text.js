@@ -34,6 +34,28 @@ export function parseSize(text) {
 }
 
 /**
+ * Reads a prefix as `jangada bucket set` does, except that an empty one stands for all files.
+ * @param {string} text
+ */
+export function parsePrefix(text) {
+  const prefix = text.replace(/\*$/, "");
+  if (prefix.startsWith("/") || prefix.includes("*") || text.trim().toLowerCase() === "none")
+    throw new Error("Write a prefix such as avatars/, or * for all files.");
+  return prefix;
+}
+
+/**
+ * Returns an origin as browsers send it: in lower case, without a path or the usual port.
+ * @param {string} text
+ */
+export function parseOrigin(text) {
+  const origin = text.replace(/\/+$/, "").toLowerCase();
+  if (origin !== "*" && !/^[^/]+:\/\/[^/]+$/.test(origin))
+    throw new Error(`Write “${text}” in the form https://app.example.org.`);
+  return origin.replace(origin.startsWith("https:") ? /:443$/ : /:80$/, "");
+}
+
+/**
  * @param {number} number
  * @param {string} one
  */

@@ -27,7 +27,7 @@ for (const [roles, ofFile, ofBuckets] of [
 }
 
 test("the keyboard alone finds, opens and deletes a file", async (t) => {
-  for (const name of ["a", "in/b", "in/c"]) await cluster.put(`typed/${name}`);
+  for (const name of ["a", "in/b", "in/c", "in/d"]) await cluster.put(`typed/${name}`);
   const user = await visit(t, "files?folder=typed/");
   const keys = async (...all) => {
     for (const key of all) await user.page.keyboard.press(key);
@@ -35,13 +35,20 @@ test("the keyboard alone finds, opens and deletes a file", async (t) => {
   await keys("/", "i");
   await user.lists("in/");
   await keys("ArrowDown", "Enter");
-  await user.lists("b", "c");
+  await user.lists("b", "c", "d");
   await keys("ArrowDown", "ArrowDown", "Enter");
+  await user.reads("#preview:focus", "typed/in/c");
+  await keys("ArrowDown");
+  await user.reads("#preview:focus", "typed/in/d");
+  await keys("ArrowUp");
   await user.reads("#preview:focus", "typed/in/c");
   await keys("Escape");
   await user.reads("a:focus", /^c$/);
+  await keys("Tab", "Enter", "c", "2", "Enter");
+  await user.reads("a:focus", /^c2$/);
   await keys("Tab", "Tab", "Enter", "Tab", "Enter");
-  await user.lists("b");
+  await user.lists("b", "d");
+  await user.reads("a:focus", /^d$/);
 });
 
 for (const [width, colorScheme] of [

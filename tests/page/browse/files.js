@@ -27,20 +27,23 @@ test("a folder follows the store, and keeps the focus, the selection and the sea
   await user.link("live/").waitFor();
 });
 
-test("a long folder comes in pages, and is deleted whole, without its neighbour", async (t) => {
+test("a long folder comes in pages, and is deleted without its lock or its neighbour", async (t) => {
   const names = Array.from({ length: 510 }, (_, n) => String(1000 + n));
   for (let n = 0; n < names.length; n += 30)
     await Promise.all(names.slice(n, n + 30).map((name) => cluster.put(`long/a/${name}`)));
   await cluster.put("long/ab");
   const user = await visit(t, "files?folder=long/a/");
-  for (const [link, first] of Object.entries({ "Next page": 100, "First page": 0 })) {
+  for (const [link, first] of Object.entries({ "Next page": 100, "Previous page": 0 })) {
     await user.link(link).click();
     await user.lists(...names.slice(first, first + 100));
     assert.equal(await user.page.evaluate(() => scrollY), 0);
   }
   await user.link("long").click();
-  await user.finish("Delete a/", "Delete");
-  assert.deepEqual(await cluster.names("long/"), ["long/ab"]);
+  await cluster.json("locks/long/a/held?ttl=1h", { method: "PUT", body: "ada" });
+  await user.press("Delete a/", "Delete");
+  await user.reads("dialog", "1 lock was kept");
+  assert.deepEqual(await cluster.names("long/"), ["long/a/held", "long/ab"]);
+  await cluster.fetch("files/long/a/held", { method: "DELETE" });
 });
 
 test("a huge folder is counted to its end, or again, only on request", async (t) => {
@@ -70,6 +73,12 @@ test("a file is previewed, tagged, downloaded and renamed", async (t) => {
   await user.field("Value").fill("1+1 & 50%");
   await user.finish("Save");
   await user.reads("#preview", "a=b = 1+1 & 50%");
+  await user.press("Tags");
+  await cluster.fetch("tags/text/a", { method: "PUT", body: '{"tags":{"set":"meanwhile"}}' });
+  await user.press("Save");
+  await user.reads("dialog", "Somebody has changed these tags");
+  await user.finish("Cancel");
+  await user.reads("#preview", "set = meanwhile");
   const [download] = await Promise.all([
     user.page.waitForEvent("download"),
     user.link("Download").click(),
@@ -79,6 +88,13 @@ test("a file is previewed, tagged, downloaded and renamed", async (t) => {
   await user.page.keyboard.type("b");
   await user.finish("Rename");
   await user.reads("#preview", "text/b");
+  await cluster.put("text/c.png");
+  await user.press("Rename");
+  await user.page.keyboard.type("c.png\n");
+  await user.reads("dialog", "text/c.png exists already. Choose another name.");
+  await user.finish("Cancel");
+  await user.link("c.png").click();
+  await user.reads("#preview", "This picture cannot be shown.");
 });
 
 test("a folder is made and renamed, but `..` leads nowhere", async (t) => {
@@ -86,7 +102,7 @@ test("a folder is made and renamed, but `..` leads nowhere", async (t) => {
   await user.press("New folder");
   await user.field("Name").fill("../outside");
   await user.press("Create");
-  await user.reads("dialog [role=alert]", "No part of a name");
+  await user.reads("dialog [role=alert]", "No part of a name can be just one or two dots.");
   await user.field("Name").fill("one");
   await user.finish("Create");
   await cluster.put("made/one/file");

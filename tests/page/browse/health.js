@@ -20,6 +20,12 @@ test("the servers show their free space, and the lag of one that is down", async
   await three.servers[2].kill();
   await three.run("bucket", "create", "missed");
   await user.reads("tr", /S3unreachable[1-9]\d* entr/);
+
+  const status = await three.json("cluster");
+  status.members[2].progress = { match_index: 0, alive: false, snapshot: true };
+  status.last_log_index = 777;
+  await user.page.route(/\/servers$/, (route) => route.fulfill({ json: [{ status }] }));
+  await user.reads("tr", "S3unreachable777 entries");
 });
 
 test("the page says that the cluster is unreachable, and follows it again afterwards", async (t) => {
@@ -43,4 +49,6 @@ test("the page says that the cluster is too old", async (t) => {
   await user.page.route(/v1\/locks/, (route) => route.fulfill({ status: 409, json }));
   await user.link("Locks").click();
   await user.reads("#trouble", "too old: run jangada upgrade --raise.");
+  Object.assign(json, { code: "refused", detail: "http://a.test refuses" });
+  await user.reads("#trouble", /^http:/);
 });

@@ -1,6 +1,6 @@
 // These dialogs create and delete buckets.
 
-import { call, encode } from "../api.js";
+import { call, encode, hasCode } from "../api.js";
 import { bucketOf } from "../rules.js";
 import { sentence } from "../widgets.js";
 import { ask } from "./dialog.js";
@@ -27,6 +27,12 @@ export function deleteBucket(name) {
     body: [sentence("Its settings and its unfinished uploads are deleted with it.")],
     action: "Delete",
     isDangerous: true,
-    run: () => call("DELETE", `v1/buckets/${encode(name)}`),
+    run: () =>
+      call("DELETE", `v1/buckets/${encode(name)}`).catch((error) => {
+        if (!hasCode(error, "refused")) throw error;
+        throw new Error(
+          "The bucket still has files or empty folders. Delete them under Files first.",
+        );
+      }),
   });
 }

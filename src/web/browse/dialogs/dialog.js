@@ -3,7 +3,7 @@
 /** @import { Child } from "../../page/dom.js" */
 import { h, render } from "../../page/dom.js";
 import { explain } from "../api.js";
-import { events, refresh } from "../state.js";
+import { events, redraw, refresh } from "../state.js";
 import { visible } from "../text.js";
 import { button, sentence } from "../widgets.js";
 
@@ -81,6 +81,7 @@ export function ask({ title, body, action, isDangerous, run }) {
     dialog.onclose = () => {
       life.abort();
       dialog.remove();
+      redraw();
       resolve(dialog.returnValue === "done");
     };
   });

@@ -3,13 +3,14 @@
 
 /** @import { Child, Properties } from "../../page/dom.js" */
 import { h } from "../../page/dom.js";
+import { explain } from "../api.js";
 import { redraw } from "../state.js";
 import { button, icon, iconButton } from "../widgets.js";
 
 /**
  * @param {string} label
  * @param {string | number | null | undefined} value
- * @param {(text: string) => unknown} edit
+ * @param {(text: string) => unknown} edit If it throws, the form cannot be sent, and says why.
  * @param {Properties} [properties]
  */
 export function field(label, value, edit, properties) {
@@ -18,7 +19,14 @@ export function field(label, value, edit, properties) {
     ...plain,
     ...properties,
     value,
-    oninput: ({ target }) => void edit(target.value),
+    oninput: ({ target }) => {
+      try {
+        edit(target.value);
+        target.setCustomValidity("");
+      } catch (error) {
+        target.setCustomValidity(explain(error));
+      }
+    },
   });
   return h("label.field", {}, h("span.label", {}, label), input);
 }

@@ -1,20 +1,22 @@
 // These dialogs create, rename, tag and delete files and folders.
 
-/** @import { Listing, Tags, Upload } from "../protocol.js" */
+/** @import { Listing, Stat, Tags, Upload } from "../protocol.js" */
 /** @import { Entry } from "../views/listing.js" */
 import { h } from "../../page/dom.js";
-import { call, encode, get } from "../api.js";
+import { call, encode, get, hasCode, settingsOf, stat } from "../api.js";
 import { amend, here } from "../place.js";
-import { bucketOf } from "../rules.js";
+import { bucketOf, expiryOf, isListed, isPublic, tagsOf } from "../rules.js";
 import { sizeOf } from "../sizes.js";
 import { redraw } from "../state.js";
-import { count, size } from "../text.js";
+import { count, size, when } from "../text.js";
 import { sentence, stored } from "../widgets.js";
 import { ask } from "./dialog.js";
 import { field, tagEditor } from "./fields.js";
 
 /** The largest page of a listing. */
-const DELETED_AT_ONCE = 500;
+const MAX_PAGE = 500;
+/** The servers refuse to rename a folder with more files. */
+const MAX_RENAMED = 1000;
 
 /**
  * Stores the empty file that keeps a folder or a bucket while it has no others.
@@ -37,7 +39,8 @@ export function createFolder(parent) {
 }
 
 /** @param {Entry} entry */
-export function rename({ name, file }) {
+export function rename(entry) {
+  const { name, file } = entry;
   const from = file ? name : name.slice(0, -1);
   let to = from;
   const onfocus = (/** @type {{ target: HTMLInputElement }} */ { target }) =>
@@ -51,25 +54,84 @@ export function rename({ name, file }) {
         {},
         "Public access and expiry go by name, so the rules for the new name will apply.",
       ),
+      settingsNote([entry]),
     ],
     action: "Rename",
-    run: async () => {
+    run: async (signal) => {
       if (to.endsWith("/")) to = file ? to + from.split("/").pop() : to.slice(0, -1);
-      if (to === from) return;
+      if (to === from) return true;
+      // The field can still be edited while the name is checked.
+      const target = to;
+      if (!(await confirmRename(entry, file ? target : `${target}/`, signal))) return false;
       await call("POST", `v1/files/${encode(from)}/rename`, {
-        json: { to, folder: !file },
+        json: { to: target, folder: !file },
         unchanged: file,
+      }).catch((error) => {
+        if (!hasCode(error, "name_exists")) throw error;
+        const fault = file ? "exists already" : "already has some of the same names";
+        throw new Error(`\`${target}\` ${fault}. Choose another name.`);
       });
       if (here().file === name)
-        amend({ file: to.startsWith(here().folder) && bucketOf(to) === bucketOf(name) ? to : "" });
+        amend({
+          file:
+            target.startsWith(here().folder) && bucketOf(target) === bucketOf(name) ? target : "",
+        });
+      return true;
     },
   });
 }
 
+/**
+ * Asks if files would expire or become public under a new name, or if a lock would end.
+ * @param {Entry} entry
+ * @param {string} to
+ * @param {AbortSignal} signal
+ */
+async function confirmRename({ name, file }, to, signal) {
+  const [source, target] = await Promise.all(
+    [name, to].map((it) => settingsOf(bucketOf(it), signal)),
+  );
+  const files = file ? [file] : [];
+  for await (const page of file ? [] : pagesOf(name, signal)) {
+    if (files.push(...page) > MAX_RENAMED) break;
+  }
+  const moved = (/** @type {Stat} */ it) => ({ ...it, name: to + it.name.slice(name.length) });
+  const becomes = (/** @type {typeof isPublic} */ is) =>
+    files.some((it) => is(moved(it), target) && !is(it, source));
+  const expiry = Math.min(...files.map((it) => expiryOf(moved(it), target)));
+  const time = expiry * 1000 <= Date.now() ? "at once" : `from ${when(expiry)} on`;
+  const what = file ? "this file" : "files of this folder";
+  const risks = [
+    expiry < Infinity && `An expiry rule will delete ${what} ${time}. That cannot be undone.`,
+    becomes(isPublic) && `Everybody will be able to read ${what}.`,
+    becomes(isListed) && `Everybody will be able to list ${what}.`,
+    files.some((it) => it.ttl_ms) && "The holder of a lock that is renamed loses it.",
+  ].flatMap((risk) => (risk ? h("b", {}, risk) : []));
+  if (risks.length === 0) return true;
+  return ask({
+    title: `Rename to ${to}?`,
+    body: risks,
+    action: "Rename anyway",
+    isDangerous: true,
+  });
+}
+
 /** @param {Entry[]} entries */
-export function remove(entries) {
+function settingsNote(entries) {
+  return (
+    entries.some(({ name }) => name === `${bucketOf(name)}/`) &&
+    sentence(
+      "A bucket's settings, such as public access and a quota, stay behind and apply to later files there. To end them, delete the bucket under Buckets.",
+    )
+  );
+}
+
+/** @param {Entry[]} entries */
+export async function remove(entries) {
   const left = new Set(entries);
   let deleted = 0;
+  /** @type {Set<string>} */
+  const locks = new Set();
   const item = (/** @type {Entry} */ { name, file }) => {
     const known = sizeOf(name);
     const amount =
@@ -84,10 +146,12 @@ export function remove(entries) {
       !!file?.ttl_ms && ", a lock that its holder will lose",
     );
   };
-  ask({
+  const isDone = await ask({
     title: `Delete ${entries.length > 1 ? `${entries.length} items` : entries[0]?.file ? "this file" : "this folder"}?`,
     body: [
       h("ul", {}, entries.map(item)),
+      entries.some(({ file }) => !file) && sentence("Locks that are held in a folder are kept."),
+      settingsNote(entries),
       () =>
         sentence(
           deleted > 0 ? `Deleted ${count(deleted, "file")} so far.` : "This cannot be undone.",
@@ -97,7 +161,7 @@ export function remove(entries) {
     isDangerous: true,
     run: async (signal) => {
       for (const entry of left) {
-        for await (const files of deleteInSteps(entry, signal)) {
+        for await (const files of deleteInSteps(entry, locks, signal)) {
           deleted += files;
           redraw();
         }
@@ -106,14 +170,19 @@ export function remove(entries) {
       }
     },
   });
+  if (isDone && locks.size > 0) {
+    const note = "A folder stays while a lock is held in it. The tab Locks shows the holders.";
+    ask({ title: `${count(locks.size, "lock was", "locks were")} kept`, body: [sentence(note)] });
+  }
 }
 
 /**
  * Yields the number of files that each request has deleted.
  * @param {Entry} entry
+ * @param {Set<string>} locks This collects the names of the locks that are skipped.
  * @param {AbortSignal} signal
  */
-async function* deleteInSteps({ name, file }, signal) {
+async function* deleteInSteps({ name, file }, locks, signal) {
   if (file) {
     await call("DELETE", `v1/files/${encode(name)}`, {
       query: { verbatim: true },
@@ -123,13 +192,24 @@ async function* deleteInSteps({ name, file }, signal) {
     yield 1;
     return;
   }
+  for await (const files of pagesOf(name, signal)) {
+    for (const it of files) if (it.ttl_ms) locks.add(it.name);
+    const names = files.filter((it) => !it.ttl_ms).map((it) => it.name);
+    if (names.length > 0) await call("POST", "v1/delete", { json: { names }, signal });
+    yield names.length;
+  }
+}
+
+/**
+ * @param {string} prefix
+ * @param {AbortSignal} signal
+ */
+async function* pagesOf(prefix, signal) {
   let after = null;
   do {
     /** @type {Listing} */
-    const page = await get("v1/files", { prefix: name, after, limit: DELETED_AT_ONCE }, signal);
-    const names = page.files.map((it) => it.name);
-    if (names.length > 0) await call("POST", "v1/delete", { json: { names }, signal });
-    yield names.length;
+    const page = await get("v1/files", { prefix, after, limit: MAX_PAGE }, signal);
+    yield page.files;
     after = page.next;
   } while (after);
 }
@@ -144,7 +224,12 @@ export function editTags(name, tags) {
     title: `Tags of ${name}`,
     body: [editor.view],
     action: "Save",
-    run: () => call("PUT", `v1/tags/${encode(name)}`, { json: { tags: editor.result() } }),
+    run: async (signal) => {
+      const file = await stat(name, signal);
+      if (file && JSON.stringify(tagsOf(file)) !== JSON.stringify(tags))
+        throw new Error("Somebody has changed these tags meanwhile. Cancel, and open them again.");
+      await call("PUT", `v1/tags/${encode(name)}`, { json: { tags: editor.result() } });
+    },
   });
 }
 

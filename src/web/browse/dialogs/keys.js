@@ -12,7 +12,7 @@ export const RIGHTS = /** @type {const} */ (["read", "write", "admin"]);
 const LABELS = {
   read: "Buckets to read",
   write: "Buckets to write, too",
-  admin: "Buckets to create and delete, too",
+  admin: "Buckets to create and delete, too, and whose files it can publish or have expire",
 };
 
 export async function createKey() {

@@ -29,14 +29,18 @@ async function askForLink(name, keys) {
   const stem = `links-${bucket}`.slice(0, 58);
   let newName = stem;
   for (let n = 2; keys.some((key) => key.name === newName); n++) newName = `${stem}-${n}`;
+  const rights = (/** @type {AccessKey} */ key) => [...key.read, ...key.write, ...key.admin];
+  const able = keys
+    .filter((key) => rights(key).some((it) => it === "*" || it === bucket))
+    .sort((a, b) => Number(b.name === stem) - Number(a.name === stem));
+  // A link can be ended only by revoking its key, so the default is a key that can do nothing else.
+  const narrow = able.filter((key) => rights(key).length === 1 && key.read[0] === bucket);
   /** @type {[string, string][]} */
-  const signers = keys
-    .filter((key) =>
-      [...key.read, ...key.write, ...key.admin].some((it) => it === "*" || it === bucket),
-    )
-    .sort((a, b) => Number(b.name === stem) - Number(a.name === stem))
-    .map((key) => [key.id, key.name]);
-  signers.push(["", `A new read-only key, ${newName}`]);
+  const signers = [
+    ...narrow,
+    { id: "", name: `A new read-only key, ${newName}` },
+    ...able.filter((key) => !narrow.includes(key)),
+  ].map((key) => [key.id, key.name]);
 
   const json = { name, key: signers[0]?.[0], seconds: HOUR, endpoint: s3Endpoint() };
   let link = { url: "", expires: 0 };

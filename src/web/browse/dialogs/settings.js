@@ -5,7 +5,7 @@
 import { h } from "../../page/dom.js";
 import { call, encode, get } from "../api.js";
 import { describeExpiry, describePublic } from "../rules.js";
-import { parseSize, size, visible, words } from "../text.js";
+import { parseOrigin, parsePrefix, parseSize, size, visible, words } from "../text.js";
 import { sentence, stored } from "../widgets.js";
 import { ask } from "./dialog.js";
 import { field, listEditor, tagEditor, tick } from "./fields.js";
@@ -73,17 +73,18 @@ export function editSettings(name, old) {
  */
 function prefixEditor(noun, label, prefixes) {
   const items = prefixes.map((prefix) => ({ prefix }));
-  // The command line has `*` for all files.
   const view = listEditor(noun, items, { prefix: "" }, (item) =>
-    field(label, item.prefix, (text) => (item.prefix = text === "*" ? "" : text), PREFIX),
+    field(label, item.prefix, (text) => (item.prefix = parsePrefix(text)), PREFIX),
   );
   return { view, result: () => items.map(({ prefix }) => prefix) };
 }
 
 /** @param {CorsRule} rule */
 function corsFields(rule) {
+  const old = rule.origins;
+  const parse = (/** @type {string} */ word) => (old.includes(word) ? word : parseOrigin(word));
   return [
-    field("Origins", rule.origins.join(", "), (text) => (rule.origins = words(text)), {
+    field("Origins", rule.origins.join(", "), (text) => (rule.origins = words(text).map(parse)), {
       required: true,
       placeholder: "https://app.example.org",
     }),
@@ -94,7 +95,7 @@ function corsFields(rule) {
 /** @param {ExpiryRule} rule */
 function expiryFields(rule) {
   return [
-    field("Prefix", rule.prefix, (text) => (rule.prefix = text), PREFIX),
+    field("Prefix", rule.prefix, (text) => (rule.prefix = parsePrefix(text)), PREFIX),
     rule.date == null &&
       field("Days for files", rule.days, (text) => (rule.days = Number(text) || null), DAYS),
     field(

@@ -1,11 +1,11 @@
 // The tab Files shows one page of a folder, with the tools for it, and the preview of a file.
 
-/** @import { Bucket, Listing, Upload } from "../protocol.js" */
+/** @import { Listing, Settings, Upload } from "../protocol.js" */
 import { h } from "../../page/dom.js";
-import { get, ignore } from "../api.js";
+import { get, settingsOf } from "../api.js";
 import { createFolder, remove } from "../dialogs/files.js";
 import { amend, here, href } from "../place.js";
-import { bucketOf } from "../rules.js";
+import { bucketOf, describeFolder } from "../rules.js";
 import { countFolders } from "../sizes.js";
 import { may } from "../state.js";
 import { choose } from "../uploads/choose.js";
@@ -21,19 +21,18 @@ const MAX_UNFINISHED = 5;
 export async function loadFiles(place, signal) {
   const { folder, search, after } = place;
   const prefix = folder + search;
-  const bucketName = bucketOf(prefix);
-  /** @type {[Listing, { uploads: Upload[] }, Bucket | undefined]} */
-  const [page, { uploads }, bucket] = await Promise.all([
+  /** @type {[Listing, { uploads: Upload[] }, Settings | undefined]} */
+  const [page, { uploads }, settings] = await Promise.all([
     get("v1/files", { prefix, after, delimiter: "/", limit: PAGE }, signal),
     get("v1/uploads", { prefix, limit: MAX_UNFINISHED }, signal),
-    bucketName &&
-      get(`v1/buckets/${bucketName}`, {}, signal).catch(ignore("no_such_file", "needs_upgrade")),
+    settingsOf(bucketOf(prefix), signal),
   ]);
-  const preview = place.file && (await loadPreview(place.file, bucket?.settings, signal));
+  const preview = place.file && (await loadPreview(place.file, settings, signal));
   const entries = entriesOf(page, prefix);
   keepSelected(entries);
   countFolders([...(page.folders ?? []), folder].filter(Boolean), page.index);
 
+  const rules = folder && settings && describeFolder(folder, settings).join(" ");
   let empty = `There are no files here.${may("write") ? " Drop files or folders to upload them." : ""}`;
   if (search) empty = `No name begins with \`${prefix}\`.`;
   if (after) empty = "There are no more files.";
@@ -46,9 +45,10 @@ export async function loadFiles(place, signal) {
         "div.stack",
         {},
         h("div.heading", {}, path(folder), h("span.quiet", {}, folderSize(folder))),
+        rules && h("p.quiet", { id: "rules" }, stored(rules)),
         tools(folder, chosen),
         entries.length > 0
-          ? listing(place, entries, bucket?.settings)
+          ? listing(place, entries, settings)
           : h("div.card.empty", {}, sentence(empty)),
         pager(place, page.next),
         unfinished(uploads),

@@ -67,7 +67,7 @@ function row(place, entry, settings) {
   const badge = file && isPublic(file, settings) && h("span.badge", {}, "public");
   return h(
     "tr",
-    { key: name, class: classes({ current: name === place.file }) },
+    { key: name, "data-file": file?.name, class: classes({ current: name === place.file }) },
     may("write") && h("td.select", {}, checkbox(`Select ${short}`, [entry])),
     h("td.name", {}, h("div", {}, h("a", { href: target }, icon(kind), stored(short)), badge)),
     h("td.size", {}, file ? size(file.size) : folderSize(name)),

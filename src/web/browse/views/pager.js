@@ -24,7 +24,7 @@ export function pager(place, next) {
     "nav.row.pager",
     { key: `after ${place.after}`, "aria-label": "Pages" },
     place.after && link("First page"),
-    previous && link("Previous page", previous),
+    previous != null && link("Previous page", previous),
     next && link("Next page", String(next)),
   );
 }

@@ -9,8 +9,8 @@ import { editTags, remove, rename } from "../dialogs/files.js";
 import { share } from "../dialogs/link.js";
 import { publicUrl } from "../endpoint.js";
 import { amend } from "../place.js";
-import { bucketOf, isPublic } from "../rules.js";
-import { may, state } from "../state.js";
+import { bucketOf, expiryOf, isPublic, tagsOf } from "../rules.js";
+import { may, refresh, state } from "../state.js";
 import { count, pairs, size, visible, when } from "../text.js";
 import { button, facts, iconButton, sentence, stored } from "../widgets.js";
 
@@ -51,8 +51,10 @@ export async function loadPreview(name, settings, signal) {
  */
 function details(file, content, settings) {
   const { name } = file;
-  const { "x-amz-tagging": tagging, ...headers } = file.s3_headers ?? {};
-  const tags = Object.fromEntries(new URLSearchParams(tagging));
+  const headers = { ...file.s3_headers };
+  delete headers["x-amz-tagging"];
+  const tags = tagsOf(file);
+  const expiry = expiryOf(file, settings);
   const isAtS3 = state.overview?.s3 && bucketOf(name);
   return [
     h(
@@ -77,6 +79,7 @@ function details(file, content, settings) {
       Name: name,
       Size: count(file.size, "byte"),
       Modified: when(file.modified),
+      Expires: expiry < Infinity ? when(expiry) : "",
       Type: file.content_type,
       Mode: file.mode,
       Tags: pairs(tags),
@@ -113,7 +116,12 @@ async function contentOf(file, signal) {
   if (picture) {
     // With the version in the address, the browser loads a picture again that was replaced.
     const src = `../content${parameters({ name, picture, version: versionOf(file) })}`;
-    return h("img", { src, alt: visible(name) });
+    const onerror = () => {
+      if (last?.version !== versionOf(file)) return;
+      last.content = note("This picture cannot be shown. Try to download it.");
+      refresh();
+    };
+    return h("img", { src, onerror, alt: visible(name) });
   }
   const first = Math.min(file.size, MAX_TEXT);
   const text = await (await request("GET", "content", { query: { name, first }, signal })).text();

@@ -43,11 +43,12 @@ export async function loadServers(_, signal) {
  * @param {Status} [own] the status of the member, if it is one of the endpoints
  */
 function cells({ id, membership, http, connected, refusal, progress }, witness, own) {
+  const isReached = connected && progress?.alive !== false;
   const faults = [
-    !(connected && progress?.alive !== false) && (refusal ?? "unreachable"),
+    !isReached && (refusal ?? "unreachable"),
     own?.disk_full && "disk full",
     own?.recovering && "recovering",
-    progress?.snapshot && "receiving a snapshot",
+    isReached && progress?.snapshot && "receiving a snapshot",
   ]
     .filter(Boolean)
     .join(", ");
