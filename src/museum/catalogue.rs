@@ -273,6 +273,8 @@ catalogue! {
 
     /// A leader expires files by its own clock, so one clock that is ahead deletes them early.
     ExpiresByOwnClock: "actors", "no single clock may destroy data", "linearizable";
+    /// A leader dates files by its own clock, so one clock that is behind has them expire early.
+    DatesByOwnClock: "actors", "no single clock may destroy data", "linearizable";
     /// What a leader has found to be expired is deleted, although it or the rules have changed.
     ExpiryNotTestedAgain: "files", "time of check and time of use", "linearizable";
     /// A quota does not count the parts of open uploads, so these overrun it together.

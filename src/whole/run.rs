@@ -57,6 +57,7 @@ impl Plan {
         }
         (0..cluster.history.expired_files()).for_each(|_| cluster.count("files expired"));
         users::quotas::lift(&cluster, rng).await?;
+        users::expiry::check_all_expire(&cluster, rng).await?;
         users::native::check_abandoned_upload(&cluster, rng).await?;
         let clean_up = async {
             users::delete_everything(&cluster, rng).await?;

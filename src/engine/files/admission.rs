@@ -49,6 +49,9 @@ impl FileAdmission {
 
     /// Returns the time for a command when this server's clock shows `own`.
     fn corrected(&self, own: Timestamp) -> Timestamp {
+        if is_on(Bug::DatesByOwnClock) {
+            return own;
+        }
         let time = self
             .shared
             .agreed_date()

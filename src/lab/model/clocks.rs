@@ -1,8 +1,9 @@
 //! This part of the model knows how far the servers' clocks can have got, from the orders that have
 //! disturbed them. No rule may expire anything by a date that those of a majority have not reached.
+//! That bound errs only towards later dates: it ignores jumps back, lets all clocks run at the fastest
+//! rate that any has had, and accepts a majority of any voters that the cluster has had.
 //!
-//! It errs only towards later dates: it ignores jumps back, lets all clocks run at the fastest rate
-//! that any has had, and accepts a majority of any voters that the cluster has had.
+//! Nor may one clock that is behind give its date to files that can expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,14 +21,26 @@ pub(crate) struct Clocks {
     /// How far the clocks have jumped ahead: all together, and each one besides.
     common_jumps: Duration,
     own_jumps: BTreeMap<ServerId, Duration>,
+    /// How far each clock has jumped back. `None` stands for orders that may have meant any.
+    jumps_back: BTreeMap<Option<ServerId>, Duration>,
+    /// Whether the cluster has been at a feature level at which servers tell no dates.
+    pub(super) were_untold: bool,
     /// Every set of voters that a server has gone by.
     voters: BTreeSet<Vec<ServerId>>,
 }
 
 impl Clocks {
     pub(crate) fn new(true_time: Clock, founders: Vec<ServerId>) -> Self {
-        let (common_jumps, own_jumps) = Default::default();
-        Self { true_time, fastest_rate: 1.0, common_jumps, own_jumps, voters: [founders].into() }
+        let (common_jumps, own_jumps, jumps_back, were_untold) = Default::default();
+        Self {
+            true_time,
+            fastest_rate: 1.0,
+            common_jumps,
+            own_jumps,
+            jumps_back,
+            were_untold,
+            voters: [founders].into(),
+        }
     }
 
     pub(crate) fn follow(&mut self, event: &EventKind) {
@@ -45,12 +58,35 @@ impl Clocks {
                     _ => self.common_jumps += *by,
                 }
             }
+            EventKind::OrderIssued(Order::ClockJump { servers, by, back: true }) => {
+                let named = match servers {
+                    Servers::Only(servers) => servers.iter().copied().map(Some).collect(),
+                    _ => vec![None],
+                };
+                named.into_iter().for_each(|it| *self.jumps_back.entry(it).or_default() += *by);
+            }
             EventKind::Configured { configuration, .. } => {
                 self.voters.insert(configuration.incoming().to_vec());
             }
             EventKind::Salvaged { server, .. } => drop(self.voters.insert(vec![*server])),
             _ => {}
         }
+    }
+
+    /// Whether only one clock can have shown so early a date, and the others must have outvoted it.
+    pub(super) fn is_outvoted(&self, date: Timestamp) -> bool {
+        const HOUR: i64 = 60 * 60;
+        let behind: Vec<_> = self
+            .jumps_back
+            .iter()
+            .filter(|(_, by)| by.as_secs().cast_signed() > HOUR / 3)
+            .collect();
+        let has_fixed_majority =
+            self.voters.len() == 1 && self.voters.iter().all(|it| it.len() > 2);
+        date.seconds() < FIRST_DATE - HOUR
+            && matches!(behind[..], [(Some(_), _)])
+            && has_fixed_majority
+            && !self.were_untold
     }
 
     pub(super) fn majority_has_reached(&self, date: Timestamp) -> bool {

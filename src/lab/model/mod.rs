@@ -202,6 +202,7 @@ impl Model {
         }
         self.applied = index;
         let logged = request_of(payload);
+        self.check_time(logged.as_ref().and_then(|it| it.time), store.level());
         let expected = match logged.filter(|it| self.sessions.contains_key(&it.request.session)) {
             Some(logged) => self.request(logged, store.level()),
             None => match (expiry_of(payload), expiry_by_rules_of(payload)) {
@@ -320,6 +321,20 @@ impl Model {
         self.push(next);
         self.count("expire multiparts", 1, u64::from(files > 0));
         Ok(Seen::Plain(Answer::Expired { files }))
+    }
+
+    /// Checks the time that a leader has given to the entry that is being applied.
+    fn check_time(&mut self, time: Option<Timestamp>, level: FeatureLevel) {
+        let Some(clocks) = &mut self.clocks else { return };
+        clocks.were_untold |= level < FeatureLevel::BUCKET_SETTINGS;
+        if time.is_some_and(|time| clocks.is_outvoted(time))
+            && self.state(0).buckets.values().any(|it| !it.expiry.is_empty())
+        {
+            self.fail(format!(
+                "entry {} has the time of the one clock that is behind",
+                self.applied
+            ));
+        }
     }
 
     fn expire_by_rules(&mut self, now: Timestamp, due: &[Uuid]) -> Verdict {

@@ -1,6 +1,6 @@
 //! Some simulated worlds test the whole interface of the file store. This module adds what they
 //! need: clients that use all commands, the feature level for these, a jump past the week after
-//! which uploads expire, and one clock that is a day ahead of the others.
+//! which uploads expire, and one clock that is a day ahead of the others or behind them.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ pub(super) fn add_clients(
         }
         let (at, servers) =
             (rng.duration_around(time / 4), vec![ServerId(rng.within(1, 3))].into());
-        script.order(at, Order::ClockJump { servers, by: MAX_DURATION, back: false });
+        script.order(at, Order::ClockJump { servers, by: MAX_DURATION, back: rng.below(2) == 0 });
     }
     true
 }

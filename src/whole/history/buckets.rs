@@ -57,11 +57,12 @@ impl Transition {
         for name in names {
             let (bucket, key) = name.split_once('/').unwrap_or_default();
             let file = before.file(name).filter(|it| it.lock.is_none());
-            // The users make only rules with a date, a prefix and one tag.
+            // The users make only rules with a date, a prefix and at most one tag.
             let selects = |rule: &ExpiryRule| {
                 rule.date.is_some_and(|date| date <= now.seconds())
                     && key.starts_with(&rule.prefix)
-                    && file.is_some_and(|it| it.attributes.tags() == rule.tags)
+                    && file
+                        .is_some_and(|it| rule.tags.is_empty() || it.attributes.tags() == rule.tags)
             };
             let is_due = before.settings(bucket).expiry.iter().any(selects);
             ensure!(is_due, "expires_by_a_rule", "no rule selects `{name}` in {self}");

@@ -24,7 +24,7 @@ pub(crate) struct State {
     /// Whether the entry kept the time of locks, so that whatever it deleted has expired.
     pub(crate) is_expiry: bool,
     /// The date by which the entry has carried out the expiry rules of buckets, if it has.
-    pub(super) expired_by: Option<Timestamp>,
+    pub(crate) expired_by: Option<Timestamp>,
     pub(crate) files: Rc<BTreeMap<String, Rc<File>>>,
     /// The unfinished uploads in parts, by their IDs.
     pub(crate) uploads: BTreeMap<Uuid, PartListing>,

@@ -58,7 +58,10 @@ pub(crate) async fn restore_into(cluster: &Cluster, rng: &mut Rng, saved: &Saved
     let names = saved.files.keys().filter(|name| keeps_all || FileName::new(name).is_ok());
     // The restored rules may have deleted some of the files already.
     let states = cluster.history.states_since(0);
-    let files: BTreeMap<_, _> = states.iter().flat_map(|it| (*it.files).clone()).collect();
+    let before_expiry =
+        states.windows(2).filter(|pair| pair[1].expired_by.is_some()).map(|pair| &pair[0]);
+    let files: BTreeMap<_, _> =
+        before_expiry.chain([&state]).flat_map(|it| (*it.files).clone()).collect();
     let has_all = (state.buckets == saved.buckets || !state.has_settings())
         && files.keys().eq(names)
         && files.iter().all(|(name, file)| is_restored(&saved.files[name], file, keeps_all));

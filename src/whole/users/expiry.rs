@@ -1,0 +1,34 @@
+//! At the end of some runs, an administrator has all files of the bucket expire. Whatever the servers
+//! have been through, they must still agree on a date, and delete them.
+
+use jangada_files::{BucketChange, ExpiryRule};
+
+use super::names::BUCKET;
+use crate::cluster::Cluster;
+use crate::operator::eventually;
+use crate::random::Rng;
+use crate::violation::Check;
+
+pub(crate) async fn check_all_expire(cluster: &Cluster, rng: &mut Rng) -> Check {
+    if !rng.chance(0.2) {
+        return Ok(());
+    }
+    let (mut change, mut rule) = (BucketChange::default(), ExpiryRule::default());
+    rule.date = Some(0);
+    change.expiry = Some(vec![rule.clone()]);
+    let call = cluster.history.begin("having everything expire");
+    let told = cluster.client(rng).configure_bucket(BUCKET, &change).await;
+    call.may_change(move |it| it.configures(BUCKET, |it| it.expiry = vec![rule.clone()]));
+    // There may be no bucket, or the feature level may be too low.
+    if told.is_err() {
+        return Ok(());
+    }
+    let record = format!("{BUCKET}/");
+    eventually("expires_by_a_rule", async || {
+        let state = cluster.history.latest();
+        let left =
+            state.files_in(&record).find(|(name, file)| **name != record && file.lock.is_none());
+        left.map_or(Ok(()), |(name, _)| Err(format!("`{name}` has not expired")))
+    })
+    .await
+}
