@@ -39,7 +39,7 @@ pub(crate) struct Create {
     /// Buckets whose objects it may change, too
     #[arg(long, value_name = "BUCKET,...", group = "rights")]
     write: Vec<String>,
-    /// Buckets that it may create and delete, too
+    /// Buckets that it may create, configure and delete, too
     #[arg(long, value_name = "BUCKET,...", group = "rights")]
     admin: Vec<String>,
 }

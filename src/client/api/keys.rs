@@ -26,7 +26,7 @@ pub struct KeyRequest {
     /// The buckets whose objects it may change, too.
     #[serde(default)]
     pub write: Vec<String>,
-    /// The buckets that it may create and delete, too.
+    /// The buckets that it may create, configure and delete, too.
     #[serde(default)]
     pub admin: Vec<String>,
 }
@@ -50,7 +50,7 @@ pub struct AccessKey {
     pub read: Vec<String>,
     /// The buckets whose objects it may change, too.
     pub write: Vec<String>,
-    /// The buckets that it may create and delete, too.
+    /// The buckets that it may create, configure and delete, too.
     pub admin: Vec<String>,
 }
 

@@ -15,8 +15,8 @@ use crate::error::Error;
 
 impl Client {
     /// Takes from buckets what is not among their saved settings, and would publish, delete or refuse
-    /// the saved files. A failure is met again after the files.
-    pub(super) async fn withdraw_settings(&self, manifest: &Manifest) {
+    /// the saved files. A refusal is met again after the files.
+    pub(super) async fn withdraw_settings(&self, manifest: &Manifest, report: &mut RestoreReport) {
         if manifest.buckets().is_empty() {
             return;
         }
@@ -30,7 +30,12 @@ impl Client {
             settings.has_public_acl &= saved.has_public_acl;
             settings.expiry.retain(|rule| saved.expiry.contains(rule));
             settings.quota = 0;
-            drop(self.configure_bucket(&name, &settings.into()).await);
+            // A change whose outcome is unknown may still come after the saved settings.
+            if let Err(error @ Error::Unknown(_)) =
+                self.configure_bucket(&name, &settings.into()).await
+            {
+                report.unconfigured_buckets.push(FailedFile { name, error });
+            }
         }
     }
 

@@ -154,10 +154,10 @@ impl Client {
     ) -> Result<RestoreReport, Error> {
         let manifest = &source.manifest;
         let mut report = RestoreReport::about(manifest);
-        if replace {
-            self.withdraw_settings(manifest).await;
-        }
         let missing = self.missing_files(manifest, replace, &mut report).await?;
+        if replace && !missing.is_empty() {
+            self.withdraw_settings(manifest, &mut report).await;
+        }
         let repeated = missing.windows(2).filter(|pair| pair[0].0.hash == pair[1].0.hash);
         let originals = repeated.map(|pair| (&*pair[0].0.hash, AsyncMutex::default())).collect();
         let restoring = Restoring {

@@ -61,6 +61,8 @@ impl Clocks {
             EventKind::OrderIssued(Order::ClockJump { servers, by, back: true }) => {
                 let named = match servers {
                     Servers::Only(servers) => servers.iter().copied().map(Some).collect(),
+                    // It matters only that this is one server.
+                    Servers::Leader => vec![Some(ServerId(0))],
                     _ => vec![None],
                 };
                 named.into_iter().for_each(|it| *self.jumps_back.entry(it).or_default() += *by);

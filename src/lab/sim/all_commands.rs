@@ -49,9 +49,10 @@ pub(super) fn add_clients(
             let (servers, by) = (Servers::All, MAX_DURATION);
             script.order(at, Order::ClockJump { servers, by, back: false });
         }
-        let (at, servers) =
-            (rng.duration_around(time / 4), vec![ServerId(rng.within(1, 3))].into());
-        script.order(at, Order::ClockJump { servers, by: MAX_DURATION, back: rng.below(2) == 0 });
+        let (at, back) = (rng.duration_around(time / 4), rng.below(2) == 0);
+        // A leader outlasts a jump back, but not one ahead.
+        let servers = if back { Servers::Leader } else { vec![ServerId(rng.within(1, 3))].into() };
+        script.order(at, Order::ClockJump { servers, by: MAX_DURATION, back });
     }
     true
 }

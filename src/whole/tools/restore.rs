@@ -216,12 +216,17 @@ fn lacks(saved: &File, file: &File) -> impl Iterator<Item = &'static str> {
         *saved != T::default() && saved != found
     }
     let (old, new) = (&saved.attributes, &file.attributes);
+    let [old_headers, new_headers] = [old, new].map(|it| {
+        Vec::from_iter(it.headers.iter().filter(|(name, _)| !name.starts_with("x-amz-")))
+    });
     let all = [
         ("modified", is_lost(&old.modified, &new.modified)),
         ("mode", is_lost(&old.mode, &new.mode)),
         ("content_type", is_lost(&old.content_type, &new.content_type)),
         ("metadata", is_lost(&old.metadata, &new.metadata)),
-        ("s3_headers", is_lost(&old.headers, &new.headers)),
+        ("s3_headers", is_lost(&old_headers, &new_headers)),
+        ("tags", is_lost(&old.tags(), &new.tags())),
+        ("acl", is_lost(&old.has_public_acl(), &new.has_public_acl())),
         ("s3_etag", is_lost(&old.etag, &new.etag)),
         ("s3_checksum", is_lost(&old.checksum, &new.checksum)),
         ("layout", is_lost(&saved.parts.len(), &file.parts.len())),
