@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use http02::Method;
+use http02::{HeaderName, Method};
 use jangada_files::AccessKey;
 
 use crate::codes::{S3Error, S3ErrorCode, S3Result, s3_error};
@@ -20,6 +20,7 @@ use crate::refusal::Refusal;
 use crate::response::{self, REGION, Response, WithHeader};
 use crate::secret::RootKey;
 use crate::signature::{Chain, Verifier};
+use crate::text::hex;
 
 /// The S3 API on one thread.
 pub struct Service {
@@ -53,7 +54,8 @@ impl Service {
         let (parts, body) = request.into_parts();
         let is_head = parts.method == Method::HEAD;
         self.request_id.set(self.request_id.get().wrapping_add(1));
-        let request_id = format!("{:016X}", self.request_id.get());
+        let mut request_id = hex(&self.request_id.get().to_be_bytes());
+        request_id.make_ascii_uppercase();
         let (mut operation, mut signer) = (Operation::Unknown, None);
         let (head, result) = match Head::parse(parts, &self.domains) {
             Ok(mut head) => {
@@ -72,7 +74,10 @@ impl Service {
                 Refusal::of(&error, head.as_ref(), signer),
             ),
         };
-        response.set("x-amz-request-id", &request_id);
+        const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
+        response
+            .headers_mut()
+            .insert(REQUEST_ID, request_id.parse().expect("invariant: it is digits"));
         cors::vary(&mut response);
         if let Some(head) = &head
             && let Some(origin) = head.header("origin")

@@ -102,7 +102,10 @@ impl Operation {
     }
 
     fn understands_header(self, name: &str, value: &str) -> bool {
-        if !contains("x-amz-* if-* range content-range", name) {
+        let has_meaning = name.starts_with("x-amz-")
+            || name.starts_with("if-")
+            || matches!(name, "range" | "content-range");
+        if !has_meaning {
             return true;
         }
         let own: &[Names] = match self {

@@ -29,6 +29,12 @@ enum Version {
 impl Conditions {
     /// Reads the headers that begin with `prefix`: nothing for the object of the request.
     pub(super) fn of(head: &Head, prefix: &str) -> S3Result<Self> {
+        // Most requests have no condition, and need not have the names put together.
+        let is_condition =
+            |name: &str| name.strip_prefix(prefix).is_some_and(|it| it.starts_with("if-"));
+        if !head.headers.keys().any(|name| is_condition(name.as_str())) {
+            return Ok(Self { unchanged: None, changed: None });
+        }
         let version = |by_etag: &str, by_time: &str| {
             if let Some(etags) = head.header(&[prefix, by_etag].concat()) {
                 return Ok(Some(Version::of_etags(etags)));
