@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_wrong_hash_of_a_part_passes_only_with_forged_totals() {
-        let edit = [0x3b, 0x3b, 0x91, 0x29];
+        let edit = [11, 0x3b, 0x91, 0x29];
         assert!(restore_from(&corrupted_chunks(&edit), false, None).is_err());
         check_usable(restore_from(&corrupted_chunks(&edit), true, None).unwrap(), true, None);
     }
