@@ -2,7 +2,7 @@
 
 import json
 import shlex
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 from cluster import Cluster, block
 from system import attempt, refused, shell, until
@@ -53,7 +53,7 @@ def servers_agree_on_the_date_and_expire_what_a_rule_selects(cluster: Cluster) -
     rule = {
         "Status": "Enabled",
         "Filter": {"Tag": {"Key": "kind", "Value": "draft"}},
-        "Expiration": {"Date": datetime(2020, 1, 1, tzinfo=timezone.utc)},
+        "Expiration": {"Date": datetime(2020, 1, 1, tzinfo=UTC)},
     }
     s3 = cluster.client(cluster.s3[2])
     s3.put_bucket_lifecycle_configuration(Bucket="media", LifecycleConfiguration={"Rules": [rule]})

@@ -24,6 +24,12 @@ const TWICE: &str = "the cluster was founded twice";
 
 /// Stops these servers, and makes them founders with empty disks.
 fn found_again(cluster: &mut Cluster, ids: &[u64], voters: &str) {
+    init_again(cluster, ids, voters);
+    ids.iter().for_each(|id| cluster.serve(*id, &[]));
+    cluster.leader();
+}
+
+fn init_again(cluster: &mut Cluster, ids: &[u64], voters: &str) {
     for &id in ids {
         if cluster.running().contains(&id) {
             cluster.kill(id);
@@ -31,8 +37,6 @@ fn found_again(cluster: &mut Cluster, ids: &[u64], voters: &str) {
         fs::remove_dir_all(cluster.data(id)).unwrap();
         cluster.make("init", id, &["--voters", voters]);
     }
-    ids.iter().for_each(|id| cluster.serve(*id, &[]));
-    cluster.leader();
 }
 
 fn call(cluster: &Cluster, id: u64, method: &str, path: &str, header: &str) -> (u16, String) {
@@ -52,6 +56,14 @@ fn names(cluster: &Cluster, id: u64) -> Vec<String> {
     let (_, page) = call(cluster, id, "GET", "/v1/files?consistency=stale", "");
     let page: Value = serde_json::from_str(&page).unwrap();
     page["files"].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap().into()).collect()
+}
+
+/// Has a new directory found its cluster at the highest level that the second release understands.
+fn found_at_level_3(cluster: &Cluster, id: u64) {
+    let path = cluster.data(id).join("identity");
+    let newest = format!("founding-level {}", jangada_raft::internal::NEWEST_LEVEL);
+    fs::write(&path, fs::read_to_string(&path).unwrap().replace(&newest, "founding-level 3"))
+        .unwrap();
 }
 
 /// Takes a lock for an hour, and returns its token.
@@ -195,7 +207,11 @@ fn salvaging_twice_under_one_uuid_gives_two_foundings() {
 #[test]
 #[ignore = "needs the released program: scripts/check upgrade"]
 fn a_salvaged_cluster_that_the_release_has_served_gets_no_id_by_an_upgrade() {
-    let mut cluster = Cluster::alone(&[]);
+    let mut cluster = Cluster::with_options(ClusterOptions::default());
+    cluster.make("init", 1, &["--voters", "1"]);
+    found_at_level_3(&cluster, 1);
+    cluster.serve(1, &[]);
+    cluster.leader();
     put(&cluster, 1, "a");
     cluster.kill(1);
     let (data, old) = (cluster.data(1), cluster.path("old"));
@@ -251,6 +267,7 @@ fn a_cluster_of_the_release_keeps_its_tokens_and_is_told_from_its_successor() {
         }
     };
     (1..=3).for_each(|id| cluster.install(id, Some(&released)));
+    (1..=3).for_each(|id| found_at_level_3(&cluster, id));
     (1..=3).for_each(|id| cluster.serve(id, &[]));
     cluster.leader();
     let token = lock(&cluster, 1);
@@ -261,7 +278,13 @@ fn a_cluster_of_the_release_keeps_its_tokens_and_is_told_from_its_successor() {
 
     cluster.kill(3);
     (1..=3).for_each(|id| cluster.install(id, (id == 3).then_some(&released)));
-    found_again(&mut cluster, &[1, 2], "1,2,3");
+    // At a higher level, the release would be refused for that.
+    init_again(&mut cluster, &[1, 2], "1,2,3");
+    for id in [1, 2] {
+        found_at_level_3(&cluster, id);
+        cluster.serve(id, &[]);
+    }
+    cluster.leader();
     assert_ne!(lock(&cluster, 1).split_once('@').unwrap().1, cluster.uuid);
     cluster.serve(3, &[]);
     until("it is refused", || cluster.log(1).contains("does not say which founding").then_some(()));
