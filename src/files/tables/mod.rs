@@ -1,10 +1,10 @@
 //! The data structures that hold the state of the store.
 //!
 //! The replicated tables are the [`catalogue`] of files, staged [`upload`]s, [`multiparts`],
-//! [`locks`], [`access_keys`], the settings of [`buckets`], and the stored answers in [`session`] and [`idempotency`]. Each
-//! keeps its own checksum up to date. The [`history`], [`active_reads`] and [`layout`] may differ
-//! between servers, so no command depends on them. What a command does to the tables is decided in
-//! `store/`.
+//! [`locks`], [`access_keys`], the settings of [`buckets`], and the stored answers in [`session`]
+//! and [`idempotency`]. Each keeps its own checksum up to date. The [`history`], [`active_reads`]
+//! and [`layout`] may differ between servers, so no command depends on them. What a command does to
+//! the tables is decided in `store/`.
 
 pub(crate) mod access_keys;
 pub(crate) mod active_reads;
