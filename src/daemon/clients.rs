@@ -77,7 +77,7 @@ impl StoreClients {
             if admin.lack_of_room(length, true).await.ok()?.is_some() {
                 return Some(format!(
                     "{} do not fit: {disks}. Every server holds all files: delete some, or enlarge \
-                     the disks. A deleted file keeps its space until a minute after its last read",
+                     the disks. A deleted file may keep its space for a minute after its last read",
                     ByteSize(length)
                 ));
             }

@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use super::sectors::Sectors;
 use super::{Piece, checksum};
 use crate::protocol::limits::CHUNK_BYTES;
 use crate::protocol::metadata::ContentHash;
@@ -16,10 +17,6 @@ use crate::protocol::metadata::ContentHash;
 /// The maximum size of recently read chunks that are kept in memory. Otherwise, a piece would be
 /// read and verified again for each small page of a file, and a block for each small file.
 const RECENT_BYTES: usize = 4 << 20;
-
-/// How many large pieces are kept besides, of which only the beginning has been read. Each stands
-/// for a reader that takes small pages.
-const MAX_BEGUN: usize = 16;
 
 /// How many chunks are remembered of which a part was read. If another part is requested, the whole
 /// chunk is read.
@@ -64,6 +61,7 @@ pub(crate) struct ChunkCache(Option<Rc<ReadThrough>>);
 struct ReadThrough {
     chunks: Box<dyn ChunkStore>,
     recent: RefCell<Recent>,
+    sectors: RefCell<Sectors>,
 }
 
 /// Chunks, the most recent last.
@@ -71,8 +69,6 @@ struct ReadThrough {
 struct Recent {
     chunks: VecDeque<(ContentHash, Bytes)>,
     bytes: usize,
-    /// Large pieces that have not been read to their end: at most [`MAX_BEGUN`].
-    begun: VecDeque<(ContentHash, Bytes)>,
     /// Other chunks of which a part was read: at most [`RECENT_PARTS`].
     parts: VecDeque<ContentHash>,
 }
@@ -83,7 +79,8 @@ pub(crate) struct LostChunk(pub(crate) ContentHash);
 
 impl ChunkCache {
     pub(crate) fn new(chunks: Box<dyn ChunkStore>) -> Self {
-        Self(Some(Rc::new(ReadThrough { chunks, recent: RefCell::default() })))
+        let (recent, sectors) = Default::default();
+        Self(Some(Rc::new(ReadThrough { chunks, recent, sectors })))
     }
 
     /// Returns whether there is a chunk store; without one, all content is in memory.
@@ -101,36 +98,33 @@ impl ChunkCache {
 
     /// Returns the bytes of a piece, from memory or from the chunk store.
     pub(crate) fn bytes(&self, piece: &Piece) -> Result<Bytes, LostChunk> {
-        self.bytes_for(piece, piece.len())
-    }
-
-    /// Returns all [bytes](Self::bytes) of a piece, for a reader that stops at the offset `end`.
-    pub(crate) fn bytes_for(&self, piece: &Piece, end: usize) -> Result<Bytes, LostChunk> {
         if let Some(bytes) = piece.bytes() {
             return Ok(bytes);
         }
         let id = piece.hash();
-        let bytes = match piece.len() {
-            ..=CHUNK_BYTES => self.cached(id, || self.read_piece(piece))?,
-            length => self.large_piece(piece, end < length)?,
-        };
+        let bytes = self.cached(id, || self.read_piece(piece))?;
         // The length comes from a snapshot, perhaps of another server, which may have been wrong.
         if bytes.len() == piece.len() { Ok(bytes) } else { Err(LostChunk(id)) }
     }
 
-    /// Returns a large piece. If its reader `will_return` for more of it, it is also kept apart from
-    /// the recent chunks, where four other readers would displace it.
-    fn large_piece(&self, piece: &Piece, will_return: bool) -> Result<Bytes, LostChunk> {
+    /// Returns some of the [bytes](Self::bytes) of a piece.
+    pub(crate) fn part(&self, piece: &Piece, wanted: Range<usize>) -> Result<Bytes, LostChunk> {
+        let has_sectors = piece.len() > CHUNK_BYTES.max(wanted.len()) && piece.bytes().is_none();
+        let Some(ReadThrough { chunks, recent, sectors }) =
+            self.0.as_deref().filter(|_| has_sectors)
+        else {
+            return Ok(self.bytes(piece)?.slice(wanted));
+        };
         let id = piece.hash();
-        let recent = &self.0.as_ref().ok_or(LostChunk(id))?.recent;
-        let kept = recent.borrow_mut().take_begun(id);
-        let bytes = self.cached(id, || kept.map_or_else(|| self.read_piece(piece), Ok))?;
-        if will_return {
-            let begun = &mut recent.borrow_mut().begun;
-            begun.truncate(MAX_BEGUN - 1);
-            begun.push_front((id, bytes.clone()));
+        let read = |place| chunks.chunk_range(&id, place);
+        if recent.borrow().get(&id).is_none()
+            && let Some(part) = sectors.borrow().read(id, piece.len(), &wanted, read)
+        {
+            return Ok(part);
         }
-        Ok(bytes)
+        let whole = self.bytes(piece)?;
+        sectors.borrow_mut().learn(id, &whole);
+        Ok(whole.slice(wanted))
     }
 
     /// Returns the bytes of a piece to hash them. If it is missing, the chunk store has declared
@@ -205,11 +199,6 @@ impl Recent {
         found.map(|(_, bytes)| bytes.clone())
     }
 
-    fn take_begun(&mut self, id: ContentHash) -> Option<Bytes> {
-        let place = self.begun.iter().position(|(known, _)| *known == id)?;
-        self.begun.remove(place).map(|(_, bytes)| bytes)
-    }
-
     /// Returns whether to read all of a chunk of which a part is requested: it is in the cache, or
     /// should be.
     fn should_read_whole(&mut self, id: ContentHash) -> bool {
@@ -243,6 +232,8 @@ pub(crate) type DurableBlocks = Rc<RefCell<VecDeque<DurableBlock>>>;
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
     use crate::testing::{Harness, MemoryChunkStore, pattern, uuid};
     use crate::{Query, Refusal, Reply};
@@ -287,19 +278,20 @@ mod tests {
     }
 
     #[test]
-    fn each_of_sixteen_readers_keeps_its_large_piece_until_it_has_read_all_of_it() {
-        let (chunk_store, length) = (MemoryChunkStore::default(), 1 << 20);
-        let cache = ChunkCache::new(Box::new(chunk_store.clone()));
-        let pieces: Vec<_> =
-            (0..=16).map(|it| Piece::stored(ContentHash([it; 32]), length, 0)).collect();
-        for piece in &pieces {
-            chunk_store.chunks.replace([(piece.hash(), vec![0; length].into())].into());
-            cache.bytes_for(piece, 1).unwrap();
-        }
-        chunk_store.chunks.take();
-        let count_kept = || pieces.iter().filter(|piece| cache.bytes(piece).is_ok()).count();
-        assert_eq!(count_kept(), 16);
-        assert_eq!(count_kept(), 4, "the last ones stay for other readers");
+    fn only_the_first_range_of_a_large_piece_reads_all_of_it() {
+        let bytes = Bytes::from(pattern(1008 << 10, 1));
+        let (piece, disk) = (Piece::new(bytes.clone()), Unhashed::new(&bytes));
+        piece.evict();
+        let cache = ChunkCache::new(Box::new(Rc::clone(&disk)));
+        let kib_read = |range: Range<usize>| {
+            cache.clear();
+            assert!(cache.part(&piece, range.clone())? == bytes[range]);
+            Ok(disk.read.take() >> 10)
+        };
+        let ranges = [5..9, 40_000..44_000, 65_535..65_537, 1000 << 10..1008 << 10];
+        assert_eq!(ranges.map(kib_read), [1008, 32, 64, 16].map(Ok));
+        disk.bytes.borrow_mut()[65_536] ^= 1;
+        assert_eq!(kib_read(65_535..65_537), Err(LostChunk(piece.hash())));
     }
 
     #[test]
@@ -360,15 +352,26 @@ mod tests {
     }
 
     /// A disk whose only chunk has these bytes, and does not match its hash.
-    struct Unhashed(&'static [u8]);
+    struct Unhashed {
+        bytes: RefCell<Vec<u8>>,
+        /// How many bytes were read.
+        read: Cell<usize>,
+    }
 
-    impl ChunkStore for Unhashed {
+    impl Unhashed {
+        fn new(bytes: &[u8]) -> Rc<Self> {
+            Rc::new(Self { bytes: bytes.to_vec().into(), read: Cell::new(0) })
+        }
+    }
+
+    impl ChunkStore for Rc<Unhashed> {
         fn chunk(&self, _: &ContentHash) -> Option<Bytes> {
             None
         }
 
         fn chunk_range(&self, _: &ContentHash, place: Range<usize>) -> Option<Bytes> {
-            self.0.get(place).map(Bytes::from_static)
+            self.read.set(self.read.get() + place.len());
+            self.bytes.borrow().get(place).map(Bytes::copy_from_slice)
         }
 
         fn has_chunk(&self, _: &ContentHash) -> bool {
@@ -380,7 +383,7 @@ mod tests {
     fn a_piece_is_verified_by_its_checksum() {
         let piece = Piece::new(Bytes::from_static(b"sail"));
         piece.evict();
-        let read = |stored| ChunkCache::new(Box::new(Unhashed(stored))).bytes(&piece);
+        let read = |stored| ChunkCache::new(Box::new(Unhashed::new(stored))).bytes(&piece);
         assert_eq!(read(b"sail"), Ok(Bytes::from_static(b"sail")));
         assert_eq!(read(b"tail"), Err(LostChunk(piece.hash())));
     }

@@ -7,6 +7,7 @@
 pub mod checksum;
 pub(crate) mod chunk_cache;
 pub(crate) mod pieces;
+mod sectors;
 pub(crate) mod sharing;
 pub(crate) mod subtree;
 pub(crate) mod tree_hash;
@@ -394,6 +395,14 @@ impl Content {
         self.tail = Tail::OnDisk(StoredTail { block, start, length, checksum, hash });
     }
 
+    /// Returns the same content for another file.
+    pub(crate) fn for_copy(&self, cache: &ChunkCache) -> Self {
+        let mut copy = self.clone();
+        // The block that has the tail does not describe the copy, and is not kept for it.
+        copy.load_tail(cache);
+        copy
+    }
+
     /// Loads the tail into memory, so that something can be appended.
     pub(crate) fn load_tail(&mut self, cache: &ChunkCache) {
         // A restored file that consists of one piece is hashed only now.
@@ -486,12 +495,12 @@ impl Content {
             }
             let from = offset.saturating_sub(start) as usize;
             let to = piece.len().min(from + wanted - read.len());
-            let bytes = cache.bytes_for(&piece, to)?;
+            let bytes = cache.part(&piece, from..to)?;
             if to - from == wanted {
-                return Ok(bytes.slice(from..to));
+                return Ok(bytes);
             }
             read.reserve_exact(wanted - read.len());
-            read.extend_from_slice(&bytes[from..to]);
+            read.extend_from_slice(&bytes);
         }
         if read.len() < wanted {
             let (tail, left) = (self.tail(cache)?, wanted - read.len());

@@ -27,7 +27,8 @@ impl FeatureLevel {
     /// Adds times and other attributes, copies, uploads in parts, buckets, access keys, and limits
     /// that an operator can change.
     pub const ATTRIBUTES: Self = Self(3);
-    /// Adds tags, and the settings of buckets: public reads, CORS, expiry and quotas.
+    /// Adds tags, and the settings of buckets: public reads, CORS, expiry and quotas. Large files
+    /// with equal contents are stored once.
     pub const BUCKET_SETTINGS: Self = Self(4);
     /// The highest level that this version understands.
     pub const NEWEST: Self = Self::BUCKET_SETTINGS;

@@ -19,8 +19,12 @@ pub struct PageQuery {
     pub uuid: Uuid,
     /// Where the page begins.
     pub offset: u64,
-    /// The most bytes that are wanted.
+    /// Where the download ends.
+    pub end: u64,
+    /// The most bytes that the page may have.
     pub limit: u64,
+    /// Whether the download has read nothing so far.
+    pub is_first: bool,
 }
 
 impl PageQuery {

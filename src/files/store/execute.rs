@@ -15,6 +15,7 @@ use crate::content::Content;
 use crate::content::chunk_cache::ChunkCache;
 use crate::protocol::change::{Change, ChangeKind};
 use crate::protocol::command::Command;
+use crate::protocol::level::FeatureLevel;
 use crate::protocol::limits::{Limits, MAX_FOLDER};
 use crate::protocol::metadata::FileInfo;
 use crate::protocol::name::{FileName, truncated_name};
@@ -56,6 +57,7 @@ pub(crate) struct Files {
 pub(crate) struct Entry<'a> {
     pub(crate) index: u64,
     pub(crate) session: u64,
+    pub(crate) level: FeatureLevel,
     /// The cluster that has logged it, if it concerns locks.
     pub(crate) cluster: Uuid,
     /// The time of the leader that has logged it, from the level on that has times.
@@ -225,7 +227,8 @@ impl Files {
         self.check_quota(&name, size, freed)?;
         let content = self.take_content(entry, Content::default(), size, upload, freed)?;
         let attributes = PackedAttributes::default().at(entry.time);
-        Ok(self.add_file(uuid, File::new(name, content, entry.index).with(attributes)))
+        let file = self.new_file(entry, name, content).with(attributes);
+        Ok(self.add_file(uuid, file))
     }
 
     /// Checks that a file can be created. Returns the size of the one that it replaces.
@@ -276,6 +279,22 @@ impl Files {
             }
         }
         Ok(content)
+    }
+
+    /// Returns a file with uploaded content. If another file has the same bytes, it shares those.
+    pub(crate) fn new_file(&mut self, entry: Entry<'_>, name: FileName, content: Content) -> File {
+        let mut file = File::new(name, content, entry.index);
+        // The state hash depends on the pieces, so servers of earlier levels would disagree.
+        if entry.level >= FeatureLevel::BUCKET_SETTINGS
+            && !self.uploads.is_dry_run
+            && let Some(equal) = self.catalogue.equal_to(&file)
+        {
+            if equal.content().frozen() != file.content().frozen() {
+                self.uploads.add_freed(file.size());
+            }
+            *file.content_mut() = equal.content().for_copy(&self.cache);
+        }
+        file
     }
 
     /// Adds a file that was [checked](Self::check_new_file). Returns it, and the one that it has

@@ -128,7 +128,10 @@ impl FileStore {
             && key.is_none_or(|key| self.keys.lookup(key).is_none());
         let Request { session, command, .. } = request;
         is_tried
-            && self.files.prepare(Entry { index, session, cluster, time, data: &data }, command)
+            && self.files.prepare(
+                Entry { index, session, level: self.level, cluster, time, data: &data },
+                command,
+            )
     }
 
     /// Applies the payload of the log entry at `index`, and returns the answer for
@@ -329,7 +332,11 @@ impl FileStore {
             answer
         } else {
             self.last_executed = Some((session, serial));
-            self.execute(Entry { index, session, cluster, time, data }, key, command)
+            self.execute(
+                Entry { index, session, level: self.level, cluster, time, data },
+                key,
+                command,
+            )
         };
         self.sessions.record(session, serial, EncodedReply::from_slice(&answer));
         for expired in self.sessions.expire_largest(session, &self.files.limits) {

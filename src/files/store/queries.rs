@@ -1,6 +1,7 @@
 //! Answers queries from this server's copy of the store. Whether that copy is recent enough for the
 //! consistency that a client wants is decided by the caller.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -32,11 +33,27 @@ impl FileStore {
         }
     }
 
-    fn bare_page(&self, &PageQuery { uuid, offset, limit }: &PageQuery) -> Option<Bytes> {
-        let limit = limit.min(self.readable(uuid, offset, 1)?.content().page_length(offset));
-        match self.answer(Query::Read { uuid, offset, limit }) {
-            Ok(Answer::Content { bytes, .. }) => Some(bytes),
-            _ => None,
+    fn bare_page(
+        &self,
+        &PageQuery { uuid, offset, end, limit, is_first }: &PageQuery,
+    ) -> Option<Bytes> {
+        let best = self.readable(uuid, offset, 1)?.content().page_length(offset);
+        let limit = limit.min(best).min(end.checked_sub(offset)?);
+        let bytes = self.read(self.readable(uuid, offset, limit)?.content(), offset, limit).ok()?;
+        if !is_first {
+            self.active_reads.borrow_mut().arrive(uuid, offset);
+        }
+        self.expect_reader(uuid, offset..end, &bytes);
+        Some(bytes)
+    }
+
+    /// Keeps a file for a reader that has got only this first `page` of what it wants.
+    fn expect_reader(&self, uuid: Uuid, wanted: Range<u64>, page: &[u8]) {
+        let next = wanted.start + page.len() as u64;
+        if !page.is_empty() && next < wanted.end {
+            let is_removed = self.files.catalogue.get(uuid).is_none();
+            let removed = is_removed.then(|| self.removed(uuid)).flatten();
+            self.active_reads.borrow_mut().expect(uuid, next, removed);
         }
     }
 
@@ -58,10 +75,8 @@ impl FileStore {
                 let file = self.readable(uuid, offset, limit).ok_or(Refusal::Gone { uuid })?;
                 let bytes = self.read(file.content(), offset, limit)?;
                 let size = file.size();
-                if !bytes.is_empty() && offset + (bytes.len() as u64) < size {
-                    let gone = catalogue.get(uuid).is_none().then_some(file);
-                    self.active_reads.borrow_mut().touch(uuid, gone);
-                }
+                self.active_reads.borrow_mut().arrive(uuid, offset);
+                self.expect_reader(uuid, offset..size, &bytes);
                 Ok(Answer::Content { offset, size, bytes })
             }
             Query::Checksum => Ok(Answer::Checksum {
@@ -79,16 +94,17 @@ impl FileStore {
                 Ok(Answer::Version(version.info(uuid)))
             }
             Query::ReadAt { file, index, offset, limit } => {
-                let (_, version) = self.versions().at(&file, index, self.applied)?;
-                self.page(&version, offset, limit)
+                let (uuid, version) = self.versions().at(&file, index, self.applied)?;
+                self.page(uuid, &version, offset, limit)
             }
             Query::ReadRevision { uuid, revision, offset, limit } => {
                 let version = self.versions().at_revision(uuid, revision)?;
-                self.page(&version, offset, limit)
+                self.page(uuid, &version, offset, limit)
             }
             Query::Fetch { file, offset, limit } => {
                 let (uuid, file) = catalogue.resolve(&file)?;
                 let bytes = self.read(file.content(), offset, limit)?;
+                self.expect_reader(uuid, offset..file.size(), &bytes);
                 Ok(Answer::Fetched { file: file.info(uuid), offset, bytes })
             }
             Query::Uploads => Ok(Answer::Uploads(self.pending_uploads())),
@@ -161,9 +177,7 @@ impl FileStore {
         let span = span.of(file)?;
         let length = span.end - span.start;
         let bytes = self.read(file.content(), span.start, limit.min(length))?;
-        if (1..length).contains(&(bytes.len() as u64)) {
-            self.active_reads.borrow_mut().touch(uuid, None);
-        }
+        self.expect_reader(uuid, span.clone(), &bytes);
         Ok(Answer::Excerpt(Box::new(Excerpt { file: self.files.details(uuid, file), span, bytes })))
     }
 
@@ -205,9 +219,12 @@ impl FileStore {
             return Some(Rc::clone(file));
         }
         let limit = bounded(limit, MAX_READ);
-        let read = self.active_reads.borrow().get(uuid).cloned();
-        let gone = read.or_else(|| self.history.last_removed(uuid).cloned());
-        gone.filter(|file| file.content().is_available(offset, limit, &self.files.cache))
+        self.removed(uuid)
+            .filter(|file| file.content().is_available(offset, limit, &self.files.cache))
+    }
+
+    fn removed(&self, uuid: Uuid) -> Option<Rc<File>> {
+        self.active_reads.borrow().get(uuid).or_else(|| self.history.last_removed(uuid)).cloned()
     }
 
     fn read(&self, content: &Content, offset: u64, limit: u64) -> Result<Bytes, Refusal> {
@@ -215,13 +232,15 @@ impl FileStore {
     }
 
     /// Reads part of a version. If its file was removed, the content may no longer be stored.
-    fn page(&self, version: &Version<'_>, offset: u64, limit: u64) -> Reply {
+    fn page(&self, uuid: Uuid, version: &Version<'_>, offset: u64, limit: u64) -> Reply {
         let Version { content, size, .. } = *version;
         let (start, limit) = (offset.min(size), limit.min(size.saturating_sub(offset)));
         if !content.is_available(start, bounded(limit, MAX_READ), &self.files.cache) {
             return Err(Refusal::HistoryGone { first: self.applied });
         }
-        Ok(Answer::Content { offset, size, bytes: self.read(content, start, limit)? })
+        let bytes = self.read(content, start, limit)?;
+        self.expect_reader(uuid, start..size, &bytes);
+        Ok(Answer::Content { offset, size, bytes })
     }
 
     fn versions(&self) -> Versions<'_> {

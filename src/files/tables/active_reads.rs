@@ -1,9 +1,9 @@
 //! Files that are being read: a client that has begun to read one can finish, even if it is deleted
 //! or replaced.
 //!
-//! Content is requested page by page, and no request says that it is the last one. So a file of
-//! which some was read, but not the end, is kept until it has not been read for a while. Each
-//! server does this on its own: applying entries does not depend on it.
+//! Content is requested page by page, so a reader is known by the offset at which it will go on. A
+//! file is kept until all its readers have finished, or none has come back for a while. Each server
+//! does this on its own: applying entries does not depend on it.
 //!
 //! The storage keeps the chunks of such a file, though no snapshot refers to them. A full disk
 //! keeps none, because deletions are to free space there.
@@ -22,6 +22,8 @@ use crate::protocol::metadata::ContentHash;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of files; the least recently read are dropped first.
 const MAX_FILES: usize = 1024;
+/// The most readers of one file that are told apart. With as many, only the timeout drops it.
+const MAX_READERS: usize = 256;
 /// The maximum size of the removed ones: on the disk, and in memory, where the content is that no
 /// snapshot has ever contained.
 const MAX_BYTES: u64 = 4 << 30;
@@ -33,9 +35,11 @@ pub(crate) struct ActiveReads {
     files: VecDeque<ActiveRead>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct ActiveRead {
     uuid: Uuid,
+    /// The offset at which each reader will go on.
+    readers: Vec<u64>,
     /// The file in its last state, once it is removed. Until then, only the catalogue has it: a
     /// shared file is copied when it is written to.
     removed: Option<Rc<File>>,
@@ -44,14 +48,26 @@ struct ActiveRead {
 }
 
 impl ActiveReads {
-    /// Records that some of this file was read, and that there is more. It may have been removed
-    /// already.
-    pub(crate) fn touch(&mut self, uuid: Uuid, removed: Option<Rc<File>>) {
-        if let Some(known) = self.files.iter().position(|it| it.uuid == uuid) {
-            self.files.remove(known);
+    /// Records that a reader of this file will go on at the offset `next`. The file may have been
+    /// removed already.
+    pub(crate) fn expect(&mut self, uuid: Uuid, next: u64, removed: Option<Rc<File>>) {
+        let known = self.files.iter().position(|it| it.uuid == uuid);
+        let mut file = known.and_then(|known| self.files.remove(known)).unwrap_or_default();
+        if file.readers.len() < MAX_READERS {
+            file.readers.push(next);
         }
-        self.files.push_front(ActiveRead { uuid, removed, idle_since: None });
+        self.files.push_front(ActiveRead { uuid, removed, idle_since: None, ..file });
         self.files.truncate(MAX_FILES);
+    }
+
+    /// Records that a reader which was [expected](Self::expect) at this offset has come.
+    pub(crate) fn arrive(&mut self, uuid: Uuid, offset: u64) {
+        if let Some(ActiveRead { readers, .. }) = self.files.iter_mut().find(|it| it.uuid == uuid)
+            && readers.len() < MAX_READERS
+            && let Some(reader) = readers.iter().position(|next| *next == offset)
+        {
+            readers.swap_remove(reader);
+        }
     }
 
     /// Keeps a file that was removed, if it is being read.
@@ -69,8 +85,9 @@ impl ActiveReads {
     /// Drops files that are no longer read, and returns the chunks of the removed ones that remain.
     pub(crate) fn removed_chunks(&mut self, now: Duration) -> BTreeSet<ContentHash> {
         let (mut chunks, mut disk, mut memory) = (BTreeSet::new(), MAX_BYTES, MAX_MEMORY);
-        self.files.retain_mut(|ActiveRead { removed, idle_since, .. }| {
-            if now.saturating_sub(*idle_since.get_or_insert(now)) >= IDLE_TIMEOUT {
+        self.files.retain_mut(|ActiveRead { readers, removed, idle_since, .. }| {
+            let idle = now.saturating_sub(*idle_since.get_or_insert(now));
+            if readers.is_empty() || idle >= IDLE_TIMEOUT {
                 return false;
             }
             let Some(file) = removed else { return true };
@@ -101,8 +118,9 @@ mod tests {
 
     use super::*;
     use crate::content::{Content, Piece};
+    use crate::protocol::page::PageQuery;
     use crate::testing::{self, Harness, MemoryChunkStore, pattern, uuid};
-    use crate::{FileName, Query, Refusal};
+    use crate::{FileName, Query, Refusal, Span};
 
     fn plain() -> Vec<u8> {
         pattern(100_000, 0)
@@ -170,6 +188,38 @@ mod tests {
     }
 
     #[test]
+    fn deleted_file_is_freed_when_its_last_reader_has_finished() {
+        let (mut harness, _chunk_store) = harness();
+        harness.get("a", Span::From(0), 10).unwrap();
+        read(&harness, 99_980).unwrap();
+        read(&harness, 99_980).unwrap();
+        harness.delete("a").unwrap();
+        let mut is_kept_after = |query: Bytes| {
+            harness.store.query(&query);
+            !harness.store.chunks_in_use(Duration::ZERO).is_empty()
+        };
+        let end = Query::Read { uuid: uuid(1), offset: 99_990, limit: 10 };
+        assert!(is_kept_after(end.encode()) && is_kept_after(end.encode()));
+        let page = |offset, is_first| {
+            PageQuery { uuid: uuid(1), offset, end: 50, limit: 20, is_first }.encode()
+        };
+        assert!(
+            is_kept_after(page(10, true)) && is_kept_after(page(30, false)),
+            "that was another download"
+        );
+        assert!(is_kept_after(page(10, false)));
+        assert!(!is_kept_after(page(30, false)));
+    }
+
+    #[test]
+    fn readers_beyond_the_limit_keep_their_file() {
+        let mut active_reads = ActiveReads::default();
+        (0..=MAX_READERS).for_each(|_| active_reads.expect(uuid(1), 7, None));
+        (0..MAX_READERS).for_each(|_| active_reads.arrive(uuid(1), 7));
+        assert_eq!(active_reads.files[0].readers.len(), MAX_READERS);
+    }
+
+    #[test]
     fn idle_readers_time_out() {
         let (mut harness, chunk_store) = harness();
         read(&harness, 0).unwrap();
@@ -195,12 +245,12 @@ mod tests {
         let (memory, disk) = (piece(), piece());
         let mut active_reads = ActiveReads::default();
         for number in 0..=MAX_FILES as u128 {
-            active_reads.touch(uuid(number), file(&memory, 0));
+            active_reads.expect(uuid(number), 1, file(&memory, 0));
         }
         assert!(active_reads.get(uuid(0)).is_none() && active_reads.get(uuid(1)).is_some());
         let read = [(&disk, 1000), (&memory, 100), (&disk, 2000), (&memory, 200), (&disk, 3000)];
         for (number, (piece, mebibytes)) in (1..).zip(read) {
-            active_reads.touch(uuid(number), file(piece, mebibytes));
+            active_reads.expect(uuid(number), 1, file(piece, mebibytes));
         }
         disk.evict();
         active_reads.removed_chunks(Duration::ZERO);

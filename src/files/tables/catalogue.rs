@@ -9,6 +9,7 @@ use std::rc::Rc;
 use uuid::Uuid;
 
 use super::bucket_sizes::BucketSizes;
+use super::content_index::ContentIndex;
 use super::file::File;
 use super::layout::Layout;
 use super::shards::Shards;
@@ -33,6 +34,7 @@ pub(crate) const MAX_CANDIDATES: usize = 5;
 pub(crate) struct Catalogue {
     files: Shards,
     names: BTreeMap<FileName, Uuid>,
+    contents: ContentIndex,
     bytes: u64,
     /// The sum of the checksums of all files.
     checksum: u64,
@@ -74,6 +76,11 @@ impl Catalogue {
     /// Returns the files whose names follow `after`, by name.
     pub(crate) fn after(&self, after: Option<&str>) -> impl Iterator<Item = (Uuid, &File)> {
         self.from(after.map_or(Bound::Unbounded, Bound::Excluded))
+    }
+
+    /// Returns a file that has the same bytes as this one, if it is large.
+    pub(crate) fn equal_to(&mut self, file: &File) -> Option<&File> {
+        self.contents.find(file, &self.files)
     }
 
     /// Returns whether any name begins with this.
@@ -125,7 +132,9 @@ impl Catalogue {
         self.record(uuid);
         let file = self.files.get_mut(uuid).ok_or(Refusal::Gone { uuid })?;
         let (bytes, checksum) = (file.size(), file.checksum());
+        self.contents.remove(uuid, file);
         change(file);
+        self.contents.add_changed(uuid, file);
         // It is shorter if its tail was lost.
         self.bytes = self.bytes - bytes + file.size();
         self.bucket_sizes.update(&file.name, Some(bytes), Some(file.size()));
@@ -205,6 +214,7 @@ impl Catalogue {
         self.bytes += file.size();
         self.bucket_sizes.update(&file.name, None, Some(file.size()));
         self.checksum = self.checksum.wrapping_add(file.checksum());
+        self.contents.add(uuid, &file);
         self.files.insert(uuid, file);
     }
 
@@ -212,6 +222,7 @@ impl Catalogue {
     fn take(&mut self, uuid: Uuid) -> Option<Rc<File>> {
         self.record(uuid);
         let file = self.files.remove(uuid)?;
+        self.contents.remove(uuid, &file);
         self.bytes -= file.size();
         self.bucket_sizes.update(&file.name, Some(file.size()), None);
         self.checksum = self.checksum.wrapping_sub(file.checksum());

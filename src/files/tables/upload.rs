@@ -192,6 +192,10 @@ impl Uploads {
         self.freed
     }
 
+    pub(crate) fn add_freed(&mut self, bytes: u64) {
+        self.freed = self.freed.wrapping_add(bytes);
+    }
+
     pub(crate) fn checksum(&self) -> u64 {
         self.checksum
     }
@@ -322,14 +326,14 @@ impl Uploads {
     /// Drops an upload. Returns how many bytes that freed.
     pub(crate) fn discard(&mut self, session: u64, upload: Uuid) -> Result<u64, Refusal> {
         let staged = self.remove((session, upload)).ok_or(Refusal::NoSuchUpload { upload })?;
-        self.freed = self.freed.wrapping_add(staged.size());
+        self.add_freed(staged.size());
         Ok(staged.size())
     }
 
     /// Drops all uploads of a session that has ended.
     pub(crate) fn discard_all(&mut self, session: u64) {
         while let Some((&key, staged)) = self.uploads.range(keys_of(session)).next() {
-            self.freed = self.freed.wrapping_add(staged.size());
+            self.add_freed(staged.size());
             self.remove(key);
         }
     }

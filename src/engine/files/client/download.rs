@@ -19,7 +19,7 @@ use super::Client;
 
 /// At most this many downloads of a client are *direct*: their pages are the stored chunks
 /// themselves, which take up to 768 KiB more than was reserved. The others get copies of small
-/// pages, for each of which the server may have to read and verify a large chunk again.
+/// pages.
 const MAX_DIRECT: usize = 64;
 /// While there are no more than this, each may hold two chunks, so that the next is ready in time.
 const FEW: usize = 8;
@@ -57,7 +57,7 @@ impl Download {
     pub fn new(source: ContentSource, range: Range<u64>, loaded: Bytes) -> Self {
         let (source, remaining) = (Rc::new(source), range.start + loaded.len() as u64..range.end);
         let mut download = Self { source, loaded, remaining, pending: None, direct: None };
-        download.fetch_next();
+        download.fetch_next(download.loaded.is_empty());
         download
     }
 
@@ -74,7 +74,7 @@ impl Download {
         let bytes = self.loaded.split_to(self.loaded.len().min(CHUNK_BYTES));
         let are_few = self.direct.as_ref().is_some_and(|all| Rc::strong_count(all) - 1 <= FEW);
         if self.pending.is_none() && (are_few || self.loaded.is_empty()) {
-            self.fetch_next();
+            self.fetch_next(false);
         }
         Poll::Ready(Some(Ok(bytes)))
     }
@@ -90,7 +90,7 @@ impl Download {
         Ok(())
     }
 
-    fn fetch_next(&mut self) {
+    fn fetch_next(&mut self, is_first: bool) {
         if self.remaining.is_empty() {
             return;
         }
@@ -98,7 +98,10 @@ impl Download {
         if Rc::strong_count(all_direct) <= MAX_DIRECT {
             self.direct = Some(Rc::clone(all_direct));
         }
-        let page = Rc::clone(&self.source).page(self.remaining.clone(), self.direct.is_some());
+        let Range { start: offset, end } = self.remaining;
+        let limit = if self.direct.is_some() { u64::MAX } else { CHUNK_BYTES as u64 };
+        let query = PageQuery { uuid: self.source.uuid, offset, end, limit, is_first };
+        let page = Rc::clone(&self.source).page(query, self.direct.is_some());
         self.pending = Some(actix_rt::spawn(page));
     }
 }
@@ -113,19 +116,16 @@ impl Drop for Download {
 
 impl ContentSource {
     /// Reads the first bytes of a range that is not empty.
-    async fn page(self: Rc<Self>, range: Range<u64>, is_direct: bool) -> io::Result<Bytes> {
-        let (Self { local, cluster, uuid }, Range { start, end }) = (&*self, range);
-        // A page that ends with a chunk of the file need not be copied together from two.
-        let short = start..end.min((start + 1).next_multiple_of(CHUNK_BYTES as u64));
-        let mut page = if is_direct {
-            let query = PageQuery { uuid: *uuid, offset: start, limit: end - start }.encode();
-            let outcome = local.call(Request::Read(query, local.consistency), None).await;
-            outcome.answered.map(|it| it.answer).unwrap_or_default()
-        } else {
-            local.read_page(*uuid, short.clone()).await.unwrap_or_default()
-        };
+    async fn page(self: Rc<Self>, query: PageQuery, is_direct: bool) -> io::Result<Bytes> {
+        let Self { local, cluster, uuid } = &*self;
+        let outcome = local.call(Request::Read(query.encode(), local.consistency), None).await;
+        let mut page = outcome.answered.map(|it| it.answer).unwrap_or_default();
         if page.is_empty() {
+            let short = query.offset..query.end.min(query.offset + CHUNK_BYTES as u64);
             page = cluster.read_page(*uuid, short).await.map_err(io::Error::other)?;
+        } else if !is_direct {
+            // A slice would keep its whole chunk in memory.
+            page = Bytes::copy_from_slice(&page);
         }
         match page.is_empty() {
             true => Err(io::Error::other("the content ended before its size")),

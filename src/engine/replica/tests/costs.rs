@@ -82,6 +82,7 @@ fn idle_server_frees_a_replaced_file_and_comes_to_rest() {
     with_hub(async |hub| {
         let host = alone_with_large_file(&hub).await;
         let before = host.snapshots();
+        host.client().read_bytes("large").await.unwrap();
         host.client().put_bytes("large", "small", Attributes::default()).await.unwrap();
         host.server.clock().sleep(A_WHILE).await;
         assert!(!host.holds_much(), "{:?}", host.disk.sizes());

@@ -29,7 +29,6 @@ use crate::protocol::multipart::{Completion, JoinedPart, Multipart, PartInfo, Pa
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, Reply};
 use crate::tables::attributes::PackedAttributes;
-use crate::tables::file::File;
 use crate::tables::multiparts::{OpenMultipart, Part};
 
 /// The most uploads that are open, and the most parts that they have together.
@@ -177,7 +176,8 @@ impl Files {
         let content = joining.finish(&self.cache);
         let unused = self.multiparts.remove(upload.id).map_or(0, |open| open.bytes() - size);
         self.multiparts.add_freed(unused);
-        Ok(self.write(upload.id, File::new(name, content, entry.index).with(attributes)))
+        let file = self.new_file(entry, name, content).with(attributes);
+        Ok(self.write(upload.id, file))
     }
 
     pub(crate) fn abort_multipart(&mut self, upload: &Multipart) -> Reply {

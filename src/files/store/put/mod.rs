@@ -37,7 +37,8 @@ impl Files {
         self.check_quota(&name, size, freed)?;
         let content = self.take_content(entry, Content::default(), size, upload, freed)?;
         let attributes = PackedAttributes::new(attributes, entry.time);
-        Ok(self.write(uuid, File::new(name, content, entry.index).with(attributes)))
+        let file = self.new_file(entry, name, content).with(attributes);
+        Ok(self.write(uuid, file))
     }
 
     pub(crate) fn copy(
@@ -53,9 +54,7 @@ impl Files {
         let freed = self.check_new_file(uuid, &name, source.size(), replace)?;
         self.check_quota(&name, source.size(), freed)?;
         self.check_free_bytes(source.size().saturating_sub(freed))?;
-        let mut content = source.content().clone();
-        // The block that has the tail does not describe the copy, and is not kept for it.
-        content.load_tail(&self.cache);
+        let content = source.content().for_copy(&self.cache);
         let attributes = match attributes {
             Some(attributes) => source.attributes.replaced(attributes, entry.time),
             None => source.attributes.at(entry.time),
