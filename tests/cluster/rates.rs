@@ -72,8 +72,8 @@ fn time_on_the_link(bytes: usize, bits_per_second: u64) -> Duration {
 fn upload_fills_the_link_and_lets_small_writes_pass() {
     // The second is 3 Mbit/s for two followers. A chunk of 256 KiB takes 4 s on the first.
     for (rate, round_trip, bytes, longest_write) in [
-        (MEGABIT / 2, ms(2), 2_000_000, ms(2200)),
-        (3 * MEGABIT / 2, ms(2), 20_000_000, ms(1000)),
+        (MEGABIT / 2, ms(2), 2_000_000, ms(900)),
+        (3 * MEGABIT / 2, ms(2), 20_000_000, ms(600)),
         (4 * MEGABIT, ms(50), 5_000_000, ms(800)),
         (100 * MEGABIT, ms(150), 20_000_000, ms(600)),
         (50 * MEGABIT, ms(250), 20_000_000, ms(1000)),
@@ -88,6 +88,16 @@ fn upload_fills_the_link_and_lets_small_writes_pass() {
             assert!(longest < longest_write, "{rate} bit/s, {round_trip:?}: {longest:?}");
         });
     }
+}
+
+#[test]
+fn short_lock_is_kept_behind_an_upload_on_a_narrow_link() {
+    keeps_its_leader(async |sandbox| {
+        set_links(sandbox, MEGABIT / 2, ms(20)).await;
+        let lock = sandbox.client().lock("lock", "", ms(2000), ms(0)).await.unwrap();
+        sandbox.client().load_bytes("a", content(1_000_000)).await.unwrap();
+        assert!(lock.is_held());
+    });
 }
 
 /// The window has grown to 4 MiB, whose last chunk waits for 11 s. None is sent twice.

@@ -1,6 +1,9 @@
 //! Decides when the holder of a lock renews it, and when it must take it for lost. The guards of
 //! all clients follow this rule.
 
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use jangada_museum::Bug;
@@ -81,39 +84,62 @@ impl Tenure {
 
     /// Renews the lock until it is lost, and tells `confirmed` of each new tenure. A loss is final:
     /// an answer after the deadline does not count, because the holder has been told to stop.
+    ///
+    /// A slow renewal does not hold back the next one. Behind an upload on a narrow link, each may
+    /// take more than half of the time to live. At most six are under way.
     pub async fn keep<F: Future<Output = Renewal>>(
         mut self,
         mut renew: impl FnMut() -> F,
         mut confirmed: impl FnMut(Self),
     ) -> Loss {
-        let mut next = self.renew_at();
+        let (mut next, mut under_way) = (self.renew_at(), Vec::new());
         loop {
             let mut deadline = self.deadline();
             if is_on(Bug::HolderWaitsForRefusal) {
                 deadline += Duration::from_secs(3600);
             }
-            let attempt = async {
-                sleep_until(next).await;
-                (Instant::now(), renew().await)
-            };
             let (sent, renewal) = tokio::select! {
                 biased;
                 () = sleep_until(deadline) => return Loss::Unconfirmed,
-                outcome = attempt => outcome,
+                outcome = first_ended(&mut under_way) => outcome,
+                () = sleep_until(next) => {
+                    under_way.push((Instant::now(), Box::pin(renew())));
+                    next = Instant::now() + self.ttl / 6;
+                    continue;
+                }
             };
             match renewal {
                 Renewal::Refused => return Loss::Gone,
                 // A process that was suspended may see the answer before its timers have fired.
                 _ if Instant::now() >= deadline => return Loss::Unconfirmed,
-                Renewal::Failed => next = sent + RETRY_INTERVAL,
+                Renewal::Failed if under_way.is_empty() => next = sent + RETRY_INTERVAL,
+                Renewal::Failed => {}
                 Renewal::Confirmed => {
                     self.confirm(sent);
                     confirmed(self);
-                    next = self.renew_at();
+                    under_way.retain(|(other, _)| *other > sent);
+                    if under_way.is_empty() {
+                        next = self.renew_at();
+                    }
                 }
             }
         }
     }
+}
+
+/// Waits until one of these renewals ends, and removes it. Returns when it was sent, and its outcome.
+async fn first_ended<F: Future>(
+    under_way: &mut Vec<(Instant, Pin<Box<F>>)>,
+) -> (Instant, F::Output) {
+    poll_fn(|context| {
+        for place in 0..under_way.len() {
+            if let Poll::Ready(outcome) = under_way[place].1.as_mut().poll(context) {
+                return Poll::Ready((under_way.remove(place).0, outcome));
+            }
+        }
+        Poll::Pending
+    })
+    .await
 }
 
 #[cfg(test)]
@@ -146,13 +172,22 @@ mod tests {
     #[test]
     fn time_counts_from_when_the_renewal_was_sent() {
         let slow = [(1500, Renewal::Confirmed)];
-        assert_eq!(kept(3000, &slow), (vec![1000, 2500], 1000 + 2700, Loss::Unconfirmed));
+        assert_eq!(
+            kept(3000, &slow),
+            (vec![1000, 1500, 2000, 2500, 3000, 3500], 1000 + 2700, Loss::Unconfirmed)
+        );
+    }
+
+    #[test]
+    fn lock_is_kept_although_each_renewal_takes_half_of_its_time() {
+        let (_, lost_at, _) = kept(3000, &[(1500, Renewal::Confirmed); 9]);
+        assert_eq!(lost_at, 1000 + 8 * 500 + 2700);
     }
 
     #[test]
     fn confirmation_after_the_deadline_does_not_count() {
         let late = [(1800, Renewal::Confirmed)];
-        assert_eq!(kept(3000, &late), (vec![1000], 2700, Loss::Unconfirmed));
+        assert_eq!(kept(3000, &late), (vec![1000, 1500, 2000, 2500], 2700, Loss::Unconfirmed));
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! answers are measured, so it does not matter whether a link, a disk or the processor is the
 //! limit.
 
+use std::mem;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -15,8 +16,10 @@ use jangada_net::internal::lock;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The window after a first, small chunk: less than a second on a link of 1.5 Mbit/s.
+/// The largest window after a first, small chunk.
 const FIRST_BYTES: usize = 128 << 10;
+/// How long that window may take at the speed of the first chunk.
+const FIRST_TIME: Duration = Duration::from_millis(300);
 /// The largest window. A full disk must have space for the deletion that comes after its chunks.
 const MAX_BYTES: usize = 16 * CHUNK_BYTES;
 /// The smallest chunk: the file store would copy a smaller one.
@@ -26,6 +29,9 @@ const MIN_BYTES: usize = 2 * MIN_CHUNK_BYTES;
 /// How long chunks may wait behind each other: the first, and as long as one takes alone, because
 /// TCP's pauses grow with the round trip; but no more than the second.
 const QUEUEING: (Duration, Duration) = (Duration::from_millis(150), Duration::from_millis(500));
+/// The limit of that wait while the window is below one full chunk. On such a narrow link, a chunk
+/// takes long because of its size, and the renewals of locks must still get through.
+const NARROW_QUEUEING: Duration = Duration::from_millis(200);
 /// On a fast link, a chunk takes no longer than the first of these times, plus the second if the
 /// largest window is full. Chunks become large after a whole such window, which is more than a
 /// narrow link lets pass in a burst.
@@ -52,6 +58,8 @@ struct State {
     prompt_bytes: usize,
     /// The shortest time that a chunk took.
     alone: Option<Duration>,
+    /// Whether the window still rests on the time of the first chunk alone.
+    is_guessed: bool,
     /// When the chunk that was confirmed last had been sent, and when it was confirmed.
     latest: Option<(Instant, Instant)>,
     /// Since when nothing has been in flight.
@@ -75,6 +83,7 @@ impl Default for State {
             in_flight: 0,
             prompt_bytes: 0,
             alone: None,
+            is_guessed: false,
             latest: None,
             idle_since: None,
         }
@@ -94,6 +103,24 @@ impl State {
             self.prompt_bytes = 0;
             self.idle_since = Some(Instant::now());
         }
+    }
+
+    /// Returns how long a chunk takes alone, after one `took` so long and came a `gap` after the last.
+    ///
+    /// This also sets the first window. One chunk cannot tell a long link from a narrow one, so the
+    /// link is taken for narrow, until two chunks have come together and taken hardly longer.
+    fn measure(&mut self, in_flight: usize, took: Duration, gap: Duration) -> Duration {
+        let Some(alone) = self.alone else {
+            let carried = (in_flight as f64 * FIRST_TIME.div_duration_f64(took)) as usize;
+            (self.bytes, self.is_guessed) =
+                (carried.clamp(MIN_BYTES, FIRST_BYTES), carried < FIRST_BYTES);
+            return *self.alone.insert(took);
+        };
+        let is_wide = gap.max(took.abs_diff(alone)) < alone / 20;
+        if in_flight >= MIN_BYTES && mem::take(&mut self.is_guessed) && is_wide {
+            self.bytes = 2 * FIRST_BYTES;
+        }
+        *self.alone.insert(alone.min(took))
     }
 
     /// The bytes that may be in flight. The first chunk goes alone: with others, it would be logged
@@ -157,14 +184,17 @@ impl Permit<'_> {
     pub(crate) fn confirm(self) {
         let (now, state) = (Instant::now(), &mut *lock(&self.window.state));
         let took = now - self.sent;
-        state.latest = Some((self.sent, now));
-        // What takes long even in the smallest window does not wait in a queue of these uploads:
-        // the way has become longer.
-        let is_alone = state.bytes == MIN_BYTES && self.in_flight <= MIN_BYTES.max(self.bytes);
-        let alone = state.alone.filter(|_| !is_alone).map_or(took, |alone| alone.min(took));
-        state.alone = Some(alone);
-        let allowed = alone + (QUEUEING.0 + alone).min(QUEUEING.1);
-        let scale = allowed.div_duration_f64(took);
+        let previous = state.latest.replace((self.sent, now));
+        if state.alone.is_none() && self.in_flight > self.bytes {
+            return;
+        }
+        let alone = state.measure(self.in_flight, took, previous.map_or(took, |(_, at)| now - at));
+        let most = if state.bytes < CHUNK_BYTES { NARROW_QUEUEING } else { QUEUEING.1 };
+        let scale = (alone + (QUEUEING.0 + alone).min(most)).div_duration_f64(took);
+        // If even the smallest window takes too long, the way may have become longer.
+        if scale < 1.0 && state.bytes == MIN_BYTES && self.in_flight <= MIN_BYTES.max(self.bytes) {
+            state.alone = None;
+        }
         // In one round trip, the whole window is scaled. It doubles at most, because a link may let
         // a first burst pass at any speed, and not at all while the source is the limit.
         let is_used = 2 * self.in_flight >= state.bytes;
