@@ -216,9 +216,12 @@ impl LogSummary {
 
 fn describe(snapshot: &Snapshot) -> String {
     let Snapshot { meta, chunks } = snapshot;
-    let chunks = match chunks.iter().filter(|id| is_list(id)).count() {
-        0 => format!("{} chunks", chunks.len()),
-        lists => format!("{} chunks, {lists} of them lists of more", chunks.len()),
+    let chunks = match (chunks.len(), chunks.iter().filter(|id| is_list(id)).count()) {
+        (1, 0) => "1 chunk".to_owned(),
+        (1, _) => "1 list of chunks".to_owned(),
+        (all, 0) => format!("{all} chunks"),
+        (all, 1) => format!("{all} chunks, 1 of them a list of more"),
+        (all, lists) => format!("{all} chunks, {lists} of them lists of more"),
     };
     match meta.last_included.index {
         // A server that joins learns the members from the others.

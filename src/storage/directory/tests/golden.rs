@@ -116,6 +116,10 @@ fn dump(path: &Path) -> String {
 /// Copies a golden directory, for which `log dump` has to print the same as when it was written.
 fn copied(golden: &Path, to: &Path) -> PathBuf {
     let said = fs::read_to_string(golden.join("dump.txt")).unwrap();
+    // Earlier releases had no singular.
+    let said = said
+        .replace(" 1 chunks, 1 of them lists of more", " 1 list of chunks")
+        .replace(" 1 chunks", " 1 chunk");
     assert_eq!(dump(&golden.join("data")), said);
     let path = to.join("data");
     DirBuilder::new().recursive(true).mode(0o700).create(path.join(LOG)).unwrap();
