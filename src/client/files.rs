@@ -199,20 +199,18 @@ impl Client {
     ///
     /// An S3 ETag of its own stays the same when a file is stored again. If one of the files has
     /// such an ETag, their versions are compared instead. Then there may be at most
-    /// [`MAX_BATCH`](jangada_files::MAX_BATCH) files, and all stay if one has changed. Otherwise the
-    /// ETags are compared. A file keeps its ETag from when it gets tags or an ACL until its content
-    /// changes, and counts as unchanged for so long.
+    /// [`MAX_BATCH`](jangada_files::MAX_BATCH) files, and all stay if one has changed.
     ///
     /// # Errors
     /// Fails for the same reasons as [`delete_each`](Self::delete_each). Servers up to release
     /// cfe76432 refuse it. `precondition_failed` if all files stay because one has changed.
     pub async fn delete_unchanged(&self, files: &[&FileDetails]) -> Result<Deleted, Error> {
         let each = |text: fn(&FileInfo) -> String| files.iter().map(|it| text(&it.file)).collect();
-        let (mut s3_etags, mut versions) = match files.iter().any(|it| it.attributes.etag.is_some())
-        {
-            true => (None, Some(each(FileInfo::version))),
-            false => (Some(each(|it| format!("{}-{}", it.uuid.simple(), it.revision))), None),
-        };
+        let mut versions = Some(each(FileInfo::version));
+        let mut s3_etags = files
+            .iter()
+            .all(|it| it.attributes.etag.is_none())
+            .then(|| each(|it| format!("{}-{}", it.uuid.simple(), it.revision)));
         if is_on(Bug::DeletesByS3Etag) {
             let etags = files.iter().map(|FileDetails { file, attributes, .. }| {
                 let derived = format!("{}-{}", file.uuid.simple(), file.revision);

@@ -180,7 +180,13 @@ fn files_are_copied_listed_by_level_and_deleted_together() {
         assert_eq!(delete(json!({ "names": names, "versions": versions })).problem(), problem);
     }
     let both = json!({ "names": ["d/a"], "versions": [version], "s3_etags": ["other"] });
-    assert_eq!(delete(both).problem(), "bad_body");
+    assert_eq!(delete(both).good().json()["deleted"], json!([false]));
+    let (uuid, revision) = version.split_once('.').unwrap();
+    let etag = format!("{}-{revision}", uuid.replace('-', ""));
+    // The request is as large as it can be, and only the version keeps the last file.
+    let (versions, etags) = (vec![format!("{uuid}.99"); 1000], vec![etag; 1000]);
+    let all = json!({ "names": names[1..], "versions": versions, "s3_etags": etags });
+    assert_eq!(delete(all).good().json()["deleted"][999], false);
     let deleted = delete(json!({ "names": ["d/a"], "versions": [version] })).good().json();
     assert_eq!(deleted["deleted"], json!([true]));
 }

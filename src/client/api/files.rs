@@ -78,7 +78,8 @@ pub struct Names {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3_etags: Option<Vec<String>>,
     /// For each of at most 64 names, the version that its file must have, as `UUID.REVISION`. If
-    /// one has another or is missing, no file is deleted. Not with `s3_etags`.
+    /// one has another or is missing, no file is deleted. With `s3_etags`, there may be 1,000
+    /// names, only such a file stays, and the versions are ignored below feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub versions: Option<Vec<String>>,
 }

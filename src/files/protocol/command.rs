@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::access_keys::AccessKey;
 use super::attributes::Attributes;
 use super::bucket::BucketChange;
-use super::condition::{Condition, Deletion};
+use super::condition::{Condition, Deletion, Test};
 use super::level::FeatureLevel;
 use super::limits::ByteSize;
 use super::locks::LockToken;
@@ -446,15 +446,20 @@ impl Command {
                 *level = FeatureLevel::LOCKS.max(*level);
                 command.raise_to_needed(level);
             }
-            Self::When { command, .. } => {
-                *level = FeatureLevel::ATTRIBUTES.max(*level);
+            Self::DeleteEach { files } => {
+                let tests = files.iter().flat_map(|file| &file.tests);
+                *level =
+                    tests.map(Test::level).fold(FeatureLevel::ATTRIBUTES.max(*level), Ord::max);
+            }
+            Self::When { conditions, command } => {
+                let needed = conditions.iter().map(Condition::level);
+                *level = needed.fold(FeatureLevel::ATTRIBUTES.max(*level), Ord::max);
                 command.raise_to_needed(level);
             }
             Self::Put { .. }
             | Self::Copy { .. }
             | Self::Move { .. }
             | Self::SetAttributes { .. }
-            | Self::DeleteEach { .. }
             | Self::DeleteBucket { .. }
             | Self::StagePart { .. }
             | Self::BeginMultipart { .. }

@@ -2,8 +2,10 @@
 //! key has a right. The store checks them in the same step in which it executes the command.
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::access_keys::Access;
+use super::level::FeatureLevel;
 use super::timestamp::Timestamp;
 #[cfg(doc)]
 use crate::{MAX_CONDITIONS, Refusal};
@@ -61,6 +63,9 @@ pub enum Test {
     /// It has this many bytes; otherwise refused with [`Refusal::WrongSize`]. An append with this
     /// test is one at an offset, and cannot happen twice.
     Size(u64),
+    /// It has this uuid and this revision. Unlike the entity tag, that changes with every change.
+    /// This needs feature level 4.
+    Version(Uuid, u64),
 }
 
 /// One of the files that a [command](crate::Command::DeleteEach) is to delete.
@@ -85,7 +90,23 @@ pub enum Removal {
     ConditionFailed,
 }
 
+impl Test {
+    pub(crate) fn level(&self) -> FeatureLevel {
+        match self {
+            Self::Version(..) => FeatureLevel::BUCKET_SETTINGS,
+            _ => FeatureLevel::ATTRIBUTES,
+        }
+    }
+}
+
 impl Condition {
+    pub(crate) fn level(&self) -> FeatureLevel {
+        match self {
+            Self::File { test, .. } => test.level(),
+            _ => FeatureLevel::ATTRIBUTES,
+        }
+    }
+
     /// Returns the condition that the file with exactly this name passes a test.
     pub fn on(name: &str, test: Test) -> Self {
         Self::File { file: format!("/{name}"), test }

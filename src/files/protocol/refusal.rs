@@ -379,7 +379,7 @@ pub enum Refusal {
         bucket: String,
     },
     /// The bucket has files besides its record.
-    #[error("the bucket `{}` is not empty: delete its files first", printable(bucket))]
+    #[error("the bucket `{}` is not empty: delete its files and folders first", printable(bucket))]
     BucketNotEmpty {
         /// Its name.
         bucket: String,

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use jangada_files::{
     Answer, Attributes, Change, ChangeKind, Command, Condition, Deletion, FeatureLevel, FileName,
-    Removal, Tags, Timestamp,
+    Removal, Tags, Test, Timestamp,
 };
 use uuid::Uuid;
 
@@ -340,7 +340,16 @@ impl State {
 
 /// Returns the feature level that a command needs.
 pub(super) fn level_of(command: &Command) -> FeatureLevel {
+    let is_version = |test: &Test| matches!(test, Test::Version(..));
+    let has_version =
+        |it: &Condition| matches!(it, Condition::File { test, .. } if is_version(test));
     match command {
+        Command::When { conditions, .. } if conditions.iter().any(has_version) => {
+            FeatureLevel::BUCKET_SETTINGS
+        }
+        Command::DeleteEach { files } if files.iter().flat_map(|it| &it.tests).any(is_version) => {
+            FeatureLevel::BUCKET_SETTINGS
+        }
         Command::If { command, .. } | Command::IfVersion { command, .. } => level_of(command),
         Command::When { command, .. } => level_of(command).max(FeatureLevel::ATTRIBUTES),
         Command::Batch { parts } => {

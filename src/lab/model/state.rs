@@ -141,6 +141,7 @@ impl File {
             Test::ModifiedSince(time) => newer(time) != Some(false),
             Test::UnmodifiedSince(time) => newer(time) != Some(true),
             Test::Size(size) => self.size() == *size,
+            Test::Version(uuid, revision) => (self.uuid, self.revision) == (*uuid, *revision),
             _ => false,
         }
     }

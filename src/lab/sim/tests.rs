@@ -154,7 +154,7 @@ fn every_kind_of_command_and_query_succeeds() {
         put access key, put part, range, range at, range of a revision, rename, rename folder, \
         repeated key, revoke access key, set acl, set attributes, set limits, set tags, stage, \
         stage part, stat, stat at, usage, watch, when absent, when bucket, when etag, \
-        when exists, when granted, when size, when time";
+        when exists, when granted, when size, when time, when version";
     assert_eq!(Vec::from_iter(done.map(|(kind, _)| *kind)).join(", "), expected);
     assert_eq!(calls.commands.len(), expected.split(", ").count());
 }

@@ -87,7 +87,7 @@ impl FileApi {
         self.has_level(FeatureLevel::ATTRIBUTES).await
     }
 
-    async fn has_level(&self, needed: FeatureLevel) -> Result<bool, Problem> {
+    pub(super) async fn has_level(&self, needed: FeatureLevel) -> Result<bool, Problem> {
         if self.level.get() < needed {
             self.level.set(self.recorded_level().await?);
         }

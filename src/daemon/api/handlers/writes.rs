@@ -15,8 +15,8 @@ use jangada_client::internal::api::{
 use jangada_engine::internal::{ClientExt, ClientStagedExt, ClientWriteExt};
 use jangada_engine::{Client, ClientResponse};
 use jangada_files::{
-    Answer, Attributes, CHUNK_BYTES, Command, Deletion, FileName, IdempotencyKey, LockToken,
-    MAX_BATCH, MAX_DELETIONS, Removal, Test,
+    Answer, Attributes, CHUNK_BYTES, Command, Deletion, FeatureLevel, FileName, IdempotencyKey,
+    LockToken, MAX_BATCH, MAX_DELETIONS, Removal, Test,
 };
 use jangada_host::internal::{
     AuthContext, Body, Code, MemoryPermits, Problem, Token, checked_name, json, parse_json,
@@ -472,7 +472,10 @@ impl FileApi {
         let Fenced { fenced } = query::from_request(request)?;
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let (body, _memory) = self.list_body(request, payload, auth).await?;
-        let command = deletion_of(parse_json(&body)?)?;
+        let names: Names = parse_json(&body)?;
+        let tests_versions =
+            names.s3_etags.is_some() && self.has_level(FeatureLevel::BUCKET_SETTINGS).await?;
+        let command = deletion_of(names, tests_versions)?;
         let done = self.change_as_requested(request, sender, command, &body).await?;
         let deleted = match done.answer {
             Answer::Removals(all) => all.iter().map(|it| *it == Removal::Deleted).collect(),
@@ -593,20 +596,26 @@ impl FileApi {
     }
 }
 
-/// The command that deletes many files. Only a batch can compare their versions, and it has fewer
-/// of them, and deletes all or none.
-fn deletion_of(Names { names, s3_etags, versions }: Names) -> Result<Command, Problem> {
-    let (count, limit) = (names.len(), if versions.is_some() { MAX_BATCH } else { MAX_DELETIONS });
+/// The command that deletes many files. Versions without ETags are compared by a batch, which has
+/// fewer files, and deletes all or none. Those with ETags count if the cluster `tests_versions`.
+fn deletion_of(
+    Names { names, s3_etags, versions }: Names,
+    tests_versions: bool,
+) -> Result<Command, Problem> {
+    let is_batch = versions.is_some() && s3_etags.is_none();
+    let (count, limit) = (names.len(), if is_batch { MAX_BATCH } else { MAX_DELETIONS });
     if count > limit {
         let detail = format!("there are {count} names, the limit is {limit}");
         return Err(Problem::new(Code::TooLarge, detail));
     }
     names.iter().try_for_each(|name| checked_name(name).map(drop))?;
-    if let Some(versions) = versions {
-        let versions: Option<Vec<_>> = versions.iter().map(|text| parse_version(text)).collect();
-        let versions = versions.filter(|all| all.len() == count && s3_etags.is_none());
-        let detail = "`versions` must have one UUID.REVISION for each name, and no `s3_etags`";
-        let versions = versions.ok_or_else(|| Problem::new(Code::BadBody, detail))?;
+    let parse = |texts: Vec<String>| {
+        let versions: Option<Vec<_>> = texts.iter().map(|text| parse_version(text)).collect();
+        let detail = "`versions` must have one UUID.REVISION for each name";
+        versions.filter(|all| all.len() == count).ok_or_else(|| Problem::new(Code::BadBody, detail))
+    };
+    let versions = versions.map(parse).transpose()?.unwrap_or_default();
+    if is_batch {
         let delete = |(name, version)| {
             let file = format!("/{name}");
             let delete = Command::Delete { file: file.clone() };
@@ -620,6 +629,9 @@ fn deletion_of(Names { names, s3_etags, versions }: Names) -> Result<Command, Pr
     let mut files: Vec<_> = names.into_iter().map(Deletion::new).collect();
     for (file, etag) in files.iter_mut().zip(s3_etags.into_iter().flatten()) {
         file.tests.push(Test::EtagIn(vec![etag]));
+    }
+    for (file, (uuid, revision)) in files.iter_mut().zip(versions).filter(|_| tests_versions) {
+        file.tests.push(Test::Version(uuid, revision));
     }
     Ok(Command::DeleteEach { files })
 }

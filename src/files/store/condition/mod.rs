@@ -25,6 +25,7 @@ impl Test {
             Self::ModifiedSince(time) => modified.is_none_or(|it| it > time.seconds()),
             Self::UnmodifiedSince(time) => modified.is_none_or(|it| it <= time.seconds()),
             Self::Size(size) => file.size() == *size,
+            Self::Version(of, revision) => (uuid, file.revision()) == (*of, *revision),
         }
     }
 }

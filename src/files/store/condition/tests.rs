@@ -197,3 +197,22 @@ fn keys_are_bounded() {
     assert!(matches!(put_key(&mut harness, &key("K"), false), Err(Refusal::TooMany { .. })));
     put_key(&mut harness, &key("0"), true).unwrap();
 }
+
+#[test]
+fn a_version_needs_level_4_and_notices_new_tags() {
+    let mut harness = Harness::with_attributes();
+    harness.put("a", b"", Attributes::default()).unwrap();
+    let uuid = harness.stat("a").unwrap().uuid;
+    let delete = |revision| Command::DeleteEach {
+        files: vec![Deletion { name: "a".into(), tests: vec![Test::Version(uuid, revision)] }],
+    };
+    for command in [delete(1), append("a").when(vec![Condition::on("a", Test::Version(uuid, 1))])] {
+        assert!(matches!(harness.run_timed(command, b""), Err(Refusal::NeedsLevel { .. })));
+    }
+    harness.store = harness.store.with_level(crate::FeatureLevel::BUCKET_SETTINGS);
+    let tags = [("keep".into(), "yes".into())].into();
+    harness.run_timed(Command::SetTags { file: "a".into(), tags }, b"").unwrap();
+    for (revision, removal) in [(1, Removal::ConditionFailed), (2, Removal::Deleted)] {
+        assert_eq!(harness.run_timed(delete(revision), b""), Ok(Answer::Removals(vec![removal])));
+    }
+}

@@ -305,6 +305,10 @@ impl AllCommands {
             5 => ("when etag", Test::EtagNotIn(etags)),
             6 => ("when time", Test::ModifiedSince(time)),
             7 => ("when time", Test::UnmodifiedSince(time)),
+            8 => {
+                let (uuid, revision) = file.map(|it| (it.uuid, it.revision)).unwrap_or_default();
+                ("when version", Test::Version(uuid, revision))
+            }
             _ => ("when size", Test::Size(file.map_or(0, File::size))),
         };
         self.kind(kind, test)

@@ -236,9 +236,9 @@ impl Change {
                     _ => !target.holds(state.file(to)) || *to == self.name,
                 }
             }
-            ("precondition_failed", Action::DeleteUnchanged { files }) => files
-                .iter()
-                .any(|(name, seen)| !Condition::Is(seen.version()).holds(state.file(name))),
+            ("precondition_failed", Action::DeleteUnchanged { .. }) => {
+                self.deletions(state).iter().any(|(_, is_deleted)| !is_deleted)
+            }
             ("name_exists", Action::RenameFolder { .. }) => {
                 self.renames(state).iter().any(|(_, to)| state.file(to).is_some())
             }
@@ -323,15 +323,8 @@ impl Change {
                 names.iter().enumerate().map(|(at, name)| (name, is_due(at, name))).collect()
             }
             Action::DeleteUnchanged { files } => {
-                // Files without an ETag of their own are told by the one that their version gives
-                // them, which they keep when they get tags or an ACL.
-                let is_by_etag = files.values().all(|it| it.attributes.etag.is_none());
-                let is_due = |name: &str, seen: &File| {
-                    let (file, etag) =
-                        (state.file(name), format!("{}-{}", seen.uuid.simple(), seen.revision));
-                    Condition::Is(seen.version()).holds(file)
-                        || is_by_etag && file.is_some_and(|it| it.attributes.etag == Some(etag))
-                };
+                let is_due =
+                    |name: &str, seen: &File| Condition::Is(seen.version()).holds(state.file(name));
                 files.iter().map(|(name, seen)| (name, is_due(name, seen))).collect()
             }
             _ => Vec::new(),
