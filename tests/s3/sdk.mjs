@@ -45,6 +45,17 @@ await s3.putObjectAcl({ ...large, ACL: "private" });
 assert.deepEqual((await s3.getObjectAcl(large)).Grants.map((grant) => grant.Permission), ["FULL_CONTROL"]);
 await assert.rejects(s3.getBucketCors({ Bucket }), { name: "NoSuchCORSConfiguration" });
 
+const CORSRules = [{ AllowedOrigins: ["https://app.test"], AllowedMethods: ["PUT"] }];
+await s3.putBucketCors({ Bucket, CORSConfiguration: { CORSRules } });
+assert.deepEqual((await s3.getBucketCors({ Bucket })).CORSRules, CORSRules);
+const TagSet = [{ Key: "kind", Value: "ação 1+1" }];
+await s3.putObjectTagging({ ...large, Tagging: { TagSet } });
+assert.deepEqual((await s3.getObjectTagging(large)).TagSet, TagSet);
+const Rules = [{ ID: "a", Status: "Enabled", Filter: { Tag: TagSet[0] }, Expiration: { Date: new Date("2200") } }];
+await s3.putBucketLifecycleConfiguration({ Bucket, LifecycleConfiguration: { Rules } });
+assert.deepEqual((await s3.getBucketLifecycleConfiguration({ Bucket })).Rules, Rules);
+await Promise.all([s3.deleteBucketCors({ Bucket }), s3.deleteBucketLifecycle({ Bucket })]);
+
 const { Contents } = await s3.listObjectsV2({ Bucket, Prefix: "js/" });
 const { Deleted } = await s3.deleteObjects({ Bucket, Delete: { Objects: Contents.map(({ Key }) => ({ Key })) } });
 assert.equal(Deleted.length, 7);

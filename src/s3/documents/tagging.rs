@@ -21,7 +21,7 @@ pub(crate) fn parse(body: &[u8], limit: usize) -> S3Result<Tags> {
 }
 
 /// Takes the elements `Tag` out of another.
-pub(super) fn take(parent: &mut Node, limit: usize) -> S3Result<Tags> {
+pub(crate) fn take(parent: &mut Node, limit: usize) -> S3Result<Tags> {
     let pairs = parent.all("Tag").into_iter().map(|mut tag| {
         let pair = (tag.required("Key")?.text, tag.text_of("Value"));
         tag.finish().map(|()| pair)

@@ -3,18 +3,19 @@
 //! objects.
 
 use http02::StatusCode;
-use jangada_files::{Access, BucketChange};
+use jangada_files::internal::MAX_BUCKET_TAGS;
+use jangada_files::{Access, BucketChange, Tags};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 
 use super::{Call, seconds};
 use crate::codes::{S3ErrorCode, S3Result, s3_error};
-use crate::documents::acl;
+use crate::documents::{acl, tagging};
 use crate::error::{OrS3, unknown_key};
 use crate::gate::is_bucket_name;
 use crate::response::{REGION, Response, WithHeader, document, empty, write_owner};
 use crate::text::xml_date;
-use crate::xml::{self, Invalid};
+use crate::xml::Node;
 
 /// The most buckets in one response.
 const MAX_BUCKETS: u64 = 10_000;
@@ -64,25 +65,7 @@ impl Call<'_> {
 
     /// As in `us-east-1`, creating a bucket again succeeds and changes nothing.
     pub(super) async fn create_bucket(&self, body: &[u8]) -> S3Result<Response> {
-        // Clients name the region that they were configured with, and every region is here.
-        let (mut region, mut asks_for_more) = (None, false);
-        if !body.is_empty() {
-            let parsed = xml::parse(body, "CreateBucketConfiguration", |parser, name| match name {
-                b"LocationConstraint" => xml::field(parser, &mut region, xml::any),
-                b"Tags" => parser.for_each_element(|_, _| {
-                    asks_for_more = true;
-                    Err(Invalid::Structure)
-                }),
-                _ => {
-                    asks_for_more = true;
-                    Err(Invalid::Structure)
-                }
-            });
-            if asks_for_more {
-                return Err(s3_error!(NotImplemented, "a bucket has no setting but its region"));
-            }
-            parsed?;
-        }
+        let tags = if body.is_empty() { Tags::new() } else { parse_configuration(body)? };
         let bucket = &self.head.bucket;
         let mut change = BucketChange::default();
         acl::set(&mut change, acl::is_public(self.head));
@@ -91,13 +74,14 @@ impl Call<'_> {
         {
             acl::set_ownership(&mut change, ownership)?;
         }
-        let has_acls = change.public_acls == Some(true);
-        if has_acls {
+        change.tags = Some(tags).filter(|tags| !tags.is_empty());
+        let has_settings = change.public_acls == Some(true) || change.tags.is_some();
+        if has_settings {
             self.require_settings().await?;
         }
         let created = self.once(self.administrator()?, &[]).create_bucket(bucket).await.or_s3();
         // A top folder that another API has filled is not new, although its record is.
-        if has_acls
+        if has_settings
             && matches!(created, Ok(true))
             && self.reader(Access::Admin).bucket_details(bucket).await.or_s3()?.files == 0
         {
@@ -162,4 +146,18 @@ impl Call<'_> {
             _ => deletion.await,
         }
     }
+}
+
+/// Reads the configuration of a new bucket, and returns its tags.
+fn parse_configuration(body: &[u8]) -> S3Result<Tags> {
+    let mut root =
+        Node::parse(body, "CreateBucketConfiguration", &["Tags", "Tag", "Location", "Bucket"])?;
+    // Clients name the region that they were configured with, and every region is here.
+    root.optional("LocationConstraint");
+    let mut list = root.optional("Tags").unwrap_or_default();
+    if !root.children.is_empty() {
+        return Err(s3_error!(NotImplemented, "a new bucket can be given only a region and tags"));
+    }
+    let tags = tagging::take(&mut list, MAX_BUCKET_TAGS)?;
+    list.finish().map(|()| tags)
 }

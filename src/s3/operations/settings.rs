@@ -3,7 +3,8 @@
 //! defaults.
 
 use http02::StatusCode;
-use jangada_files::{Access, BucketChange, BucketSettings};
+use jangada_engine::ClientError;
+use jangada_files::{Access, BucketChange, BucketSettings, FileDetails, Refusal, Test};
 
 use super::Call;
 use crate::codes::{S3Error, S3ErrorCode, S3Result, s3_error};
@@ -17,6 +18,10 @@ use crate::xml::{self, Invalid, Parsed, Parser};
 const VERSIONING: &str = "versioning";
 const SUSPENDED: &str = "Suspended";
 
+/// The entry that says that [`NO_BLOCK`] was put, and the subresource and the root of that document.
+const BLOCK_NOTE: &str = "public-access-block";
+const BLOCK: &str = "publicAccessBlock";
+const BLOCK_ROOT: &str = "PublicAccessBlockConfiguration";
 /// The public access block that blocks nothing, which recipes for Amazon put before a policy.
 const NO_BLOCK: &[Element] = &[
     ("BlockPublicAcls", "false"),
@@ -30,14 +35,18 @@ impl Call<'_> {
         let Setting { subresource, default } = self.setting()?;
         let settings = self.settings(Access::Read).await?;
         let missing = |code| Err(documents::missing(subresource, code));
+        let show = |root, content: &[Element]| {
+            Ok(document(root, |xml| content.iter().for_each(|(name, text)| xml.text(name, text))))
+        };
         match default {
+            _ if *subresource == BLOCK && self.note(BLOCK_NOTE).await?.is_some() => {
+                show(BLOCK_ROOT, NO_BLOCK)
+            }
             Unset::Supported => documents::show(subresource, &self.head.bucket, &settings),
             Unset::Missing(code) => missing(code),
             Unset::List(_) if self.head.parameter("id").is_some() => missing("NoSuchConfiguration"),
             Unset::List(root) => Ok(document(root, |xml| xml.text("IsTruncated", false))),
-            Unset::Document(root, content) => Ok(document(root, |xml| {
-                content.iter().for_each(|(name, text)| xml.text(name, text));
-            })),
+            Unset::Document(root, content) => show(root, content),
         }
     }
 
@@ -51,9 +60,9 @@ impl Call<'_> {
                 check_document(body, subresource, root, content)?;
                 self.check_bucket(Access::Write).await?;
             }
-            _ if *subresource == "publicAccessBlock" => {
-                check_document(body, subresource, "PublicAccessBlockConfiguration", NO_BLOCK)?;
-                self.check_bucket(Access::Write).await?;
+            _ if *subresource == BLOCK => {
+                check_document(body, subresource, BLOCK_ROOT, NO_BLOCK)?;
+                self.set_note(BLOCK_NOTE, Some("none")).await?;
             }
             _ => return Err(cannot_change(subresource)),
         }
@@ -69,6 +78,9 @@ impl Call<'_> {
                 self.configure(documents::removal(subresource)?, subresource.as_bytes()).await?;
             }
             Unset::Document(..) => return Err(cannot_change(subresource)),
+            _ if *subresource == BLOCK && self.note(BLOCK_NOTE).await?.is_some() => {
+                self.set_note(BLOCK_NOTE, None).await?;
+            }
             _ => self.check_bucket(Access::Write).await?,
         }
         Ok(empty(StatusCode::NO_CONTENT))
@@ -118,15 +130,13 @@ impl Call<'_> {
     }
 
     pub(super) async fn get_bucket_versioning(&self) -> S3Result<Response> {
-        let record = self.reader(Access::Read).details(&self.record()).await.or_s3();
-        let is_suspended = !is_missing(&record)
-            && record?.attributes.metadata.get(VERSIONING).is_some_and(|it| it == SUSPENDED);
+        let is_suspended = self.note(VERSIONING).await?.is_some_and(|it| it == SUSPENDED);
         Ok(document("VersioningConfiguration", |xml| {
             xml.optional("Status", is_suspended.then_some(SUSPENDED));
         }))
     }
 
-    /// Suspending changes nothing about objects. It is noted because tools wait until they read it.
+    /// Suspending changes nothing about objects.
     pub(super) async fn put_bucket_versioning(&self, body: &[u8]) -> S3Result<Response> {
         const OFF: &[Element] = &[("Status", SUSPENDED), ("MfaDelete", "Disabled")];
         let found = check_document(body, VERSIONING, "VersioningConfiguration", OFF)?;
@@ -134,18 +144,35 @@ impl Call<'_> {
             self.check_bucket(Access::Admin).await?;
             return Ok(empty(StatusCode::OK));
         }
+        self.set_note(VERSIONING, Some(SUSPENDED)).await.map(|()| empty(StatusCode::OK))
+    }
+
+    /// Returns an entry in the metadata of the bucket's record.
+    async fn note(&self, name: &str) -> S3Result<Option<String>> {
+        let record = self.reader(Access::Read).details(&self.record()).await.or_s3();
+        Ok(if is_missing(&record) { None } else { record?.attributes.metadata.remove(name) })
+    }
+
+    /// Notes a setting that has no effect, because tools wait until they can read it back.
+    async fn set_note(&self, name: &str, value: Option<&str>) -> S3Result {
         let writer = self.administrator()?.in_bucket(&self.head.bucket);
         writer.create_bucket(&self.head.bucket).await.or_s3()?;
+        // OpenTofu sets several of them at the same time.
+        let is_guarded = self.has_settings().await?;
         let note = async {
-            let record = self.reader(Access::Admin).details(&self.record()).await?;
-            let mut attributes = record.attributes;
-            attributes.metadata.insert(VERSIONING.to_owned(), SUSPENDED.to_owned());
-            writer.set_attributes(&self.record(), attributes).await
+            let FileDetails { info, mut attributes, .. } =
+                self.reader(Access::Admin).details(&self.record()).await?;
+            attributes.metadata.remove(name);
+            attributes.metadata.extend(value.map(|value| (name.to_owned(), value.to_owned())));
+            let unchanged =
+                if is_guarded { Test::Version(info.uuid, info.revision) } else { Test::Exists };
+            writer.when(&self.record(), unchanged).set_attributes(&self.record(), attributes).await
         };
-        match note.await.or_s3() {
-            // Another API has deleted the record, and left the bucket.
-            noted if is_missing(&noted) => Err(changed_meanwhile()),
-            noted => noted.map(|_| empty(StatusCode::OK)),
+        match note.await {
+            Err(ClientError::Refused(
+                Refusal::ConditionFailed { .. } | Refusal::NoSuchFile { .. },
+            )) => Err(changed_meanwhile()),
+            noted => noted.map(drop).or_s3(),
         }
     }
 
@@ -161,7 +188,7 @@ impl Call<'_> {
 
 fn cannot_change(subresource: &str) -> S3Error {
     let advice = match subresource {
-        "publicAccessBlock" => ": `jangada bucket set --private` takes all public access back",
+        BLOCK => ": `jangada bucket set --private` takes all public access back",
         _ => "",
     };
     s3_error!(NotImplemented, "changing `{subresource}` from its default is not supported{advice}")

@@ -108,7 +108,7 @@ fn what_is_not_supported_gets_501_and_changes_nothing() {
             Request::new("POST /box/a?uploads").header("if-none-match", "*"),
             Request::new("PUT /new").header("x-amz-bucket-object-lock-enabled", "true"),
             Request::new("PUT /new")
-                .body("<CreateBucketConfiguration><Tags><Tag/></Tags></CreateBucketConfiguration>"),
+                .body("<CreateBucketConfiguration><Bucket/></CreateBucketConfiguration>"),
         ];
         let plain = of_bucket.map(Request::from).chain(lines.map(Request::new));
         for request in plain.chain(puts).chain(others) {

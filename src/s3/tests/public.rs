@@ -213,5 +213,11 @@ fn a_public_access_block_is_accepted_only_if_it_blocks_nothing() {
             let body = format!("<{root}><BlockPublicPolicy>{blocks}</BlockPublicPolicy></{root}>");
             assert_eq!(rig.set("publicAccessBlock", &body).await, outcome);
         }
+        assert_eq!(rig.ok("GET /box?publicAccessBlock").await.one("BlockPublicAcls"), "false");
+        rig.ok("DELETE /box?publicAccessBlock").await;
+        assert_eq!(
+            rig.error("GET /box?publicAccessBlock").await,
+            "404 NoSuchPublicAccessBlockConfiguration"
+        );
     });
 }

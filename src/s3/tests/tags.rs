@@ -61,3 +61,14 @@ fn a_copy_has_tags_and_metadata_each_by_its_own_directive() {
         }
     });
 }
+
+/// OpenTofu sends them this way.
+#[test]
+fn a_new_bucket_can_be_given_tags() {
+    with_rig(async |rig| {
+        let tags = "<Tags><Tag><Key>a</Key><Value>b</Value></Tag></Tags>";
+        let body = format!("<CreateBucketConfiguration>{tags}</CreateBucketConfiguration>");
+        rig.ok(Request::new("PUT /new").body(body)).await;
+        assert_eq!(rig.ok("GET /new?tagging").await.one("Value"), "b");
+    });
+}
