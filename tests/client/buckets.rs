@@ -55,3 +55,30 @@ fn a_restore_brings_settings_back_but_does_not_publish_other_files() {
         jangada status -q | grep -F 'media: the files a*'",
     );
 }
+
+#[test]
+fn a_restore_that_replaces_makes_a_private_bucket_private_again() {
+    Place::new(Cluster::alone(&[])).sh("echo secret | jangada put - media/a; jangada backup saved
+        jangada bucket set media --public '*'; jangada bucket create other --public '*'
+        jangada restore saved; jangada restore saved --replace --no-settings
+        jangada bucket show media | fails 1 grep 'public  nothing'
+        jangada restore saved --replace
+        jangada bucket show media | grep 'public  nothing'
+        jangada bucket show other | fails 1 grep 'public  nothing'");
+}
+
+/// A rule would delete an old file before it is saved, so the test makes it old in the manifest.
+#[test]
+fn a_restore_asks_before_saved_rules_delete_its_files() {
+    Place::new(Cluster::alone(&[])).sh(
+        r#"touch -d 2100-06-01T00:00:00Z a; jangada put -p a media/a
+        jangada bucket set media --expire a=9 --expire b=9; jangada backup saved
+        jangada rm media/a; jangada bucket delete media
+        sed -i.old s/2100-06-01/2020-06-01/ saved/manifest.json
+        disabled() { jangada bucket show media -o json | grep -o '"disabled": *[a-z]*' | xargs; }
+
+        fails 2 jangada restore saved; test -z "$(jangada ls -q)"
+        fails 1 jangada restore saved --replace --expired keep; disabled | grep 'true.*false'
+        fails 1 jangada restore saved --replace --expired delete; disabled | grep 'false.*false'"#,
+    );
+}

@@ -13,17 +13,44 @@ use super::{FailedFile, Manifest, RestoreReport};
 use crate::call::Client;
 use crate::error::Error;
 
+/// The settings of buckets, by name.
+type Settings = BTreeMap<String, BucketSettings>;
+
 impl Client {
+    /// Returns the settings that buckets are to get, and the present ones that these `replace`. A bucket
+    /// that had files and no settings is to have none again.
+    pub(super) async fn settings_to_restore(
+        &self,
+        manifest: &Manifest,
+        replace: bool,
+    ) -> Result<(Settings, Settings), Error> {
+        let (mut saved, mut replaced) = (manifest.buckets().clone(), Settings::new());
+        let with_files: BTreeSet<_> =
+            manifest.sound_files().filter_map(|file| Some(file.name.split_once('/')?.0)).collect();
+        if !replace || !manifest.has_all_settings() || saved.is_empty() && with_files.is_empty() {
+            return Ok((saved, replaced));
+        }
+        for Bucket { name, settings, .. } in
+            self.configured_buckets(Consistency::Linearizable).await?
+        {
+            if saved.contains_key(&name) || with_files.contains(&*name) {
+                saved.entry(name.clone()).or_default();
+                replaced.insert(name, settings);
+            }
+        }
+        Ok((saved, replaced))
+    }
+
     /// Takes from buckets what is not among their saved settings, and would publish, delete or refuse
     /// the saved files. A refusal is met again after the files.
-    pub(super) async fn withdraw_settings(&self, manifest: &Manifest, report: &mut RestoreReport) {
-        if manifest.buckets().is_empty() {
-            return;
-        }
-        for Bucket { name, mut settings, .. } in
-            self.configured_buckets(Consistency::Linearizable).await.unwrap_or_default()
-        {
-            let Some(saved) = manifest.buckets().get(&name) else { continue };
+    pub(super) async fn withdraw_settings(
+        &self,
+        replaced: Settings,
+        saved: &Settings,
+        report: &mut RestoreReport,
+    ) {
+        for (name, mut settings) in replaced {
+            let saved = &saved[&name];
             settings.public_read.retain(|prefix| saved.lets_everybody_read(prefix));
             settings.public_list.retain(|prefix| saved.lets_everybody_list(prefix));
             settings.public_acls &= saved.public_acls;
@@ -43,11 +70,12 @@ impl Client {
     pub(super) async fn restore_buckets(
         &self,
         manifest: &Manifest,
+        saved: &Settings,
         replace: bool,
         report: &mut RestoreReport,
     ) {
         let mut saved_files: BTreeMap<_, u64> =
-            manifest.buckets().keys().map(|name| (name.as_str(), 0)).collect();
+            saved.keys().map(|name| (name.as_str(), 0)).collect();
         let failed: BTreeSet<_> = report.failed.iter().map(|file| &file.name).collect();
         let names = manifest
             .sound_files()
@@ -56,7 +84,7 @@ impl Client {
         for (bucket, _) in names.filter_map(|name| name.split_once('/')) {
             saved_files.entry(bucket).and_modify(|count| *count += 1);
         }
-        for (name, settings) in manifest.buckets() {
+        for (name, settings) in saved {
             let restored = match &manifest.doubt {
                 Some(_) if !replace => Err(conflict("the manifest may be damaged")),
                 _ => {

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
-use jangada_files::{Attributes, BucketSettings, FileName, MAX_PARTS};
+use jangada_files::{Attributes, BucketSettings, FileName, MAX_PARTS, Timestamp};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -71,6 +71,9 @@ pub(super) struct Manifest {
     /// Why the manifest may not be what was written.
     #[serde(skip)]
     pub(super) doubt: Option<String>,
+    /// Whether a restore is to leave the settings of all buckets alone.
+    #[serde(skip)]
+    ignores_buckets: bool,
 }
 
 /// What came after format 1. It is parsed on its own: `flatten` would hold all of the JSON in
@@ -122,7 +125,13 @@ impl Manifest {
         let has_new_names = files.iter().any(|entry| FileName::new(&entry.name).is_err());
         let format = FORMATS[usize::from(has_new_names || !additions.attributes.is_empty())].into();
         let backup = Backup { format, index, files, incomplete };
-        let mut manifest = Self { backup, additions, faults: BTreeMap::new(), doubt: None };
+        let mut manifest = Self {
+            backup,
+            additions,
+            faults: BTreeMap::new(),
+            doubt: None,
+            ignores_buckets: false,
+        };
         manifest.additions.checksum = Some(manifest.checksum());
         manifest
     }
@@ -154,6 +163,31 @@ impl Manifest {
 
     pub(super) fn forget_buckets(&mut self) {
         self.additions.buckets.clear();
+        self.ignores_buckets = true;
+    }
+
+    /// Whether a bucket that it has no settings for is known to have had none.
+    pub(super) fn has_all_settings(&self) -> bool {
+        self.additions.minor_version > 0 && !self.ignores_buckets
+    }
+
+    /// Switches off the expiry rules that delete saved files at this time. Returns their buckets.
+    pub(super) fn disable_due_rules(&mut self, now: Timestamp) -> BTreeSet<String> {
+        let (Additions { attributes, buckets, .. }, mut changed) =
+            (&mut self.additions, BTreeSet::new());
+        for BackupEntry { name, size, .. } in &self.backup.files {
+            let (bucket, _) = name.split_once('/').unwrap_or_default();
+            let Some(settings) = buckets.get_mut(bucket) else { continue };
+            let (modified, tags) =
+                attributes.get(name).map(|Fields(it)| (it.modified, it.tags())).unwrap_or_default();
+            for rule in &mut settings.expiry {
+                if rule.expiry_of(name, *size, modified, &tags).is_some_and(|date| date <= now) {
+                    rule.disabled = true;
+                    changed.insert(bucket.to_owned());
+                }
+            }
+        }
+        changed
     }
 
     pub(super) fn left_out(&self) -> &LeftOut {
@@ -179,7 +213,13 @@ impl Manifest {
             let (found, known) = (backup.format.escape_debug(), FORMATS.join(" and "));
             return Err(format!("its format is `{found}`; this version reads {known}"));
         }
-        let mut manifest = Self { backup, additions, faults: BTreeMap::new(), doubt: None };
+        let mut manifest = Self {
+            backup,
+            additions,
+            faults: BTreeMap::new(),
+            doubt: None,
+            ignores_buckets: false,
+        };
         manifest.backup.files.iter_mut().for_each(|entry| entry.hash.make_ascii_lowercase());
         manifest.doubt = manifest.check_checksum().err();
         let (mut names, mut faults) = (BTreeSet::new(), BTreeMap::new());

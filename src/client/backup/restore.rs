@@ -155,8 +155,9 @@ impl Client {
         let manifest = &source.manifest;
         let mut report = RestoreReport::about(manifest);
         let missing = self.missing_files(manifest, replace, &mut report).await?;
-        if replace && !missing.is_empty() {
-            self.withdraw_settings(manifest, &mut report).await;
+        let (settings, replaced) = self.settings_to_restore(manifest, replace).await?;
+        if !missing.is_empty() {
+            self.withdraw_settings(replaced, &settings, &mut report).await;
         }
         let repeated = missing.windows(2).filter(|pair| pair[0].0.hash == pair[1].0.hash);
         let originals = repeated.map(|pair| (&*pair[0].0.hash, AsyncMutex::default())).collect();
@@ -187,7 +188,7 @@ impl Client {
         report.losses.sort_by(|one, other| one.name.cmp(&other.name));
         report.skipped_markers.sort();
         if !has_given_up {
-            self.restore_buckets(manifest, replace, &mut report).await;
+            self.restore_buckets(manifest, &settings, replace, &mut report).await;
         }
         if !has_given_up
             && report.left_out.limits.is_some_and(|limits| limits != Default::default())

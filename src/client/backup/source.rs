@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::Arc;
 
+use jangada_files::Timestamp;
 use serde::{Serialize, Serializer};
 
 use super::{Backup, BackupEntry, Manifest, ReadFolder};
@@ -56,6 +57,12 @@ impl BackupSource {
     /// Its manifest.
     pub fn backup(&self) -> &Backup {
         &self.manifest.backup
+    }
+
+    /// Switches off the saved expiry rules by which a saved file has expired at the time `now`, so that
+    /// they do not delete what a restore has just brought back. Returns the buckets of those rules.
+    pub fn keep_expired_files(&mut self, now: Timestamp) -> Vec<String> {
+        Vec::from_iter(self.manifest.disable_due_rules(now))
     }
 
     /// Leaves out the settings of buckets, so that a restore publishes nothing and lets nothing expire.

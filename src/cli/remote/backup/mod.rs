@@ -9,6 +9,7 @@ use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use indicatif::ProgressBar;
@@ -16,6 +17,7 @@ use jangada::actors::Consistency;
 use jangada::client::{
     self, BackupSource, Client, Content, Error, MachineBackup, MachineSource, Verification,
 };
+use jangada::files::Timestamp;
 use jangada_client::internal::BackupSourceArchiveExt;
 use serde_json::{Value, json};
 
@@ -61,14 +63,41 @@ pub(crate) struct Restore {
     /// or the state of a node's machine, although it has been given commands
     #[arg(long)]
     replace: bool,
-    /// Leave out the settings of buckets, for example to get a file that has expired since
+    /// Leave the settings of all buckets as they are
     #[arg(long)]
     no_settings: bool,
+    /// What to do with files that have expired since, by the saved rules of their bucket
+    #[arg(long, value_name = "ACTION", conflicts_with = "no_settings")]
+    expired: Option<Expired>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
+enum Expired {
+    /// Restore those rules switched off
+    Keep,
+    /// Let the rules delete them again
+    Delete,
 }
 
 impl Restore {
-    fn select(&self, source: BackupSource) -> BackupSource {
-        if self.no_settings { source.without_settings() } else { source }
+    /// Leaves out of a backup the settings that are not wanted.
+    fn select(&self, mut source: BackupSource) -> Result<BackupSource, Failure> {
+        if self.no_settings {
+            return Ok(source.without_settings());
+        }
+        if self.expired != Some(Expired::Delete) {
+            #[expect(clippy::disallowed_methods, reason = "files expire by the real date")]
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+            let buckets = source.keep_expired_files(Timestamp::from_seconds(now.cast_signed()));
+            if self.expired.is_none() && !buckets.is_empty() {
+                return Err(Failure::Usage(format!(
+                    "the saved expiry rules of {} would delete restored files at once: add \
+                     `--expired delete`, or `--expired keep` to restore those rules switched off",
+                    report::some_of(&buckets)
+                )));
+            }
+        }
+        Ok(source)
     }
 }
 
@@ -222,7 +251,7 @@ impl ClientCommand for Restore {
             None => {}
             Some(Input { is_of_machine: false, consumed, file, what }) => {
                 self.archive =
-                    Some(self.select(BackupSource::archive_after(&consumed, file, &what)?));
+                    Some(self.select(BackupSource::archive_after(&consumed, file, &what)?)?);
             }
             Some(pipe) if !pipe.consumed.is_empty() || self.reads_standard_input() => {
                 let (all, what) = pipe.into_reader();
@@ -239,7 +268,7 @@ impl ClientCommand for Restore {
         }
         let source = match &self.archive {
             Some(archive) => archive,
-            None => &self.select(BackupSource::folder(&self.dir).await?),
+            None => &self.select(BackupSource::folder(&self.dir).await?)?,
         };
         buckets::warn_before_restore(client, source.backup()).await;
         let bar = screen.files("restore");

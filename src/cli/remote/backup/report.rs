@@ -129,7 +129,7 @@ fn warn(message: impl std::fmt::Display) {
     print_error(&format!("jangada: {message}"));
 }
 
-fn some_of(names: &[impl AsRef<str>]) -> String {
+pub(super) fn some_of(names: &[impl AsRef<str>]) -> String {
     let first: Vec<_> =
         names.iter().take(EXAMPLES).map(|it| format!("`{}`", it.as_ref())).collect();
     match names.len() - first.len() {
