@@ -1,4 +1,4 @@
-//! Lists files and folders. Each page must be what one state has after the previous page.
+//! Lists files, folders and locks. Each page must be what one state has after the previous page.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use super::curl::Curl;
 use super::outcome::{self, Outcome};
 use super::reads::{View, details_of};
 use crate::history::State;
-use crate::users::names;
+use crate::users::{locks, names};
 use crate::violation::Check;
 
 struct Listing<'a> {
@@ -72,6 +72,29 @@ impl User<'_> {
             }
         }
         Ok(())
+    }
+
+    pub(super) async fn list_locks(&mut self) -> Check {
+        let curl = Curl::new("GET", "/v1/locks");
+        let call = self.begin(&curl);
+        let outcome = self.send_for_json(&curl).await?;
+        self.account_for_read(call, View::default(), &outcome, |state, answer| {
+            let mut held: Vec<_> = state
+                .files_in("")
+                .filter_map(|(name, file)| Some((file.lock?.token, name)))
+                .collect();
+            // A lock that was renamed has no holder any more.
+            held.retain(|(token, _)| {
+                locks::end_of(self.cluster, *token).is_none_or(|end| end.index > state.index)
+            });
+            held.sort_unstable();
+            let listed = answer.ok().and_then(|page| page["locks"].as_array());
+            listed.is_some_and(|all| {
+                all.iter()
+                    .map(|it| json!([it["token"], it["name"]]))
+                    .eq(held.iter().map(|(token, name)| json!([token.to_string(), name])))
+            })
+        })
     }
 
     pub(super) async fn list_with_client(&mut self) -> Check {

@@ -79,6 +79,7 @@ pub(crate) async fn curl_user(cluster: &Cluster, rng: &mut Rng) -> Check {
         match user.rng.below(10) {
             0..5 => user.change_anything().await?,
             5..9 => user.fetch().await?,
+            _ if user.rng.chance(0.25) => user.list_locks().await?,
             _ => user.list_in_pages().await?,
         }
     }

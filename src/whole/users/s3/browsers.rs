@@ -1,10 +1,13 @@
 //! Specifies what browsers do over S3: they read without a key, and upload from forms.
 
+use std::time::Duration;
+
 use http::Method;
 use jangada_files::Attributes;
+use tokio::time::Instant;
 
 use super::checksum::plain_etag;
-use super::object::{Object, etag, has_attributes};
+use super::object::{Object, draw_bucket, etag, has_attributes};
 use super::operation::{ACCESS_DENIED, NO_SUCH_KEY, Operation};
 use super::reply::Expected;
 use super::request::Sender;
@@ -45,4 +48,24 @@ pub(super) fn post(rng: &mut Rng) -> Operation {
         has_attributes(file, attributes.clone())
             .then(|| Expected::status(204).with("etag", etag(file)))
     })
+}
+
+/// A preflight. A server that cannot ask its leader goes by the rules that it has, which may be old.
+pub(super) fn preflight(rng: &mut Rng, now: &State) -> Operation {
+    const PATIENCE: Duration = Duration::from_secs(1);
+    let bucket = draw_bucket(rng);
+    let origins =
+        move |state: &State| state.settings(bucket).cors.into_iter().flat_map(|it| it.origins);
+    let origin =
+        origins(now).find(|_| rng.chance(0.8)).unwrap_or("https://other.example.org".to_owned());
+    let (mut ask, method) =
+        (Operation::anonymous(Method::OPTIONS, bucket), *rng.pick(&["GET", "GET", "PUT"]));
+    ask.request.header("origin", &origin).header("access-control-request-method", method);
+    let allowed = Expected::status(200).with("access-control-allow-origin", &origin);
+    let is_allowed = method == "GET" && origins(now).any(|it| it == origin);
+    let began = Instant::now();
+    ask.may_refuse_if((403, "AccessForbidden"), move |state| {
+        !is_allowed || began.elapsed() >= PATIENCE || origins(state).all(|it| it != origin)
+    });
+    ask.answers(move |_| is_allowed.then(|| allowed.clone()))
 }

@@ -87,7 +87,7 @@ impl User<'_> {
     async fn act(&mut self) -> Check {
         // A look at the store lets conditions, offsets and ranges be nearly right.
         let (rng, state) = (&mut *self.rng, &*self.cluster.history.latest());
-        let mut operation = match rng.below(127) {
+        let mut operation = match rng.below(132) {
             0..50 if !has_bucket(state, names::BUCKET) => buckets::create(names::BUCKET, &self.key),
             0..16 => writes::put(rng, state),
             16..22 => writes::append(rng, state),
@@ -105,6 +105,7 @@ impl User<'_> {
             109..112 => browsers::post(rng),
             112 => return quotas::impose(self.cluster, rng).await,
             113..115 => return quotas::lift(self.cluster, rng).await,
+            115..120 => browsers::preflight(rng, state),
             _ => return self.repeat().await,
         };
         if operation.request.sender == Sender::Sdk && rng.chance(0.03) {
@@ -133,6 +134,9 @@ impl User<'_> {
         };
         cluster.count(if reply.is_success() { "S3 calls answered" } else { "S3 calls refused" });
         match request.sender {
+            _ if !reply.last("access-control-allow-origin").is_empty() => {
+                cluster.count("S3 preflights allowed");
+            }
             Sender::Anybody if reply.is_success() => cluster.count("S3 public reads"),
             Sender::Form { .. } if reply.is_success() => cluster.count("S3 forms stored"),
             _ => {}
