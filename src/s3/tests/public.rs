@@ -221,3 +221,40 @@ fn a_public_access_block_is_accepted_only_if_it_blocks_nothing() {
         );
     });
 }
+
+#[test]
+fn unclear_acls_and_policies_are_refused() {
+    with_rig(async |rig| {
+        let owned_by =
+            |id| format!("<AccessControlPolicy><Owner><ID>{id}</ID></Owner></AccessControlPolicy>");
+        let put = |subresource| Request::new(&format!("PUT /box?{subresource}"));
+        for (request, outcome) in [
+            (put("acl"), "400 MissingSecurityHeader"),
+            (public("PUT /box?acl").body(owned_by("jangada")), "400 InvalidRequest"),
+            (put("acl").body(owned_by("other")), "501 NotImplemented"),
+            (
+                put("ownershipControls").body(WITH_ACLS.replace("Writer", "Reader")),
+                "400 InvalidArgument",
+            ),
+            (
+                public("PUT /new").header("x-amz-object-ownership", "BucketOwnerEnforced"),
+                "400 AccessControlListNotSupported",
+            ),
+            (put("policy").body(POLICY.replace("Allow", "deny")), "400 MalformedPolicy"),
+            (put("policy").body(r#"{"Statement": []}"#), "400 MalformedPolicy"),
+        ] {
+            assert_eq!(rig.error(request).await, outcome);
+        }
+    });
+}
+
+#[test]
+fn a_policy_without_a_condition_lets_everybody_list_all_names() {
+    with_rig(async |rig| {
+        let policy = POLICY.replace("GetObject", "ListBucket").replace("/open/*", "");
+        assert_eq!(
+            [rig.set("policy", &policy).await, rig.unsigned("GET /box").await],
+            ["204", "200"]
+        );
+    });
+}

@@ -251,3 +251,30 @@ fn a_large_folder_is_counted_in_steps_and_a_top_folder_at_once() {
     assert_eq!(size("b/in/", first.next), FolderSize { files: 2, bytes: 4, next: None });
     assert_eq!(size("b/", None), FolderSize { files: 10_002, bytes: 20_002, next: None });
 }
+
+#[test]
+fn rules_that_contradict_themselves_are_refused() {
+    let rule = || ExpiryRule { days: Some(1), ..ExpiryRule::default() };
+    let rules = [
+        ExpiryRule { date: Some(DAY), ..rule() },
+        ExpiryRule { larger_than: Some(5), smaller_than: Some(5), ..rule() },
+        ExpiryRule { upload_days: Some(1), larger_than: Some(5), ..rule() },
+    ];
+    let changes =
+        rules.map(|rule| BucketChange { expiry: Some(vec![rule]), ..BucketChange::default() });
+    let for_nobody =
+        BucketChange { cors: Some(vec![CorsRule::default()]), ..BucketChange::default() };
+    for change in changes.into_iter().chain([for_nobody]) {
+        assert!(matches!(with_rule(rule()).configure("b", change), Err(Refusal::BadValue { .. })));
+    }
+}
+
+#[test]
+fn a_thousand_buckets_can_have_settings() {
+    let mut harness = with_quota(1);
+    let mut limit = |name: &str| {
+        harness.configure(name, BucketChange { quota: Some(2), ..BucketChange::default() }).is_ok()
+    };
+    assert_eq!((0..1000).filter(|number| limit(&number.to_string())).count(), 999);
+    assert!(limit("b"));
+}
