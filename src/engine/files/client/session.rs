@@ -11,6 +11,7 @@ use jangada_files::{Answer, Command, IdempotencyKey, Query, Refusal};
 use jangada_net::Request;
 use jangada_net::internal::lock;
 use tokio::sync::MutexGuard;
+use tokio::time::Instant;
 
 use super::answers::is_disk_full;
 use super::cutter::Chunk;
@@ -74,7 +75,12 @@ impl Client {
         let is_chunk = permit.is_some();
         let serial = Serial::begin(&self.shared.session.serials);
         let payload = serial.encode(session, command, key, data);
+        // A few requests are enough to know the length of the link.
+        let sent = (!is_chunk && serial.number.is_power_of_two()).then(Instant::now);
         let outcome = self.call(payload, permit).await;
+        if let Some(sent) = sent.filter(|_| outcome.answered.is_ok()) {
+            self.shared.requester.window().note_round_trip(sent.elapsed());
+        }
         if let Some(lost) = &self.chunk_lost {
             lost.set(outcome.answered.as_ref().err().copied());
         }
@@ -125,6 +131,7 @@ impl Client {
         if let Some(id) = *session {
             return Ok(id);
         }
+        let sent = Instant::now();
         // Opening a session twice is harmless, because an unused one expires. So the command that
         // needed it has not happened, even if it is unknown whether the session is open.
         let outcome = self.call(Request::Write(jangada_files::open_session()), None).await;
@@ -133,6 +140,7 @@ impl Client {
             return Err(Refusal::UnknownAnswer { bytes: 0 }.into());
         };
         *session = Some(id);
+        self.shared.requester.window().note_round_trip(sent.elapsed());
         Ok(id)
     }
 

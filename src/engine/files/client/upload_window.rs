@@ -6,7 +6,6 @@
 //! answers are measured, so it does not matter whether a link, a disk or the processor is the
 //! limit.
 
-use std::mem;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -29,8 +28,8 @@ const MIN_BYTES: usize = 2 * MIN_CHUNK_BYTES;
 /// How long chunks may wait behind each other: the first, and as long as one takes alone, because
 /// TCP's pauses grow with the round trip; but no more than the second.
 const QUEUEING: (Duration, Duration) = (Duration::from_millis(150), Duration::from_millis(500));
-/// The limit of that wait while the window is below one full chunk. On such a narrow link, a chunk
-/// takes long because of its size, and the renewals of locks must still get through.
+/// The limit of that wait while the window of a short link is below one full chunk. On such a narrow
+/// link, a chunk takes long because of its size, and the renewals of locks must still get through.
 const NARROW_QUEUEING: Duration = Duration::from_millis(200);
 /// On a fast link, a chunk takes no longer than the first of these times, plus the second if the
 /// largest window is full. Chunks become large after a whole such window, which is more than a
@@ -58,8 +57,8 @@ struct State {
     prompt_bytes: usize,
     /// The shortest time that a chunk took.
     alone: Option<Duration>,
-    /// Whether the window still rests on the time of the first chunk alone.
-    is_guessed: bool,
+    /// The shortest time that any other request took.
+    round_trip: Option<Duration>,
     /// When the chunk that was confirmed last had been sent, and when it was confirmed.
     latest: Option<(Instant, Instant)>,
     /// Since when nothing has been in flight.
@@ -83,7 +82,7 @@ impl Default for State {
             in_flight: 0,
             prompt_bytes: 0,
             alone: None,
-            is_guessed: false,
+            round_trip: None,
             latest: None,
             idle_since: None,
         }
@@ -95,7 +94,7 @@ impl State {
     fn age(&mut self) {
         let Some(idle) = self.idle_since.map(|since| since.elapsed()) else { return };
         if idle >= MEMORY {
-            *self = Self::default();
+            *self = Self { round_trip: self.round_trip, ..Self::default() };
         } else if idle >= HALF_LIFE {
             let halved = self.bytes >> (idle.div_duration_f64(HALF_LIFE) as u32);
             self.bytes = halved.max(self.bytes.min(FIRST_BYTES));
@@ -105,22 +104,17 @@ impl State {
         }
     }
 
-    /// Returns how long a chunk takes alone, after one `took` so long and came a `gap` after the last.
+    /// Returns how long a chunk takes alone, after one `took` so long.
     ///
-    /// This also sets the first window. One chunk cannot tell a long link from a narrow one, so the
-    /// link is taken for narrow, until two chunks have come together and taken hardly longer.
-    fn measure(&mut self, in_flight: usize, took: Duration, gap: Duration) -> Duration {
-        let Some(alone) = self.alone else {
-            let carried = (in_flight as f64 * FIRST_TIME.div_duration_f64(took)) as usize;
-            (self.bytes, self.is_guessed) =
-                (carried.clamp(MIN_BYTES, FIRST_BYTES), carried < FIRST_BYTES);
-            return *self.alone.insert(took);
-        };
-        let is_wide = gap.max(took.abs_diff(alone)) < alone / 20;
-        if in_flight >= MIN_BYTES && mem::take(&mut self.is_guessed) && is_wide {
-            self.bytes = 2 * FIRST_BYTES;
+    /// The first chunk also sets the first window. Up to two round trips of its time say nothing about
+    /// the width of the link, because TCP starts slowly.
+    fn measure(&mut self, in_flight: usize, took: Duration) -> Duration {
+        if self.alone.is_none() {
+            let sending = took.saturating_sub(2 * self.round_trip.unwrap_or_default());
+            let carried = (in_flight as f64 * FIRST_TIME.div_duration_f64(sending)) as usize;
+            self.bytes = carried.clamp(MIN_BYTES, FIRST_BYTES);
         }
-        *self.alone.insert(alone.min(took))
+        *self.alone.insert(self.alone.map_or(took, |alone| alone.min(took)))
     }
 
     /// The bytes that may be in flight. The first chunk goes alone: with others, it would be logged
@@ -138,6 +132,12 @@ impl UploadWindow {
         // Equal parts, so that no tiny one is left.
         let parts = (at_hand + state.chunk_bytes / 2) / state.chunk_bytes;
         (at_hand.div_ceil(parts.max(1)).min(MAX_DATA), state.limit())
+    }
+
+    /// Records how long a request took that was not a chunk.
+    pub(crate) fn note_round_trip(&self, took: Duration) {
+        let shortest = &mut lock(&self.state).round_trip;
+        *shortest = Some(shortest.map_or(took, |shortest| shortest.min(took)));
     }
 
     /// Returns whether chunks may be large.
@@ -184,12 +184,13 @@ impl Permit<'_> {
     pub(crate) fn confirm(self) {
         let (now, state) = (Instant::now(), &mut *lock(&self.window.state));
         let took = now - self.sent;
-        let previous = state.latest.replace((self.sent, now));
+        state.latest = Some((self.sent, now));
         if state.alone.is_none() && self.in_flight > self.bytes {
             return;
         }
-        let alone = state.measure(self.in_flight, took, previous.map_or(took, |(_, at)| now - at));
-        let most = if state.bytes < CHUNK_BYTES { NARROW_QUEUEING } else { QUEUEING.1 };
+        let alone = state.measure(self.in_flight, took);
+        let is_narrow = state.bytes < CHUNK_BYTES && state.round_trip < Some(NARROW_QUEUEING / 2);
+        let most = if is_narrow { NARROW_QUEUEING } else { QUEUEING.1 };
         let scale = (alone + (QUEUEING.0 + alone).min(most)).div_duration_f64(took);
         // If even the smallest window takes too long, the way may have become longer.
         if scale < 1.0 && state.bytes == MIN_BYTES && self.in_flight <= MIN_BYTES.max(self.bytes) {
@@ -249,5 +250,18 @@ mod tests {
         send(&window, 16, 2).await;
         sleep(HALF_LIFE).await;
         assert!(!window.is_fast() && !is_whole(), "the link may have changed");
+    }
+
+    /// The times are those of real TCP: 150 ms to the leader and to a follower, and 0.5 Mbit/s.
+    #[test]
+    fn first_window_is_small_on_a_narrow_link_but_not_on_a_long_one() {
+        for (round_trip, first, window) in
+            [(152, 230, FIRST_BYTES), (304, 462, FIRST_BYTES), (20, 390, MIN_BYTES)]
+        {
+            let mut state =
+                State { round_trip: Some(Duration::from_millis(round_trip)), ..State::default() };
+            state.measure(MIN_CHUNK_BYTES, Duration::from_millis(first));
+            assert_eq!(state.bytes, window, "{round_trip} ms");
+        }
     }
 }
