@@ -118,6 +118,13 @@ fn an_acl_counts_only_while_the_bucket_allows_it_and_is_not_copied() {
             [DENIED, "200"]
         );
         rig.ok("DELETE /box?ownershipControls").await;
+        assert_eq!(
+            rig.error("GET /box?ownershipControls").await,
+            "404 OwnershipControlsNotFoundError"
+        );
+        rig.set("ownershipControls", &WITH_ACLS.replace("ObjectWriter", "BucketOwnerEnforced"))
+            .await;
+        rig.ok("GET /box?ownershipControls").await;
         assert_eq!(rig.unsigned("GET /box/b").await, DENIED);
     });
 }
