@@ -102,6 +102,10 @@ const FORMATS: [&str; 2] = ["jangada-backup-1", "jangada-backup-2"];
 const MINOR_VERSION: u32 = 2;
 
 impl Manifest {
+    fn from_parts(backup: Backup, additions: Additions) -> Self {
+        Self { backup, additions, faults: BTreeMap::new(), doubt: None, ignores_buckets: false }
+    }
+
     /// The manifest of these files, which are sorted by name.
     pub(super) fn new(
         index: u64,
@@ -125,13 +129,7 @@ impl Manifest {
         let has_new_names = files.iter().any(|entry| FileName::new(&entry.name).is_err());
         let format = FORMATS[usize::from(has_new_names || !additions.attributes.is_empty())].into();
         let backup = Backup { format, index, files, incomplete };
-        let mut manifest = Self {
-            backup,
-            additions,
-            faults: BTreeMap::new(),
-            doubt: None,
-            ignores_buckets: false,
-        };
+        let mut manifest = Self::from_parts(backup, additions);
         manifest.additions.checksum = Some(manifest.checksum());
         manifest
     }
@@ -213,13 +211,7 @@ impl Manifest {
             let (found, known) = (backup.format.escape_debug(), FORMATS.join(" and "));
             return Err(format!("its format is `{found}`; this version reads {known}"));
         }
-        let mut manifest = Self {
-            backup,
-            additions,
-            faults: BTreeMap::new(),
-            doubt: None,
-            ignores_buckets: false,
-        };
+        let mut manifest = Self::from_parts(backup, additions);
         manifest.backup.files.iter_mut().for_each(|entry| entry.hash.make_ascii_lowercase());
         manifest.doubt = manifest.check_checksum().err();
         let (mut names, mut faults) = (BTreeSet::new(), BTreeMap::new());

@@ -9,7 +9,7 @@ use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use clap::Args;
 use indicatif::ProgressBar;
@@ -86,8 +86,7 @@ impl Restore {
             return Ok(source.without_settings());
         }
         if self.expired != Some(Expired::Delete) {
-            #[expect(clippy::disallowed_methods, reason = "files expire by the real date")]
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
             let buckets = source.keep_expired_files(Timestamp::from_seconds(now.cast_signed()));
             if self.expired.is_none() && !buckets.is_empty() {
                 return Err(Failure::Usage(format!(
