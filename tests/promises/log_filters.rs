@@ -108,8 +108,8 @@ fn break_off_a_download(cluster: &Cluster) {
     // A deleted file is kept for its reader, but only among the 1024 that were read last.
     let paths = || (0..1024).map(|number| format!("/v1/files/{number}"));
     paths().for_each(|path| drop(other.ask("PUT", &path, &[], b"ab").good()));
-    // With a condition, even a first page is read as one of several.
-    let part = ["Range: bytes=0-0", "If-None-Match: \"other\""];
+    // Whoever has read a part of a file may come back for the rest.
+    let part = ["Range: bytes=0-0"];
     paths().for_each(|path| drop(other.ask("GET", &path, &part, b"").good()));
     let version = format!("/v1/files/a/stat?at={}", stored["index"]);
     until("no snapshot holds it as an earlier version", || {
