@@ -3,6 +3,7 @@
 
 pub use crate::content::checksum;
 pub use crate::protocol::attributes::is_playable;
+pub use crate::protocol::bucket::DELETED;
 pub use crate::protocol::declined::RefusalExt;
 pub use crate::protocol::escape::is_control;
 pub use crate::protocol::limits::{LARGE_CHUNK_BYTES, MAX_AGES, MAX_EXPIRED};

@@ -13,6 +13,9 @@ use super::name::{FileName, printable};
 use super::refusal::Refusal;
 use super::tags::{MAX_BUCKET_TAGS, check_tags};
 
+/// The wording of an S3 document that a new bucket has, and that was deleted. No other wording outlasts
+/// the last setting.
+pub const DELETED: &str = "deleted";
 /// The most items of each list in the settings of a bucket.
 const MAX_RULES: usize = 100;
 /// The most bytes of the ID of a rule.
@@ -55,11 +58,10 @@ macro_rules! settings {
                     $($name: change.$name.unwrap_or(self.$name),)+
                     s3_wording: BTreeMap::new(),
                 };
-                if settings != Self::default() {
-                    settings.s3_wording = self.s3_wording;
-                    settings.s3_wording.extend(change.s3_wording);
-                    settings.s3_wording.retain(|_, text| !text.is_empty());
-                }
+                let has_any = settings != Self::default();
+                settings.s3_wording = self.s3_wording;
+                settings.s3_wording.extend(change.s3_wording);
+                settings.s3_wording.retain(|_, text| has_any && !text.is_empty() || text == DELETED);
                 settings.check().map(|()| settings)
             }
         }

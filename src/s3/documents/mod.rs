@@ -11,7 +11,7 @@ mod policy;
 pub(crate) mod tagging;
 
 use http02::StatusCode;
-use jangada_files::internal::MAX_BUCKET_TAGS;
+use jangada_files::internal::{DELETED, MAX_BUCKET_TAGS};
 use jangada_files::{BucketChange, BucketSettings};
 
 use crate::codes::{S3Error, S3ErrorCode, S3Result, s3_error};
@@ -34,6 +34,9 @@ pub(crate) fn show(
         "cors" => Ok(cors::show(&settings.cors)),
         "lifecycle" if settings.expiry.is_empty() => missing("NoSuchLifecycleConfiguration"),
         "lifecycle" => Ok(lifecycle::show(&settings.expiry, wording)),
+        "ownershipControls" if wording == DELETED && !settings.public_acls => {
+            missing("OwnershipControlsNotFoundError")
+        }
         "ownershipControls" => Ok(acl::show_ownership(settings.public_acls, wording)),
         "policy" | "policyStatus" if !has_policy => missing("NoSuchBucketPolicy"),
         "policy" => Ok(policy::show(bucket, settings, wording)),
@@ -79,7 +82,9 @@ pub(crate) fn removal(subresource: &str) -> S3Result<BucketChange> {
         "tagging" => change.tags = Some(Default::default()),
         _ => return Err(s3_error!(NotImplemented, "`{subresource}` cannot be deleted")),
     }
-    change.s3_wording.insert(subresource.to_owned(), String::new());
+    // As at Amazon, a new bucket has ownership controls. Terraform waits until deleted ones are not found.
+    let wording = if subresource == "ownershipControls" { DELETED } else { "" };
+    change.s3_wording.insert(subresource.to_owned(), wording.to_owned());
     Ok(change)
 }
 

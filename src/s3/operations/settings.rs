@@ -22,10 +22,6 @@ const SUSPENDED: &str = "Suspended";
 const BLOCK_NOTE: &str = "public-access-block";
 const BLOCK: &str = "publicAccessBlock";
 const BLOCK_ROOT: &str = "PublicAccessBlockConfiguration";
-/// The entry that says that the ownership controls were deleted, and their subresource. As at
-/// Amazon, a new bucket has them, and Terraform waits until deleted ones are not found.
-const OWNERSHIP_NOTE: &str = "ownership-controls";
-const OWNERSHIP: &str = "ownershipControls";
 /// The public access block that blocks nothing, which recipes for Amazon put before a policy.
 const NO_BLOCK: &[Element] = &[
     ("BlockPublicAcls", "false"),
@@ -46,12 +42,6 @@ impl Call<'_> {
             _ if *subresource == BLOCK && self.note(BLOCK_NOTE).await?.is_some() => {
                 show(BLOCK_ROOT, NO_BLOCK)
             }
-            _ if *subresource == OWNERSHIP
-                && !settings.public_acls
-                && self.note(OWNERSHIP_NOTE).await?.is_some() =>
-            {
-                missing("OwnershipControlsNotFoundError")
-            }
             Unset::Supported => documents::show(subresource, &self.head.bucket, &settings),
             Unset::Missing(code) => missing(code),
             Unset::List(_) if self.head.parameter("id").is_some() => missing("NoSuchConfiguration"),
@@ -65,9 +55,6 @@ impl Call<'_> {
         match default {
             Unset::Supported => {
                 self.configure(documents::parse(subresource, self.head, body)?, body).await?;
-                if *subresource == OWNERSHIP && self.note(OWNERSHIP_NOTE).await?.is_some() {
-                    self.set_note(OWNERSHIP_NOTE, None).await?;
-                }
             }
             Unset::Document(root, content) => {
                 check_document(body, subresource, root, content)?;
@@ -89,9 +76,6 @@ impl Call<'_> {
         match default {
             Unset::Supported => {
                 self.configure(documents::removal(subresource)?, subresource.as_bytes()).await?;
-                if *subresource == OWNERSHIP {
-                    self.set_note(OWNERSHIP_NOTE, Some("deleted")).await?;
-                }
             }
             Unset::Document(..) => return Err(cannot_change(subresource)),
             _ if *subresource == BLOCK && self.note(BLOCK_NOTE).await?.is_some() => {
