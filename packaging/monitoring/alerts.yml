@@ -50,6 +50,27 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full."
           description: The server acknowledges nothing until there is space. Enlarge the disk, or delete files.
 
+      # The trend of a day evens out snapshots and nightly jobs. That of the last hours ends the alert
+      # after a single large upload. A server's first hours, in which it catches up, are no trend.
+      - alert: JangadaDiskFillsUp
+        expr: >-
+          predict_linear(jangada_disk_free_bytes[1d], 4 * 86400) < 0
+          and predict_linear(jangada_disk_free_bytes[6h], 4 * 86400) < 0
+          and jangada_disk_free_bytes offset 6h
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "At this rate, the disk of {{ $labels.instance }} is full within four days."
+          description: Enlarge the disk, or delete files.
+
+      - alert: JangadaDiskNearlyFull
+        expr: jangada_disk_free_bytes < 512 * 1024 * 1024
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B left."
+          description: Enlarge the disk, or delete files.
+
       - alert: JangadaDiskLosesData
         expr: increase(jangada_chunks_repaired_total[7d]) > 0
         labels: {severity: warning}
@@ -72,7 +93,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A certificate of {{ $labels.instance }}, or of its authority, expires within 30 days."
-          description: Renew it with `jangada cert`. The server needs no restart.
+          description: Renew it with `jangada cert renew`. The server needs no restart.
 
       - alert: JangadaSetupWarning
         expr: jangada_setup_warnings > 0

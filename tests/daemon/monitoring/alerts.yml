@@ -1,5 +1,4 @@
 # For `promtool test rules`: each alert fires in its case, no sooner than it should, and for no other series.
-# A sample is a minute.
 rule_files: [../../../packaging/monitoring/alerts.yml]
 evaluation_interval: 30s
 tests:
@@ -58,6 +57,20 @@ tests:
           - {labels: '{alertname="JangadaPeerDisconnected", peer="2"}', value: 1}
           - {labels: '{alertname="JangadaPeerLags", peer="2"}', value: 1}
 
+  - name: disks that fill up
+    interval: 5m
+    input_series:
+      # These two lose 28.8 GB a day. After seven hours, they have 3.9 and 4.1 days left.
+      - {series: 'jangada_disk_free_bytes{instance="soon"}', values: 120e9-1e8x84}
+      - {series: 'jangada_disk_free_bytes{instance="later"}', values: 126e9-1e8x84}
+      - {series: 'jangada_disk_free_bytes{instance="one upload"}', values: 100e9x6 10e9x77}
+      - {series: 'jangada_disk_free_bytes{instance="new"}', values: _x48 100e9-1e9x36}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 6h55m}
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 7h
+        exp_samples: [{labels: '{alertname="JangadaDiskFillsUp", instance="soon"}', value: 1}]
+
   - name: a job that is ill, and one that is just within the limits
     interval: 1m
     input_series:
@@ -66,6 +79,8 @@ tests:
       - {series: 'jangada_elections_total{job="well"}', values: 100+1x6}
       - {series: 'jangada_disk_full{job="ill"}', values: 1x6}
       - {series: 'jangada_disk_full{job="well"}', values: 0x6}
+      - {series: 'jangada_disk_free_bytes{job="ill"}', values: 536870911x6}
+      - {series: 'jangada_disk_free_bytes{job="well"}', values: 536870912x6}
       - {series: 'jangada_chunks_repaired_total{job="ill"}', values: 0 1x5}
       - {series: 'jangada_chunks_repaired_total{job="well"}', values: 3x6}
       - {series: 'jangada_store_bytes{job="ill"}', values: 81x6}
@@ -94,6 +109,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="JangadaFrequentElections", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaDiskFull", job="ill"}', value: 1}
+          - {labels: '{alertname="JangadaDiskNearlyFull", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaDiskLosesData", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaStoreNearlyFull", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaStoreNearlyFull", job="crowded"}', value: 1}
