@@ -22,6 +22,7 @@ from control_plane import NAMESPACE, ControlPlane, Json
 from system import CLONE_NEWPID, Network, checked, in_background, libc, shell
 
 HOSTS_BYTES = 4096
+IMAGE_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 @dataclass
@@ -51,7 +52,7 @@ class Node:
         self.pending: set[str] = set()
         self.network = Network()
         self.network.ip("link add pods type bridge", "address add 10.1.0.1/24 dev pods", "link set pods up")
-        self.libraries = re.findall(r"(/\S+) \(", shell(f"ldd {program}"))
+        self.system_files = ["/bin/sh", *re.findall(r"(/\S+) \(", shell(f"ldd {program} /bin/sh"))]
         self.write_names()
         (folder / "nsswitch.conf").write_text("hosts: files\n")
         (folder / "host.conf").write_text("multi on\n")
@@ -59,6 +60,9 @@ class Node:
         for own, place in self.resolver.items():
             shell(f"mount --bind {own} {place}")
         api.create("/api/v1/nodes", {"metadata": {"name": "node"}})
+        default = {"name": "disks", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}
+        storage = {"metadata": default, "provisioner": "node", "allowVolumeExpansion": True}
+        api.create("/apis/storage.k8s.io/v1/storageclasses", storage)
         in_background(self.run)
 
     def run(self) -> None:
@@ -102,7 +106,7 @@ def binding(pod: str) -> Json:
 
 
 class Pod:
-    """One life of a pod with one container. A container that ends by itself fails the test."""
+    """One life of a pod with one server. A server that ends by itself fails the test."""
 
     def __init__(self, node: Node, found: Json) -> None:
         self.node, self.api, self.spec = node, node.api, found["spec"]
@@ -124,7 +128,9 @@ class Pod:
             f"link add {link} type veth peer name eth0 netns {network.path}", f"link set {link} master pods up"
         )
         network.ip(f"address add {self.address}/24 dev eth0", "link set eth0 up")
-        self.process = self.start(network)
+        for container in self.spec.get("initContainers", []):
+            assert self.start(container, network).wait() == 0, f"{container['name']} of {self.name} failed"
+        self.process = self.start(self.container, network)
         self.report()
         self.watch()
         time.sleep(self.container.get("lifecycle", {}).get("preStop", {}).get("sleep", {}).get("seconds", 0))
@@ -135,13 +141,13 @@ class Pod:
         self.node.network.ip(f"link delete {link}")
         self.api.request("DELETE", f"pods/{self.name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}})
 
-    def start(self, network: Network) -> subprocess.Popen[bytes]:
-        """The root has the program, its libraries and the volumes, and nothing else."""
-        node, root = self.node, self.folder / "root"
-        files = {node.program: node.image.program} | {Path(it): it for it in node.libraries} | node.resolver
+    def start(self, container: Json, network: Network) -> subprocess.Popen[bytes]:
+        """The root has the program, a shell, their libraries and the volumes, and nothing else."""
+        node, root = self.node, self.folder / f"root-{container['name']}"
+        files = {node.program: node.image.program} | {Path(it): it for it in node.system_files} | node.resolver
         mounts = [(source, place, True) for source, place in files.items()]
         volumes = {volume["name"]: self.volume(volume) for volume in self.spec["volumes"]}
-        mounts += [(volumes[it["name"]], it["mountPath"], it.get("readOnly")) for it in self.container["volumeMounts"]]
+        mounts += [(volumes[it["name"]], it["mountPath"], it.get("readOnly")) for it in container["volumeMounts"]]
         (root / "proc").mkdir(parents=True)
         script = [f"mount --bind {root} {root}", f"mount -t proc proc {root}/proc"]
         for source, place, read_only in mounts:
@@ -154,9 +160,9 @@ class Pod:
         fields = {"metadata.name": self.name}
         variables = {
             it["name"]: it["value"] if "value" in it else fields[it["valueFrom"]["fieldRef"]["fieldPath"]]
-            for it in self.container["env"]
+            for it in container["env"]
         }
-        words = self.container.get("command", node.image.entrypoint) + self.container["args"]
+        words = container.get("command", node.image.entrypoint) + container["args"]
         words = [re.sub(r"\$\((\w+)\)", lambda name: variables[name[1]], word) for word in words]
         user = f"--setuid={self.security['runAsUser']} --setgid={self.security['runAsGroup']}"
         script.append(f'exec setpriv --no-new-privs unshare --root={root} {user} "$@"')
@@ -164,8 +170,8 @@ class Pod:
         def as_first_process() -> subprocess.Popen[bytes]:
             checked(libc.unshare(CLONE_NEWPID))
             command = ["unshare", "--mount", "sh", "-ec", "\n".join(script), "sh", *words]
-            with open(f"{self.folder}.log", "w") as log:
-                return subprocess.Popen(command, env=variables | {"PATH": os.environ["PATH"]}, stdout=log, stderr=log)
+            with open(f"{self.folder}.log", "a") as log:
+                return subprocess.Popen(command, env=variables | {"PATH": IMAGE_PATH}, stdout=log, stderr=log)
 
         return network.call(as_first_process)
 
@@ -178,6 +184,8 @@ class Pod:
             (folder / "lost+found").mkdir(0o700, parents=True)
             os.chown(folder, 0, self.security["fsGroup"])
             folder.chmod(0o2775)
+            bound = {"status": {"phase": "Bound"}}
+            self.api.request("PATCH", f"persistentvolumeclaims/{claim['metadata']['name']}/status", bound)
         return folder
 
     def project(self, volume: Json) -> Path:
@@ -205,7 +213,8 @@ class Pod:
     def watch(self) -> None:
         """Probes the container and updates its volumes, until the pod is deleted."""
         probes, due, refresh = ["startupProbe"], dict[str, float](), 0.0
-        while not self.is_deleted:
+        # A server that is stopped while it starts does not exit with 0, so it may finish starting.
+        while not self.is_deleted or "startupProbe" in probes:
             assert self.process.poll() is None, f"{self.name} exited with {self.process.returncode}"
             for kind in [kind for kind in probes if due.get(kind, 0) <= time.monotonic()]:
                 probe = self.container[kind]

@@ -41,13 +41,17 @@ replicas: 9
 founders: 0
 image: {digest: "sha256:%s"}
 imagePullSecrets: [{name: pull}]
-settings: {snapshot-entries: 2000000, leases: true, http-origins: ["https://example.org"]}
+settings: {snapshot-entries: 2000000, leases: true, shutdown-timeout: 24s1000ms, http-origins: ["https://example.org"]}
 env: [{name: MIMALLOC_PURGE_DELAY, value: "0"}]
-tls: {https: false, hosts: [files.example.org]}
+tls: {https: false, hosts: [files.example.org, 192.0.2.1, "2001:db8::1", 192.0.2.1.example.org]}
 tokens: {generate: {admin: null, app: [read]}}
-s3: {enabled: true, port: 9000, domains: [s3.example.org]}
+s3: {enabled: true, port: 9000, nodePort: 30900, httpsSecret: s3, domains: [s3.example.org]}
+salvage: {pod: 0, cluster: 11111111-1111-4111-8111-111111111111}
+serviceAccount: {create: true, name: own, annotations: {a: b}}
+extraVolumes: [{name: scratch, emptyDir: {}}]
+extraVolumeMounts: [{name: scratch, mountPath: /tmp}]
 persistence: {storageClass: fast}
-service: {type: LoadBalancer, port: 80, annotations: {a: b}}
+service: {type: LoadBalancer, port: 80, nodePort: 30080, annotations: {a: b}}
 antiAffinity: {mode: required}
 nodeAffinity:
   requiredDuringSchedulingIgnoredDuringExecution:
@@ -97,6 +101,19 @@ class Release:
             f"jangada {arguments} --endpoints https://{host}:3000 --cacert {self.authority} --token-file {self.token}"
         )
 
+    def restart(self, *ordinals: int) -> None:
+        """Deletes pods, and waits for their successors. kubectl's own wait can hang if a name returns at once."""
+        pods = [self.node.pods[f"{self.name}-{ordinal}"] for ordinal in ordinals]
+        for pod in pods:
+            self.node.api.request("DELETE", f"pods/{pod.name}", {"preconditions": {"uid": pod.uid}})
+        until("new pods", lambda: all(self.node.pods[pod.name] is not pod for pod in pods))
+
+    def adapted(self, commands: str) -> str:
+        """Rewrites commands of the manual for this release."""
+        commands = re.sub(r"(upgrade |instance=)jangada", rf"\1{self.name.removesuffix('-jangada')}", commands)
+        commands = re.sub(r"(statefulset.|secret )jangada", rf"\1{self.name}", commands)
+        return commands.replace("ca.pem", self.authority)
+
     def serves(self, count: int) -> None:
         """Waits until all pods are ready, and are the voters."""
         until(f"{count} ready pods", lambda: all(pod.is_ready for pod in self.pods(count)))
@@ -140,7 +157,16 @@ def the_image_fits_the_chart_and_the_program(node: Node) -> None:
 def the_api_server_takes_the_chart_and_refuses_a_broken_one(_: Node) -> None:
     shell(f"helm lint --strict {CHART}")
     render = f"helm template {'a' * 53} {CHART} -f -"
-    shell(f"{render} | {VALIDATE}", EVERYTHING)
+    items = json.loads(shell(f"{render} | {VALIDATE} -o json", EVERYTHING))["items"]
+    made = {it.get("type") or it.get("spec", {}).get("type") or it["kind"]: it for it in items}
+    pod, account = made["StatefulSet"]["spec"]["template"]["spec"], made["ServiceAccount"]["metadata"]
+    assert pod["serviceAccountName"] == account["name"] == "own" and account["annotations"]["a"] == "b"
+    assert {"name": "scratch", "emptyDir": {}} in pod["volumes"]
+    assert {"name": "scratch", "mountPath": "/tmp"} in pod["containers"][0]["volumeMounts"]
+    assert [it["nodePort"] for it in made["LoadBalancer"]["spec"]["ports"]] == [30080, 30900]
+    names = shell("base64 -d | openssl x509 -noout -ext subjectAltName", made["kubernetes.io/tls"]["data"]["tls.crt"])
+    assert re.findall(r"IP Address:([^,\s]+)", names) == ["127.0.0.1", "192.0.2.1", "2001:DB8:0:0:0:0:0:1"], names
+    assert re.findall(r"DNS:(\d[^,\s]+)", names) == ["192.0.2.1.example.org"], names
     good = shell(render)
     shell(VALIDATE, good)
     refused(VALIDATE, "unknown field", good.replace("readinessProbe:", "readyProbe:"))
@@ -154,6 +180,19 @@ def wrong_values_are_refused(_: Node) -> None:
         ("settings: {insecure: true}", "decided by the chart"),
         ("settings: {s3: '[::]:1'}", "decided by the chart"),
         ("{replicas: 1, founders: 3}", "need as many replicas"),
+        ("settings: {shutdown-timeout: 1.5 min 2s 1ms}", "terminationGracePeriodSeconds to 98"),
+        ("env: [{name: JANGADA_SHUTDOWN_TIMEOUT, value: 26s}]", "terminationGracePeriodSeconds to 31"),
+        ("service: {nodePort: 30300}", "needs the service.type"),
+        ("s3: {enabled: true, port: 3000}", "both 3000"),
+        ("tls: {https: false, httpsSecret: a}", "tls.https is off"),
+        ("serviceAccount: {annotations: {a: b}}", "need serviceAccount.create"),
+        ("extraVolumes: [{name: data}]", "already have a volume"),
+        ("extraVolumeMounts: [{name: a, mountPath: /a}]", "no volume `a`"),
+        ("extraVolumeMounts: [{name: data, mountPath: /etc/jangada/tls/}]", "already mounted"),
+        ("s3: {httpsSecret: a}", "s3.enabled is off"),
+        ("settings: {heartbeat: 151ms}", "over half the election-timeout"),
+        ("settings: {audit-log: /var/log/audit}", "no volume that can be written"),
+        ("salvage: {pod: 0}", "given together"),
     ]:
         refused(f"helm template {CHART} -f -", reason, values)
 
@@ -165,7 +204,7 @@ def the_first_start_founds_a_cluster_when_names_resolve(node: Node) -> None:
         notes = shell(install + FOR_TESTS)
         release.stay_unready(3)
     shell(wait)
-    shell(block("kubectl get secret"))
+    shell(block("jangada-token-admin"))
     release.serves(3)
     shell(block("jangada put"))
     shell("\n".join(line for line in notes.split("NOTES:")[1].splitlines() if line.startswith("  ")))
@@ -177,7 +216,7 @@ def the_first_start_founds_a_cluster_when_names_resolve(node: Node) -> None:
 def all_pods_restart_at_new_addresses(node: Node) -> None:
     release = Release(node)
     with release.late_names():
-        shell("kubectl delete pod jangada-{0,1,2}")
+        release.restart(0, 1, 2)
         release.stay_unready(3)
     release.serves(3)
     release.has_the_file(2)
@@ -270,8 +309,10 @@ def one_server_from_a_template_grows_and_survives_the_loss_of_its_volume(node: N
 def s3_is_turned_on_and_its_secret_is_kept(node: Node) -> None:
     release = Release(node)
     turn_on, wait, create_key = block("s3.enabled").splitlines()
-    shell(f"{turn_on}\n{wait}")
-    release.serves(3)
+    shell(turn_on)
+    # This takes the place of a rolling update, which is slow and has a test of its own.
+    all_pods_restart_at_new_addresses(node)
+    shell(wait)
     before = release.secrets()
     shell(UPGRADE)
     assert release.secrets() == before and "jangada-s3" in before
@@ -290,33 +331,86 @@ def founders_without_volumes_wait_for_a_slow_replica_that_has_data(node: Node) -
         kubectl get secret four-jangada-tls -o jsonpath='{{.data.ca\\.crt}}' | base64 -d > four.pem
         kubectl get secret four-jangada-token-admin -o jsonpath='{{.data.token}}' | base64 -d > four.token""")
     release.serves(4)
+    shell(release.client("put - notes.txt"), "first line\n")
+    release.has_the_file(3)
     node.pending.add("four-jangada-3")
     shell("kubectl delete pod four-jangada-3; kubectl delete pvc data-four-jangada-{0,1,2} --wait=false")
-    shell("kubectl delete pod four-jangada-{0,1,2}")
+    release.restart(0, 1, 2)
     release.stay_unready(3)
+
+
+def the_last_volume_is_salvaged_once(node: Node) -> None:
+    release = Release(node, "four-jangada", "four.pem", "four.token")
+    node.pending.remove("four-jangada-3")
+    until("the last pod", lambda: release.pods(4)[3].failures["readinessProbe"])
+    shell(release.adapted(block("salvage.pod")).replace("pod=2", "pod=3"))
+    release.serves(4)
+    release.has_the_file(0)
+    release.restart(3)
+    for values, reason in [
+        ("salvage.cluster=", "was salvaged: keep"),
+        ("salvage.pod=0", "needs a new uuid"),
+        ("salvage.cluster=11111111-1111-4111-8111-111111111111", "set salvage.from"),
+    ]:
+        refused(release.adapted(f"{UPGRADE} --set {values}"), reason)
+    release.serves(4)
     shell("helm uninstall four")
-    assert list(release.secrets()) == ["four-jangada-authority"]
+    assert [name.startswith("four-jangada-authority") for name in release.secrets()] == [True, True]
+
+
+def clients_see_the_certificates_of_other_authorities(node: Node) -> None:
+    release = Release(node, "public-jangada", "public.pem", "public.token")
+    commands = release.adapted(block("httpsSecret")).replace("upgrade", "upgrade --install")
+    commands = commands.replace("files.example.org", f"10.1.0.1,{release.name}").strip()
+    shell(f"""for name in public s3; do
+            openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=$name -days 90 \
+                -addext subjectAltName=IP:10.1.0.1,DNS:{release.name} -addext basicConstraints=CA:FALSE \
+                -keyout $name.key -out $name.pem
+        done
+        kubectl create secret tls s3 --cert s3.pem --key s3.key
+        {commands} {FOR_TESTS},replicas=1,s3.enabled=true,s3.httpsSecret=s3,serviceAccount.create=true
+        kubectl get secret public-jangada-token-admin -o jsonpath='{{.data.token}}' | base64 -d > public.token""")
+    release.serves(1)
+    curl = f"nsenter --net={node.network.path} curl -sS https://{release.name}"
+    assert "AccessDenied" in shell(f"{curl}:3500 --cacert s3.pem")
+    metrics = f"{curl}:3000/metrics --cacert public.pem --oauth2-bearer $(cat public.token)"
+    assert "\njangada_setup_warnings 0\n" in shell(metrics)
+
+
+def volumes_grow_and_no_pod_restarts(node: Node) -> None:
+    release = Release(node, "public-jangada")
+    before, path = release.pods(1), f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/{release.name}"
+    shell(release.adapted(block("persistence.size")))
+    until("the adoption of the pod", lambda: node.api.get(path)["status"].get("updatedReplicas"))
+    (template,) = node.api.get(path)["spec"]["volumeClaimTemplates"]
+    for claim in template, node.api.get(f"persistentvolumeclaims/data-{release.name}-0"):
+        assert claim["spec"]["resources"]["requests"]["storage"] == "20Gi"
+    assert release.pods(1) == before
 
 
 Test = Callable[[Node], None]
-# The sequences run side by side. In the first, each test goes on from where the one before has ended.
+# The sequences run side by side. In each, a test may go on from where the one before has ended.
 SEQUENCES: list[list[Test]] = [
     [
         the_first_start_founds_a_cluster_when_names_resolve,
-        all_pods_restart_at_new_addresses,
+        s3_is_turned_on_and_its_secret_is_kept,
         the_first_pod_recovers_from_a_lost_volume,
         an_update_restarts_one_pod_at_a_time_and_writes_go_on,
-        s3_is_turned_on_and_its_secret_is_kept,
         more_replicas_become_voters_and_nothing_else_changes,
         fewer_replicas_are_removed_and_new_secrets_need_no_restart,
         only_one_pod_is_evicted_at_a_time,
     ],
     [
         the_image_fits_the_chart_and_the_program,
+        one_server_from_a_template_grows_and_survives_the_loss_of_its_volume,
+        clients_see_the_certificates_of_other_authorities,
+        volumes_grow_and_no_pod_restarts,
+    ],
+    [
+        founders_without_volumes_wait_for_a_slow_replica_that_has_data,
+        the_last_volume_is_salvaged_once,
         the_api_server_takes_the_chart_and_refuses_a_broken_one,
         wrong_values_are_refused,
-        one_server_from_a_template_grows_and_survives_the_loss_of_its_volume,
-        founders_without_volumes_wait_for_a_slow_replica_that_has_data,
     ],
 ]
 

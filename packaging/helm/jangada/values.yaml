@@ -9,6 +9,15 @@ replicas: 3
 # empty store. No other change is possible.
 founders: null
 
+# Makes a new cluster from one volume, after a majority is lost. Keep these values from then on.
+salvage:
+  # A new uuid. It also names the new data folder on each volume.
+  cluster: ""
+  # The number of the pod whose volume is copied, from 0.
+  pod: null
+  # The folder to copy: `data`, which is the default, or the uuid of an earlier salvage.
+  from: ""
+
 image:
   # What packaging/Containerfile builds, in your registry.
   repository: jangada
@@ -26,6 +35,16 @@ settings:
 
 # Further environment variables.
 env: []
+# Further volumes of each pod, and where the server sees them, as in a pod's specification.
+extraVolumes: []
+extraVolumeMounts: []
+
+# The servers do not use the Kubernetes API, so the token of the account is not mounted.
+serviceAccount:
+  create: false
+  # The default is the name of the StatefulSet with `create`, and otherwise the namespace's default.
+  name: ""
+  annotations: {}
 
 tls:
   # A secret with tls.crt, tls.key and ca.crt. Without one, the chart makes an authority and a
@@ -33,7 +52,10 @@ tls:
   existingSecret: ""
   # Whether clients use HTTPS. Servers always use TLS among themselves.
   https: true
-  # Names by which clients reach the cluster, besides those of its services.
+  # A secret with tls.crt and tls.key from any authority, for clients only. It must cover `hosts`,
+  # or, if there are none, the names of the service and of the pods.
+  httpsSecret: ""
+  # Names and IP addresses by which clients reach the cluster, besides the names of its services.
   hosts: []
   # For how long the chart's certificate is valid.
   days: 1825
@@ -54,6 +76,10 @@ s3:
   enabled: false
   # Its port in the service.
   port: 3500
+  # Like `service.nodePort`, for S3.
+  nodePort: null
+  # A secret with tls.crt and tls.key for this port alone. It applies even if `tls.https` is off.
+  httpsSecret: ""
   # A secret with the key `s3-secret`, from which the secrets of access keys derive. Without one, the
   # chart makes it, and keeps it. `helm template` cannot keep it: set this there.
   existingSecret: ""
@@ -61,7 +87,7 @@ s3:
   domains: []
 
 persistence:
-  # Twice the bytes of all files, plus 1 GiB. Kubernetes refuses to change these in a StatefulSet.
+  # Twice the bytes of all files, plus 1 GiB. To change it, see "Growing the volumes" in the manual.
   size: 10Gi
   # The default is that of the Kubernetes cluster.
   storageClass: ""
@@ -69,6 +95,8 @@ persistence:
 service:
   type: ClusterIP
   port: 3000
+  # The port on each node, for the types NodePort and LoadBalancer. By default, Kubernetes picks one.
+  nodePort: null
   annotations: {}
 
 resources:
@@ -97,7 +125,7 @@ podDisruptionBudget:
 minReadySeconds: 10
 # How long a pod goes on serving after it is deleted, until the service sends it no more clients.
 drainSeconds: 5
-# Must exceed drainSeconds plus the setting `shutdown-timeout`.
+# Must be at least drainSeconds plus the setting `shutdown-timeout`.
 terminationGracePeriodSeconds: 30
 
 probes:

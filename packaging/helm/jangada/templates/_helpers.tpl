@@ -45,12 +45,50 @@ labels:
 {{- end -}}
 {{- end }}
 
+{{/* The secrets that only some installations mount, as YAML: each volume with the name of its secret. */}}
+{{- define "jangada.optionalSecrets" -}}
+{{- with .Values.tls.httpsSecret }}
+https: {{ quote . }}
+{{- end }}
+{{- with include "jangada.s3" . | fromYaml }}
+s3: {{ .existingSecret | default (printf "%s-s3" (include "jangada.name" $)) | quote }}
+{{- with .httpsSecret }}
+s3-https: {{ quote . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The HOST:PORT for clients, if their certificate is for `tls.hosts` and not for the names within Kubernetes. */}}
+{{- define "jangada.publicAddress" -}}
+{{- if and .Values.tls.httpsSecret .Values.tls.hosts -}}
+{{- $host := first .Values.tls.hosts -}}
+{{- $port := and (eq .Values.service.type "NodePort") .Values.service.nodePort | default .Values.service.port -}}
+{{ contains ":" $host | ternary (printf "[%s]" $host) $host }}:{{ $port }}
+{{- end -}}
+{{- end }}
+
+{{/* The name of the pods' service account; none for the default of the namespace. */}}
+{{- define "jangada.serviceAccount" -}}
+{{- with .Values.serviceAccount -}}
+{{- if .name }}{{ .name }}{{ else if .create }}{{ include "jangada.name" $ }}{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{- define "jangada.image" -}}
+{{- with .Values.image -}}
+image: "{{ .repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}"
+imagePullPolicy: {{ .pullPolicy }}
+{{- end -}}
+{{- end }}
+
 {{/* How many servers found the cluster. That is on their disks, so scaling must not change it. */}}
 {{- define "jangada.founders" -}}
 {{- $present := lookup "v1" "ConfigMap" .Release.Namespace (include "jangada.name" .) -}}
 {{- $before := dig "metadata" "annotations" "jangada/founders" "" $present -}}
 {{- $now := $before | default (min 3 .Values.replicas) | toString -}}
-{{- if not (kindIs "invalid" .Values.founders) -}}
+{{- if (.Values.salvage).cluster -}}
+  {{- $now = "0" -}}
+{{- else if not (kindIs "invalid" .Values.founders) -}}
   {{- $now = toString .Values.founders -}}
 {{- end -}}
 {{- if not (or (has $before (list "" "0" $now)) (eq $now "0")) -}}
@@ -77,6 +115,16 @@ labels:
 {{- end -}}
 {{- with include "jangada.s3" . | fromYaml -}}
   {{- $_ := merge $own (dict "s3" "3500" "s3-secret" "/etc/jangada/s3/s3-secret" "s3-domains" (join "," .domains)) -}}
+  {{- if .httpsSecret -}}
+    {{- $_ := merge $own (dict "s3-cert" "/etc/jangada/s3-https/tls.crt" "s3-key" "/etc/jangada/s3-https/tls.key") -}}
+  {{- end -}}
+{{- end -}}
+{{- if .Values.tls.httpsSecret -}}
+  {{- $_ := merge $own (dict "https-cert" "/etc/jangada/https/tls.crt" "https-key" "/etc/jangada/https/tls.key") -}}
+{{- end -}}
+{{- /* A server warns of each of its names that its certificate lacks. */ -}}
+{{- with include "jangada.publicAddress" . -}}
+  {{- $_ := mergeOverwrite $own (dict "advertise-http" . "http-hosts" (join "," $.Values.tls.hosts)) -}}
 {{- end -}}
 {{- range concat (keys $own) (splitList " " "pod founders id cluster listen http advertise advertise-http peers tls insecure s3 s3-secret s3-domains") -}}
   {{- if hasKey $.Values.settings . -}}
@@ -87,18 +135,4 @@ labels:
 {{- range $key, $value := merge $own .Values.settings }}
 {{ $key }} = {{ toJson $value }}
 {{- end }}
-{{- end }}
-
-{{/* Refuses to remove so many pods at once that the others are no majority. */}}
-{{- define "jangada.checkScale" -}}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "jangada.name" .) -}}
-{{- $before := dig "spec" "replicas" 0 $running | int -}}
-{{- $least := add1 (div $before 2) -}}
-{{- if lt (int .Values.replicas) $least -}}
-  {{- $advice := printf "scale to %d first, and wait until `jangada member list` shows no others" $least -}}
-  {{- if lt $least 3 -}}
-    {{- $advice = "for a cluster of one, install another release and restore a backup" -}}
-  {{- end -}}
-  {{- fail (printf "%v of %d servers are no majority, so the cluster would stop: %s" .Values.replicas $before $advice) -}}
-{{- end -}}
 {{- end }}

@@ -29,6 +29,9 @@ spec:
     - name: {{ ternary "https" "http" .Values.tls.https }}
       port: {{ .Values.service.port }}
       targetPort: http
+      {{- with .Values.service.nodePort }}
+      nodePort: {{ . }}
+      {{- end }}
     {{- with include "jangada.s3" . | fromYaml }}
-    - {name: s3, port: {{ .port }}, targetPort: s3}
+    - {name: s3, port: {{ .port }}, targetPort: s3{{ with .nodePort }}, nodePort: {{ . }}{{ end }}}
     {{- end }}

@@ -1,7 +1,9 @@
-{{- include "jangada.checkScale" . }}
+{{- include "jangada.check" . }}
 {{- $name := include "jangada.name" . }}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.tls.https }}
 {{- $s3 := include "jangada.s3" . | fromYaml }}
+{{- $secrets := include "jangada.optionalSecrets" . | fromYaml }}
+{{- $salvage := .Values.salvage | default dict }}
 {{- $others := dict "matchLabels" (include "jangada.selector" . | fromYaml) }}
 {{- $apart := dict "labelSelector" $others "topologyKey" .Values.antiAffinity.topologyKey -}}
 apiVersion: apps/v1
@@ -28,6 +30,9 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
+      {{- with include "jangada.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       # Their variables would begin with JANGADA_, like settings.
       enableServiceLinks: false
@@ -52,16 +57,45 @@ spec:
       {{- dict $key . | toYaml | nindent 6 }}
       {{- end }}
       {{- end }}
+      {{- if $salvage.cluster }}
+      initContainers:
+        - name: salvage
+          {{- include "jangada.image" . | nindent 10 }}
+          command: [/bin/sh, -ec]
+          # A data folder gets its `log` last, so an interrupted copy is repeated.
+          args:
+            - |
+              old=/var/lib/jangada/{{ $salvage.from | default "data" }} new=/var/lib/jangada/{{ $salvage.cluster }}
+              if [ "$POD_NAME" != {{ $name }}-{{ $salvage.pod }} ] || [ -d $new/log ]; then
+                echo "there is nothing to salvage in this pod"
+              elif [ -d $old ]; then
+                exec jangada salvage $old $new --cluster {{ $salvage.cluster }}
+              else
+                echo "$old does not exist, so this server waits for the others"
+              fi
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            {{- toYaml .Values.securityContext | nindent 12 }}
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/jangada}
+      {{- end }}
       containers:
         - name: jangada
-          {{- with .Values.image }}
-          image: "{{ .repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}"
-          imagePullPolicy: {{ .pullPolicy }}
-          {{- end }}
+          {{- include "jangada.image" . | nindent 10 }}
           args:
             - serve
             - --config=/etc/jangada/config/jangada.toml
             - --pod=$(POD_NAME).{{ include "jangada.domain" . }}
+            {{- with $salvage.cluster }}
+            # In the ConfigMap, this would reach an old pod that restarts, which would create the folder empty.
+            - --data=/var/lib/jangada/{{ . }}
+            {{- end }}
           env:
             - name: POD_NAME
               valueFrom:
@@ -100,8 +134,11 @@ spec:
             - {name: config, mountPath: /etc/jangada/config, readOnly: true}
             - {name: tls, mountPath: /etc/jangada/tls, readOnly: true}
             - {name: tokens, mountPath: /etc/jangada/tokens, readOnly: true}
-            {{- if $s3 }}
-            - {name: s3, mountPath: /etc/jangada/s3, readOnly: true}
+            {{- range $volume, $_ := $secrets }}
+            - {name: {{ $volume }}, mountPath: /etc/jangada/{{ $volume }}, readOnly: true}
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
         - name: config
@@ -115,11 +152,14 @@ spec:
           secret:
             secretName: {{ .Values.tokens.existingSecret | default (printf "%s-tokens" $name) | quote }}
             defaultMode: 0440
-        {{- with $s3 }}
-        - name: s3
+        {{- range $volume, $secret := $secrets }}
+        - name: {{ $volume }}
           secret:
-            secretName: {{ .existingSecret | default (printf "%s-s3" $name) | quote }}
+            secretName: {{ quote $secret }}
             defaultMode: 0440
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
