@@ -3,8 +3,10 @@
 
 pub use crate::content::checksum;
 pub use crate::protocol::attributes::is_playable;
+pub use crate::protocol::author::Author;
 pub use crate::protocol::bucket::DELETED;
 pub use crate::protocol::declined::RefusalExt;
+pub use crate::protocol::envelope::{timed, without_author};
 pub use crate::protocol::escape::is_control;
 pub use crate::protocol::limits::{LARGE_CHUNK_BYTES, MAX_AGES, MAX_EXPIRED};
 pub use crate::protocol::listing::FolderExt;
@@ -13,13 +15,14 @@ pub use crate::protocol::logged::{
 };
 pub use crate::protocol::operation::{
     command_of, expire_by_rules, expire_locks, expire_multiparts, keeps_time, open_session_at,
-    raise_level, raised_level, renews, report_ages, reports_ages, timed, with_cluster,
+    raise_level, raised_level, renews, report_ages, reports_ages, with_cluster,
 };
 pub use crate::protocol::page::PageQuery;
-pub use crate::protocol::query::awaited_turn;
+pub use crate::protocol::query::{awaited_turn, reads_tokens};
 pub use crate::protocol::reply::AnswerExt;
 pub use crate::protocol::reply::encode as encode_reply;
 pub use crate::protocol::tags::{MAX_BUCKET_TAGS, MAX_TAGS, check_tags};
+pub use crate::protocol::tokens::TokenId;
 pub use crate::snapshot::restore::RestoreExt;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::snapshot::snapshot;

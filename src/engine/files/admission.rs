@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_files::internal::{keeps_time, renews, timed, with_cluster};
+use jangada_files::internal::{keeps_time, renews, timed, with_cluster, without_author};
 use jangada_files::{FeatureLevel, Timestamp, close_session, open_session};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -31,6 +31,8 @@ pub(crate) struct FileAdmission {
     founding: Option<Uuid>,
     /// Whether all servers understood commands with a time when the current batch began.
     adds_time: bool,
+    /// Whether they understood commands with an author.
+    keeps_authors: bool,
     /// Whether the last command has got its time from the clocks of other servers.
     is_clock_behind: Cell<bool>,
 }
@@ -43,6 +45,7 @@ impl FileAdmission {
             renewals: Renewals::new(clock),
             founding: None,
             adds_time: false,
+            keeps_authors: false,
             is_clock_behind: Cell::new(false),
         }
     }
@@ -71,12 +74,15 @@ impl Admission for FileAdmission {
         role: RoleKind,
         network: &dyn Links,
     ) -> Option<Duration> {
-        self.adds_time = self.shared.feature_level().get() >= FeatureLevel::ATTRIBUTES;
+        let level = self.shared.feature_level().get();
+        self.adds_time = level >= FeatureLevel::ATTRIBUTES;
+        self.keeps_authors = level >= FeatureLevel::BUCKET_SETTINGS;
         self.founding = network.founding();
         self.renewals.hold_or_release(calls, role)
     }
 
     fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
+        let command = if self.keeps_authors { command } else { without_author(command) };
         // The level comes first, because the envelope with the time would count as raising it.
         let command = self.shared.feature_level().impose_on(command);
         let command = if self.adds_time { timed(command, self.corrected(date())) } else { command };

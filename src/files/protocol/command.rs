@@ -22,6 +22,7 @@ use super::multipart::{Completion, Multipart, PartLabel};
 use super::name::printable;
 use super::nested;
 use super::tags::Tags;
+use super::tokens::BearerToken;
 #[cfg(doc)]
 use crate::{KEY_WINDOW, MAX_BATCH, MAX_FOLDER, MAX_TTL, MAX_VERSIONS, MIN_TTL, Refusal};
 
@@ -348,6 +349,20 @@ pub enum Command {
         /// Whether it has the ACL `public-read`.
         is_public: bool,
     },
+    /// Adds a token of the HTTP API. Only a server can send this, for an administrator. Answered
+    /// with `Done`.
+    AddToken {
+        /// The token, whose name no valid one may have.
+        token: Box<BearerToken>,
+    },
+    /// Revokes a token, unless it is the last of an administrator. Only a server can send this.
+    /// Answered with `Done`.
+    RevokeToken {
+        /// The token, which may be one of a token file.
+        token: Box<BearerToken>,
+        /// The hashes of the administrators in the server's token file.
+        administrators: Vec<String>,
+    },
 }
 
 /// A command of a batch.
@@ -473,6 +488,8 @@ impl Command {
             Self::ConfigureBucket { .. }
             | Self::SetTags { .. }
             | Self::SetAcl { .. }
+            | Self::AddToken { .. }
+            | Self::RevokeToken { .. }
             | Self::CopyObject { .. } => *level = FeatureLevel::BUCKET_SETTINGS.max(*level),
         }
     }
@@ -535,7 +552,23 @@ impl Command {
                 | Self::SetCapacity { .. }
                 | Self::PutAccessKey { .. }
                 | Self::RevokeAccessKey { .. }
+                | Self::AddToken { .. }
+                | Self::RevokeToken { .. }
                 | Self::ConfigureBucket { .. }
+        )
+    }
+
+    /// Returns whether this command changes limits, credentials or the settings of a bucket.
+    pub(crate) fn is_administrative(&self) -> bool {
+        matches!(
+            self.innermost(),
+            Self::SetCapacity { .. }
+                | Self::PutAccessKey { .. }
+                | Self::RevokeAccessKey { .. }
+                | Self::ConfigureBucket { .. }
+                | Self::DeleteBucket { .. }
+                | Self::AddToken { .. }
+                | Self::RevokeToken { .. }
         )
     }
 
@@ -554,6 +587,7 @@ impl Command {
             | Self::DeleteBucket { .. }
             | Self::AbortMultipart { .. }
             | Self::RevokeAccessKey { .. }
+            | Self::RevokeToken { .. }
             // An administrator must be able to hide what is public, and to have files expire.
             | Self::ConfigureBucket { .. } => true,
             Self::Batch { parts } => parts.iter().all(|part| part.command.makes_room()),
@@ -665,10 +699,26 @@ impl Command {
                 format!("drop the parts of {}", printable(&upload.name))
             }
             Self::SetCapacity { .. } => "set the limits".to_owned(),
-            Self::PutAccessKey { key, .. } => format!("put the access key {}", printable(&key.id)),
+            Self::PutAccessKey { key, .. } => {
+                let grants = key.grants.iter().map(|(bucket, access)| {
+                    format!(", {access:?} {}", printable(bucket)).to_lowercase()
+                });
+                format!(
+                    "put the access key {} ({}{})",
+                    printable(&key.id),
+                    printable(&key.label),
+                    String::from_iter(grants)
+                )
+            }
             Self::RevokeAccessKey { id } => format!("revoke the access key {}", printable(id)),
             Self::ConfigureBucket { name, .. } => {
                 format!("configure the bucket {}", printable(name))
+            }
+            Self::AddToken { token } => {
+                format!("add the token {} ({})", printable(&token.name), printable(&token.roles))
+            }
+            Self::RevokeToken { token, .. } => {
+                format!("revoke the token {}", printable(&token.name))
             }
             Self::SetTags { file, .. } => format!("set the tags of {}", printable(file)),
             Self::SetAcl { file, .. } => format!("set the ACL of {}", printable(file)),

@@ -28,7 +28,7 @@ impl FeatureLevel {
     /// that an operator can change.
     pub const ATTRIBUTES: Self = Self(3);
     /// Adds tags, and the settings of buckets: public reads, CORS, expiry and quotas. Large files
-    /// with equal contents are stored once.
+    /// with equal contents are stored once, changes have authors, and tokens are replicated.
     pub const BUCKET_SETTINGS: Self = Self(4);
     /// The highest level that this version understands.
     pub const NEWEST: Self = Self::BUCKET_SETTINGS;

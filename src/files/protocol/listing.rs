@@ -103,15 +103,20 @@ pub impl Folder {
     }
 }
 
-/// How many files have a prefix, and how large they are, as far as they were counted.
+/// How many files have a prefix, and how large they are.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct FolderSize {
+    /// The beginning of their names.
+    pub prefix: String,
     /// The number of files, without the markers of folders.
     pub files: u64,
     /// Their total size.
     pub bytes: u64,
-    /// The name after which to go on counting, if there are more.
+    /// The next 100 folders directly below the prefix, if they were asked for.
+    #[cfg_attr(feature = "openapi", schema(no_recursion))]
+    pub folders: Vec<FolderSize>,
+    /// The folder after which to go on, if there are more.
     pub next: Option<String>,
 }

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::command::{IdempotencyKey, Request};
-use super::operation::{Operation, open_envelope};
+use super::envelope::Envelope;
+use super::operation::Operation;
 use super::timestamp::Timestamp;
 
 /// A client's request, together with the other parts of its log entry.
@@ -25,7 +26,7 @@ pub struct LoggedRequest {
 pub fn request_of(payload: &Bytes) -> Option<LoggedRequest> {
     let (operation, data) = Operation::decode(payload).ok()?;
     let (request, key, _) = operation.into_request()?;
-    Some(LoggedRequest { request, key, time: open_envelope(payload).0, data })
+    Some(LoggedRequest { request, key, time: Envelope::of(payload).time, data })
 }
 
 /// What a command of unknown origin would be to the file store.

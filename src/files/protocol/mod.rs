@@ -10,6 +10,7 @@
 
 pub(crate) mod access_keys;
 pub(crate) mod attributes;
+pub(crate) mod author;
 pub(crate) mod bucket;
 pub(crate) mod capacity;
 pub(crate) mod change;
@@ -17,6 +18,7 @@ pub(crate) mod command;
 pub(crate) mod condition;
 pub(crate) mod cors;
 pub(crate) mod declined;
+pub(crate) mod envelope;
 pub(crate) mod escape;
 pub(crate) mod expiry;
 pub(crate) mod level;
@@ -35,3 +37,4 @@ pub(crate) mod refusal;
 pub(crate) mod reply;
 pub(crate) mod tags;
 pub(crate) mod timestamp;
+pub(crate) mod tokens;

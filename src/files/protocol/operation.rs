@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::command::{Command, IdempotencyKey, Request};
+use super::envelope::Envelope;
 use super::level::FeatureLevel;
 use super::limits::{ByteSize, MAX_AGES, MAX_BATCH, MAX_DATA, MAX_DELETIONS, MAX_EXPIRED};
 use super::locks::LockToken;
@@ -34,9 +35,6 @@ const AGES: u8 = 7;
 const RAISE_LEVEL: u8 = 8;
 /// The first bytes of requests.
 const REQUESTS: [u8; 3] = [2, 3, 4];
-/// The first byte of an envelope, which no operation has. A time follows, and then a request.
-const TIMED: u8 = 127;
-const ENVELOPE_BYTES: usize = 1 + size_of::<i64>();
 
 /// Everything that a log entry can be: the header of its payload. New variants are only ever added
 /// at the end.
@@ -112,32 +110,15 @@ pub fn expire_by_rules(now: Timestamp, due: Vec<Uuid>) -> Bytes {
     Operation::<()>::ExpireByRules { now, due }.encode(&[])
 }
 
-/// Puts a request into an envelope with the time of its changes, before it is logged. Returns any
-/// other payload as it is, and so a chunk of an upload, which needs no time and is not copied.
-///
-/// The envelope [raises the level](raise_level) to the one that has times. Otherwise a leader that
-/// has not applied all entries yet could not know whether to use it.
-pub fn timed(payload: Bytes, now: Timestamp) -> Bytes {
-    if !payload.first().is_some_and(|first| REQUESTS.contains(first)) || is_chunk(&payload) {
-        return payload;
-    }
-    [&[TIMED][..], &now.nanos().to_le_bytes(), &payload].concat().into()
+/// Returns whether these bytes begin like a request without an envelope.
+pub(super) fn is_request(bytes: &[u8]) -> bool {
+    bytes.first().is_some_and(|first| REQUESTS.contains(first))
 }
 
 /// Returns whether a payload stages a chunk. Small ones are not worth decoding.
-fn is_chunk(payload: &Bytes) -> bool {
+pub(super) fn is_chunk(payload: &Bytes) -> bool {
     let command = (payload.len() > 2 * MAX_HEADER).then(|| command_of(payload)).flatten();
     matches!(command, Some(Command::Stage { .. } | Command::StagePart { .. }))
-}
-
-/// Returns the time in the envelope of a payload, if it has one, and the offset of what follows.
-pub(crate) fn open_envelope(payload: &[u8]) -> (Option<Timestamp>, usize) {
-    match payload.split_first_chunk::<ENVELOPE_BYTES>() {
-        Some(([TIMED, nanos @ ..], [first, ..])) if REQUESTS.contains(first) => {
-            (Some(Timestamp::from_nanos(i64::from_le_bytes(*nanos))), ENVELOPE_BYTES)
-        }
-        _ => (None, 0),
-    }
 }
 
 /// Returns the command of a payload, if it is a request.
@@ -178,11 +159,11 @@ pub fn open_session_at(level: FeatureLevel) -> Bytes {
     Operation::<()>::RaiseLevel { level, opens_session: true }.encode(&[])
 }
 
-/// Returns the level of a payload of [`raise_level`], [`open_session_at`] or [`timed`], if it is
-/// one.
+/// Returns the level of a payload of [`raise_level`] or [`open_session_at`], or that of its
+/// envelope.
 pub fn raised_level(payload: &Bytes) -> Option<FeatureLevel> {
-    if let (Some(_), _) = open_envelope(payload) {
-        return Some(FeatureLevel::ATTRIBUTES);
+    if let Some(level) = Envelope::of(payload).level() {
+        return Some(level);
     }
     // The first byte of a number that is not encoded in the shortest way has the highest bit set.
     payload.first().filter(|first| *first & 0x7f == RAISE_LEVEL)?;
@@ -196,7 +177,7 @@ pub fn raised_level(payload: &Bytes) -> Option<FeatureLevel> {
 /// returns any other as it is. The store cannot be told instead: a salvaged cluster has a new uuid,
 /// and must apply the entries of the old one as that did.
 pub fn with_cluster(payload: Bytes, cluster: Uuid) -> Bytes {
-    let (_, start) = open_envelope(&payload);
+    let start = Envelope::of(&payload).end;
     if payload.len() <= start + size_of::<ClusterId>()
         || !WITH_CLUSTER.contains(&payload[start])
         || is_chunk(&payload)
@@ -287,7 +268,7 @@ impl<R: Serialize> Operation<R> {
 impl Operation {
     /// Decodes a payload; the data is a slice of it.
     pub(crate) fn decode(payload: &Bytes) -> Result<(Self, Bytes), Refusal> {
-        let (_, start) = open_envelope(payload);
+        let start = Envelope::of(payload).end;
         let bytes = payload.len() - start;
         let malformed = || Refusal::Malformed { bytes: bytes as u64 };
         let front = &payload[start..][..bytes.min(MAX_LONG_HEADER)];
@@ -378,6 +359,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::protocol::envelope::timed;
     use crate::protocol::nested;
     use crate::testing::cases;
 
@@ -408,7 +390,10 @@ mod tests {
     fn requests_get_one_envelope_but_chunks_are_not_copied() {
         let now = Timestamp::from_nanos(-5);
         let payload = timed(append("a").encode(b"hello"), now);
-        assert_eq!((open_envelope(&payload).0, &*describe(&payload)), (Some(now), "append a +5 B"));
+        assert_eq!(
+            (Envelope::of(&payload).time, &*describe(&payload)),
+            (Some(now), "append a +5 B")
+        );
         let chunk = request(Command::StagePart { upload: UPLOAD, offset: 0, at: 0 });
         for other in [payload, open_session(), chunk.encode(&[0; 1 << 16]), Bytes::new()] {
             assert_eq!(timed(other.clone(), now).as_ptr(), other.as_ptr());

@@ -215,18 +215,38 @@ pub enum Query {
         /// Only names after this one.
         after: Option<String>,
     },
-    /// The number and size of the files with a prefix; answered with `FolderSize`. A top folder is
-    /// known at once, and others are counted 10,000 files at a time.
+    /// The number and size of the files with a prefix; answered with `FolderSize`.
     FolderSize {
         /// The beginning of their names.
         prefix: String,
-        /// Only names after this one: `next` of the previous answer.
+        /// Also measure the folders after this text: at first the empty one, then the last answer's
+        /// `next`.
         after: Option<String>,
     },
     /// The locks that are held, the oldest first, page by page; answered with `Locks`.
     Locks {
         /// Only those whose tokens have a higher index.
         after: u64,
+    },
+    /// What `Changes` returns, and who has made those and any changes of settings between them;
+    /// answered with `AttributedChanges`.
+    AttributedChanges {
+        /// Only changes of entries after this log index.
+        after: u64,
+        /// At most this many changes, as for `Changes`.
+        limit: u64,
+    },
+    /// Who has made a change of a file; answered with `Author`.
+    Author {
+        /// Which file.
+        uuid: Uuid,
+        /// The log index of the change.
+        index: u64,
+    },
+    /// The tokens of the HTTP API; answered with `Tokens`.
+    Tokens {
+        /// The checksum of an earlier answer. If it is still right, the tokens are left out.
+        known: Option<u64>,
     },
 }
 
@@ -240,6 +260,20 @@ pub fn awaited_turn(query: &[u8]) -> Option<(String, Duration)> {
         Ok(Query::Turn { name, wait, .. }) => Some((name, wait)),
         _ => None,
     }
+}
+
+/// Returns whether an encoded query asks for the tokens, which only servers may do.
+pub fn reads_tokens(query: &[u8]) -> bool {
+    let mut query = Query::decode(query);
+    while let Ok(
+        Query::WithLocks { query: inner }
+        | Query::InBucket { query: inner, .. }
+        | Query::Granted { query: inner, .. },
+    ) = query
+    {
+        query = Ok(*inner);
+    }
+    matches!(query, Ok(Query::Tokens { .. }))
 }
 
 impl Query {

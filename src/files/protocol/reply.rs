@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::access_keys::AccessKey;
 use super::attributes::{Attributes, Written};
+use super::author::Attribution;
 use super::bucket::Bucket;
 use super::capacity::Usage;
 use super::change::Change;
@@ -22,6 +23,7 @@ use super::multipart::{JoinedPart, Multipart, MultipartListing, PartInfo, PartLi
 use super::name::FileName;
 use super::nested;
 use super::refusal::Refusal;
+use super::tokens::BearerToken;
 
 /// The outcome of a command or a query, encoded with postcard.
 pub type Reply = Result<Answer, Refusal>;
@@ -230,6 +232,24 @@ pub enum Answer {
         locks: Vec<Excerpt>,
         /// Whether there are more after the last one.
         more: bool,
+    },
+    /// Changes, and who has made them.
+    AttributedChanges {
+        /// The changes, oldest first.
+        changes: Vec<Change>,
+        /// The authors of the entries that name one, oldest first.
+        attributions: Vec<Attribution>,
+        /// The index after which to continue.
+        next: u64,
+    },
+    /// Who has made a change, if that is known.
+    Author(Option<Box<Attribution>>),
+    /// The tokens of the HTTP API.
+    Tokens {
+        /// The valid and the revoked ones.
+        tokens: Vec<BearerToken>,
+        /// A number that changes when they do.
+        checksum: u64,
     },
 }
 

@@ -16,7 +16,7 @@ use super::order::FilesInOrder;
 use super::parts::Item;
 use super::record::{
     ContentSummary, LIST_LENGTH, MAGIC, MAX_CHUNK, PieceSummary, Record, TREE_VERSION, Totals,
-    counts_of, durable_block, ends_block, is_block_boundary,
+    counts_of, durable_block, ends_block, is_block_boundary, settings_count,
 };
 use super::tree::{ListFormat, Tree};
 use crate::content::chunk_cache::{ChunkCache, DurableBlock, DurableBlocks};
@@ -56,9 +56,10 @@ pub struct FrozenStore {
     multiparts: VecDeque<Item>,
     /// The access keys, each with its place among them.
     access_keys: VecDeque<(u64, Rc<AccessKey>)>,
-    /// The buckets with settings, each with its place among them, and the record of their number.
+    /// The buckets with settings, each with its place among them.
     buckets: VecDeque<(u64, String, Rc<BucketSettings>)>,
-    bucket_count: Option<Record<'static>>,
+    tokens: VecDeque<Record<'static>>,
+    settings_count: Option<Record<'static>>,
     /// The version of the format.
     version: u32,
     /// The record of the feature level, unless that is the first.
@@ -230,8 +231,12 @@ impl FrozenStore {
                 .zip(files.buckets.from(Bound::Unbounded))
                 .map(|(place, (name, settings))| (place, name.clone(), Rc::clone(settings)))
                 .collect(),
-            bucket_count: (store.level >= FeatureLevel::BUCKET_SETTINGS)
-                .then(|| Record::BucketCount(files.buckets.len() as u64)),
+            tokens: (0..)
+                .zip(files.tokens.iter())
+                .map(|(place, token)| Record::Token { place, token: Box::new(token.clone()) })
+                .collect(),
+            settings_count: (store.level >= FeatureLevel::BUCKET_SETTINGS)
+                .then(|| Record::SettingsCount(settings_count(store))),
             capacity: (store.level >= FeatureLevel::ATTRIBUTES).then(|| Record::Capacity {
                 capacity: files.limits.capacity(),
                 counts: counts_of(store),
@@ -320,10 +325,15 @@ impl FrozenStore {
             self.write_buckets(&mut block);
         }
         if block.bytes.is_empty() {
+            while self.tokens.front().is_some_and(|token| block.push([token])) {
+                self.tokens.pop_front();
+            }
+        }
+        if block.bytes.is_empty() {
             let (checksum, totals) = (self.piece_hashes.checksum, self.totals.take()?);
             block.push(self.level.as_slice());
             block.push(self.capacity.as_slice());
-            block.push(self.bucket_count.as_slice());
+            block.push(self.settings_count.as_slice());
             block.push(&[Record::PieceHashes { checksum }, Record::End(totals)]);
         }
         let BlockBuilder { bytes, files } = block;
@@ -519,6 +529,9 @@ impl FrozenStore {
                     others,
                     layout,
                 }),
+                file.stamp
+                    .as_ref()
+                    .map(|it| Record::Stamp { time: it.time, author: it.encoded_author() }),
             ];
             if !block.push(records.iter().flatten()) {
                 break;

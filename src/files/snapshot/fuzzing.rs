@@ -11,7 +11,8 @@ use uuid::Uuid;
 
 use super::RestoreError;
 use super::record::{MAGIC, Record, VERSION};
-use crate::protocol::operation::{expire_locks, report_ages, timed};
+use crate::protocol::envelope::timed;
+use crate::protocol::operation::{expire_locks, report_ages};
 use crate::{
     AccessKey, Attributes, BucketChange, ChunkStore, Command, Completion, ContentHash,
     FeatureLevel, FileStore, IdempotencyKey, LockToken, Multipart, PartLabel, Query, Request,

@@ -21,6 +21,7 @@ use crate::protocol::metadata::ContentHash;
 use crate::protocol::multipart::PartInfo;
 use crate::protocol::name::FileName;
 use crate::protocol::timestamp::Timestamp;
+use crate::protocol::tokens::BearerToken;
 use crate::store::FileStore;
 use crate::tables::file::File;
 use crate::tables::layout::{FILE_BYTES, PIECE_SUMMARY_BYTES};
@@ -180,8 +181,26 @@ pub(super) enum Record<'a> {
         name: &'a str,
         settings: Rc<BucketSettings>,
     },
-    /// How many buckets have settings. Comes after the limits, from the fourth level on.
-    BucketCount(u64),
+    /// The number of the records of buckets and tokens. Comes after the limits, from the fourth
+    /// level on.
+    SettingsCount(u64),
+    /// Who has last changed the file before it, and when.
+    Stamp {
+        time: Timestamp,
+        #[serde(serialize_with = "raw")]
+        author: &'a [u8],
+    },
+    /// A token of the HTTP API. They come after the buckets.
+    Token {
+        /// How many come before it.
+        place: u64,
+        token: Box<BearerToken>,
+    },
+}
+
+/// Returns the number in [`Record::SettingsCount`].
+pub(super) fn settings_count(store: &FileStore) -> u64 {
+    (store.files.buckets.len() + store.files.tokens.iter().len()) as u64
 }
 
 /// Returns the counts of [`Record::Capacity`].
@@ -208,7 +227,10 @@ impl Record<'_> {
             | Self::Multipart { .. }
             | Self::AccessKey { .. }
             | Self::Capacity { .. } => 5,
-            Self::Bucket { .. } | Self::BucketCount(_) => 6,
+            Self::Bucket { .. }
+            | Self::SettingsCount(_)
+            | Self::Stamp { .. }
+            | Self::Token { .. } => 6,
             _ => 0,
         }
     }

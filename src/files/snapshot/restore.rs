@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::damage::Damage;
 use super::record::{
     ContentSummary, MAGIC, MAX_CHUNK, PieceSummary, Record, Totals, VERSION, counts_of,
-    durable_block, records,
+    durable_block, records, settings_count,
 };
 use crate::content::chunk_cache::{ChunkCache, DurableBlock};
 use crate::content::sharing::Shared;
@@ -60,7 +60,7 @@ pub struct Restore {
     locks: u64,
     /// Whether some were lost. Their files would never expire.
     lacks_locks: bool,
-    /// Whether access keys or the settings of buckets were lost.
+    /// Whether access keys, tokens or the settings of buckets were lost.
     lacks_settings: bool,
     /// What else is known to be missing.
     damage: Damage,
@@ -86,9 +86,10 @@ enum Position {
     Multipart(Uuid, Option<u32>),
     AccessKey(u64),
     Bucket(u64),
+    Token(u64),
     Level,
     Capacity,
-    BucketCount,
+    SettingsCount,
     PieceHashes,
     End,
 }
@@ -189,9 +190,9 @@ impl Position {
                 return Err("it has an answer of no client");
             }
             _ if version < record.since() => return Err("it has a record of a later format"),
-            (Record::Attributes { .. }, Self::File(..))
+            (Record::Attributes { .. } | Record::Stamp { .. }, Self::File(..))
             | (Record::Pieces { .. } | Record::UploadHash { .. }, _) => return Ok(()),
-            (Record::Attributes { .. }, _) => return Err(NO_FILE),
+            (Record::Attributes { .. } | Record::Stamp { .. }, _) => return Err(NO_FILE),
             (Record::Multipart { id, .. }, _) => Self::Multipart(*id, None),
             (Record::Part { upload, info, .. }, Self::Multipart(id, _)) if *upload == id => {
                 Self::Multipart(id, Some(info.label.number))
@@ -200,7 +201,8 @@ impl Position {
             (Record::AccessKey { place, .. }, _) => Self::AccessKey(*place),
             (Record::Capacity { .. }, _) => Self::Capacity,
             (Record::Bucket { place, .. }, _) => Self::Bucket(*place),
-            (Record::BucketCount(_), _) => Self::BucketCount,
+            (Record::Token { place, .. }, _) => Self::Token(*place),
+            (Record::SettingsCount(_), _) => Self::SettingsCount,
             (Record::Lock(lock), _) => Self::Lock(lock.info.token.index()),
             (Record::Level { .. }, _) => Self::Level,
             (Record::PieceHashes { .. } | Record::End(_), Self::Lock(_)) => {
@@ -414,7 +416,7 @@ impl Restore {
             let (record, end) = read.map_err(|_| bad("it is not a block of records"))?;
             match record {
                 Record::File { index, .. } => files = (files.0 + 1, index.max(files.1)),
-                Record::Pieces { .. } | Record::Attributes { .. } => {}
+                Record::Pieces { .. } | Record::Attributes { .. } | Record::Stamp { .. } => {}
                 Record::Header { magic: MAGIC, version } => {
                     if !(1..=VERSION).contains(&version) {
                         return Err(RestoreError::Version { found: version });
@@ -588,8 +590,14 @@ impl Restore {
             Record::Bucket { name, settings, .. } => {
                 self.store.files.buckets.set(name, Rc::unwrap_or_clone(settings));
             }
-            Record::BucketCount(count) => {
-                self.lacks_settings |= count != self.store.files.buckets.len() as u64;
+            Record::Token { token, .. } => self.store.files.tokens.insert(*token),
+            Record::Stamp { time, author } => {
+                let owner = self.pending.back_mut().map(|pending| &mut pending.owner);
+                let Some(ContentOwner::File(_, file, _)) = owner else { return Err(NO_FILE) };
+                file.stamp = Some(self.store.stamps.make(author, time));
+            }
+            Record::SettingsCount(count) => {
+                self.lacks_settings |= count != settings_count(&self.store);
             }
         }
         Ok(())
@@ -642,7 +650,9 @@ impl Restore {
                         file.content_mut().evict_tail(block, tail_at);
                     }
                     let catalogue = &mut self.store.files.catalogue;
-                    if catalogue.get(uuid).is_some() || catalogue.insert(uuid, file).is_some() {
+                    if catalogue.get(uuid).is_some()
+                        || catalogue.insert_restored(uuid, file).is_some()
+                    {
                         return Err("it has two files with the same name or uuid");
                     }
                 }

@@ -70,6 +70,7 @@ impl Files {
             Command::Release { token } => is_held(token),
             Command::AbortMultipart { upload } => self.multiparts.get(upload).is_ok(),
             Command::RevokeAccessKey { id } => !self.access_keys.select(Some(id)).is_empty(),
+            Command::RevokeToken { token, .. } => !self.tokens.is_revoked(&token.hash),
             Command::ConfigureBucket { name, change } => {
                 let old = self.buckets.get(name).cloned().unwrap_or_default();
                 old.clone().changed((**change).clone()).is_ok_and(|new| new != old)

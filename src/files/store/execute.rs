@@ -13,6 +13,7 @@ use super::multipart::joining::Joining;
 use super::put::Target;
 use crate::content::Content;
 use crate::content::chunk_cache::ChunkCache;
+use crate::protocol::author::Via;
 use crate::protocol::change::{Change, ChangeKind};
 use crate::protocol::command::Command;
 use crate::protocol::level::FeatureLevel;
@@ -30,6 +31,7 @@ use crate::tables::file::File;
 use crate::tables::history::{Before, ChangeRecord};
 use crate::tables::locks::Locks;
 use crate::tables::multiparts::Multiparts;
+use crate::tables::tokens::{Tokens, declined};
 use crate::tables::upload::{UploadKey, Uploads};
 
 /// The files and the staged uploads: the store without its sessions.
@@ -42,6 +44,7 @@ pub(crate) struct Files {
     pub(crate) multiparts: Multiparts,
     pub(crate) access_keys: AccessKeys,
     pub(crate) buckets: Buckets,
+    pub(crate) tokens: Tokens,
     pub(crate) cache: ChunkCache,
     /// What the entry that is being applied has changed so far.
     pub(crate) changes: Vec<ChangeRecord>,
@@ -159,6 +162,12 @@ impl Files {
             }
             Command::RevokeAccessKey { id } => self.access_keys.revoke(&id).map(|_| Answer::Done),
             Command::ConfigureBucket { name, change } => self.configure_bucket(&name, *change),
+            Command::AddToken { token } => {
+                self.managed_tokens()?.add(*token, entry.time).map(|()| Answer::Done)
+            }
+            Command::RevokeToken { token, administrators } => {
+                self.managed_tokens()?.revoke(*token, &administrators).map(|()| Answer::Done)
+            }
             Command::SetTags { file, tags } => self.amend(entry, &file, |it| it.set_tags(&tags)),
             Command::SetAcl { file, is_public } => self.amend(entry, &file, |attributes| {
                 attributes.set_public_acl(is_public);
@@ -169,6 +178,15 @@ impl Files {
                     self.attributes_of_copy(&file, attributes.map(|it| *it), tags, is_public)?;
                 self.copy(entry, &file, Target { uuid, name: &name, replace: true }, attributes)
             }
+        }
+    }
+
+    /// Returns the tokens, if this entry may change them. The native port does not know the role
+    /// `admin`.
+    fn managed_tokens(&mut self) -> Result<&mut Tokens, Refusal> {
+        match self.catalogue.stamp.as_ref().and_then(|stamp| Some(stamp.author()?.via)) {
+            Some(Via::Http) => Ok(&mut self.tokens),
+            _ => Err(declined("forbidden", "tokens are managed through the HTTP API".to_owned())),
         }
     }
 

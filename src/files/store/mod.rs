@@ -5,6 +5,7 @@
 //! answer is stored. [`queries`] answers reads. Each of the other modules has the rules of one
 //! family of commands.
 
+mod authors;
 mod batch;
 mod buckets;
 mod capacity;
@@ -36,20 +37,22 @@ use crate::content::{Content, HASH_STEP_BYTES, Piece, checksum};
 use crate::protocol::capacity::{Capacity, Usage};
 use crate::protocol::change::Change;
 use crate::protocol::command::{Command, IdempotencyKey, Request};
+use crate::protocol::envelope::Envelope;
 use crate::protocol::level::FeatureLevel;
 use crate::protocol::limits::{HistoryLimits, LARGE_CHUNK_BYTES, Limits};
 use crate::protocol::locks::LockInfo;
 use crate::protocol::metadata::ContentHash;
 use crate::protocol::name::FileName;
-use crate::protocol::operation::{Operation, describe, open_envelope};
+use crate::protocol::operation::{Operation, describe};
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, EncodedReply, Reply, encode_inline};
 use crate::protocol::timestamp::Timestamp;
 use crate::tables::active_reads::ActiveReads;
 use crate::tables::file::File;
-use crate::tables::history::History;
+use crate::tables::history::{History, StampedEntry};
 use crate::tables::idempotency::IdempotencyKeys;
 use crate::tables::session::Sessions;
+use crate::tables::stamp::Stamps;
 use crate::tables::upload::Uploads;
 
 /// The replicated files, and the sessions of the clients that change them.
@@ -62,6 +65,7 @@ pub struct FileStore {
     pub(crate) sessions: Sessions,
     pub(crate) keys: IdempotencyKeys,
     pub(crate) history: History,
+    pub(crate) stamps: Stamps,
     active_reads: RefCell<ActiveReads>,
     /// The blocks of a durable snapshot whose content is yet to be evicted from memory.
     pub(crate) durable_blocks: DurableBlocks,
@@ -120,7 +124,7 @@ impl FileStore {
         if self.files.hash_some() {
             return true;
         }
-        let (time, _) = open_envelope(command);
+        let time = Envelope::of(command).time;
         let Ok((operation, data)) = self.decode(command) else { return false };
         let Some((request, key, cluster)) = operation.into_request() else { return false };
         let is_tried = request.command.needs_preparing()
@@ -152,10 +156,12 @@ impl FileStore {
         self.last_executed = None;
         self.applied = index;
         self.files.locks.clear_touched();
-        let (time, _) = open_envelope(command);
-        if time.is_some() && self.level < FeatureLevel::ATTRIBUTES {
-            self.set_level(FeatureLevel::ATTRIBUTES);
+        let envelope @ Envelope { time, author, .. } = Envelope::of(command);
+        if let Some(level) = envelope.level().filter(|level| *level > self.level) {
+            self.set_level(level);
         }
+        self.files.catalogue.stamp =
+            author.zip(time).map(|(author, time)| self.stamps.make(author, time));
         let (operation, data) = match self.decode(command) {
             Ok(decoded) => decoded,
             Err(refusal) => return encode_inline(&Err(refusal)),
@@ -302,7 +308,8 @@ impl FileStore {
         let Capacity { file_bytes, store_bytes, files } = limits.capacity();
         let words = [multiparts.checksum(), access_keys.checksum(), file_bytes, store_bytes, files];
         // The checksum of no settings is 0, so the level before them has the hash that it always had.
-        checksum::with_words(hash, &words).wrapping_add(self.files.buckets.checksum())
+        let settings = self.files.buckets.checksum().wrapping_add(self.files.tokens.checksum());
+        checksum::with_words(hash, &words).wrapping_add(settings)
     }
 
     fn apply_request(
@@ -352,7 +359,19 @@ impl FileStore {
         key: Option<IdempotencyKey>,
         command: Command,
     ) -> EncodedReply {
-        let reply = self.files.execute(entry, command);
+        let act = command.is_administrative().then(|| command.innermost().describe(0).into());
+        let mut allowed = self.files.tokens.check(self.files.catalogue.stamp.as_ref());
+        // What a revoked client has staged must still be dropped.
+        if matches!(command, Command::Discard { .. }) {
+            allowed = Ok(());
+        }
+        let reply = allowed.and_then(|()| self.files.execute(entry, command));
+        if let Some(stamp) = self.files.catalogue.stamp.take()
+            && reply.is_ok()
+            && (act.is_some() || !self.files.changes.is_empty())
+        {
+            self.history.add_stamp(StampedEntry { index: entry.index, stamp, act });
+        }
         self.record_changes();
         let answer = encode_inline(&reply);
         // The client may stage the upload again, and retry with the same key.

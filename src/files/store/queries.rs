@@ -158,6 +158,17 @@ impl FileStore {
                 Ok(Answer::FolderSize(self.files.folder_size(&prefix, after.as_deref())))
             }
             Query::Locks { after } => self.held_locks(after),
+            Query::AttributedChanges { after, limit } => {
+                self.attributed_changes(after, bounded(limit, MAX_PAGE))
+            }
+            Query::Author { uuid, index } => {
+                Ok(Answer::Author(self.author_of(uuid, index).map(Box::new)))
+            }
+            Query::Tokens { known } => {
+                let checksum = self.files.tokens.checksum();
+                let tokens = self.files.tokens.iter().take_while(|_| known != Some(checksum));
+                Ok(Answer::Tokens { tokens: tokens.cloned().collect(), checksum })
+            }
             Query::AccessKeys { id } => {
                 Ok(Answer::AccessKeys(self.files.access_keys.select(id.as_deref())))
             }

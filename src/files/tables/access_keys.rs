@@ -41,6 +41,10 @@ impl AccessKeys {
         }
     }
 
+    pub(crate) fn label_of(&self, id: &str) -> Option<&str> {
+        Some(&self.keys.get(id)?.label)
+    }
+
     /// Checks that a key exists, and may do this in a bucket.
     pub(crate) fn check(&self, id: &str, bucket: &str, access: Access) -> Result<(), Refusal> {
         let key = self.keys.get(id).ok_or_else(|| no_such_key(id))?;

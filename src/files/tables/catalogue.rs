@@ -12,7 +12,9 @@ use super::bucket_sizes::BucketSizes;
 use super::content_index::ContentIndex;
 use super::file::File;
 use super::layout::Layout;
+use super::name_sums::NameSums;
 use super::shards::Shards;
+use super::stamp::Stamp;
 use super::undo_log::UndoLog;
 use crate::content::chunk_cache::DurableBlock;
 use crate::protocol::name::{FileName, truncated_name};
@@ -41,6 +43,9 @@ pub(crate) struct Catalogue {
     pub(crate) undo_log: UndoLog<Uuid, Rc<File>>,
     pub(crate) layout: Layout,
     pub(crate) bucket_sizes: BucketSizes,
+    sums: NameSums,
+    /// The stamp of the entry that is being applied, which each file gets that it changes.
+    pub(crate) stamp: Option<Stamp>,
 }
 
 impl Catalogue {
@@ -98,6 +103,17 @@ impl Catalogue {
         names.filter_map(|(_, &uuid)| Some((uuid, self.get(uuid)?)))
     }
 
+    /// Returns the number of files with a prefix, and their bytes.
+    pub(crate) fn size_below(&self, prefix: &str) -> (u64, u64) {
+        let sum = self.sums.below(prefix, |start| by_name(&self.names, &self.files, start));
+        (sum.files, sum.bytes)
+    }
+
+    /// Returns the first folder directly below a prefix that has a name from `start` on.
+    pub(crate) fn next_folder(&self, prefix: &str, start: &str) -> Option<&str> {
+        self.sums.next_folder(prefix, start, |start| by_name(&self.names, &self.files, start))
+    }
+
     /// Returns the file that `reference` means, as [`resolve`] does.
     ///
     /// # Errors
@@ -111,10 +127,22 @@ impl Catalogue {
 
     /// Adds a file whose uuid is not in use. Returns the one that had its name, which it replaces.
     pub(crate) fn insert(&mut self, uuid: Uuid, mut file: File) -> Option<(Uuid, Rc<File>)> {
+        file.stamp.clone_from(&self.stamp);
+        self.insert_restored(uuid, file)
+    }
+
+    /// Adds a file like [`insert`](Self::insert), but leaves its stamp as it is.
+    pub(crate) fn insert_restored(
+        &mut self,
+        uuid: Uuid,
+        mut file: File,
+    ) -> Option<(Uuid, Rc<File>)> {
         file.update_identity(uuid);
         let replaced = self.names.insert(file.name.clone(), uuid);
         self.put(uuid, Rc::new(file));
-        replaced.and_then(|old| Some((old, self.take(old)?)))
+        let replaced = replaced.and_then(|old| Some((old, self.take(old)?)));
+        self.sums.balance(|start| by_name(&self.names, &self.files, start));
+        replaced
     }
 
     pub(crate) fn remove(&mut self, uuid: Uuid) -> Option<Rc<File>> {
@@ -134,6 +162,8 @@ impl Catalogue {
         let (bytes, checksum) = (file.size(), file.checksum());
         self.contents.remove(uuid, file);
         change(file);
+        file.stamp.clone_from(&self.stamp);
+        self.sums.resize(file, bytes);
         self.contents.add_changed(uuid, file);
         // It is shorter if its tail was lost.
         self.bytes = self.bytes - bytes + file.size();
@@ -215,6 +245,7 @@ impl Catalogue {
         self.bucket_sizes.update(&file.name, None, Some(file.size()));
         self.checksum = self.checksum.wrapping_add(file.checksum());
         self.contents.add(uuid, &file);
+        self.sums.add(&file);
         self.files.insert(uuid, file);
     }
 
@@ -223,6 +254,7 @@ impl Catalogue {
         self.record(uuid);
         let file = self.files.remove(uuid)?;
         self.contents.remove(uuid, &file);
+        self.sums.remove(&file);
         self.bytes -= file.size();
         self.bucket_sizes.update(&file.name, Some(file.size()), None);
         self.checksum = self.checksum.wrapping_sub(file.checksum());
@@ -278,6 +310,17 @@ fn uuids_beginning_with(text: &str) -> Option<(Uuid, Uuid)> {
     let open_bits = 4 * (UUID_DIGITS - digits);
     let lowest = value << open_bits;
     Some((Uuid::from_u128(lowest), Uuid::from_u128(lowest | ((1 << open_bits) - 1))))
+}
+
+/// Returns the files by name, from `start` on, and borrows no more of a catalogue than that takes.
+fn by_name<'a>(
+    names: &'a BTreeMap<FileName, Uuid>,
+    files: &'a Shards,
+    start: &str,
+) -> impl Iterator<Item = &'a File> + use<'a> {
+    names
+        .range::<str, _>((Bound::Included(start), Bound::Unbounded))
+        .filter_map(|(_, uuid)| Some(&**files.get(*uuid)?))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use uuid::Uuid;
 
 use super::attributes::PackedAttributes;
+use super::stamp::Stamp;
 use crate::content::chunk_cache::ChunkCache;
 use crate::content::{Content, checksum};
 use crate::protocol::attributes::etag;
@@ -19,6 +20,8 @@ pub(crate) struct File {
     identity_checksum: u64,
     content: Content,
     pub(crate) attributes: PackedAttributes,
+    /// Who has made its last change, if the entry said so.
+    pub(crate) stamp: Option<Stamp>,
     revision: u64,
     index: u64,
 }
@@ -30,7 +33,7 @@ impl File {
 
     pub(crate) fn restored(name: FileName, content: Content, revision: u64, index: u64) -> Self {
         let attributes = PackedAttributes::default();
-        Self { name, identity_checksum: 0, content, attributes, revision, index }
+        Self { name, identity_checksum: 0, content, attributes, stamp: None, revision, index }
     }
 
     pub(crate) fn with(self, attributes: PackedAttributes) -> Self {
@@ -73,7 +76,8 @@ impl File {
     /// Returns what the file adds to the checksum of the state.
     pub(crate) fn checksum(&self) -> u64 {
         let words = [self.revision, self.index, self.content.checksum()];
-        self.attributes.add_to(checksum::with_words(self.identity_checksum, &words))
+        let sum = self.attributes.add_to(checksum::with_words(self.identity_checksum, &words));
+        self.stamp.as_ref().map_or(sum, |stamp| stamp.add_to(sum))
     }
 
     pub(crate) fn info(&self, uuid: Uuid) -> FileInfo {

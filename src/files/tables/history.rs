@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::attributes::PackedAttributes;
 use super::file::File;
 use super::layout::stored_bytes;
+use super::stamp::Stamp;
 use crate::protocol::change::{Change, ChangeKind};
 use crate::protocol::limits::HistoryLimits;
 use crate::protocol::locks::LockInfo;
@@ -35,6 +36,15 @@ pub(crate) enum Before {
     Removed(Rc<File>),
 }
 
+/// A log entry that has changed something, and names its author.
+#[derive(Debug)]
+pub(crate) struct StampedEntry {
+    pub(crate) index: u64,
+    pub(crate) stamp: Stamp,
+    /// The description of its command, if that is administrative.
+    pub(crate) act: Option<Box<str>>,
+}
+
 /// The changes since an index, bounded by [`HistoryLimits`]. Older ones are forgotten; applying
 /// entries does not depend on them.
 #[derive(Debug, Default)]
@@ -43,6 +53,7 @@ pub(crate) struct History {
     /// All changes after this index are here.
     since: u64,
     records: VecDeque<ChangeRecord>,
+    stamps: VecDeque<StampedEntry>,
     /// How many records were forgotten, which is the number of the first one here.
     forgotten: u64,
     /// The numbers of the records that contain a removed file or replaced attributes, so that a
@@ -158,6 +169,25 @@ impl History {
     pub(crate) fn ended_lock(&self, uuid: Uuid) -> Option<LockInfo> {
         let mut locks = self.records.iter().rev().filter_map(|it| it.ended_lock.as_deref());
         locks.find(|lock| lock.uuid == uuid).copied()
+    }
+
+    /// Returns the entries after an index that have authors.
+    pub(crate) fn stamps_after(&self, index: u64) -> impl Iterator<Item = &StampedEntry> {
+        self.stamps.range(self.stamps.partition_point(|entry| entry.index <= index)..)
+    }
+
+    /// Adds the author of an entry. There are at most as many as changes, and none is forgotten
+    /// without its changes.
+    pub(crate) fn add_stamp(&mut self, entry: StampedEntry) {
+        if self.stamps.len() >= self.limits.changes
+            && let Some(oldest) = self.stamps.pop_front()
+        {
+            while self.records.front().is_some_and(|it| it.change.index <= oldest.index) {
+                self.forget_entry();
+            }
+            self.since = self.since.max(oldest.index);
+        }
+        self.stamps.push_back(entry);
     }
 
     /// Adds the changes of an entry, and forgets what exceeds the limits.

@@ -3,13 +3,22 @@
 use bytes::Bytes;
 
 use super::{Harness, uuid};
-use crate::protocol::operation::timed;
+use crate::protocol::author::Author;
+use crate::protocol::envelope::timed;
 use crate::{
     Answer, Attributes, BucketChange, Command, Completion, Excerpt, FeatureLevel, FileDetails,
     Multipart, PartLabel, Query, Refusal, Reply, Span, Timestamp, Written,
 };
 
 impl Harness {
+    /// Runs a command without data that has an author.
+    pub(crate) fn run_as(&mut self, via: crate::Via, name: &str, command: Command) -> Reply {
+        let request = Author::new(via, name, Some([10, 0, 0, 9].into()))
+            .with_token(crate::internal::TokenId::of(&format!("#{name}")))
+            .attribute(self.request(command, b""));
+        self.apply(timed(request, Timestamp::from_seconds(self.log.len() as i64)))
+    }
+
     /// Returns one at the level that has attributes.
     pub(crate) fn with_attributes() -> Self {
         let harness = Self::new();

@@ -1,6 +1,7 @@
 //! This part of the model predicts what the settings of buckets do: which writes a quota refuses,
 //! what everybody may read, and what expires.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use jangada_files::{
@@ -45,10 +46,19 @@ impl State {
 
     pub(super) fn folder_size(&self, prefix: &str, after: Option<&str>) -> FolderSize {
         let mut size = FolderSize::default();
-        for file in self.below(prefix).filter(|file| Some(file.name.as_str()) > after) {
+        prefix.clone_into(&mut size.prefix);
+        let mut folders = BTreeSet::new();
+        for file in self.below(prefix) {
+            folders.extend(
+                file.name.as_str()[prefix.len()..]
+                    .split_once('/')
+                    .map(|(folder, _)| format!("{prefix}{folder}/")),
+            );
             size.files += u64::from(!file.name.as_str().ends_with('/'));
             size.bytes += file.size();
         }
+        folders.retain(|folder| after.is_some_and(|after| folder.as_str() > after));
+        size.folders = folders.iter().map(|folder| self.folder_size(folder, None)).collect();
         size
     }
 

@@ -33,7 +33,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use easy_ext::ext;
-use jangada_files::internal::AnswerExt;
+use jangada_files::internal::{AnswerExt, Author};
 use jangada_files::{Access, Answer, Command, Condition, IdempotencyKey, LockToken, Query};
 use jangada_net::{Consistency, Request, Response};
 use jangada_raft::{Index, MachineName, ServerId};
@@ -100,6 +100,8 @@ pub struct Client {
     fence: Option<LockToken>,
     /// What identifies its change, whoever repeats it.
     key: Option<IdempotencyKey>,
+    /// The envelope that names the author of its changes.
+    author: Option<Rc<[u8]>>,
     /// For chunks of an upload: why the last one got no answer, if so. An earlier attempt may have
     /// succeeded.
     chunk_lost: Option<Rc<Cell<Option<NotDone>>>>,
@@ -198,6 +200,7 @@ impl Client {
             grants: Vec::new(),
             fence: None,
             key: None,
+            author: None,
             chunk_lost: None,
         }
     }
@@ -361,6 +364,12 @@ pub impl Client {
     /// leader that is named, waits for its answer, and retries a write that may have been applied.
     fn with_patience(self, patience: Duration) -> Client {
         Client { attempts: Attempts { patience, ..self.attempts }, ..self }
+    }
+
+    /// Returns the same client, whose changes have this author. The cluster must be at feature
+    /// level 4.
+    fn by(self, author: Author<'_>) -> Client {
+        Client { author: Some(author.envelope()), ..self }
     }
 
     /// Sends one request in eight twice from now on, as an impatient program or a network that

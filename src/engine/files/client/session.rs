@@ -74,7 +74,8 @@ impl Client {
         };
         let is_chunk = permit.is_some();
         let serial = Serial::begin(&self.shared.session.serials);
-        let payload = serial.encode(session, command, key, data);
+        let author = self.author.as_deref().filter(|_| !is_chunk);
+        let payload = serial.encode(session, command, key, author, data);
         // A few requests are enough to know the length of the link.
         let sent = (!is_chunk && serial.number.is_power_of_two()).then(Instant::now);
         let outcome = self.call(payload, permit).await;
@@ -102,7 +103,8 @@ impl Client {
             Err(ClientError::Refused(
                 refusal @ (Refusal::NeedsLevel { .. } | Refusal::Malformed { .. }),
             )) if maybe_applied || key.is_some() => {
-                let stand_in = serial.encode(session, refusal.stand_in(), key, Data::Borrowed(&[]));
+                let stand_in =
+                    serial.encode(session, refusal.stand_in(), key, None, Data::Borrowed(&[]));
                 match Box::pin(self.call(stand_in, None)).await.into_response() {
                     Err(ClientError::NotDone(_) | ClientError::Unknown) if maybe_applied => {
                         Err(ClientError::Unknown)
@@ -223,6 +225,7 @@ impl<'a> Serial<'a> {
         session: u64,
         command: Command,
         key: Option<IdempotencyKey>,
+        author: Option<&[u8]>,
         data: Data<'_>,
     ) -> Request {
         let Self { number: serial, acknowledged, .. } = *self;
@@ -231,9 +234,10 @@ impl<'a> Serial<'a> {
             Some(key) => request.encode_keyed(key, data),
             None => request.encode(data),
         };
-        Request::Write(match data {
-            Data::Borrowed(data) => encode(data),
-            Data::Chunk(chunk) => chunk.behind(&encode(&[])),
+        Request::Write(match (data, author) {
+            (Data::Borrowed(data), None) => encode(data),
+            (Data::Borrowed(data), Some(author)) => [author, &encode(&[]), data].concat().into(),
+            (Data::Chunk(chunk), _) => chunk.behind(&encode(&[])),
         })
     }
 }

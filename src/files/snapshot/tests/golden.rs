@@ -108,6 +108,15 @@ fn store(version: u32) -> Harness {
             s3_wording: [("ownershipControls".to_owned(), "ObjectWriter".to_owned())].into(),
         };
         harness.configure("bucket", settings.into()).unwrap();
+        let token = Box::new(crate::BearerToken {
+            name: "ci".into(),
+            roles: "read".into(),
+            hash: "blake3:00".into(),
+            rate: Some(9),
+            ..Default::default()
+        });
+        harness.run_as(crate::Via::Http, "admin", Command::AddToken { token }).unwrap();
+        harness.run_as(crate::Via::S3, "KEY", crate::testing::append("empty")).unwrap();
     }
     harness
 }

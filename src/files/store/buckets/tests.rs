@@ -240,16 +240,36 @@ fn an_invalid_change_changes_nothing() {
 }
 
 #[test]
-fn a_large_folder_is_counted_in_steps_and_a_top_folder_at_once() {
+fn folders_are_measured_in_pages_and_follow_every_change() {
     let mut harness = with_quota(0);
-    (0..10_001).for_each(|number| harness.write(&format!("b/in/{number}"), 2));
-    ["b/in/", "b/other"].iter().for_each(|name| harness.write(name, 0));
-    let size =
-        |prefix, after: Option<String>| harness.store.files.folder_size(prefix, after.as_deref());
-    let first = size("b/in/", None);
-    assert_eq!((first.files, first.bytes), (9999, 19_998));
-    assert_eq!(size("b/in/", first.next), FolderSize { files: 2, bytes: 4, next: None });
-    assert_eq!(size("b/", None), FolderSize { files: 10_002, bytes: 20_002, next: None });
+    (0..3000).for_each(|number| harness.write(&format!("b/in/{}/{number}", 100 + number % 150), 2));
+    ["b/in/", "b/in/loose", "b/other"].iter().for_each(|name| harness.write(name, 0));
+    harness.append("b/in/100/0", b"123").unwrap();
+    harness.rename("b/in/101/1", "b/in/100/1").unwrap();
+    (2..3000)
+        .step_by(150)
+        .for_each(|number| drop(harness.delete(&format!("b/in/102/{number}")).unwrap()));
+    for _ in 0..2 {
+        let first = harness.store.files.folder_size("b/in/", Some(""));
+        let sizes: Vec<_> = [&first]
+            .into_iter()
+            .chain(&first.folders[..3])
+            .map(|it| (&*it.prefix, it.files, it.bytes))
+            .collect();
+        assert_eq!(
+            sizes,
+            [
+                ("b/in/", 2981, 5963),
+                ("b/in/100/", 21, 45),
+                ("b/in/101/", 19, 38),
+                ("b/in/103/", 20, 40)
+            ]
+        );
+        let FolderSize { folders, next, .. } =
+            harness.store.files.folder_size("b/in/", first.next.as_deref());
+        assert_eq!((first.folders.len(), folders.len(), next), (100, 49, None));
+        harness.restart_from_snapshot();
+    }
 }
 
 #[test]

@@ -12,8 +12,8 @@ use crate::protocol::listing::{Folder, FolderSize, Listing, PAGE_BYTES, Selectio
 use crate::protocol::refusal::Refusal;
 use crate::tables::file::File;
 
-/// The most files that one query counts, which takes a few milliseconds.
-const MAX_COUNTED: usize = 10_000;
+/// The most folders that one query measures, which takes a few milliseconds.
+const MAX_MEASURED: usize = 100;
 
 impl Span {
     pub(crate) fn of(self, file: &File) -> Result<Range<u64>, Refusal> {
@@ -77,20 +77,23 @@ impl Files {
         listing
     }
 
-    /// Counts the next files with a prefix.
+    /// Measures the files with a prefix, and the next folders below it if `after` is given.
     pub(crate) fn folder_size(&self, prefix: &str, after: Option<&str>) -> FolderSize {
-        if let (Some((bucket, "")), None) = (prefix.split_once('/'), after) {
-            let (files, bytes) = self.catalogue.bucket_sizes.of(bucket);
-            return FolderSize { files, bytes, next: None };
-        }
-        let start = after.filter(|after| *after >= prefix);
-        let files = self.catalogue.from(start.map_or(Bound::Included(prefix), Bound::Excluded));
-        let files = files.take_while(|(_, file)| file.name.as_str().starts_with(prefix));
-        let mut size = FolderSize::default();
-        for (count, (_, file)) in (1..=MAX_COUNTED).zip(files) {
-            size.files += u64::from(!file.name.as_str().ends_with('/'));
-            size.bytes += file.size();
-            size.next = (count == MAX_COUNTED).then(|| file.name.to_string());
+        let (files, bytes) = match prefix.split_once('/') {
+            Some((bucket, "")) => self.catalogue.bucket_sizes.of(bucket),
+            _ => self.catalogue.size_below(prefix),
+        };
+        let mut size =
+            FolderSize { prefix: prefix.to_owned(), files, bytes, ..FolderSize::default() };
+        let mut start = after.map(|after| after.max(prefix).to_owned());
+        while let Some(folder) = start.and_then(|start| self.catalogue.next_folder(prefix, &start))
+        {
+            if size.folders.len() == MAX_MEASURED {
+                size.next = size.folders.last().map(|last| last.prefix.clone());
+                break;
+            }
+            size.folders.extend((Some(folder) > after).then(|| self.folder_size(folder, None)));
+            start = first_after_prefix(folder);
         }
         size
     }

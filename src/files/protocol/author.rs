@@ -1,0 +1,72 @@
+//! The author of a change is the token or the key with which it was made. The server that has
+//! checked those names the author in the log entry, so all servers know it.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::timestamp::Timestamp;
+use super::tokens::TokenId;
+
+/// A longer name of an author is cut to this many bytes.
+const MAX_NAME_BYTES: usize = 128;
+
+/// How a client has reached the store. New variants are only ever added at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Via {
+    /// By the HTTP API, with a token if the server has any.
+    Http,
+    /// By the S3 API, with an access key.
+    S3,
+    /// By the native port, with a token if the server demands one.
+    Native,
+    /// By the native port, with a client's certificate.
+    Certificate,
+}
+
+/// Says who has made the changes of one log entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Attribution {
+    /// The index of the entry.
+    pub index: u64,
+    /// The time at which the leader has logged it.
+    pub time: Timestamp,
+    /// How the client has reached the store.
+    pub via: Via,
+    /// The name of its token, certificate or access key. It is empty if the client needed none, or
+    /// if the key has been revoked since.
+    pub name: String,
+    /// The ID of its access key.
+    pub key: Option<String>,
+    /// The address from which it has connected.
+    pub address: Option<IpAddr>,
+    /// What the entry has done, if it has changed limits, credentials or the settings of a bucket.
+    pub act: Option<String>,
+}
+
+/// An author as a log entry names it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Author<'a> {
+    pub(crate) via: Via,
+    pub(crate) name: &'a str,
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) token: Option<TokenId>,
+}
+
+impl<'a> Author<'a> {
+    /// Describes a client. For S3, the `name` is the ID of the access key.
+    pub fn new(via: Via, name: &'a str, address: Option<IpAddr>) -> Self {
+        let name = &name[..name.floor_char_boundary(MAX_NAME_BYTES)];
+        Self { via, name, address: address.map(|it| it.to_canonical()), token: None }
+    }
+
+    /// Makes the change depend on this token. The server that has accepted it may not know yet that
+    /// it has been revoked, but the store does.
+    pub fn with_token(self, token: TokenId) -> Self {
+        Self { token: Some(token), ..self }
+    }
+}

@@ -1,0 +1,113 @@
+//! An envelope precedes a request in its log entry, and says what the client cannot be trusted to
+//! say.
+//!
+//! | feature level | bytes |
+//! |---|---|
+//! | 3 | 127, and the leader's time as 8 bytes of nanoseconds |
+//! | 4 | 126, that time, one byte of length, and an [`Author`] in postcard |
+//!
+//! An envelope [raises the level](super::operation::raise_level) to its own. Otherwise a leader
+//! that has not applied all entries yet could not know whether to use it.
+
+use bytes::Bytes;
+
+use super::author::Author;
+use super::level::FeatureLevel;
+use super::operation::{is_chunk, is_request};
+use super::timestamp::Timestamp;
+
+/// The first bytes of envelopes, which no operation has.
+const TIMED: u8 = 127;
+const ATTRIBUTED: u8 = 126;
+/// The offset at which the time ends.
+const TIME_END: usize = 1 + size_of::<i64>();
+
+/// What the envelope of a payload says. All is empty if there is none.
+#[derive(Default)]
+pub(crate) struct Envelope<'a> {
+    pub(crate) time: Option<Timestamp>,
+    /// The encoded author.
+    pub(crate) author: Option<&'a [u8]>,
+    /// The offset of what follows.
+    pub(crate) end: usize,
+}
+
+impl<'a> Envelope<'a> {
+    #[inline]
+    pub(crate) fn of(payload: &'a [u8]) -> Self {
+        let (nanos, author, rest) = match payload.split_first_chunk::<TIME_END>() {
+            Some(([TIMED, nanos @ ..], rest)) => (nanos, None, rest),
+            Some(([ATTRIBUTED, nanos @ ..], [length, rest @ ..])) => {
+                let (author, rest) =
+                    rest.split_at_checked(usize::from(*length)).unwrap_or_default();
+                (nanos, Some(author), rest)
+            }
+            _ => return Self::default(),
+        };
+        if !is_request(rest) {
+            return Self::default();
+        }
+        Self {
+            time: Some(Timestamp::from_nanos(i64::from_le_bytes(*nanos))),
+            author,
+            end: payload.len() - rest.len(),
+        }
+    }
+
+    /// Returns the feature level to which it raises the store.
+    pub(crate) fn level(&self) -> Option<FeatureLevel> {
+        self.time.map(|_| {
+            if self.author.is_some() {
+                FeatureLevel::BUCKET_SETTINGS
+            } else {
+                FeatureLevel::ATTRIBUTES
+            }
+        })
+    }
+}
+
+impl Author<'_> {
+    /// Returns the bytes to put before a request of this author. The leader fills in the time.
+    pub fn envelope<T: for<'b> From<&'b [u8]>>(&self) -> T {
+        let mut bytes = [0; 256];
+        let author = postcard::to_slice(self, &mut bytes[TIME_END + 1..]);
+        let length = author.expect("invariant: the name has been cut").len();
+        (bytes[0], bytes[TIME_END]) = (ATTRIBUTED, length as u8);
+        bytes[..=TIME_END + length].into()
+    }
+
+    /// Attributes a client's payload to this author, in place of whatever it claims.
+    pub fn attribute(&self, payload: Bytes) -> Bytes {
+        match &payload[Envelope::of(&payload).end..] {
+            // A number that is not encoded in the shortest way could hide a request.
+            [0x80..=0xff, ..] => Bytes::new(),
+            request if is_request(request) && !is_chunk(&payload) => {
+                [&self.envelope::<Vec<u8>>(), request].concat().into()
+            }
+            _ => payload,
+        }
+    }
+}
+
+/// Gives a request the time of its changes, before it is logged. Returns any other payload as it
+/// is, and so a chunk of an upload, which needs no time and is not copied.
+pub fn timed(payload: Bytes, now: Timestamp) -> Bytes {
+    let nanos = now.nanos().to_le_bytes();
+    if Envelope::of(&payload).author.is_some() {
+        let mut rewritten = Vec::from(payload);
+        rewritten[1..TIME_END].copy_from_slice(&nanos);
+        return rewritten.into();
+    }
+    if !is_request(&payload) || is_chunk(&payload) {
+        return payload;
+    }
+    [&[TIMED][..], &nanos, &payload].concat().into()
+}
+
+/// Removes an envelope that has an author, for a cluster whose level has none.
+pub fn without_author(payload: Bytes) -> Bytes {
+    match Envelope::of(&payload) {
+        Envelope { author: Some(_), end, .. } => payload.slice(end..),
+        _ => payload,
+    }
+}

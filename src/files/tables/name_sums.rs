@@ -1,0 +1,224 @@
+//! Keeps sums over blocks of consecutive names, so that a folder is measured without visiting its
+//! files. Only the blocks at its two ends are counted file by file.
+//!
+//! A sum for each folder would cost every change as many lookups as its name has slashes.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use smol_str::SmolStr;
+
+use super::file::File;
+
+/// A block with more names is split in halves.
+const MAX_NAMES: u64 = if cfg!(test) { 8 } else { 256 };
+
+/// The blocks, each under the text at which it begins. It ends where the next begins.
+#[derive(Debug)]
+pub(super) struct NameSums {
+    blocks: BTreeMap<SmolStr, Sum>,
+    /// A block that has grown too large.
+    overfull: Option<SmolStr>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Sum {
+    names: u64,
+    /// The slashes in all names, which show whether any of them is in a subfolder.
+    slashes: u64,
+    /// The names that do not mark folders.
+    pub(super) files: u64,
+    pub(super) bytes: u64,
+}
+
+impl Sum {
+    pub(super) fn of(file: &File) -> Self {
+        let name = file.name.as_str();
+        Self {
+            names: 1,
+            slashes: slashes_in(name),
+            files: (!name.ends_with('/')).into(),
+            bytes: file.size(),
+        }
+    }
+
+    fn combine(self, other: Self, with: fn(u64, u64) -> u64) -> Self {
+        Self {
+            names: with(self.names, other.names),
+            slashes: with(self.slashes, other.slashes),
+            files: with(self.files, other.files),
+            bytes: with(self.bytes, other.bytes),
+        }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        self.combine(other, u64::wrapping_add)
+    }
+
+    fn minus(self, other: Self) -> Self {
+        self.combine(other, u64::wrapping_sub)
+    }
+}
+
+impl Default for NameSums {
+    fn default() -> Self {
+        Self { blocks: [Default::default()].into(), overfull: None }
+    }
+}
+
+/// The methods that take `files_from` get from it the files by name, beginning at a text.
+impl NameSums {
+    pub(super) fn add(&mut self, file: &File) {
+        let (start, sum) = self.block_of(file);
+        *sum = sum.plus(Sum::of(file));
+        if sum.names > MAX_NAMES {
+            self.overfull = Some(start.clone());
+        }
+    }
+
+    pub(super) fn remove(&mut self, file: &File) {
+        let (start, sum) = self.block_of(file);
+        *sum = sum.minus(Sum::of(file));
+        if sum.names == 0 && !start.is_empty() {
+            let start = start.clone();
+            self.blocks.remove(&start);
+        }
+    }
+
+    /// Counts that a file had another size `before`.
+    pub(super) fn resize(&mut self, file: &File, before: u64) {
+        let (_, sum) = self.block_of(file);
+        sum.bytes = sum.bytes - before + file.size();
+    }
+
+    fn block_of(&mut self, file: &File) -> (&SmolStr, &mut Sum) {
+        let mut before = self.blocks.range_mut::<str, _>((Unbounded, Included(file.name.as_str())));
+        before.next_back().expect("invariant: the first block begins at the empty text")
+    }
+
+    /// Splits the block that has last grown too large, if it still is.
+    pub(super) fn balance<'a, I: Iterator<Item = &'a File>>(
+        &mut self,
+        files_from: impl Fn(&str) -> I,
+    ) {
+        while let Some(start) = self.overfull.take()
+            && let Some(sum) = self.blocks.get_mut(&start)
+            && sum.names > MAX_NAMES
+        {
+            let mut files = files_from(&start);
+            let front = total(files.by_ref().take(MAX_NAMES as usize / 2));
+            let Some(middle) = files.next().map(|file| SmolStr::new(file.name.as_str())) else {
+                return;
+            };
+            let back = std::mem::replace(sum, front).minus(front);
+            self.blocks.insert(middle.clone(), back);
+            self.overfull = Some(middle);
+        }
+    }
+
+    /// Returns the sum of the files whose names begin with a prefix.
+    pub(super) fn below<'a, I: Iterator<Item = &'a File>>(
+        &self,
+        prefix: &str,
+        files_from: impl Fn(&str) -> I,
+    ) -> Sum {
+        let sums = self.sections(prefix, prefix).map(|section| {
+            section.sum.unwrap_or_else(|| total(section.files(prefix, &files_from)))
+        });
+        sums.fold(Sum::default(), Sum::plus)
+    }
+
+    /// Returns the first folder directly below a prefix that has a name from `start` on.
+    pub(super) fn next_folder<'a, I: Iterator<Item = &'a File>>(
+        &self,
+        prefix: &str,
+        start: &str,
+        files_from: impl Fn(&str) -> I,
+    ) -> Option<&'a str> {
+        let depth = slashes_in(prefix);
+        let sections = self
+            .sections(prefix, start)
+            .filter(|it| it.sum.is_none_or(|sum| sum.slashes > sum.names * depth));
+        let mut names =
+            sections.flat_map(|it| it.files(prefix, &files_from)).map(|file| file.name.as_str());
+        names.find_map(|name| Some(&name[..=prefix.len() + name[prefix.len()..].find('/')?]))
+    }
+
+    /// Cuts the names with a prefix, from `start` on, wherever a block begins.
+    fn sections<'a>(
+        &'a self,
+        prefix: &'a str,
+        start: &'a str,
+    ) -> impl Iterator<Item = Section<'a>> {
+        let mut blocks = self.blocks.range::<str, _>((Excluded(start), Unbounded));
+        let mut next = Some((start, None));
+        std::iter::from_fn(move || {
+            let (start, sum) = next?;
+            next = blocks
+                .next()
+                .filter(|(start, _)| start.starts_with(prefix))
+                .map(|(start, sum)| (start.as_str(), Some(*sum)));
+            Some(Section { start, end: next.map(|(end, _)| end), sum: next.and(sum) })
+        })
+    }
+}
+
+/// A range of names within one block.
+#[derive(Clone, Copy)]
+struct Section<'a> {
+    start: &'a str,
+    end: Option<&'a str>,
+    /// The sum, if the section is a whole block.
+    sum: Option<Sum>,
+}
+
+impl Section<'_> {
+    fn files<'a, I: Iterator<Item = &'a File>>(
+        self,
+        prefix: &str,
+        files_from: impl Fn(&str) -> I,
+    ) -> impl Iterator<Item = &'a File> {
+        let is_inside =
+            move |name: &str| name.starts_with(prefix) && self.end.is_none_or(|end| name < end);
+        files_from(self.start).take_while(move |file| is_inside(file.name.as_str()))
+    }
+}
+
+fn total<'a>(files: impl Iterator<Item = &'a File>) -> Sum {
+    files.map(Sum::of).fold(Sum::default(), Sum::plus)
+}
+
+fn slashes_in(name: &str) -> u64 {
+    name.bytes().filter(|byte| *byte == b'/').count() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::FileName;
+    use crate::content::Content;
+
+    #[test]
+    fn only_the_files_at_the_ends_of_a_folder_are_visited() {
+        let names =
+            (1000..3000).map(|number| format!("a/{number}")).chain(["a/z/1".into(), "b".into()]);
+        let files: Vec<_> = names
+            .map(|name| File::new(FileName::new(&name).unwrap(), Content::default(), 1))
+            .collect();
+        let visits = Cell::new(0);
+        let files_from = |start: &str| {
+            files[files.partition_point(|it| it.name.as_str() < start)..]
+                .iter()
+                .inspect(|_| visits.update(|it| it + 1))
+        };
+        let mut sums = NameSums::default();
+        files.iter().for_each(|file| sums.add(file));
+        sums.balance(files_from);
+        visits.set(0);
+        assert_eq!(sums.below("a/", files_from).files, 2001);
+        assert_eq!(sums.next_folder("a/", "a/", files_from), Some("a/z/"));
+        assert!(visits.get() <= 4 * MAX_NAMES, "{visits:?}");
+    }
+}
