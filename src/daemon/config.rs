@@ -34,6 +34,8 @@ pub struct Config {
     pub replicas_file: Option<PathBuf>,
     /// The S3 port, if there is to be one. It needs the feature `s3`, which `jangada` turns on.
     pub s3: Option<S3Settings>,
+    /// The audit log, if there is to be one.
+    pub audit_log: Option<PathBuf>,
 }
 
 /// The effective value of every setting that has one, with its origin.
@@ -48,19 +50,21 @@ impl Config {
             founders,
             replicas_file,
             s3,
+            audit_log,
             joins: _,
         } = config;
-        Self { settings, https, founders, replicas_file, s3 }
+        Self { settings, https, founders, replicas_file, s3, audit_log }
     }
 
     pub(crate) fn into_host(self) -> jangada_host::internal::Config {
-        let Self { settings, https, founders, replicas_file, s3 } = self;
+        let Self { settings, https, founders, replicas_file, s3, audit_log } = self;
         jangada_host::internal::Config {
             settings,
             https,
             founders,
             replicas_file,
             s3,
+            audit_log,
             joins: false,
         }
     }

@@ -65,6 +65,10 @@ impl Services for FileServices {
         self.s3.iter().flat_map(|s3| s3.warnings()).collect()
     }
 
+    fn shared_settings(&self) -> Vec<(&'static str, String)> {
+        Vec::from_iter(self.s3.iter().map(|s3| ("s3-secret", s3.secret.fingerprint())))
+    }
+
     fn register_metrics(&self, registry: &mut Registry) {
         self.s3.iter().for_each(|s3| s3.metrics.register(registry));
     }

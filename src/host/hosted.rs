@@ -41,6 +41,12 @@ pub trait Services: Send + Sync {
         Vec::new()
     }
 
+    /// Returns those of their settings that must be the same on all servers, each with a short
+    /// hash.
+    fn shared_settings(&self) -> Vec<(&'static str, String)> {
+        Vec::new()
+    }
+
     /// Adds the metrics of these services to those of the process.
     fn register_metrics(&self, _registry: &mut Registry) {}
 

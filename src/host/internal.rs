@@ -20,7 +20,7 @@ pub use crate::founding::bootstrap::{
     BootstrapError, bootstrap, bootstrap_at, bootstrap_if_missing, join, join_at, rejoin, rejoin_at,
 };
 pub use crate::hosted::{Hosted, Services};
-pub use crate::http::access::auth::AuthContext;
+pub use crate::http::access::auth::{AuthContext, attributed};
 pub use crate::http::access::tokens::{RateLimiter, Role, Token, Tokens, TokensExt, hash_token};
 pub use crate::http::admin::{Admin, AdminFuture, HealthResult, Leader, MachineAdmin};
 pub use crate::http::config::HttpConfig;

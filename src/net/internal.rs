@@ -8,6 +8,8 @@ pub use crate::link_rule::{LinkOutcome, LinkRuleExt};
 pub use crate::mutex::lock;
 pub use crate::packet::PacketExt;
 #[cfg(feature = "tcp")]
+pub use crate::peers::caller::{CallerExt, Origin, Proof};
+#[cfg(feature = "tcp")]
 pub use crate::peers::{
     Founding, FoundingError, Levels, LogLimiter, Machines, NEWEST_LEVEL, PeersExt,
 };
@@ -16,3 +18,5 @@ pub use crate::room::Room;
 pub use crate::tls::files::TlsFilesExt;
 #[cfg(feature = "tcp")]
 pub use crate::tls::{TlsExt, authority::is_host, https::Https};
+#[cfg(feature = "tcp")]
+pub use crate::tls::{authority::AuthorityExt, succession::TlsSuccessionExt};

@@ -43,6 +43,11 @@ pub trait Host {
     /// Returns a client whose session has space for a change; `None` if too many are under way.
     fn writer(&self) -> Option<Client>;
 
+    /// Returns whether all servers understand changes that name their authors.
+    fn keeps_authors(&self) -> bool {
+        false
+    }
+
     /// Waits for memory, from 1 to `MAX_RESERVATION` bytes; `None` if the server is overloaded.
     /// Only requests that are signed or public ask, and before their body is read.
     fn reserve(

@@ -48,8 +48,9 @@ impl Service {
     }
 
     /// Answers a request, whose target must be as it was sent. One that has come over TLS has
-    /// [`Scheme::HTTPS`](http02::uri::Scheme::HTTPS) among its extensions. The body is read only
-    /// after the signature was verified, and not always to its end.
+    /// [`Scheme::HTTPS`](http02::uri::Scheme::HTTPS) among its extensions, where the client's
+    /// `IpAddr` may be, too. The body is read only after
+    /// the signature was verified, and not always to its end.
     pub async fn answer(&self, request: http02::Request<RequestBody>) -> Answer {
         let (parts, body) = request.into_parts();
         let is_head = parts.method == Method::HEAD;

@@ -51,7 +51,9 @@ fn only_crates_with_virtual_time_turn_on_the_test_clock_of_tokio() {
         let output =
             cargo.current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("cargo runs tests");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8_lossy(&output.stdout).contains("test-util")
+        String::from_utf8_lossy(&output.stdout)
+            .lines()
+            .any(|it| it.contains(" tokio v") && it.contains("test-util"))
     };
     assert_eq!(["jangada", "jangada-actors", "jangada-lab"].map(has_test_clock), [true; 3]);
     let without = ["jangada-engine", "jangada-node", "jangada-client", "jangada-daemon"];

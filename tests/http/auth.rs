@@ -143,7 +143,7 @@ fn token_roles_limit_what_is_allowed() {
         assert!(nobody.json()["detail"].as_str().unwrap().ends_with(" --token-file"));
         let stranger = request(Some("stranger"), method, target, body);
         assert_eq!(stranger.problem(), "unauthorized");
-        assert!(stranger.json()["detail"].as_str().unwrap().ends_with(" on SIGHUP"));
+        assert!(stranger.json()["detail"].as_str().unwrap().ends_with("token file"));
     }
     // Monitors may use any name.
     for (path, token, status) in [

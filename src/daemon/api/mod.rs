@@ -73,6 +73,9 @@ impl FileApi {
             is_verbatim(query)?;
             match (route.handler)(&self, Call { request, payload, auth }, &subject).await {
                 Err(problem) => Err(self.with_full_disks(problem).await),
+                Ok(response) if self.may_be_revoked(request) => {
+                    Box::pin(self.confirm_token(auth)).await.map(|()| response)
+                }
                 response => response,
             }
         };

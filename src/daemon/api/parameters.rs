@@ -194,3 +194,7 @@ pub(crate) const CREATE: Parameter = in_query(
 );
 pub(crate) const AFTER_TOKEN: Parameter =
     in_query("after", "Only later locks: `next` of the previous page.", Kind::Number);
+pub(crate) const AUTHOR: Parameter =
+    in_query("author", "Whether to say who has made the last change.", Kind::Flag);
+pub(crate) const TOKEN_NAME: Parameter =
+    Parameter { description: "The name of the token.", ..KEY_ID };

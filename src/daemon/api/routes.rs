@@ -18,7 +18,7 @@ pub(super) type Handler = for<'a> fn(&'a Rc<FileApi>, Call<'a>, &'a Subject) -> 
 pub(crate) const UNREACHABLE: &[Code] =
     &[Code::NotLeader, Code::NoLeader, Code::NoQuorum, Code::Unavailable];
 
-/// Errors of changes to access keys.
+/// Errors of changes to access keys and tokens.
 const KEY_CHANGES: &[Code] = &[
     Code::BadName,
     Code::NoSuchFile,
@@ -169,7 +169,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             summary: "Returns the metadata of a file",
             parameters: &[
                 NAME, AT, CONSISTENCY, BY, LAYOUT, REDIRECT, IF_MATCH, IF_NONE_MATCH, PREFER,
-                IF_UNMODIFIED, IF_MODIFIED, NOT_VERBATIM,
+                IF_UNMODIFIED, IF_MODIFIED, NOT_VERBATIM, AUTHOR,
             ],
             answers: &[
                 ("200", "The file exists", Some(Media::Json("FileMetadata"))),
@@ -518,6 +518,61 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
     },
     Route {
         operation: Operation {
+            name: "tokens", method: "GET", path: "/v1/tokens", role: Some(Role::Admin),
+            summary: "Lists the tokens that this server accepts",
+            answers: &[("200", "The tokens", Some(Media::Json("TokenList")))],
+            codes: &[Code::NeedsUpgrade],
+            ..Operation::DEFAULT
+        },
+        handler: |api, _, _| Box::pin(api.tokens()),
+    },
+    Route {
+        operation: Operation {
+            name: "create_token", method: "POST", path: "/v1/tokens", role: Some(Role::Admin),
+            summary: "Adds a token, given by its hash",
+            body: Some(Media::Json("NewToken")),
+            answers: &[("204", "The token was added", None)],
+            codes: KEY_CHANGES,
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.create_token(call)),
+    },
+    Route {
+        operation: Operation {
+            name: "revoke_token", method: "DELETE", path: "/v1/tokens/{name}",
+            role: Some(Role::Admin),
+            summary: "Revokes a token, even one of the token files",
+            parameters: &[TOKEN_NAME],
+            answers: &[("204", "The token is revoked", None)],
+            codes: KEY_CHANGES,
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| Box::pin(api.revoke_token(call.request, path.key_id())),
+    },
+    Route {
+        operation: Operation {
+            name: "credentials", method: "GET", path: "/v1/credentials", role: Some(Role::Admin),
+            summary: "Returns all access keys and tokens without their secrets, for a backup",
+            answers: &[("200", "The credentials", Some(Media::Json("Credentials")))],
+            codes: &[Code::NeedsUpgrade],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.credentials(call.token())),
+    },
+    Route {
+        operation: Operation {
+            name: "restore_credentials", method: "POST", path: "/v1/credentials",
+            role: Some(Role::Admin),
+            summary: "Adds saved access keys and tokens, one after the other",
+            body: Some(Media::Json("Credentials")),
+            answers: &[("204", "The cluster has them", None)],
+            codes: KEY_CHANGES,
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.restore_credentials(call)),
+    },
+    Route {
+        operation: Operation {
             name: "buckets", method: "GET", path: "/v1/buckets", role: Some(Role::Read),
             summary: "Lists the buckets that have settings, in pages",
             parameters: &[AFTER, CONSISTENCY, PREFER],
@@ -578,9 +633,9 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
     Route {
         operation: Operation {
             name: "folder_size", method: "GET", path: "/v1/size", role: Some(Role::Read),
-            summary: "Counts the files with a prefix: a top folder at once, others in pages",
+            summary: "Measures the files with a prefix, and with `after` the next folders below it",
             parameters: &[BEGINNING, AFTER, CONSISTENCY, PREFER],
-            answers: &[("200", "The files of one page", Some(Media::Json("FolderSize")))],
+            answers: &[("200", "Their number and size", Some(Media::Json("FolderSize")))],
             codes: &[Code::NeedsUpgrade],
             ..Operation::DEFAULT
         },

@@ -171,6 +171,9 @@ impl Gateway {
         *converted.uri_mut() = request.uri().clone();
         let headers = request.headers().iter().map(|(name, value)| (name.clone(), value.clone()));
         converted.headers_mut().extend(headers);
+        if let Some(client) = request.peer_addr() {
+            converted.extensions_mut().insert(client.ip());
+        }
         if self.port.tls.is_some() {
             converted.extensions_mut().insert(http02::uri::Scheme::HTTPS);
         }
@@ -216,6 +219,10 @@ impl Host for PortHost {
 
     fn writer(&self) -> Option<Client> {
         self.store.writer().ok()
+    }
+
+    fn keeps_authors(&self) -> bool {
+        self.store.shared.admin.keeps_authors()
     }
 
     fn reserve(

@@ -40,6 +40,12 @@ impl Secret {
         Ok(Self { root, path: path.to_owned(), files })
     }
 
+    /// Returns a few digits by which two servers can be seen to have different secrets.
+    pub(crate) fn fingerprint(&self) -> String {
+        let [first, second, ..] = self.root.check();
+        format!("file {first:02x}{second:02x}")
+    }
+
     /// A key without rights.
     pub(crate) fn new_key(&self, id: &str) -> AccessKey {
         AccessKey::new(id, self.root.check())

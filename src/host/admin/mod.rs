@@ -11,14 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jangada_client::internal::api::{
-    ChangeMembers, ClusterLevel, Member, Membership, Progress, Status,
+    ChangeMembers, Checkup, ClusterLevel, Member, Membership, Progress, Status,
 };
 use jangada_engine::internal::{ReplicaHandleExt, ReplicaHandleRoomExt};
 use jangada_engine::{
     ClusterView, Observation, Order, OrderError, Replica, ReplicaHandle, TraceEvent,
 };
+use jangada_files::FeatureLevel;
 use jangada_net::Peers;
-use jangada_net::internal::PeersExt;
+use jangada_net::internal::{NEWEST_LEVEL, PeersExt};
 use jangada_raft::internal::ConfigurationExt;
 use jangada_raft::{
     Change, ChangeRefusal, ChangeRequest, HandoverRefusal, Index, MachineName, ServerId,
@@ -34,6 +35,7 @@ use crate::founding::level;
 use crate::http::admin::{Admin, AdminFuture, HealthResult, Leader, MachineAdmin};
 use crate::http::problem::{Code, Problem, unanswered};
 use crate::members::relay::{self, Declined, Relay};
+use crate::monitoring::audit::AuditLog;
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::metrics::encode;
 
@@ -51,6 +53,9 @@ pub(crate) struct AdminService {
     pub(crate) links: Links,
     pub(crate) health: HealthMonitor,
     pub(crate) registry: Registry,
+    pub(crate) audit_log: Option<AuditLog>,
+    /// Returns a checkup with only what the settings, the credentials and the clock tell.
+    pub(crate) examine_setup: Box<dyn Fn() -> Checkup + Send + Sync>,
     pub(crate) began: Instant,
     /// Whether clients may inject faults.
     pub(crate) chaos: bool,
@@ -212,6 +217,41 @@ impl Admin for AdminService {
 
     fn free_bytes(&self) -> BTreeMap<u64, u64> {
         self.handle.free_bytes().into_iter().map(|(server, bytes)| (server.0, bytes)).collect()
+    }
+
+    fn checkup(&self) -> AdminFuture<'_, Checkup> {
+        Box::pin(async {
+            let (status, peers, mut setup) =
+                (self.status().await?, &self.links.peers, (self.examine_setup)());
+            setup.warnings.extend(self.audit_log.as_ref().and_then(AuditLog::error));
+            Ok(Checkup {
+                status,
+                unready: self.ready().err().unwrap_or_default(),
+                disk: self.health.latest().map(|sample| sample.disk).unwrap_or_default(),
+                room: self.free_bytes(),
+                level: self.machine.is_none().then(|| peers.levels().current()),
+                understands: NEWEST_LEVEL,
+                connected: peers
+                    .known()
+                    .into_iter()
+                    .filter(|id| peers.is_connected(*id))
+                    .map(|id| id.0)
+                    .collect(),
+                ..setup
+            })
+        })
+    }
+
+    fn http_addresses(&self) -> Vec<String> {
+        self.handle.cluster_view().members.into_iter().filter_map(|id| self.http_of(id)).collect()
+    }
+
+    fn keeps_authors(&self) -> bool {
+        self.links.peers.levels().current() >= FeatureLevel::BUCKET_SETTINGS.get()
+    }
+
+    fn audit_log(&self) -> Option<&AuditLog> {
+        self.audit_log.as_ref()
     }
 
     fn snapshot(&self) {
@@ -416,6 +456,8 @@ mod tests {
             let config = PeersConfig::new(cluster, Role::Server(id), Security::Insecure);
             let peers = Peers::start(config, |_| {}).await.unwrap();
             let admin = AdminService {
+                audit_log: None,
+                examine_setup: Box::new(Checkup::default),
                 cluster,
                 handle: server.handle(),
                 machine: None,

@@ -278,6 +278,12 @@ pub const KEYS: &[Key] = &[
         // Events of jangada, and warnings of its dependencies.
         Some("warn,jangada=info"),
     ),
+    key(
+        "audit-log",
+        "FILE",
+        "A file to which each change and administrative request is added with its author, as JSON",
+        None,
+    ),
     key("log-format", "FORMAT", "The format of the log: `text` or `json`", Some("text")),
 ];
 
@@ -316,6 +322,8 @@ pub struct Config {
     pub replicas_file: Option<PathBuf>,
     /// The S3 port, if there is to be one. It needs the feature `s3`, which `jangada` turns on.
     pub s3: Option<S3Settings>,
+    /// The audit log, if there is to be one.
+    pub audit_log: Option<PathBuf>,
     /// Whether a missing data directory is created without `founders`, too, to join the cluster.
     pub joins: bool,
 }
@@ -323,7 +331,15 @@ pub struct Config {
 impl From<Settings> for Config {
     fn from(settings: Settings) -> Self {
         let founders = Vec::new();
-        Self { settings, https: None, founders, replicas_file: None, s3: None, joins: false }
+        Self {
+            settings,
+            https: None,
+            founders,
+            replicas_file: None,
+            s3: None,
+            audit_log: None,
+            joins: false,
+        }
     }
 }
 
@@ -543,16 +559,26 @@ impl Layers {
         let settings = self.basic_settings()?;
         let replicas_file = self.get("replicas-file", path)?;
         let founders = self.get("founders", server_ids)?.unwrap_or_default();
+        let audit_log = self.get("audit-log", path)?;
         self.required("portable", boolean)?;
         let (secure, s3) = (settings.http_settings.secure, self.s3()?);
         let why = match (self.get("https-cert", path)?, self.get("https-key", path)?) {
             (None, None) if secure && settings.tls.is_none() => {
                 return Err(ConfigError::https_without_certificate());
             }
-            (None, None) => return Ok(Config { founders, replicas_file, s3, ..settings.into() }),
+            (None, None) => {
+                return Ok(Config { founders, replicas_file, s3, audit_log, ..settings.into() });
+            }
             (Some(certificate), Some(key)) if secure => {
                 let https = Some(IdentityFiles { certificate, key });
-                return Ok(Config { https, founders, replicas_file, s3, ..settings.into() });
+                return Ok(Config {
+                    https,
+                    founders,
+                    replicas_file,
+                    s3,
+                    audit_log,
+                    ..settings.into()
+                });
             }
             (Some(_), Some(_)) => "`https-cert` is set, but `https` is off: remove one of them",
             _ => "`https-cert` and `https-key` must be given together",
@@ -571,6 +597,7 @@ impl Layers {
             return Err(ConfigError(why.to_owned()));
         }
         let unsupported = match (config.https, config.s3) {
+            (None, None) if config.audit_log.is_some() => "audit-log",
             (None, None) => return Ok(config.settings),
             (Some(_), _) => "https-cert",
             (_, Some(_)) => "s3",

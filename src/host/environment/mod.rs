@@ -77,6 +77,17 @@ pub trait FileSystem: Send + Sync {
         limit: u64,
     ) -> io::Result<BlackBox>;
 
+    /// Durably adds lines to a file, which is created for its owner alone.
+    fn append(&self, _path: &Path, _lines: &str) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Fails unless this user can write to a file, or to a folder and what is directly in it. For a
+    /// path that does not exist, fails unless it can be created.
+    fn check_writable(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Whether this is standard input, a pipe or a device, which can be read only once.
     fn is_stream(&self, path: &Path) -> bool {
         jangada_text::is_standard(path)

@@ -7,7 +7,7 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 use jangada_client::internal::api::{
-    ChangeMembers, ClusterLevel, MachineVersions, Restored, Status,
+    ChangeMembers, Checkup, ClusterLevel, MachineVersions, Restored, Status,
 };
 use jangada_engine::{Consistency, ReplicaHandle};
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use super::problem::Problem;
 use crate::members::goal::Missed;
+use crate::monitoring::audit::AuditLog;
 
 /// The result of a method of [`Admin`], which may have to wait for the actors.
 pub type AdminFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Problem>> + Send + 'a>>;
@@ -44,6 +45,24 @@ pub trait Admin: Send + Sync + 'static {
     /// How large a content fits on the disk of each member that has told. Contacts no other server.
     fn free_bytes(&self) -> BTreeMap<u64, u64> {
         BTreeMap::new()
+    }
+
+    /// What the server knows of its own health. Contacts no other server.
+    fn checkup(&self) -> AdminFuture<'_, Checkup>;
+
+    /// The HTTP addresses of the members, as far as they are known.
+    fn http_addresses(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Whether all servers understand changes that name their authors.
+    fn keeps_authors(&self) -> bool {
+        false
+    }
+
+    /// The audit log, if there is one.
+    fn audit_log(&self) -> Option<&AuditLog> {
+        None
     }
 
     /// Makes this server take a snapshot.

@@ -26,7 +26,7 @@ pub struct HttpConfig {
     /// The origins whose pages may make cross-origin requests, such as `https://example.org`.
     pub(crate) origins: Vec<String>,
     /// The tokens of clients. Without them everyone may do everything.
-    pub(crate) tokens: Option<Arc<Tokens>>,
+    pub tokens: Option<Arc<Tokens>>,
     /// The certificate of the S3 port; `None` if that port speaks plain HTTP, or is off.
     pub(crate) s3_tls: Option<Arc<Https>>,
     pub(crate) workers: usize,

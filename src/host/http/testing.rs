@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use jangada_client::internal::ClusterLevelExt;
-use jangada_client::internal::api::{ChangeMembers, ClusterLevel, Status};
+use jangada_client::internal::api::{ChangeMembers, Checkup, ClusterLevel, Status};
 use jangada_files::FeatureLevel;
 use jangada_raft::ServerId;
 
@@ -92,6 +92,10 @@ impl Admin for StubAdmin {
 
     fn lack_of_room(&self, _: u64, _: bool) -> AdminFuture<'_, Option<String>> {
         Box::pin(async { Ok(None) })
+    }
+
+    fn checkup(&self) -> AdminFuture<'_, Checkup> {
+        ended()
     }
 
     fn snapshot(&self) {}

@@ -1,7 +1,7 @@
 //! Keeps the addresses of the other servers in the data directory.
 //!
-//! The log says who is a member, and the connections spread where each one is. A program that has
-//! added a member does not change its settings for that, so its servers remember. The file is only
+//! The log says who is a member, and the connections spread where each one is. Whoever has
+//! added a member does not change the settings for that, so the servers remember. The file is only
 //! a head start: without it, a server learns the addresses from the first other one that it meets.
 
 use std::collections::BTreeMap;
@@ -31,6 +31,8 @@ pub(crate) struct AddressBook {
     environment: Environment,
     path: PathBuf,
     peers: Peers,
+    /// The servers whose addresses need not be written down.
+    configured: Vec<ServerId>,
     /// What was last written, or failed to be. Locked while the file is written.
     written: Arc<Mutex<Addresses>>,
 }
@@ -38,7 +40,12 @@ pub(crate) struct AddressBook {
 impl AddressBook {
     /// Gives the connections the addresses in this data directory, except of those servers for
     /// which they have one: the settings are how an operator corrects an address.
-    pub(crate) fn open(environment: Environment, data: &Path, peers: Peers) -> Self {
+    pub(crate) fn open(
+        environment: Environment,
+        data: &Path,
+        peers: Peers,
+        configured: Vec<ServerId>,
+    ) -> Self {
         let (path, files) = (data.join(FILE), &environment.files);
         let read = files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?));
         let stored = read.unwrap_or(Ok(Addresses::new())).unwrap_or_else(|why| {
@@ -48,14 +55,16 @@ impl AddressBook {
         for (id, address) in stored.iter().filter(|(id, _)| peers.address(**id).is_none()) {
             peers.set_address(*id, address.as_str());
         }
-        Self { environment, path, peers, written: Arc::new(Mutex::new(stored)) }
+        Self { environment, path, peers, configured, written: Arc::new(Mutex::new(stored)) }
     }
 
     /// Saves every change. Runs until it is dropped.
     pub(crate) async fn keep_saving(self) {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            self.save().await;
+            if self.written.try_lock().is_ok_and(|written| *written != self.known()) {
+                self.save().await;
+            }
         }
     }
 
@@ -65,10 +74,19 @@ impl AddressBook {
         self.environment.threads.run_blocking(Box::new(move || this.write_changes())).await;
     }
 
+    fn known(&self) -> Addresses {
+        let of = |id| Some((id, parse_address(&self.peers.address(id)?.0).ok()?));
+        self.peers
+            .known()
+            .into_iter()
+            .filter(|id| !self.configured.contains(id))
+            .filter_map(of)
+            .collect()
+    }
+
     fn write_changes(&self) {
         let mut written = lock(&self.written);
-        let of = |id| Some((id, parse_address(&self.peers.address(id)?.0).ok()?));
-        let known: Addresses = self.peers.known().into_iter().filter_map(of).collect();
+        let known = self.known();
         if known != *written {
             if let Err(error) = self.environment.files.locate(&self.path).replace(&encode(&known)) {
                 log::warn!("cannot write {}: {error}", self.path.display());

@@ -6,13 +6,17 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use jangada_client::internal::api::DiskHealth;
 use jangada_engine::{Observation, ReplicaHandle};
 use jangada_net::Peers;
 use jangada_net::internal::lock;
 use jangada_raft::{Configuration, ServerId, Status};
 use jangada_storage::DataDir;
 use jangada_storage::DiskUsage;
+use jangada_storage::internal::DataPath;
 use tokio::time::Instant;
+
+use super::disk_trend::{DiskTrend, Measurement};
 
 /// The latest sample, shared between the server's thread and those that read it.
 #[derive(Clone, Default)]
@@ -24,6 +28,7 @@ pub(crate) struct HealthSample {
     pub(crate) at: Instant,
     pub(crate) seen: Observation,
     pub(crate) sizes: DiskUsage,
+    pub(crate) disk: DiskHealth,
     /// The disk is full, and writes wait for space.
     pub(crate) full: bool,
 }
@@ -43,11 +48,13 @@ impl HealthMonitor {
         handle: ReplicaHandle,
         peers: &Peers,
         directory: &DataDir,
+        data: DataPath,
         on_sample: impl Fn(),
     ) {
         let mut turns = tokio::time::interval(INTERVAL);
         turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut disk_full, mut no_leader) = (Notice::disk_full(), Notice::no_leader());
+        let (mut trend, syncs) = (DiskTrend::default(), directory.metrics().sync_seconds);
         loop {
             turns.tick().await;
             let Some(seen) = handle.observe().await else { return };
@@ -58,7 +65,10 @@ impl HealthMonitor {
             if let Some(lacking) = no_leader.update(lacks_leader(&seen.raft), Instant::now()) {
                 log_no_leader(lacking, &seen.raft, peers);
             }
-            *lock(&self.0) = Some(HealthSample { at: Instant::now(), seen, sizes, full });
+            let (at, free_bytes) = (Instant::now(), data.space().map(|(free, _)| free));
+            let disk =
+                trend.update(Measurement { at, free_bytes, syncs: (syncs.count(), syncs.sum()) });
+            *lock(&self.0) = Some(HealthSample { at, disk, seen, sizes, full });
             on_sample();
         }
     }
@@ -146,7 +156,8 @@ fn explain_no_leader(
         let id = server.0;
         return format!(
             "none has contacted this server since it joined. If it is new, add it to the members: \
-             `jangada member add {id}`"
+             `jangada member add {id}`. If `jangada cluster add` waits for it, check that \
+             the others reach it at its address in `advertise`"
         );
     }
     match voters.reached_by_quorum(is_connected) {

@@ -240,6 +240,14 @@ fn encode_sample(encoder: &mut DescriptorEncoder<'_>, sample: &HealthSample) -> 
     for (name, help, value) in gauges {
         encode_gauge(encoder, name, help, value)?;
     }
+    if let Some(free) = sample.disk.free_bytes {
+        encode_gauge(
+            encoder,
+            "disk_free_bytes",
+            "Free bytes on the disk of the data directory",
+            free,
+        )?;
+    }
     Ok(())
 }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+pub(super) use jangada_client::internal::host_of as host;
 use tokio::time::{Instant, sleep};
 
 use crate::config::Settings;
@@ -15,11 +16,6 @@ use crate::error::ServerError;
 /// was no such name.
 const NAME_PATIENCE: Duration = Duration::from_secs(120);
 const NAME_RETRY: Duration = Duration::from_millis(500);
-
-/// The host of `HOST:PORT`, without the brackets of IPv6.
-pub(super) fn host(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
-}
 
 /// Whether the host of `HOST:PORT` is a name.
 pub(super) fn is_named(address: &str) -> bool {

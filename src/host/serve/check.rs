@@ -7,7 +7,7 @@ use jangada_storage::{DataDirError, ExpectedIdentity};
 use super::credentials::Credentials;
 use super::listeners::check_listeners;
 use super::replica::warn_if_shared;
-use crate::config::Config;
+use crate::config::{Config, ConfigError};
 use crate::environment::Environment;
 use crate::error::ServerError;
 use crate::founding::cluster_of;
@@ -38,6 +38,28 @@ impl Config {
             Err(error) => return Err(error.into()),
         };
         warn_if_shared(files, &settings.data);
+        if let Some(folder) = self.audit_log.as_ref().and_then(|it| it.parent())
+            && !folder.as_os_str().is_empty()
+            && folder != settings.data
+            && files.status(folder).is_none()
+        {
+            return Err(ConfigError(format!(
+                "`audit-log` cannot be written: create {}",
+                folder.display()
+            ))
+            .into());
+        }
+        let data = Some(&settings.data)
+            .filter(|data| self.creates_directory() || files.status(data).is_some());
+        for (setting, path) in [("data", data), ("audit-log", self.audit_log.as_ref())] {
+            if let Some(Err(error)) = path.map(|path| files.check_writable(path)) {
+                let why = format!(
+                    "`{setting}` cannot be written: {error}. The server's user must be able to, \
+                     and should run this check"
+                );
+                return Err(ConfigError(why).into());
+            }
+        }
         let cluster = match (cluster, &settings.tls) {
             (None, Some(files)) => files.cluster()?,
             _ => cluster,

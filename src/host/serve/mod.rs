@@ -6,8 +6,11 @@ mod addresses;
 pub(crate) mod check;
 pub(crate) mod credentials;
 mod listeners;
+mod native_clients;
 mod reload;
 mod replica;
+mod replicated_tokens;
+mod setup_report;
 mod sole_founder;
 #[cfg(test)]
 mod tests;
@@ -27,6 +30,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use reload::{Reloader, WatchedFiles};
 use replica::{open_directory, start_server, watch_failures};
+use replicated_tokens::ReplicatedTokens;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -42,6 +46,7 @@ use crate::http::server::HttpAddresses;
 use crate::members::address_book::AddressBook;
 use crate::members::relay::{self, Relay};
 use crate::members::{replicas, stale_peers};
+use crate::monitoring::audit::AuditLog;
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::logging;
 use crate::monitoring::metrics::StateCollector;
@@ -60,6 +65,8 @@ pub(crate) struct Process {
     /// The configuration that the server was started with, to which a reload compares the new one.
     config: Config,
     reloader: Reloader,
+    book: AddressBook,
+    tokens: Option<ReplicatedTokens>,
     health: HealthMonitor,
     stopping: watch::Sender<bool>,
 }
@@ -105,6 +112,14 @@ impl Process {
         let watched = WatchedFiles::of(&environment, &config);
         let credentials = Credentials::load(files, &config, cluster)?;
         let services = (machine.load_services)(&environment, &config, credentials.s3.clone())?;
+        let tokens = credentials.tokens.clone().filter(|_| own_machine.is_none());
+        let tokens =
+            tokens.map(|tokens| ReplicatedTokens::open(&environment, directory.path(), tokens));
+        let audit_log = config
+            .audit_log
+            .as_ref()
+            .map(|path| AuditLog::open(&environment, path, directory.path()))
+            .transpose()?;
         to_listen_at(network, &settings.listen).await?;
         let api = to_listen_at(network, &settings.http).await?;
         let s3 = match &config.s3 {
@@ -130,12 +145,18 @@ impl Process {
         of_peers.seed = seed;
         let (later, timing) = (founding::later_replicas(&config, &directory), settings.timing);
         let inbound = PreVoteGate::guard(server.handle(), &directory, &later, timing);
+        let inbound =
+            native_clients::guard(own_machine.is_none(), credentials.tokens.clone(), inbound);
         let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
         let peers = Peers::start_with(Some(name), of_peers, levels, own_founding, inbound).await?;
+        // A node writes down all addresses, because its program may name fewer at the next start.
+        let configured =
+            settings.peers.0.keys().copied().filter(|_| own_machine.is_none()).collect();
+        let book =
+            AddressBook::open(environment.clone(), directory.path(), peers.clone(), configured);
+        actix_rt::spawn(book.clone().keep_saving());
         let relay = own_machine.map(|_| {
-            let book = AddressBook::open(environment.clone(), directory.path(), peers.clone());
-            actix_rt::spawn(book.clone().keep_saving());
-            let relay = Relay { handle: server.handle(), peers: peers.clone(), book };
+            let relay = Relay { handle: server.handle(), peers: peers.clone(), book: book.clone() };
             actix_rt::spawn(relay.clone().serve(orders));
             relay
         });
@@ -158,6 +179,7 @@ impl Process {
             credentials.clone(),
             services.clone(),
             own,
+            links.peers.clone(),
             warnings,
         )?;
         services.register_metrics(&mut registry);
@@ -179,6 +201,14 @@ impl Process {
             machine_admin,
             relay,
             registry,
+            audit_log,
+            examine_setup: setup_report::examiner(
+                environment.clone(),
+                &settings,
+                credentials.clone(),
+                &*services,
+                reloader.warnings.clone(),
+            ),
             links,
             health: health.clone(),
             began,
@@ -206,6 +236,8 @@ impl Process {
             environment,
             services,
             config,
+            book,
+            tokens,
             reloader,
             health,
             stopping,
@@ -245,12 +277,18 @@ impl Process {
         let (handle, peers) = (self.server.handle(), &self.admin.links.peers);
         let (files, replicas_file) =
             (&*self.environment.files, self.config.replicas_file.as_deref());
+        let data = files.locate(self.directory.path());
+        let sampling =
+            self.health.clone().run(handle.clone(), peers, &self.directory, data, on_sample);
+        let auditing = if_any(self.admin.audit_log.as_ref().map(|log| log.follow(handle.clone())));
         let failure = tokio::select! {
             // The failure comes first, because it has the reason. The other tasks only notice that
             // the actors ended.
             biased;
             failure = failed => failure.ok(),
-            () = self.health.clone().run(handle.clone(), peers, &self.directory, on_sample) => None,
+            () = sampling => None,
+            () = if_any(self.tokens.as_ref().map(|tokens| tokens.follow(&self.admin))) => None,
+            () = auditing => None,
             () = run_jobs(&self.server, jobs) => None,
             () = self.services.run(handle.clone()) => None,
             () = replicas::follow(files, replicas_file, handle.clone(), peers) => None,
@@ -285,10 +323,12 @@ impl Process {
         if tokio::time::timeout(rest, self.stop_http).await.is_err() {
             log::warn!("some HTTP requests were not answered in time");
         }
-        self.server.end(DISK_RESERVE).await;
-        if let Some(relay) = &self.admin.relay {
-            relay.book.save().await;
+        if let Some(log) = &self.admin.audit_log {
+            // The next start goes on with the changes that this leaves.
+            let _ = tokio::time::timeout(DISK_RESERVE / 2, log.finish(&self.server.handle())).await;
         }
+        self.server.end(DISK_RESERVE).await;
+        self.book.save().await;
         drop(self.server);
         self.directory.close()?;
         Ok(())
@@ -298,5 +338,13 @@ impl Process {
     /// for ever if that hangs.
     pub(crate) async fn abandon(self) {
         self.server.end(Duration::ZERO).await;
+    }
+}
+
+/// Runs a task, or never completes if there is none.
+async fn if_any(task: Option<impl Future<Output = ()>>) {
+    match task {
+        Some(task) => task.await,
+        None => std::future::pending().await,
     }
 }

@@ -6,10 +6,11 @@
 
 use std::mem;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use jangada_net::internal::TlsExt;
+use jangada_net::Peers;
+use jangada_net::internal::{TlsSuccessionExt, lock};
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::credentials::{Credentials, read_tokens};
@@ -24,7 +25,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const LOOKS_PER_REVIEW: u64 = 60;
 
 /// Watches the files until it is dropped.
-pub(super) struct Reloader(Trigger);
+pub(super) struct Reloader {
+    trigger: Trigger,
+    /// The current warnings, and why files could not be reloaded.
+    pub(super) warnings: Arc<Mutex<Vec<String>>>,
+}
 
 /// The files of a server, as they were before it read them.
 pub(super) struct WatchedFiles {
@@ -70,10 +75,23 @@ impl WatchedFiles {
     }
 
     /// Reloads what has changed, or everything if `asked`. Returns whether there is news.
-    fn poll(&mut self, files: &dyn FileSystem, credentials: &Credentials, asked: bool) -> bool {
+    fn poll(
+        &mut self,
+        files: &dyn FileSystem,
+        credentials: &Credentials,
+        peers: &Peers,
+        asked: bool,
+    ) -> bool {
         let Credentials { tls, https, tokens, s3 } = credentials;
         let news = [
-            self.tls.poll(asked, |_| tls.iter().try_for_each(|it| it.reload_quietly())),
+            self.tls.poll(asked, |_| {
+                let connected = peers.known().into_iter().filter(|id| peers.is_connected(*id));
+                let peers: Vec<_> =
+                    connected.filter_map(|id| Some((id, peers.address(id)?.0))).collect();
+                let has_clients =
+                    https.as_ref().is_some_and(|https| https.presents_that_of_cluster());
+                tls.iter().try_for_each(|it| it.reload_if_accepted(&peers, has_clients))
+            }),
             self.https.poll(asked, |_| https.iter().try_for_each(|it| it.reload())),
             self.s3.poll(asked, |_| s3.iter().try_for_each(|it| it.reload())),
             self.tokens.poll(asked, |path| {
@@ -83,9 +101,11 @@ impl WatchedFiles {
         news.contains(&true)
     }
 
-    fn failures(&self) -> usize {
+    fn failures(&self) -> impl Iterator<Item = String> {
         let all = [&self.tls, &self.https, &self.s3, &self.tokens];
-        all.iter().filter(|it| it.error.is_some()).count()
+        all.into_iter().filter_map(|it| {
+            Some(format!("the {} were not reloaded: {}", it.what, it.error.as_ref()?))
+        })
     }
 }
 
@@ -141,30 +161,37 @@ impl Reloader {
         credentials: Credentials,
         services: Arc<dyn Services>,
         (settings, advertised): (Settings, String),
+        peers: Peers,
         count: Gauge,
     ) -> Result<Self, ServerError> {
         let Environment { files, network, .. } = environment.clone();
         let (mut logged, mut looks) = (Vec::new(), 0_u64);
+        let current = Arc::<Mutex<Vec<String>>>::default();
+        let warnings = Arc::clone(&current);
         let look = move |asked| {
-            let is_news = watched.poll(&*files, &credentials, asked);
+            let is_news = watched.poll(&*files, &credentials, &peers, asked);
             if is_news || looks.is_multiple_of(LOOKS_PER_REVIEW) {
                 let warnings = credentials.warnings(&*network, &settings, &advertised, &*services);
                 // A warning of an expiry names the days that are left, and so is logged daily.
                 for warning in warnings.iter().filter(|it| asked || !logged.contains(*it)) {
                     log::warn!("{warning}");
                 }
-                count.set((warnings.len() + watched.failures()) as i64);
+                let mut current = lock(&current);
+                *current = warnings.iter().cloned().chain(watched.failures()).collect();
+                count.set(current.len() as i64);
                 logged = warnings;
             }
             looks += 1;
         };
         let started = environment.threads.repeat("jangada-reload", INTERVAL, Box::new(look));
-        started.map(Self).map_err(|error| ServerError::System { what: "a thread", error })
+        started
+            .map(|trigger| Self { trigger, warnings })
+            .map_err(|error| ServerError::System { what: "a thread", error })
     }
 
     /// Reads all files again, whether they have changed or not.
     pub(super) fn reload(&self) {
-        (self.0)();
+        (self.trigger)();
     }
 }
 

@@ -7,6 +7,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use jangada_raft::ServerId;
@@ -16,6 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
+use super::caller::{Origin, Proof};
 use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
 use super::founding::{LinkFounding, OtherFounding};
 use super::level::{LevelTooLow, LinkLevel, NEWEST_LEVEL};
@@ -310,7 +312,7 @@ async fn answer_http(stream: &mut Box<dyn ByteStream>) -> io::Result<()> {
 /// Decides whether the sender of this greeting is accepted.
 fn admit(
     shared: &Arc<Shared>,
-    hello: Hello,
+    mut hello: Hello,
     claim: Claim,
     other: &Appendix,
     address: SocketAddr,
@@ -372,10 +374,10 @@ fn admit(
                 (Security::Tls(tls), _) => tls.is_for(certificate, &hello.from),
                 (Security::Insecure, token_check) => token_check.is_none(),
             };
-            let token_check = |token: &str| {
-                config.token_check.as_ref().is_some_and(|token_check| token_check(token))
-            };
-            if !proven && !hello.token.as_deref().is_some_and(token_check) {
+            // A token is kept only if the connection depends on it.
+            hello.token.take_if(|_| proven);
+            let admits = |token| config.token_check.as_ref().is_some_and(|check| check(token));
+            if !proven && !hello.token.as_deref().is_some_and(admits) {
                 return refused(ConnectionRefused::Token);
             }
             if other.claim != Claim::Any {
@@ -400,7 +402,7 @@ async fn run_connection(
     frames: FrameReader,
 ) -> ConnectionError {
     let Admission { hello, claim, peer, level, founding, permit: _permit } = admission;
-    let Hello { from, lane, .. } = hello;
+    let Hello { from, lane, token, .. } = hello;
     let outbox = Arc::new(match &peer {
         Some(_) => Outbox::default(),
         None => Outbox::of_client(shared.answer_memory.clone()),
@@ -428,7 +430,13 @@ async fn run_connection(
         founding,
         large_frames,
     };
-    let from = Arc::new(from);
+    let proof = match (token.filter(|_| peer.is_none()), &shared.config.security) {
+        (Some(token), _) => Proof::Token(token),
+        (None, Security::Tls(_)) => Proof::Certificate,
+        (None, Security::Insecure) => Proof::Nothing,
+    };
+    let from =
+        Arc::new(Origin { role: from, address: address.ip(), proof, is_expelled: false.into() });
     let take = |packet| handle_packet(shared, &from, &outbox, packet);
     let began = Instant::now();
     let broken = tokio::select! {
@@ -453,13 +461,16 @@ async fn run_connection(
 /// Delivers a packet, if its sender may send such packets.
 fn handle_packet(
     shared: &Arc<Shared>,
-    from: &Arc<Role>,
+    from: &Arc<Origin>,
     outbox: &Arc<Outbox>,
     packet: Packet,
 ) -> Result<(), ConnectionError> {
-    match (&**from, packet) {
+    match (&from.role, packet) {
         (_, Packet::Call { number, request }) => {
             let caller = Caller::new(from.clone(), number, outbox.clone());
+            if from.is_expelled.load(Ordering::Relaxed) {
+                return Err(ConnectionError::Forbidden("its token has been revoked"));
+            }
             (shared.inbound)(Delivery::Call { caller, request });
         }
         (Role::Server(from), Packet::Message { message, attachment }) => {

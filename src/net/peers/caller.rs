@@ -2,7 +2,11 @@
 //! result back over the call's connection.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use easy_ext::ext;
 
 use super::outbox::Outbox;
 use crate::handshake::Role;
@@ -11,19 +15,55 @@ use crate::{CallError, Response};
 /// The sender of a received call, waiting for the answer. Dropping this without an answer answers
 /// that the outcome is unknown.
 pub struct Caller {
-    from: Arc<Role>,
+    from: Arc<Origin>,
     number: u64,
     outbox: Option<Arc<Outbox>>,
 }
 
+/// What is known of the other end of an accepted connection.
+pub struct Origin {
+    /// Who it says that it is.
+    pub role: Role,
+    /// The address from which it has connected.
+    pub address: IpAddr,
+    /// How it has proved that it may connect.
+    pub proof: Proof,
+    pub(super) is_expelled: AtomicBool,
+}
+
+/// Why a connection was admitted.
+pub enum Proof {
+    /// The other end has the certificate of its role.
+    Certificate,
+    /// The other end has shown this token.
+    Token(String),
+    /// This server demands nothing.
+    Nothing,
+}
+
+/// The methods of [`Caller`] that are for the other crates, and not for programs.
+#[ext(CallerExt)]
+pub impl Caller {
+    /// Returns what is known of the sender.
+    fn origin(&self) -> &Origin {
+        &self.from
+    }
+
+    /// Refuses the call. The connection ends at the next one.
+    fn expel(self) {
+        self.from.is_expelled.store(true, Ordering::Relaxed);
+        self.answer(Err(CallError::Unreachable));
+    }
+}
+
 impl Caller {
-    pub(super) fn new(from: Arc<Role>, number: u64, outbox: Arc<Outbox>) -> Self {
+    pub(super) fn new(from: Arc<Origin>, number: u64, outbox: Arc<Outbox>) -> Self {
         Self { from, number, outbox: Some(outbox) }
     }
 
     /// Who sent the call.
     pub fn from(&self) -> &Role {
-        &self.from
+        &self.from.role
     }
 
     /// Sends the answer. It is lost if the connection has broken since.
@@ -44,6 +84,6 @@ impl Drop for Caller {
 
 impl fmt::Debug for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Caller({}, call {})", self.from, self.number)
+        write!(f, "Caller({}, call {})", self.from.role, self.number)
     }
 }

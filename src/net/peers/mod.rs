@@ -24,7 +24,7 @@
 
 mod accept;
 mod backoff;
-mod caller;
+pub(crate) mod caller;
 mod connection;
 mod date;
 mod dial;

@@ -8,14 +8,16 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use easy_ext::ext;
 use jangada_raft::ServerId;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
 };
-use tokio_rustls::rustls::pki_types::{DnsName, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, DnsName, UnixTime};
 use uuid::Uuid;
 
+use super::chain::{has_signed, parse};
 use super::files::{self, IdentityFiles, TlsFiles};
 use super::{TlsError, certificate_name};
 use crate::handshake::Role;
@@ -25,6 +27,7 @@ pub struct Authority {
     directory: PathBuf,
     cluster: Uuid,
     issuer: Issuer<'static, KeyPair>,
+    certificate: CertificateDer<'static>,
 }
 
 /// The days for which a certificate is valid.
@@ -105,7 +108,12 @@ impl Authority {
         make_directory(directory)?;
         write_files(&files_of_authority(directory), &certificate.pem(), &key)?;
         let issuer = Issuer::new(params, key);
-        Ok(Self { directory: directory.to_owned(), cluster, issuer })
+        Ok(Self {
+            directory: directory.to_owned(),
+            cluster,
+            issuer,
+            certificate: certificate.der().clone(),
+        })
     }
 
     /// Opens the authority in a directory.
@@ -131,7 +139,7 @@ impl Authority {
         let cluster = info.subject.strip_prefix(COMMON_NAME_PREFIX).and_then(|it| it.parse().ok());
         let cluster = cluster.filter(|_| info.is_authority).ok_or_else(foreign)?;
         let issuer = Issuer::from_ca_cert_der(&own, key)?;
-        Ok(Self { directory: directory.to_owned(), cluster, issuer })
+        Ok(Self { directory: directory.to_owned(), cluster, issuer, certificate: own })
     }
 
     /// The cluster of this authority.
@@ -151,6 +159,21 @@ impl Authority {
         hosts: &[String],
         validity: Validity,
     ) -> Result<IdentityFiles, CertError> {
+        let key = KeyPair::generate()?;
+        let certificate = self.sign(role, hosts, validity, &key)?;
+        let files = TlsFiles::in_directory(&self.directory, role).identity;
+        let files = files.expect("invariant: a directory has a place for every role");
+        write_files(&files, &certificate, &key)?;
+        Ok(files)
+    }
+
+    fn sign(
+        &self,
+        role: &Role,
+        hosts: &[String],
+        validity: Validity,
+        key: &KeyPair,
+    ) -> Result<String, CertError> {
         check_role(role)?;
         if let Some(wrong) = hosts.iter().find(|host| !is_host(host) && !is_wildcard(host)) {
             return Err(CertError::Host(wrong.clone()));
@@ -169,12 +192,47 @@ impl Authority {
             }
             Role::Client(_) => vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
-        let key = KeyPair::generate()?;
-        let certificate = params.signed_by(&key, &self.issuer)?;
-        let files = TlsFiles::in_directory(&self.directory, role).identity;
-        let files = files.expect("invariant: a directory has a place for every role");
-        write_files(&files, &certificate.pem(), &key)?;
-        Ok(files)
+        Ok(params.signed_by(key, &self.issuer)?.pem())
+    }
+}
+
+/// The methods of [`Authority`] that are for the other crates, and not for programs.
+#[ext(AuthorityExt)]
+pub impl Authority {
+    /// Returns the digits by which servers name this authority in their checkups.
+    fn mark(&self) -> String {
+        super::files::mark(&self.certificate)
+    }
+
+    /// Returns a certificate and its key as PEM. The key is that in `key_file`, or else a new one.
+    fn certify(
+        &self,
+        role: &Role,
+        hosts: &[String],
+        validity: Validity,
+        key_file: Option<&Path>,
+    ) -> Result<(String, String), CertError> {
+        let key = match key_file {
+            Some(path) => KeyPair::from_pem(&files::read(path).map_err(CertError::Read)?)?,
+            None => KeyPair::generate()?,
+        };
+        Ok((self.sign(role, hosts, validity, &key)?, key.serialize_pem()))
+    }
+
+    /// Returns the hosts in the certificate of this role; `None` if the file is of another role or
+    /// cluster.
+    fn hosts_in(&self, role: &Role, certificate: &Path) -> Result<Option<Vec<String>>, TlsError> {
+        let mut names = files::CertificateInfo::of_file(certificate)?.swap_remove(0).names;
+        let own = names.iter().position(|name| *name == certificate_name(role, self.cluster));
+        Ok(own.map(|own| names.remove(own)).map(|_| names))
+    }
+
+    /// Returns whether it has signed the first certificate in a file.
+    fn has_signed(&self, certificate: &Path) -> Result<bool, TlsError> {
+        let found = files::certificates(certificate)?;
+        Ok(parse(&self.certificate)
+            .zip(parse(&found[0]))
+            .is_some_and(|(own, other)| has_signed(&own, &other)))
     }
 }
 

@@ -18,8 +18,10 @@ pub(super) struct Chain {
     own: Link,
     issuers: Vec<Link>,
     key: PathBuf,
+    /// The public key of the last issuer.
+    pub(super) root_key: Vec<u8>,
     /// What some clients refuse, and others accept.
-    flaws: Vec<String>,
+    pub(super) flaws: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -90,7 +92,13 @@ impl Chain {
                 common_name(last.issuer())
             ));
         }
-        Ok(Self { own, issuers, key: identity.key_path.clone(), flaws })
+        Ok(Self {
+            own,
+            issuers,
+            root_key: last.public_key().raw.to_vec(),
+            key: identity.key_path.clone(),
+            flaws,
+        })
     }
 
     /// When the first of the certificates expires, in seconds of Unix time.
@@ -169,7 +177,7 @@ pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certi
 
 /// Whether `issuer` has signed the certificate. Comparing names is not enough: the old and the new
 /// authority of a cluster have the same name.
-fn has_signed(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
+pub(super) fn has_signed(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
     issuer.subject().as_raw() == certificate.issuer().as_raw()
         && matches!(
             certificate.verify_signature(Some(issuer.public_key())),

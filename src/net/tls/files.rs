@@ -4,6 +4,7 @@
 use std::fmt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use easy_ext::ext;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
@@ -35,16 +36,18 @@ pub struct IdentityFiles {
 }
 
 /// The contents of the files.
+#[derive(Clone)]
 pub(super) struct LoadedFiles {
     pub(super) authorities: Vec<CertificateDer<'static>>,
     pub(super) identity: Option<Identity>,
 }
 
 /// A certificate with its intermediate ones, and its private key.
+#[derive(Clone)]
 pub(super) struct Identity {
     pub(super) path: String,
     pub(super) certificates: Vec<CertificateDer<'static>>,
-    pub(super) key: PrivateKeyDer<'static>,
+    pub(super) key: Arc<PrivateKeyDer<'static>>,
     pub(super) key_path: PathBuf,
 }
 
@@ -115,7 +118,7 @@ impl IdentityFiles {
         Ok(Identity {
             path: text(&self.certificate),
             certificates: certificates(&self.certificate)?,
-            key: key(&self.key)?,
+            key: Arc::new(key(&self.key)?),
             key_path: self.key.clone(),
         })
     }
@@ -170,7 +173,7 @@ fn address(bytes: &[u8]) -> String {
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found =
         CertificateDer::pem_slice_iter(read(path)?.as_bytes()).collect::<Result<Vec<_>, _>>();
     let found = found.ok().filter(|found| !found.is_empty());
@@ -211,6 +214,11 @@ pub(super) fn read(path: &Path) -> Result<String, TlsError> {
 
 pub(super) fn text(path: &Path) -> String {
     jangada_text::name(path).to_string()
+}
+
+/// Returns a few digits that tell a certificate from others: the end of its signature.
+pub(super) fn mark(certificate: &[u8]) -> String {
+    format!("{:08x}", certificate.last_chunk().copied().map_or(0, u32::from_be_bytes))
 }
 
 impl fmt::Display for CertificateInfo {

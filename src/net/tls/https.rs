@@ -46,10 +46,12 @@ impl Https {
     /// Reads the separate certificate for HTTPS again.
     ///
     /// # Errors
-    /// In the same cases as [`load`](Self::load). The previous certificate stays in use then.
+    /// In the same cases as [`load`](Self::load), or if clients would refuse it who accept the
+    /// previous certificate. That stays in use then.
     pub fn reload(&self) -> Result<(), TlsError> {
         if let Some((files, current)) = &self.own {
             let read = read(files)?;
+            lock(current).check_successor(&read)?;
             *lock(current) = read;
         }
         Ok(())
@@ -82,6 +84,11 @@ impl Https {
     /// Whether the certificate for clients has this host name or address.
     pub fn is_valid_for(&self, host: &str) -> bool {
         self.presented().is_some_and(|it| has_name(&it.key.cert[0], host))
+    }
+
+    /// Whether clients get the certificate of the cluster.
+    pub fn presents_that_of_cluster(&self) -> bool {
+        self.own.is_none()
     }
 
     /// The names in the certificates.

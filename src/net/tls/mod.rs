@@ -14,6 +14,7 @@ pub(crate) mod authority;
 mod chain;
 pub(crate) mod files;
 pub(crate) mod https;
+pub(crate) mod succession;
 mod verifier;
 
 use std::io;
@@ -64,6 +65,8 @@ struct Current {
     acceptor: Option<TlsAcceptor>,
     /// The process's own certificate.
     identity: Option<Arc<Certified>>,
+    /// What all this was made from.
+    loaded: LoadedFiles,
 }
 
 /// A certificate with its key and its issuers.
@@ -191,7 +194,8 @@ impl Tls {
     /// # Errors
     /// In the same cases as [`load`](Self::load). The previous certificates stay in use then.
     pub fn reload(&self) -> Result<(), TlsError> {
-        self.reload_quietly()?;
+        let read = Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?;
+        *lock(&self.current) = Arc::new(read);
         log::info!(authority:% = self.files.authority.display(); "certificates reloaded");
         self.warn();
         Ok(())
@@ -258,13 +262,6 @@ pub impl Tls {
         Ok(Arc::new(Self { files, cluster, role, current }))
     }
 
-    /// Reads the files again like [`reload`](Tls::reload), but logs nothing.
-    fn reload_quietly(&self) -> Result<(), TlsError> {
-        let read = Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?;
-        *lock(&self.current) = Arc::new(read);
-        Ok(())
-    }
-
     /// When its own certificate or one of its issuers expires, in seconds of Unix time.
     fn valid_until(&self) -> Option<i64> {
         self.current().identity.as_ref().map(|own| own.chain.valid_until())
@@ -279,7 +276,17 @@ pub impl Tls {
 
 impl Current {
     fn read(files: &TlsFiles, cluster: Uuid, role: &Role, now: UnixTime) -> Result<Self, TlsError> {
-        let LoadedFiles { authorities, identity } = files.read()?;
+        Self::new(files, files.read()?, cluster, role, now)
+    }
+
+    fn new(
+        files: &TlsFiles,
+        loaded: LoadedFiles,
+        cluster: Uuid,
+        role: &Role,
+        now: UnixTime,
+    ) -> Result<Self, TlsError> {
+        let LoadedFiles { authorities, identity } = loaded.clone();
         let trusted = files::text(&files.authority);
         let unusable = |error| TlsError::Unusable { path: trusted.clone(), error };
         let mut roots = RootCertStore::empty();
@@ -298,7 +305,7 @@ impl Current {
             .with_custom_certificate_verifier(of_servers.clone());
         let Some(identity) = identity else {
             let connector = connector(client.with_no_client_auth());
-            return Ok(Self { connector, acceptor: None, identity: None });
+            return Ok(Self { connector, acceptor: None, identity: None, loaded });
         };
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
             .allow_unauthenticated()
@@ -313,7 +320,7 @@ impl Current {
         let client = client.with_client_auth_cert(certificates.clone(), key.clone_key());
         let mut server = only_tls13(ServerConfig::builder_with_provider, &provider)
             .with_client_cert_verifier(verifier)
-            .with_single_cert(certificates, key)
+            .with_single_cert(certificates, key.clone_key())
             .map_err(unusable)?;
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
@@ -321,6 +328,7 @@ impl Current {
             connector: connector(client.map_err(unusable)?),
             acceptor: Some(TlsAcceptor::from(Arc::new(server))),
             identity: Some(certified),
+            loaded,
         })
     }
 }
@@ -471,7 +479,7 @@ mod tests {
             let provider = Arc::new(ring::default_provider());
             let server = only_tls13(ServerConfig::builder_with_provider, &provider)
                 .with_no_client_auth()
-                .with_single_cert(certificates, key)
+                .with_single_cert(certificates, key.clone_key())
                 .unwrap();
             let (near, far) = tokio::io::duplex(1 << 16);
             tokio::spawn(TlsAcceptor::from(Arc::new(server)).accept(far));

@@ -45,6 +45,8 @@ pub(crate) struct Head {
     pub(crate) key: String,
     pub(crate) has_bucket_in_host: bool,
     is_over_tls: bool,
+    /// The address from which the request has come.
+    pub(crate) client: Option<std::net::IpAddr>,
     /// The headers that came as parameters.
     from_parameters: Vec<HeaderName>,
 }
@@ -70,6 +72,7 @@ impl Head {
             bucket,
             key,
             has_bucket_in_host: in_host.is_some(),
+            client: extensions.get().copied(),
             is_over_tls: extensions.get() == Some(&UriScheme::HTTPS),
             from_parameters: Vec::new(),
         };

@@ -136,7 +136,7 @@ impl Call<'_> {
             // A full store must allow deletions, which then make room for the record.
             Err(error) if error.status == StatusCode::INSUFFICIENT_STORAGE => {
                 let deleted = deletion.await?;
-                if let Some(writer) = self.host.writer() {
+                if let Some(writer) = self.unchecked_writer() {
                     let writer = writer.granted(self.access_key, bucket, Access::Write);
                     drop(writer.create_bucket(bucket).await);
                 }

@@ -19,7 +19,9 @@ mod settings;
 use std::time::Duration;
 
 use jangada_engine::Client;
-use jangada_files::{Access, AccessKey, FileName, NameError, Timestamp};
+use jangada_engine::internal::ClientExt;
+use jangada_files::internal::Author;
+use jangada_files::{Access, AccessKey, FileName, NameError, Timestamp, Via};
 
 pub(crate) use self::attributes::is_stored;
 pub(crate) use self::remembered::Remembered;
@@ -116,14 +118,21 @@ impl Call<'_> {
 
     /// A client whose changes demand that the bucket exists, and that the key may write to it.
     fn writer(&self) -> S3Result<Client> {
-        let writer = self.host.writer().ok_or_else(overloaded)?;
+        let writer = self.unchecked_writer().ok_or_else(overloaded)?;
         Ok(self.requiring_access(&writer, &self.head.bucket, Access::Write))
     }
 
     /// A client whose changes demand that the key may create, configure and delete the bucket.
     fn administrator(&self) -> S3Result<Client> {
-        let writer = self.host.writer().ok_or_else(overloaded)?;
+        let writer = self.unchecked_writer().ok_or_else(overloaded)?;
         Ok(writer.granted(self.access_key, &self.head.bucket, Access::Admin))
+    }
+
+    /// A client whose changes name the key as their author, but demand no right of it.
+    fn unchecked_writer(&self) -> Option<Client> {
+        let (writer, author) =
+            (self.host.writer()?, Author::new(Via::S3, self.access_key, self.head.client));
+        Some(if self.host.keeps_authors() { writer.by(author) } else { writer })
     }
 
     fn is_anonymous(&self) -> bool {

@@ -36,7 +36,6 @@ export interface Listing {
 export interface FolderSize {
   files: number;
   bytes: number;
-  next: string | null;
 }
 
 export interface Upload {

@@ -46,21 +46,12 @@ test("a long folder comes in pages, and is deleted without its lock or its neigh
   await cluster.fetch("files/long/a/held", { method: "DELETE" });
 });
 
-test("a huge folder is counted to its end, or again, only on request", async (t) => {
-  const user = await visit(t, "files?folder=huge/");
-  let requests = 0;
-  await user.page.route(/size\?prefix=huge\/a\//, (route) => {
-    requests++;
-    const page = Number(new URL(route.request().url()).searchParams.get("after")) + 1;
-    route.fulfill({ json: { files: 10_000, bytes: 0, next: page < 5 ? `${page}` : null } });
-  });
-  await cluster.put("huge/a/1");
-  await user.reads("tr", "at least 30,000 files");
-  await cluster.put("huge/b/1");
-  await user.reads("tr", "b/1 file");
-  assert.equal(requests, 3);
-  await user.press(/^at least/);
-  await user.reads("tr", "a/50,000 files");
+test("the size of a subfolder follows its files", async (t) => {
+  const user = await visit(t, "files?folder=sized/");
+  await cluster.put("sized/a/1");
+  await user.reads("tr", "a/1 file");
+  await cluster.put("sized/a/b/2");
+  await user.reads("tr", "a/2 files");
 });
 
 test("a file is previewed, tagged, downloaded and renamed", async (t) => {

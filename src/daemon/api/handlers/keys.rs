@@ -75,7 +75,7 @@ impl FileApi {
     }
 
     /// The S3 port of this server, if it can make a key in addition to these.
-    fn port_for(&self, keys: &[jangada_files::AccessKey]) -> Result<&S3Port, Problem> {
+    pub(super) fn port_for(&self, keys: &[jangada_files::AccessKey]) -> Result<&S3Port, Problem> {
         let Some(port) = &self.s3 else {
             let detail = "this server has no S3 port: give it the settings `s3` and `s3-secret`";
             return Err(Problem::new(Code::Refused, detail));

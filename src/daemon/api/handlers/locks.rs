@@ -236,7 +236,7 @@ impl Claim<'_> {
                 decided => return decided,
             };
             let Some(key) = self.key.get() else { return Err(problem) };
-            let client = with_wait(self.api.store.writer()?, self.request).with_key(key);
+            let client = self.api.writer(self.request)?.with_key(key);
             // Unless this fails with the refusal, another attempt has got further.
             if let Step::Held(lock) = self.step(client.decline(to_refusal(&problem)).await).await? {
                 return Ok(lock);
@@ -275,7 +275,7 @@ impl Claim<'_> {
 
     /// Returns `None` if the name is taken.
     async fn attempt(&self) -> Result<Option<LockInfo>, Problem> {
-        let client = with_wait(self.api.store.writer()?, self.request);
+        let client = self.api.writer(self.request)?;
         loop {
             let key = self.key.get();
             let done = match (client.request(self.command.clone(), &self.value, key).await, key) {

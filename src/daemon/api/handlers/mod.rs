@@ -8,5 +8,6 @@ pub(crate) mod limits;
 pub(crate) mod locks;
 mod overview;
 pub(crate) mod reads;
+mod tokens;
 pub(crate) mod uploads;
 pub(crate) mod writes;

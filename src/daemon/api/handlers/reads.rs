@@ -81,6 +81,7 @@ pub(crate) struct Describe {
     consistency: Consistency,
     by: By,
     layout: bool,
+    author: bool,
     redirect: bool,
 }
 
@@ -225,7 +226,7 @@ impl FileApi {
         token: Option<&Token>,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Describe { at, consistency, by, layout: wants_layout, redirect } =
+        let Describe { at, consistency, by, layout: wants_layout, author, redirect } =
             query::from_request(request)?;
         self.worker.check_redirect(request, redirect)?;
         let mut conditions = Preconditions::from_headers(request.headers())?;
@@ -244,6 +245,13 @@ impl FileApi {
             None => Vec::new(),
         };
         stat.parts = stat.parts.max(layout.len() as u32);
+        if author && self.shared.admin.keeps_authors() {
+            let found = client
+                .query(Query::Author { uuid: stat.file.uuid, index: stat.file.index })
+                .await?;
+            let Answer::Author(author) = found.answer else { return Err(unexpected()) };
+            stat.author = author.map(|it| Box::new((*it).into()));
+        }
         let version = (stat.file.uuid, stat.file.revision);
         let mut response = HttpResponse::Ok();
         insert_version_headers(&mut response, version, index);

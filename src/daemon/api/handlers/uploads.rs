@@ -109,7 +109,7 @@ impl FileApi {
         }
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let body = Body::content(request, payload, &self.shared.config.limits)?;
-        let (length, client) = (body.length(), with_wait(self.store.writer()?, request));
+        let (length, client) = (body.length(), self.writer(request)?);
         // These checks come first, so that the client does not send a body in vain.
         let admitted = async {
             body.check_length()?;

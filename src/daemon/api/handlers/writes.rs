@@ -19,8 +19,8 @@ use jangada_files::{
     LockToken, MAX_BATCH, MAX_DELETIONS, Removal, Test,
 };
 use jangada_host::internal::{
-    AuthContext, Body, Code, MemoryPermits, Problem, Token, checked_name, json, parse_json,
-    parse_version, query,
+    AuthContext, Body, Code, MemoryPermits, Problem, Token, attributed, checked_name, json,
+    parse_json, parse_version, query,
 };
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -149,6 +149,13 @@ pub(crate) enum AttributeSource {
 }
 
 impl FileApi {
+    /// Returns the client with which to make the change that a request asks for, in its sender's
+    /// name.
+    pub(crate) fn writer(&self, request: &HttpRequest) -> Result<Client, Problem> {
+        let client = with_wait(self.store.writer()?, request);
+        Ok(if self.shared.admin.keeps_authors() { attributed(client, request) } else { client })
+    }
+
     /// Reads the conditions of a change, and who makes it.
     pub(crate) async fn change_headers(
         &self,
@@ -409,7 +416,7 @@ impl FileApi {
         let (memory, first) = match admitted.await {
             Ok(admitted) => admitted,
             Err(problem) if change.is_keyed() => {
-                let client = with_wait(self.store.writer()?, request);
+                let client = self.writer(request)?;
                 let mut content = Upload::new(body, true, &self.shared);
                 return refuse_content_or_replay(
                     &client,
@@ -423,7 +430,7 @@ impl FileApi {
         };
         // The writer is taken only after the first chunk has arrived. Otherwise slow senders could
         // hold all writers.
-        let client = with_wait(self.store.writer()?, request);
+        let client = self.writer(request)?;
         let is_small = first.len() < CHUNK_BYTES || body.is_complete();
         let mut content = Upload::new(body, change.is_keyed(), &self.shared);
         content.first = Some(first);
@@ -556,7 +563,7 @@ impl FileApi {
         sender: Sender,
         command: Command,
     ) -> Result<ClientResponse, Problem> {
-        let mut client = with_wait(self.store.writer()?, request);
+        let mut client = self.writer(request)?;
         if let Some(request_id) = sender.request_id {
             client = client.with_key(request_id.key_for_command(&command).ok_or_else(unexpected)?);
         }
@@ -575,7 +582,7 @@ impl FileApi {
         if let Err(problem) = self.require_attributes().await {
             return self.refuse_as_requested(request, sender, problem, body).await;
         }
-        let mut client = with_wait(self.store.writer()?, request);
+        let mut client = self.writer(request)?;
         if let Some(request_id) = sender.request_id {
             client = client.with_key(request_id.key_for_request(request, body));
         }
@@ -592,7 +599,7 @@ impl FileApi {
         body: &[u8],
     ) -> Result<ClientResponse, Problem> {
         let key = sender.request_id.map(|request_id| request_id.key_for_request(request, body));
-        refuse_or_replay(&with_wait(self.store.writer()?, request), key, problem).await
+        refuse_or_replay(&self.writer(request)?, key, problem).await
     }
 }
 

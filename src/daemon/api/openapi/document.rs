@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use actix_web::http::StatusCode;
 use jangada_client::internal::api::attributes::AttributeFields;
 use jangada_client::internal::api::{
-    AccessKey, AccessKeys, Appended, BucketPage, ChangeEvent, ChangeMembers, ClusterLevel, Deleted,
-    File, FilePart, Holder, HolderPage, KeyRequest, Link, LinkRequest, MachineVersions, Names,
-    NewLevel, NewLimits, NewTags, NewVersion, Overview, Page, Parts, Renamed, Restored, Status,
-    StoreLimits, UploadPage,
+    AccessKey, AccessKeys, Appended, Author, BucketPage, ChangeEvent, ChangeMembers, Checkup,
+    ClusterLevel, Credentials, Deleted, File, FilePart, Holder, HolderPage, KeyRequest, Link,
+    LinkRequest, MachineVersions, Names, NewLevel, NewLimits, NewTags, NewToken, NewVersion,
+    Overview, Page, Parts, Renamed, Restored, Status, StoreLimits, TokenList, UploadPage,
 };
 use jangada_files::{BucketChange, FolderSize};
 use jangada_host::internal::{
@@ -99,7 +99,7 @@ pub(super) fn document() -> String {
     add::<NewName>(&mut schemas);
     add::<Renamed>(&mut schemas);
     schemas.push((Page::name().into_owned(), Page::schema()));
-    add::<ChangeEvent>(&mut schemas);
+    schemas.push((ChangeEvent::name().into_owned(), with_author(ChangeEvent::schema())));
     add::<Status>(&mut schemas);
     schemas.push((ChangeMembers::name().into_owned(), change_of_members()));
     ChangeMembers::schemas(&mut schemas);
@@ -118,6 +118,11 @@ pub(super) fn document() -> String {
     add::<FolderSize>(&mut schemas);
     add::<HolderPage>(&mut schemas);
     add::<Overview>(&mut schemas);
+    add::<Author>(&mut schemas);
+    add::<Checkup>(&mut schemas);
+    add::<Credentials>(&mut schemas);
+    add::<NewToken>(&mut schemas);
+    add::<TokenList>(&mut schemas);
     add::<LinkRequest>(&mut schemas);
     add::<Link>(&mut schemas);
     add::<Health>(&mut schemas);
@@ -147,9 +152,16 @@ pub(super) fn document() -> String {
     text
 }
 
+fn with_author(mut schema: RefOr<Schema>) -> RefOr<Schema> {
+    if let RefOr::T(Schema::Object(object)) = &mut schema {
+        object.properties.insert("author".to_owned(), Ref::from_schema_name("Author").into());
+    }
+    schema
+}
+
 /// The schema of a file's metadata, with what `Stat` adds to it.
 fn file_with_attributes() -> RefOr<Schema> {
-    let mut schema = File::schema();
+    let mut schema = with_author(File::schema());
     if let RefOr::T(Schema::Object(file)) = &mut schema {
         let ttl = ObjectBuilder::new().schema_type(Type::Integer);
         let ttl = ttl.description(Some("Its time to live in milliseconds, if it has one."));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use jangada_engine::internal::watch;
 use jangada_engine::{ClientError, Consistency};
-use jangada_files::{Answer, Change, MAX_PAGE, Query, Refusal};
+use jangada_files::{Answer, Attribution, Change, MAX_PAGE, Query, Refusal};
 use tokio::time::{sleep, timeout};
 
 use super::freshness;
@@ -38,6 +38,7 @@ pub(super) struct ChangePage {
     pub(super) after: u64,
     pub(super) next: u64,
     pub(super) changes: Vec<Change>,
+    pub(super) attributions: Vec<Attribution>,
 }
 
 /// How often the server is polled for changes, unless it had a whole page of them.
@@ -87,12 +88,14 @@ impl Feed {
     /// Fetches the next page of changes. Returns whether the server has more already.
     async fn poll_changes(&self, api: &FileApi) -> bool {
         let after = self.head.borrow().index;
-        let query = Query::Changes { after, limit: MAX_PAGE as u64 };
+        let query = Query::AttributedChanges { after, limit: MAX_PAGE as u64 };
         match api.store.reader(Consistency::Stale).query(query).await {
             Ok(done) => {
-                let Answer::Changes { changes, next } = done.answer else { return false };
+                let Answer::AttributedChanges { changes, attributions, next } = done.answer else {
+                    return false;
+                };
                 if next > after {
-                    self.push(ChangePage { after, next, changes });
+                    self.push(ChangePage { after, next, changes, attributions });
                 }
                 after < next && next < done.index.0
             }

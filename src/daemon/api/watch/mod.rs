@@ -19,6 +19,7 @@ use std::convert::Infallible;
 use std::fmt::Write;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use actix_web::body::{self, BodySize, MessageBody};
@@ -27,11 +28,13 @@ use actix_web::http::{ConnectionType, Method, Version};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use feed::{ChangePage, Feed, Head, POLL_INTERVAL};
-use jangada_client::internal::api::ChangeEvent;
+use jangada_client::internal::api::AttributedChange;
 use jangada_engine::internal::watch;
 use jangada_engine::{ClientError, Consistency};
 use jangada_files::{Answer, Change, ChangeKind, Query, Refusal};
-use jangada_host::internal::{AuthContext, Code, Problem, RequestTracker, WatchPermits, query};
+use jangada_host::internal::{
+    AuthContext, Code, Problem, RequestTracker, Token, WatchPermits, query,
+};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use serde::Deserialize;
@@ -63,6 +66,8 @@ struct Watch {
     /// The step that is being waited for.
     next: Option<Pin<Box<dyn Future<Output = Step>>>>,
     ended: bool,
+    /// The token of the client, with which the watch ends.
+    token: Option<Arc<Token>>,
     _permits: WatchPermits,
 }
 
@@ -138,7 +143,7 @@ impl FileApi {
         }
         let mut watch =
             Watch::new(self, Feed::of(self, applied), prefix, start.unwrap_or(last), permits);
-        watch.began = last;
+        (watch.began, watch.token) = (last, auth.token.clone());
         // Only browsers get bookmarks. Some libraries would show them to programs as events.
         let agent = request.headers().get(USER_AGENT);
         watch.founding =
@@ -190,6 +195,7 @@ impl Watch {
             heartbeat: Instant::now() + api.shared.config.limits.heartbeat,
             next: None,
             ended: false,
+            token: None,
             _permits: permits,
         }
     }
@@ -217,11 +223,18 @@ impl Watch {
             if let Some(reason) = end.clone().filter(|_| index <= position) {
                 return Step::End(reason);
             }
-            let query = Query::Changes { after: position, limit: PIECE_CHANGES as u64 };
+            let query = Query::AttributedChanges { after: position, limit: PIECE_CHANGES as u64 };
             match api.store.reader(Consistency::Stale).query(query).await {
                 Ok(done) => match done.answer {
-                    Answer::Changes { changes, next } if next > position => {
-                        Step::Page(Rc::new(ChangePage { after: position, next, changes }))
+                    Answer::AttributedChanges { changes, attributions, next }
+                        if next > position =>
+                    {
+                        Step::Page(Rc::new(ChangePage {
+                            after: position,
+                            next,
+                            changes,
+                            attributions,
+                        }))
                     }
                     _ => Step::Nothing,
                 },
@@ -252,7 +265,8 @@ impl Watch {
                         let _ = writeln!(text, "id: {}", change.index);
                         self.last_sent = change.index;
                     }
-                    let json = serde_json::to_string(&ChangeEvent::from(*change));
+                    let json =
+                        serde_json::to_string(&AttributedChange::new(change, &page.attributions));
                     let json = json.expect("invariant: changes serialize");
                     let _ = write!(text, "data: {json}\n\n");
                 }
@@ -327,6 +341,12 @@ impl MessageBody for Watch {
                 this.next = Some(next);
                 return Poll::Pending;
             };
+            let is_withdrawn = this.token.as_deref().is_some_and(Token::is_withdrawn);
+            let step = if is_withdrawn {
+                Step::End("the token has been revoked or changed".to_owned())
+            } else {
+                step
+            };
             let text = this.render(&step);
             if !text.is_empty() {
                 this.heartbeat = Instant::now() + this.api.shared.config.limits.heartbeat;
@@ -377,7 +397,12 @@ mod tests {
             actix_web::rt::spawn(async move {
                 for after in (0..).step_by(entries as usize) {
                     tokio::time::sleep(3 * SECOND).await;
-                    feed.push(ChangePage { after, next: after + entries, changes: Vec::new() });
+                    feed.push(ChangePage {
+                        after,
+                        next: after + entries,
+                        changes: Vec::new(),
+                        attributions: Vec::new(),
+                    });
                 }
             });
             let (start, mut events) = (Instant::now(), Vec::new());

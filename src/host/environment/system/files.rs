@@ -2,14 +2,15 @@
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::LazyLock;
 
 use jangada_engine::internal::TemporaryFile;
 use jangada_invariants::blackbox::BlackBox;
 use jangada_storage::internal::DataPath;
+use rustix::fs::{Access, access};
 use rustix::process::{Resource, getrlimit};
 use uuid::Uuid;
 
@@ -40,6 +41,33 @@ impl FileSystem for OperatingSystem {
     fn temporary_file(&self, beside: &Path) -> io::Result<Box<dyn TemporaryFile>> {
         let folder = beside.ancestors().find(|it| it.is_dir());
         Ok(Box::new(folder.map_or_else(tempfile::tempfile, tempfile::tempfile_in)?))
+    }
+
+    fn append(&self, path: &Path, lines: &str) -> io::Result<()> {
+        let mut file = File::options().append(true).create(true).mode(0o600).open(path)?;
+        let before = file.metadata()?;
+        // Half a line would spoil the next one.
+        file.write_all(lines.as_bytes()).inspect_err(|_| drop(file.set_len(before.len())))?;
+        if before.is_file() { file.sync_data() } else { Ok(()) }
+    }
+
+    fn check_writable(&self, path: &Path) -> io::Result<()> {
+        let nearest = path.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
+        if nearest != path && !nearest.is_dir() {
+            return Err(io::Error::other(format!("{} is not a folder", nearest.display())));
+        }
+        let inside = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+        for path in
+            [nearest.to_owned()].into_iter().chain(inside.filter(|it| !it.ends_with("lost+found")))
+        {
+            match access(&path, Access::WRITE_OK).map_err(io::Error::from) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(io::Error::other(format!("{}: {error}", path.display())));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     fn executable_hash(&self) -> Option<blake3::Hash> {

@@ -1,10 +1,16 @@
 //! Clients identify themselves with bearer tokens. This module parses the file that lists the hash
-//! and the roles of each token, and keeps each token's share of the server's limits.
+//! and the roles of each token, joins it with the replicated tokens, and keeps each token's share
+//! of the server's limits.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use easy_ext::ext;
+use jangada_files::internal::{Author, TokenId};
+use jangada_files::{BearerToken, Via};
 use jangada_net::internal::lock;
 use ring::digest::{SHA256, digest};
 use tokio::sync::Semaphore;
@@ -29,7 +35,18 @@ pub enum Role {
 
 /// The tokens of a server, which can be replaced while it runs. Only their hashes are stored.
 #[derive(Debug, Default)]
-pub struct Tokens(Mutex<Vec<Arc<Token>>>);
+pub struct Tokens(Mutex<Sources>);
+
+#[derive(Debug, Default)]
+struct Sources {
+    file: Vec<Arc<Token>>,
+    /// The tokens of the replicated state, valid and revoked, as of a log index.
+    replicated: (u64, Vec<BearerToken>),
+    /// Whether a leader has confirmed those, and the server has been ready since.
+    is_current: bool,
+    /// What follows from both.
+    accepted: Vec<Arc<Token>>,
+}
 
 /// A token.
 #[derive(Debug)]
@@ -41,6 +58,8 @@ pub struct Token {
     /// Its own limit of requests per second.
     rate: Option<u32>,
     limiter: RateLimiter,
+    id: TokenId,
+    is_withdrawn: AtomicBool,
     /// Limits its watches.
     pub(crate) watches: Arc<Semaphore>,
     /// Limits the memory for its uploads and downloads, in units of [`MEMORY_UNIT`] bytes.
@@ -154,33 +173,46 @@ impl Tokens {
             }
             tokens.push(Arc::new(token));
         }
-        Ok(Self(Mutex::new(tokens)))
+        Ok(Self(Mutex::new(Sources {
+            accepted: tokens.clone(),
+            file: tokens,
+            ..Sources::default()
+        })))
     }
 
     /// Whether there are no tokens, so that every client is refused.
     pub(crate) fn is_empty(&self) -> bool {
-        lock(&self.0).is_empty()
+        lock(&self.0).accepted.is_empty()
     }
 
-    /// Takes over the tokens of `others`. One that is unchanged keeps counting towards its limits.
+    /// Takes over the token file that `others` were read from.
     pub(crate) fn replace(&self, others: &Self) {
-        let old = lock(&self.0).clone();
-        let kept = |new: &Arc<Token>| Arc::clone(old.iter().find(|it| it.is(new)).unwrap_or(new));
-        let new = lock(&others.0).iter().map(kept).collect();
-        *lock(&self.0) = new;
+        let file = lock(&others.0).file.clone();
+        let sources = &mut lock(&self.0);
+        sources.file = file;
+        sources.combine();
+    }
+
+    pub(crate) fn set_current(&self, is_current: bool) {
+        lock(&self.0).is_current = is_current;
     }
 
     /// Whether this token admits to the native port, where every client can read and write.
     pub(crate) fn admits(&self, presented: &str) -> bool {
-        let token = self.find(presented);
-        token.is_some_and(|token| token.has_role(Role::Read) && token.has_role(Role::Write))
+        self.find_native(presented).is_some()
+    }
+
+    /// Finds the presented token, if it [admits](Self::admits) to the native port.
+    pub(crate) fn find_native(&self, presented: &str) -> Option<Arc<Token>> {
+        self.find(presented)
+            .filter(|token| token.has_role(Role::Read) && token.has_role(Role::Write))
     }
 
     /// Finds the presented token. How long it takes does not say which one matches, or how nearly.
     pub(crate) fn find(&self, presented: &str) -> Option<Arc<Token>> {
         let hashes = Hash::all_of(presented);
         let mut found = None;
-        for token in lock(&self.0).iter() {
+        for token in &lock(&self.0).accepted {
             if hashes.contains(&token.hash) {
                 found = Some(Arc::clone(token));
             }
@@ -194,9 +226,83 @@ impl Tokens {
 pub impl Tokens {
     /// The largest token file.
     const MAX_FILE_BYTES: u64 = 1 << 20;
+
+    /// Takes over the replicated tokens as of a log index, unless it has later ones.
+    fn set_replicated(&self, index: u64, tokens: &[BearerToken]) {
+        let sources = &mut lock(&self.0);
+        if index >= sources.replicated.0 {
+            sources.replicated = (index, tokens.to_vec());
+            sources.combine();
+        }
+    }
+
+    /// Returns the tokens of the file, whether they have been revoked or not.
+    fn in_file(&self) -> Vec<BearerToken> {
+        lock(&self.0).file.iter().map(|token| token.to_record()).collect()
+    }
+
+    /// Whether the server is known to have missed no revocation, as it may have while it was away.
+    fn is_current(&self) -> bool {
+        lock(&self.0).is_current
+    }
+}
+
+impl Sources {
+    /// Decides which tokens are accepted. One that is unchanged keeps counting towards its limits.
+    fn combine(&mut self) {
+        let by_hash = |token: Arc<Token>| (token.hash.to_string(), token);
+        let mut new: BTreeMap<_, _> = self.file.iter().cloned().map(by_hash).collect();
+        for record in &self.replicated.1 {
+            match Token::from_record(record) {
+                Ok(token) if !record.is_revoked => new.insert(record.hash.clone(), Arc::new(token)),
+                _ => new.remove(&record.hash),
+            };
+        }
+        for (hash, old) in self.accepted.drain(..).map(by_hash) {
+            match new.get_mut(&hash).filter(|new| new.is(&old)) {
+                Some(new) => *new = old,
+                None => old.is_withdrawn.store(true, Relaxed),
+            }
+        }
+        self.accepted = new.into_values().collect();
+    }
+}
+
+impl fmt::Display for Hash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Blake3(hash) => write!(f, "blake3:{hash}"),
+            Self::Sha256(hash) => write!(f, "sha256:{hash}"),
+        }
+    }
 }
 
 impl Token {
+    /// Checks a token in the form in which the store has it.
+    pub fn from_record(
+        BearerToken { name, roles, hash, rate, .. }: &BearerToken,
+    ) -> Result<Self, String> {
+        Self::parse(&[name, roles, hash, &rate.map(|rate| format!("{rate}/s")).unwrap_or_default()])
+    }
+
+    /// Returns it in the form in which the store has it.
+    pub fn to_record(&self) -> BearerToken {
+        let mut record = BearerToken::default();
+        (record.name, record.hash, record.rate) =
+            (self.name.clone(), self.hash.to_string(), self.rate);
+        record.roles = Vec::from_iter(self.roles.iter().map(Role::to_string)).join(",");
+        record
+    }
+
+    pub(crate) fn as_author(&self, via: Via, address: Option<IpAddr>) -> Author<'_> {
+        Author::new(via, &self.name, address).with_token(self.id)
+    }
+
+    /// Whether it has been revoked, removed or changed since it was found.
+    pub fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn.load(Relaxed)
+    }
+
     fn parse(words: &[&str]) -> Result<Self, String> {
         let [name, rest @ ..] = words else { return Err("it is empty".to_owned()) };
         if rest.len() < 2 {
@@ -227,7 +333,17 @@ impl Token {
         let (name, limiter) = ((*name).to_owned(), RateLimiter::default());
         let watches = Arc::new(Semaphore::new(MAX_WATCHES));
         let body_memory = Arc::new(Semaphore::new(MAX_BODY_MEMORY / MEMORY_UNIT));
-        Ok(Self { name, roles, hash, rate, limiter, watches, body_memory })
+        Ok(Self {
+            name,
+            roles,
+            hash,
+            rate,
+            limiter,
+            id: TokenId::of(&hash.to_string()),
+            is_withdrawn: AtomicBool::new(false),
+            watches,
+            body_memory,
+        })
     }
 
     fn is(&self, other: &Self) -> bool {

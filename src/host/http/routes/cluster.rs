@@ -7,7 +7,7 @@ use std::io;
 use actix_web::dev::Payload;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
-use actix_web::{HttpRequest, HttpResponse};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse};
 use bytes::Bytes;
 use jangada_client::internal::HttpConnection;
 use jangada_client::internal::api::NewLevel;
@@ -21,6 +21,7 @@ use crate::http::message::query::{self, parse_json};
 use crate::http::message::response::json;
 use crate::http::problem::{Code, Problem};
 use crate::http::worker::Worker;
+use crate::http::worker::audit::ReadBody;
 
 /// The target of a leadership transfer.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -95,6 +96,10 @@ impl Worker {
         self.accepted_or_forwarded(request, body, result).await
     }
 
+    pub(super) async fn checkup(&self) -> Result<HttpResponse, Problem> {
+        Ok(json(HttpResponse::Ok(), &self.shared.admin.checkup().await?))
+    }
+
     pub(super) async fn level(&self) -> Result<HttpResponse, Problem> {
         Ok(json(HttpResponse::Ok(), &self.shared.admin.level().await?))
     }
@@ -151,7 +156,9 @@ impl Worker {
         let limits = &self.shared.config.limits;
         let mut body = Body::new(request, payload, limits, MAX_SMALL_BODY as u64)?;
         // Asking for one byte more than the limit reads the whole body, or fails.
-        body.chunk(MAX_SMALL_BODY + 1).await
+        let body = body.chunk(MAX_SMALL_BODY + 1).await?;
+        request.extensions_mut().insert(ReadBody(body.clone()));
+        Ok(body)
     }
 
     /// Responds that the operation has begun. If only the leader can do it, forwards the request
@@ -247,7 +254,7 @@ impl Worker {
 /// The largest small body, in bytes.
 const MAX_SMALL_BODY: usize = 16 * 1024;
 /// The number of the server that forwarded a request.
-const FORWARDED_BY: &str = "x-jangada-forwarded-by";
+pub(crate) const FORWARDED_BY: &str = "x-jangada-forwarded-by";
 
 /// Answers a probe with the result of a health check.
 pub(super) async fn health(checked: HealthResult) -> Result<HttpResponse, Problem> {

@@ -3,7 +3,7 @@
 //! A server of another machine routes such requests, too, and so refuses malformed ones alike.
 
 use actix_web::http::header::ALLOW;
-use jangada_client::internal::api::{FILES, KEYS, LOCKS, UPLOAD};
+use jangada_client::internal::api::{FILES, KEYS, LOCKS, TOKENS, UPLOAD};
 use jangada_files::{FileName, Multipart, NameError};
 use serde::Deserialize;
 
@@ -99,7 +99,7 @@ impl<H> Pattern<H> {
             }
             LOCKS => decode_lock_name(captured).map(Subject::File),
             UPLOAD => decode_upload(captured).map(Subject::Upload),
-            front if front.starts_with(KEYS) => decode(captured).map(Subject::AccessKey),
+            front if names_credential(front) => decode(captured).map(Subject::AccessKey),
             _ => decode_name(captured).map(Subject::File),
         };
         match (route, subject) {
@@ -113,7 +113,7 @@ impl<H> Pattern<H> {
     fn reports_name_first(&self, captured: &str) -> bool {
         match self.front {
             FILES => decode_name(captured).is_ok(),
-            front => front != LOCKS && !front.starts_with(KEYS),
+            front => front != LOCKS && !names_credential(front),
         }
     }
 }
@@ -131,7 +131,7 @@ impl Subject {
         upload
     }
 
-    /// Returns the access key of a route whose path has one.
+    /// Returns the access key or the token of a route whose path has one.
     pub fn key_id(&self) -> &str {
         let Self::AccessKey(id) = self else { unreachable!("invariant: the path names a key") };
         id
@@ -188,4 +188,8 @@ pub fn checked_name(text: &str) -> Result<FileName, Problem> {
         let detail = format!("`{}` is not a valid file name: {reason}", text.escape_debug());
         Problem::new(Code::BadName, detail)
     })
+}
+
+fn names_credential(path: &str) -> bool {
+    path.starts_with(KEYS) || path.starts_with(TOKENS)
 }

@@ -99,6 +99,16 @@ pub static CLUSTER_ROUTES: &[Route<Handler>] = &[
     },
     Route {
         operation: Operation {
+            name: "checkup", method: "GET", path: "/v1/cluster/checkup", role: Some(Role::Read),
+            summary: "Returns what this server knows of its own health",
+            answers: &[("200", "The checkup", Some(Media::Json("Checkup")))],
+            codes: &[Code::Unavailable],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, _| Box::pin(worker.checkup()),
+    },
+    Route {
+        operation: Operation {
             name: "machine",
             method: "GET",
             path: "/v1/machine",

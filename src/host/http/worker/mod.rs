@@ -2,6 +2,7 @@
 //! checks the sender, the limits and the parameters of a request, calls the handler, and completes
 //! the response.
 
+pub(crate) mod audit;
 pub(crate) mod exchange;
 mod redirect;
 pub(crate) mod shared;
@@ -16,7 +17,8 @@ use actix_web::http::header::{
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, CACHE_CONTROL, HeaderMap,
     HeaderName, HeaderValue, VARY, X_CONTENT_TYPE_OPTIONS,
 };
-use actix_web::{HttpRequest, HttpResponse};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse};
+use jangada_client::internal::api::SERVERS;
 use shared::Shared;
 use tokio::time::Instant;
 
@@ -86,6 +88,16 @@ impl Worker {
         let label = operation.map_or("none", |operation| operation.name);
         let auth = AuthContext::from_request(request, operation, &self.shared);
         let origin = auth.as_ref().ok().and_then(|auth| auth.origin.clone());
+        let mut act = auth
+            .as_ref()
+            .ok()
+            .zip(operation)
+            .and_then(|(auth, it)| self.begin_act(request, it, auth));
+        let mut is_authorized = false;
+        let handle = async |auth: &AuthContext| {
+            is_authorized = true;
+            handle(auth).await
+        };
         let answer = match auth {
             Ok(auth) if auth.is_preflight(request) => Ok(auth.preflight()),
             Ok(auth) => self.check_and_handle(request, operation, &auth, handle).await,
@@ -95,6 +107,16 @@ impl Worker {
             Ok(response) => response,
             Err(problem) => self.with_known_leader(problem).response(),
         };
+        if let Some(act) = &mut act {
+            act.status = Some(response.status().as_u16());
+        }
+        if request.headers().contains_key(SERVERS)
+            && is_authorized
+            && operation.is_some_and(|it| it.role.is_some())
+            && let Ok(members) = self.shared.admin.http_addresses().join(",").try_into()
+        {
+            response.headers_mut().insert(HeaderName::from_static(SERVERS), members);
+        }
         insert_common_headers(response.headers_mut(), origin);
         if let Some(founding) = self.founding_header() {
             response.headers_mut().insert(FOUNDING, founding);
@@ -116,6 +138,9 @@ impl Worker {
     ) -> Result<HttpResponse, Problem> {
         let Some(operation) = operation else { return handle(auth).await };
         auth.authorize(operation, &self.shared)?;
+        if let Some(token) = auth.token.as_ref().filter(|_| operation.method != "GET") {
+            request.extensions_mut().insert(Arc::clone(token));
+        }
         let _permit;
         if !operation.is_monitoring {
             auth.check_rate(&self.shared)?;

@@ -29,6 +29,8 @@ pub struct Shared {
     pub(crate) connections_by_host: Mutex<BTreeMap<IpAddr, usize>>,
     /// Limits the rate of all requests without a token together.
     pub(crate) anonymous_limiter: RateLimiter,
+    /// Limits the refused requests that the audit log gets.
+    pub(crate) audited_refusals: RateLimiter,
     requests: Arc<Semaphore>,
     watches: Arc<Semaphore>,
     /// Limits the requests that wait, with one semaphore for each kind of [`Wait`].
@@ -79,6 +81,7 @@ impl Shared {
             metrics: HttpMetrics::new(),
             connections_by_host: Mutex::default(),
             anonymous_limiter: RateLimiter::default(),
+            audited_refusals: RateLimiter::default(),
             config,
             admin,
         }

@@ -134,10 +134,7 @@ export async function remove(entries) {
   const locks = new Set();
   const item = (/** @type {Entry} */ { name, file }) => {
     const known = sizeOf(name);
-    const amount =
-      known && !known.isOld
-        ? ` (${known.next ? "at least " : ""}${count(known.files, "file")})`
-        : "";
+    const amount = known ? ` (${count(known.files, "file")})` : "";
     return h(
       "li",
       {},

@@ -6,7 +6,7 @@ import { classes, h } from "../../page/dom.js";
 import { remove, rename } from "../dialogs/files.js";
 import { href } from "../place.js";
 import { isPublic } from "../rules.js";
-import { countWhole, sizeOf } from "../sizes.js";
+import { sizeOf } from "../sizes.js";
 import { may, redraw } from "../state.js";
 import { count, size, visible, when } from "../text.js";
 import { button, icon, iconButton, stored } from "../widgets.js";
@@ -85,15 +85,7 @@ function row(place, entry, settings) {
 /** @param {string} folder */
 export function folderSize(folder) {
   const known = sizeOf(folder);
-  if (!known) return null;
-  const text = `${count(known.files, "file")} · ${size(known.bytes)}`;
-  if (!known.next && !known.isOld) return text;
-  const properties = { key: "count", class: "plain", title: "Count all its files now" };
-  return button(
-    `${known.next ? "at least" : "about"} ${text}`,
-    () => countWhole(folder),
-    properties,
-  );
+  return known ? `${count(known.files, "file")} · ${size(known.bytes)}` : null;
 }
 
 /**

@@ -1,0 +1,208 @@
+//! These handlers create, list and revoke tokens, and save and restore all credentials. Each change
+//! can be repeated without an idempotency key.
+
+use actix_web::{HttpRequest, HttpResponse};
+use jangada_client::internal::api::{Credentials, NewToken, TokenList, check_credential_name};
+use jangada_engine::{ClientError, Consistency};
+use jangada_files::{AccessKey, Answer, BearerToken, Command, FeatureLevel, Query, Refusal};
+use jangada_host::internal::{
+    AuthContext, Call, Code, Problem, Token, TokensExt, json, parse_json,
+};
+
+use super::writes::unexpected;
+use crate::api::FileApi;
+
+impl FileApi {
+    pub(crate) async fn tokens(&self) -> Result<HttpResponse, Problem> {
+        let valid = self.all_tokens().await?.into_iter().filter(|token| !token.is_revoked);
+        Ok(json(HttpResponse::Ok(), &TokenList { tokens: valid.map(Into::into).collect() }))
+    }
+
+    pub(crate) async fn create_token(
+        &self,
+        Call { request, payload, .. }: Call<'_>,
+    ) -> Result<HttpResponse, Problem> {
+        let NewToken { name, roles, hash, rate } =
+            parse_json(&self.worker.small_body(request, payload).await?)?;
+        check_credential_name("token", &name).map_err(|why| Problem::new(Code::BadBody, why))?;
+        let mut token = BearerToken::default();
+        (token.name, token.roles, token.hash, token.rate) = (name, roles.join(","), hash, rate);
+        let token = checked(&token)?;
+        if self.all_tokens().await?.iter().any(|other| has_name_of(other, &token)) {
+            return Err(Problem::new(
+                Code::NameExists,
+                format!("there is a token named `{}`: revoke it first", token.name),
+            ));
+        }
+        self.change_tokens(request, Command::AddToken { token }).await?;
+        Ok(HttpResponse::NoContent().finish())
+    }
+
+    pub(crate) async fn revoke_token(
+        &self,
+        request: &HttpRequest,
+        name: &str,
+    ) -> Result<HttpResponse, Problem> {
+        let mut named = self.all_tokens().await?;
+        named.retain(|token| token.name == name);
+        if named.is_empty() {
+            return Err(Problem::new(
+                Code::NoSuchFile,
+                format!("there is no token `{}`; see `jangada token list`", name.escape_debug()),
+            ));
+        }
+        for token in named.into_iter().filter(|token| !token.is_revoked) {
+            self.change_tokens(request, self.revocation(Box::new(token))).await?;
+        }
+        Ok(HttpResponse::NoContent().finish())
+    }
+
+    pub(crate) async fn credentials(&self, token: Option<&Token>) -> Result<HttpResponse, Problem> {
+        let keys = self.store.reader(Consistency::Linearizable).access_keys().await?;
+        self.large_json(token, &Credentials { keys, tokens: self.all_tokens().await? })
+    }
+
+    pub(crate) async fn restore_credentials(
+        &self,
+        Call { request, payload, auth }: Call<'_>,
+    ) -> Result<HttpResponse, Problem> {
+        let Credentials { keys, tokens } =
+            parse_json(&self.worker.small_body(request, payload).await?)?;
+        for key in keys {
+            self.restore_key(request, key).await?;
+        }
+        for token in tokens {
+            if token.is_revoked
+                && auth.token.as_ref().is_some_and(|own| own.to_record().hash == token.hash)
+            {
+                let detail = format!(
+                    "it had been revoked, but this restore needs it: afterwards, run `jangada \
+                     token revoke {}`",
+                    auth.owner()
+                );
+                return Err(Problem::new(Code::Refused, detail));
+            }
+            self.restore_token(request, &token).await?;
+        }
+        Ok(HttpResponse::NoContent().finish())
+    }
+
+    /// Whether this is a read through the leader, at a server that may have missed a revocation.
+    /// For a change, the store itself checks the token.
+    pub(crate) fn may_be_revoked(&self, request: &HttpRequest) -> bool {
+        self.shared
+            .config
+            .tokens
+            .as_ref()
+            .is_some_and(|tokens| request.method().is_safe() && !tokens.is_current())
+            && self.shared.admin.keeps_authors()
+            && request.path() != "/v1/overview"
+            && !request.query_string().split('&').any(|it| it == "consistency=stale")
+    }
+
+    /// Fails unless the sender's token is valid at the leader.
+    pub(crate) async fn confirm_token(&self, auth: &AuthContext) -> Result<(), Problem> {
+        self.all_tokens().await?;
+        match auth.token.as_deref().is_some_and(Token::is_withdrawn) {
+            true => Err(Problem::new(Code::Unauthorized, "the token has been revoked")),
+            false => Ok(()),
+        }
+    }
+
+    async fn restore_key(&self, request: &HttpRequest, mut key: AccessKey) -> Result<(), Problem> {
+        self.port_for(std::slice::from_ref(&key))?;
+        let present = self.store.reader(Consistency::Linearizable).access_keys().await?;
+        if present.iter().any(|other| other.label == key.label) {
+            key.label = restored_name(&key.label, &key.id);
+        }
+        match self.writer(request)?.add_access_key(key).await {
+            Err(ClientError::Refused(Refusal::AccessKeyExists { .. })) => Ok(()),
+            added => Ok(added?),
+        }
+    }
+
+    async fn restore_token(
+        &self,
+        request: &HttpRequest,
+        saved: &BearerToken,
+    ) -> Result<(), Problem> {
+        let (mut token, present) = (checked(saved)?, self.all_tokens().await?);
+        match (present.iter().find(|other| other.hash == token.hash), saved.is_revoked) {
+            // This cluster may have the token file of the saved one, or get it later.
+            (same, true) if same.map_or(saved.created.is_none(), |same| !same.is_revoked) => {
+                self.change_tokens(request, self.revocation(token)).await
+            }
+            (None, false) => {
+                if present.iter().any(|other| has_name_of(other, &token)) {
+                    token.name = restored_name(&token.name, &token.hash);
+                }
+                self.change_tokens(request, Command::AddToken { token }).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the replicated tokens and those of the file, by name. From then on, this server
+    /// accepts exactly the valid ones among them.
+    async fn all_tokens(&self) -> Result<Vec<BearerToken>, Problem> {
+        let mut all = Vec::new();
+        if self.has_level(FeatureLevel::BUCKET_SETTINGS).await? {
+            let found = self
+                .store
+                .reader(Consistency::Linearizable)
+                .query(Query::Tokens { known: None })
+                .await?;
+            let Answer::Tokens { tokens, .. } = found.answer else { return Err(unexpected()) };
+            self.shared
+                .config
+                .tokens
+                .iter()
+                .for_each(|own| own.set_replicated(found.index.0, &tokens));
+            all = tokens;
+        }
+        let mut in_file = self.tokens_in_file();
+        in_file.retain(|token| all.iter().all(|other| other.hash != token.hash));
+        all.append(&mut in_file);
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(all)
+    }
+
+    fn tokens_in_file(&self) -> Vec<BearerToken> {
+        self.shared.config.tokens.as_ref().map(|tokens| tokens.in_file()).unwrap_or_default()
+    }
+
+    fn revocation(&self, token: Box<BearerToken>) -> Command {
+        let administrators =
+            self.tokens_in_file().into_iter().filter(BearerToken::is_administrator);
+        Command::RevokeToken { token, administrators: administrators.map(|it| it.hash).collect() }
+    }
+
+    async fn change_tokens(&self, request: &HttpRequest, command: Command) -> Result<(), Problem> {
+        if self.shared.config.tokens.is_none() {
+            let detail = "this server demands no tokens: make a first one with \
+                          `jangada token admin read,write,admin --file FILE`, and give all \
+                          servers the setting `tokens`";
+            return Err(Problem::new(Code::Refused, detail));
+        }
+        self.require_level(FeatureLevel::BUCKET_SETTINGS).await?;
+        self.writer(request)?.propose(command).await?;
+        // If this fails, the server takes the change over in a moment.
+        let _ = self.all_tokens().await;
+        Ok(())
+    }
+}
+
+/// Returns a token with its roles and its hash in their usual spelling.
+fn checked(token: &BearerToken) -> Result<Box<BearerToken>, Problem> {
+    let invalid = |why| Problem::new(Code::BadBody, format!("the token is not valid: {why}"));
+    Ok(Box::new(Token::from_record(token).map_err(invalid)?.to_record()))
+}
+
+fn has_name_of(other: &BearerToken, token: &BearerToken) -> bool {
+    other.name == token.name && other.hash != token.hash && !other.is_revoked
+}
+
+/// Returns the name for a restored key or token whose own is taken.
+fn restored_name(name: &str, identity: &str) -> String {
+    format!("{name}-restored-{}", &blake3::hash(identity.as_bytes()).to_hex()[..4])
+}

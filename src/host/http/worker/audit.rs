@@ -1,0 +1,88 @@
+//! Tells the audit log of each administrative request that this server answers, also of a refused
+//! one.
+
+use actix_web::{HttpMessage, HttpRequest};
+use bytes::Bytes;
+use jangada_files::Via;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::Worker;
+use crate::http::access::auth::AuthContext;
+use crate::http::access::tokens::{RateLimiter, Role};
+use crate::http::routes::cluster::FORWARDED_BY;
+use crate::http::routes::operation::Operation;
+use crate::monitoring::audit::AuditLog;
+
+/// These two keep a token without the role from filling the disk.
+const REFUSALS_PER_SECOND: u32 = 2;
+const MAX_TARGET: usize = 256;
+
+/// The short body of a request, which its handler leaves among its extensions.
+pub(crate) struct ReadBody(pub(crate) Bytes);
+
+/// A request that is logged when this is dropped, so that a client cannot hide by disconnecting.
+pub(super) struct Act<'a> {
+    log: &'a AuditLog,
+    refusals: &'a RateLimiter,
+    request: &'a HttpRequest,
+    operation: &'static str,
+    token: String,
+    pub(super) status: Option<u16>,
+}
+
+impl Worker {
+    /// Returns `None` for a request that is not logged. Anybody could send those without a valid
+    /// token.
+    pub(super) fn begin_act<'a>(
+        &'a self,
+        request: &'a HttpRequest,
+        operation: &Operation,
+        auth: &AuthContext,
+    ) -> Option<Act<'a>> {
+        let is_administrative =
+            matches!(operation.role, Some(Role::Admin | Role::Chaos)) && operation.method != "GET";
+        if !is_administrative || auth.token.is_none() && self.shared.config.tokens.is_some() {
+            return None;
+        }
+        Some(Act {
+            log: self.shared.admin.audit_log()?,
+            refusals: &self.shared.audited_refusals,
+            request,
+            operation: operation.name,
+            token: auth.owner().to_owned(),
+            status: None,
+        })
+    }
+}
+
+impl Drop for Act<'_> {
+    fn drop(&mut self) {
+        let Self { log, refusals, request, operation, token, status } = self;
+        let address = request.peer_addr().map(|it| it.ip().to_canonical());
+        if matches!(status, Some(403 | 429))
+            && !refusals.try_acquire(REFUSALS_PER_SECOND, Instant::now())
+        {
+            return log.drop_request();
+        }
+        let target: String = request.uri().to_string().chars().take(MAX_TARGET).collect();
+        let mut line = json!({
+            "kind": "request", "operation": operation, "target": target, "status": status,
+            "author": { "time": log.now(), "via": Via::Http, "name": token, "address": address },
+        });
+        // The hash of a weak token would give it away.
+        if let Some(ReadBody(body)) = request
+            .extensions()
+            .get()
+            .filter(|_| !matches!(*operation, "create_token" | "restore_credentials"))
+        {
+            line["body"] = String::from_utf8_lossy(body).into();
+        }
+        if let Some(server) =
+            request.headers().get(FORWARDED_BY).and_then(|it| it.to_str().ok()?.parse::<u64>().ok())
+        {
+            line["forwarded_by"] = server.into();
+        }
+        log.add(&line);
+    }
+}

@@ -1,0 +1,232 @@
+//! Writes the audit log, which has one line of JSON for each change and each administrative
+//! request.
+//!
+//! Changes are taken from the history of this server's store, so every server logs all of them, and
+//! no write waits for the file. If the history has forgotten some before they are written, a line
+//! of the kind `gap` says so. The index that has been reached is kept in the data directory.
+
+use std::fmt::Write;
+use std::mem;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use jangada_client::internal::api::attributes::format_time;
+use jangada_client::internal::api::{AttributedChange, Author};
+use jangada_engine::internal::ClientExt;
+use jangada_engine::{Client, ClientError, Consistency, ReplicaHandle};
+use jangada_files::internal::is_control;
+use jangada_files::{Answer, Attribution, Change, MAX_PAGE, Query, Refusal, Timestamp};
+use jangada_net::internal::lock;
+use jangada_raft::MachineName;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::config::{ConfigError, ConfigErrorExt};
+use crate::environment::Environment;
+
+const INTERVAL: Duration = Duration::from_millis(100);
+/// The most bytes of changes that wait to be written. Requests may take as many again.
+const MAX_WAITING: usize = 8 << 20;
+/// The file in the data directory, and what precedes the index in it.
+const POSITION_FILE: &str = "audited";
+const POSITION_FORMAT: &str = "format 1\n";
+
+/// The audit log of a server. Clones write the same file.
+#[derive(Clone)]
+pub struct AuditLog {
+    environment: Environment,
+    path: PathBuf,
+    position_path: PathBuf,
+    queue: Arc<Mutex<Queue>>,
+    /// The position that the data directory has. Locked while the files are written.
+    saved: Arc<Mutex<u64>>,
+}
+
+#[derive(Default)]
+struct Queue {
+    lines: String,
+    /// The index up to which changes are written or wait here.
+    position: u64,
+    lost_requests: u64,
+    /// Why the last write has failed.
+    error: Option<String>,
+    is_dirty: bool,
+}
+
+impl AuditLog {
+    pub(crate) fn open(
+        environment: &Environment,
+        path: &Path,
+        data: &Path,
+    ) -> Result<Self, ConfigError> {
+        let (files, position_path) = (&environment.files, data.join(POSITION_FILE));
+        files.append(path, "").map_err(|error| {
+            ConfigError::in_file(path, format!("`audit-log` cannot be written: {error}"))
+        })?;
+        let position = files
+            .read_text(&position_path, 64)
+            .ok()
+            .and_then(|text| text.strip_prefix(POSITION_FORMAT)?.trim().parse().ok())
+            .unwrap_or(0);
+        let (queue, saved) = (
+            Arc::new(Mutex::new(Queue { position, ..Queue::default() })),
+            Arc::new(Mutex::new(position)),
+        );
+        Ok(Self {
+            environment: environment.clone(),
+            path: path.to_owned(),
+            position_path,
+            queue,
+            saved,
+        })
+    }
+
+    pub(crate) fn now(&self) -> String {
+        format_time(Timestamp::from_nanos(self.environment.now().as_nanos() as i64))
+    }
+
+    /// Says why the file cannot be written, if it cannot.
+    pub(crate) fn error(&self) -> Option<String> {
+        lock(&self.queue).error.clone()
+    }
+
+    /// Adds the line of a request.
+    pub(crate) fn add(&self, request: &impl Serialize) {
+        let queue = &mut lock(&self.queue);
+        if queue.lines.len() < 2 * MAX_WAITING {
+            queue.push(request);
+        } else {
+            queue.lost_requests += 1;
+        }
+    }
+
+    /// Counts a request that gets no line.
+    pub(crate) fn drop_request(&self) {
+        let queue = &mut lock(&self.queue);
+        (queue.lost_requests, queue.is_dirty) = (queue.lost_requests + 1, true);
+    }
+
+    /// Keeps the file current. Runs until it is dropped.
+    pub(crate) async fn follow(&self, server: ReplicaHandle) {
+        let store = store_of(&server);
+        loop {
+            self.catch_up(store.as_ref()).await;
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    /// Writes all that has happened by now.
+    pub(crate) async fn finish(&self, server: &ReplicaHandle) {
+        self.catch_up(store_of(server).as_ref()).await;
+    }
+
+    async fn catch_up(&self, store: Option<&Client>) {
+        while let Some(store) = store
+            && lock(&self.queue).lines.len() < MAX_WAITING
+            && self.fetch_page(store).await
+        {}
+        if mem::take(&mut lock(&self.queue).is_dirty) {
+            let this = self.clone();
+            self.environment.threads.run_blocking(Box::new(move || this.write())).await;
+        }
+    }
+
+    /// Takes the next changes from the history. Returns whether there are more.
+    async fn fetch_page(&self, store: &Client) -> bool {
+        let position = lock(&self.queue).position;
+        let found =
+            store.query(Query::AttributedChanges { after: position, limit: MAX_PAGE as u64 }).await;
+        let queue = &mut lock(&self.queue);
+        let (next, has_more) = match found.map(|it| (it.answer, it.index.0)) {
+            Ok((Answer::AttributedChanges { changes, attributions, next }, applied)) => {
+                queue.push_page(&changes, &attributions);
+                (next, next < applied && next > position)
+            }
+            Err(ClientError::Refused(Refusal::HistoryGone { first })) => {
+                queue.push(&json!({
+                    "kind": "gap", "time": self.now(), "after": position, "until": first
+                }));
+                (first, true)
+            }
+            _ => return false,
+        };
+        queue.is_dirty |= mem::replace(&mut queue.position, next) != next;
+        has_more
+    }
+
+    fn write(&self) {
+        let (mut saved, files) = (lock(&self.saved), &self.environment.files);
+        let (lines, position) = {
+            let queue = lock(&self.queue);
+            (queue.lines.clone(), queue.position)
+        };
+        if !lines.is_empty()
+            && let Err(error) = files.append(&self.path, &lines)
+        {
+            let (error, queue) = (
+                format!("the audit log {} cannot be written: {error}", self.path.display()),
+                &mut lock(&self.queue),
+            );
+            if queue.error.replace(error.clone()).is_none() {
+                log::error!("{error}");
+            }
+            queue.is_dirty = true;
+            return;
+        }
+        // If this fails, the next start only repeats some lines.
+        if position != *saved
+            && files
+                .locate(&self.position_path)
+                .replace(&format!("{POSITION_FORMAT}{position}\n"))
+                .is_ok()
+        {
+            *saved = position;
+        }
+        let queue = &mut lock(&self.queue);
+        (queue.lines, queue.error) = (queue.lines.split_off(lines.len()), None);
+        if let requests @ 1.. = mem::take(&mut queue.lost_requests) {
+            queue.push(&json!({ "kind": "gap", "time": self.now(), "requests": requests }));
+        }
+    }
+}
+
+/// Returns a client of this server's own copy of the store, if it has files.
+fn store_of(server: &ReplicaHandle) -> Option<Client> {
+    (server.machine() == Some(MachineName::FILES))
+        .then(|| server.client().with(Consistency::Stale).waiting_at(server.id()))
+}
+
+impl Queue {
+    /// Adds changes and administrative acts, in the order of the log.
+    fn push_page(&mut self, changes: &[Change], attributions: &[Attribution]) {
+        let mut acts = attributions.iter().filter(|it| it.act.is_some()).peekable();
+        for change in changes.iter().map(Some).chain([None]) {
+            while let Some(act) =
+                acts.next_if(|act| change.is_none_or(|change| act.index <= change.index))
+            {
+                let author = Author::from(act.clone());
+                self.push(&json!({
+                    "kind": "setting", "index": act.index, "act": act.act, "author": author
+                }));
+            }
+            if let Some(change) = change {
+                self.push(&AttributedChange::new(change, attributions));
+            }
+        }
+    }
+
+    /// Adds a line. It escapes more than JSON demands, so that no name can steer a terminal or seem
+    /// to end the line.
+    fn push(&mut self, line: &impl Serialize) {
+        for character in serde_json::to_string(line).expect("invariant: all keys are text").chars()
+        {
+            match is_control(character) {
+                true => _ = write!(self.lines, "\\u{:04x}", u32::from(character)),
+                false => self.lines.push(character),
+            }
+        }
+        self.lines.push('\n');
+        self.is_dirty = true;
+    }
+}

@@ -1,0 +1,80 @@
+//! Remembers one measurement of the disk for each minute of the last day, in order to tell how fast
+//! it syncs and when it will be full.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use jangada_client::internal::api::DiskHealth;
+use tokio::time::Instant;
+
+const KEPT_MINUTES: usize = 24 * 60;
+const SYNC_MINUTES: usize = 10;
+/// Fewer syncs than this give no mean.
+const MIN_SYNCS: u64 = 10;
+
+#[derive(Clone, Copy)]
+pub(super) struct Measurement {
+    pub(super) at: Instant,
+    pub(super) free_bytes: Option<u64>,
+    /// How many syncs there have been, and the seconds that they took together.
+    pub(super) syncs: (u64, f64),
+}
+
+/// The measurements, the latest first.
+#[derive(Default)]
+pub(super) struct DiskTrend(VecDeque<Measurement>);
+
+impl DiskTrend {
+    pub(super) fn update(&mut self, now: Measurement) -> DiskHealth {
+        if self.0.front().is_none_or(|last| now.at - last.at >= Duration::from_secs(60)) {
+            self.0.truncate(KEPT_MINUTES);
+            self.0.push_front(now);
+        }
+        let (count, seconds) = self.0.get(SYNC_MINUTES).map_or((0, 0.0), |it| it.syncs);
+        let (count, seconds) = (now.syncs.0 - count, now.syncs.1 - seconds);
+        let sync_ms = (count >= MIN_SYNCS).then(|| (1000.0 * seconds / count as f64) as u64);
+        DiskHealth { free_bytes: now.free_bytes, full_in_hours: self.hours_until_full(), sync_ms }
+    }
+
+    /// Goes by the slower half of at least two hours, because a single large upload is no trend.
+    fn hours_until_full(&self) -> Option<u64> {
+        let half = Some((self.0.len() - 1) / 2).filter(|minutes| *minutes >= 60)?;
+        let [now, middle, first] = [0, half, 2 * half].map(|minutes| self.0[minutes].free_bytes);
+        let used = first?.saturating_sub(middle?).min(middle?.saturating_sub(now?));
+        now?.saturating_mul(half as u64).checked_div(60 * used)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(minutes: u64, free_bytes: fn(u64) -> u64) -> DiskHealth {
+        let (mut trend, start) = (DiskTrend::default(), Instant::now());
+        (0..=minutes).fold(DiskHealth::default(), |_, minute| {
+            // Each minute has four syncs, which are slow only in the first hour.
+            let syncs = (4 * minute, (minute + minute.min(60)) as f64);
+            trend.update(Measurement {
+                at: start + Duration::from_secs(60 * minute),
+                free_bytes: Some(free_bytes(minute)),
+                syncs,
+            })
+        })
+    }
+
+    #[test]
+    fn only_steady_growth_is_a_trend() {
+        assert_eq!(after(119, |minute| 6000 - minute).full_in_hours, None);
+        assert_eq!(after(120, |minute| 6000 - minute).full_in_hours, Some(98));
+        assert_eq!(after(3000, |minute| 6000 - minute).full_in_hours, Some(50));
+        assert_eq!(after(120, |minute| if minute < 100 { 6000 } else { 10 }).full_in_hours, None);
+    }
+
+    #[test]
+    fn only_recent_syncs_count() {
+        assert_eq!(
+            [2, 60, 70].map(|minutes| after(minutes, |_| 1).sync_ms),
+            [None, Some(500), Some(250)]
+        );
+    }
+}

@@ -1,0 +1,44 @@
+//! Checks for each call of a native client that its token is still valid, and names it as the
+//! author of its changes. Only servers are believed when they name an author themselves.
+
+use std::sync::Arc;
+
+use jangada_files::Via;
+use jangada_files::internal::{Author, reads_tokens};
+use jangada_net::internal::{CallerExt, Origin, Proof};
+use jangada_net::{Delivery, Request, Role};
+
+use crate::http::access::tokens::Tokens;
+
+/// Returns what passes deliveries on to `server`, with authors if it `has_files`.
+pub(super) fn guard(
+    has_files: bool,
+    tokens: Option<Arc<Tokens>>,
+    server: impl Fn(Delivery) + Send + Sync,
+) -> impl Fn(Delivery) + Send + Sync {
+    move |delivery| {
+        let Delivery::Call { caller, mut request } = delivery else { return server(delivery) };
+        if let Origin { role: Role::Client(name), address, proof, .. } = caller.origin() {
+            let address = Some(*address);
+            let token;
+            let author = match proof {
+                Proof::Certificate => Author::new(Via::Certificate, name, address),
+                Proof::Token(secret) => {
+                    token = tokens.as_ref().and_then(|tokens| tokens.find_native(secret));
+                    let Some(token) = &token else { return caller.expel() };
+                    token.as_author(Via::Native, address)
+                }
+                Proof::Nothing => Author::new(Via::Native, "", address),
+            };
+            match &mut request {
+                Request::Write(payload) if has_files => {
+                    *payload = author.attribute(std::mem::take(payload));
+                }
+                // The store refuses an empty query.
+                Request::Read(query, _) if has_files && reads_tokens(query) => query.clear(),
+                _ => {}
+            }
+        }
+        server(Delivery::Call { caller, request });
+    }
+}

@@ -1,0 +1,135 @@
+//! Keeps the tokens that a file server accepts in step with the replicated state.
+//!
+//! A server that starts without a leader has only its snapshot, which may be old. So it keeps a
+//! copy of the tokens in its data directory: otherwise it would accept revoked ones, and refuse its
+//! operator.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use jangada_engine::internal::ClientExt;
+use jangada_engine::{ClientResponse, Consistency};
+use jangada_files::{Answer, BearerToken, Query};
+use jangada_net::internal::lock;
+use serde::{Deserialize, Serialize};
+
+use crate::admin::AdminService;
+use crate::environment::Environment;
+use crate::http::access::tokens::{Tokens, TokensExt};
+use crate::http::admin::Admin;
+
+const INTERVAL: Duration = Duration::from_millis(200);
+const FILE: &str = "replicated-tokens";
+const FORMAT: u32 = 1;
+const MAX_FILE_BYTES: u64 = 4 << 20;
+
+pub(super) struct ReplicatedTokens {
+    environment: Environment,
+    path: PathBuf,
+    tokens: Arc<Tokens>,
+    /// The index and the checksum of the copy with which the server has started.
+    at_start: (u64, u64),
+    /// The text of the file until it has been written, and whether a failure to do so was logged.
+    unsaved: Arc<Mutex<Option<(String, bool)>>>,
+}
+
+/// The file, as JSON.
+#[derive(Default, Serialize, Deserialize)]
+struct Saved {
+    format: u32,
+    index: u64,
+    checksum: u64,
+    tokens: Vec<BearerToken>,
+}
+
+impl ReplicatedTokens {
+    /// Gives `tokens` the copy in this data directory.
+    pub(super) fn open(environment: &Environment, data: &Path, tokens: Arc<Tokens>) -> Self {
+        let (path, files) = (data.join(FILE), &environment.files);
+        let read = files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?));
+        let saved = read
+            .transpose()
+            .inspect_err(|why| log::warn!("the tokens in {} are ignored: {why}", path.display()));
+        let saved = saved.ok().flatten().unwrap_or_default();
+        tokens.set_replicated(saved.index, &saved.tokens);
+        Self {
+            environment: environment.clone(),
+            path,
+            tokens,
+            unsaved: Arc::default(),
+            at_start: (saved.index, saved.checksum),
+        }
+    }
+
+    /// Takes over every change. Runs until it is dropped.
+    pub(super) async fn follow(&self, admin: &AdminService) {
+        let (at_leader, (mut latest, mut known)) =
+            (admin.handle.client().with_patience(Duration::ZERO), self.at_start);
+        let here = at_leader.with(Consistency::Stale).waiting_at(admin.handle.id());
+        loop {
+            let is_ready = admin.ready().is_ok();
+            self.tokens.set_current(is_ready && self.tokens.is_current());
+            let client = if self.tokens.is_current() { &here } else { &at_leader };
+            if admin.keeps_authors()
+                && let Ok(ClientResponse { index, answer: Answer::Tokens { tokens, checksum } }) =
+                    client.query(Query::Tokens { known: Some(known) }).await
+            {
+                if index.0 > latest && checksum != known {
+                    self.tokens.set_replicated(index.0, &tokens);
+                    let text = serde_json::to_string(&Saved {
+                        format: FORMAT,
+                        index: index.0,
+                        checksum,
+                        tokens,
+                    });
+                    *lock(&self.unsaved) =
+                        Some((text.expect("invariant: tokens serialize"), false));
+                    known = checksum;
+                }
+                latest = latest.max(index.0);
+                self.tokens.set_current(is_ready);
+            }
+            if lock(&self.unsaved).is_some() {
+                self.save().await;
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn save(&self) {
+        let (file, unsaved) =
+            (self.environment.files.locate(&self.path), Arc::clone(&self.unsaved));
+        let write = move || {
+            let mut unsaved = lock(&unsaved);
+            if let Some((text, was_logged)) = unsaved.take()
+                && let Err(error) = file.replace(&text)
+            {
+                if !was_logged {
+                    log::warn!("cannot write {} yet: {error}", file.path().display());
+                }
+                *unsaved = Some((text, true));
+            }
+        };
+        self.environment.threads.run_blocking(Box::new(write)).await;
+    }
+}
+
+fn decode(text: &str) -> Result<Saved, String> {
+    match serde_json::from_str(text).map_err(|error| error.to_string())? {
+        saved @ Saved { format: FORMAT, .. } => Ok(saved),
+        Saved { format, .. } => Err(format!("their format is {format}, and not {FORMAT}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_written_and_read_as_in_its_golden_file() {
+        let golden = include_str!("../../../tests/golden/replicated-tokens-1.json").trim();
+        assert_eq!(serde_json::to_string(&decode(golden).unwrap()).unwrap(), golden);
+        assert!(decode(&golden.replacen('1', "2", 1)).is_err());
+    }
+}

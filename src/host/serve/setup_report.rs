@@ -1,0 +1,65 @@
+//! Supplies the part of a server's checkup that follows from its settings, its credentials and its
+//! clock.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use jangada_client::internal::api::Checkup;
+use jangada_net::internal::{TlsSuccessionExt, lock};
+
+use super::credentials::Credentials;
+use crate::config::Settings;
+use crate::environment::Environment;
+use crate::hosted::Services;
+use crate::http::access::tokens::{Tokens, TokensExt};
+
+/// Returns the function that begins each checkup.
+pub(super) fn examiner(
+    environment: Environment,
+    settings: &Settings,
+    credentials: Credentials,
+    services: &dyn Services,
+    warnings: Arc<Mutex<Vec<String>>>,
+) -> Box<dyn Fn() -> Checkup + Send + Sync> {
+    let (shortest, longest) =
+        (settings.timing.election_timeout_min, settings.timing.election_timeout_max);
+    let mut fixed = vec![
+        ("election-timeout", format!("{shortest:?}..{longest:?}")),
+        ("heartbeat", format!("{:?}", settings.timing.heartbeat)),
+        ("leases", settings.leases.to_string()),
+    ];
+    fixed.extend(services.shared_settings());
+    Box::new(move || {
+        let tokens = (
+            "tokens",
+            credentials.tokens.as_deref().map_or_else(|| "none".to_owned(), fingerprint),
+        );
+        let (authorities, issuer) =
+            credentials.tls.as_ref().map(|it| it.authority_marks()).unwrap_or_default();
+        Checkup {
+            authorities,
+            issuer,
+            warnings: lock(&warnings).clone(),
+            clock_ms: environment.now().as_millis() as i64,
+            certificate_valid_until: credentials.valid_until(),
+            election_timeout_ms: shortest.as_millis() as u64,
+            shared_settings: fixed
+                .iter()
+                .cloned()
+                .chain([tokens])
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect(),
+            ..Checkup::default()
+        }
+    })
+}
+
+/// Returns a hash of the token file that is too short to test guesses against.
+fn fingerprint(tokens: &Tokens) -> String {
+    let lines: BTreeSet<_> = tokens
+        .in_file()
+        .into_iter()
+        .map(|it| format!("{} {} {}\n", it.name, it.roles, it.hash))
+        .collect();
+    format!("file {}", &blake3::hash(String::from_iter(lines).as_bytes()).to_hex()[..4])
+}

@@ -1,0 +1,157 @@
+//! A running server does not replace certificates that work with ones that clients or other servers
+//! would refuse. An operator who means it restarts the server.
+
+use std::io::{self, Read};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use easy_ext::ext;
+use jangada_raft::ServerId;
+use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
+use tokio_rustls::rustls::{self, ClientConnection, Stream};
+
+use super::chain::parse;
+use super::files::LoadedFiles;
+use super::{Certified, Current, Tls, TlsError, files, has_name};
+use crate::mutex::lock;
+
+/// How long another server may take for each step of a trial handshake.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The methods of [`Tls`] that are for the other crates, and not for programs.
+#[ext(TlsSuccessionExt)]
+pub impl Tls {
+    /// Returns the marks of the authorities that it trusts, and of the one that has signed its
+    /// certificate.
+    fn authority_marks(&self) -> (Vec<String>, Option<String>) {
+        let current = self.current();
+        let all = &current.loaded.authorities;
+        let issuer = current.identity.as_ref().and_then(|own| {
+            all.iter()
+                .find(|it| parse(it).is_some_and(|it| it.public_key().raw == own.chain.root_key))
+        });
+        let mut trusted: Vec<_> = all.iter().map(|it| files::mark(it)).collect();
+        trusted.sort();
+        (trusted, issuer.map(|it| files::mark(it)))
+    }
+
+    /// Reads the files again, unless that would lock out one of the `peers`, or HTTPS clients if
+    /// there are any. If the authority changes, this blocks for trial handshakes.
+    fn reload_if_accepted(
+        &self,
+        peers: &[(ServerId, String)],
+        has_https_clients: bool,
+    ) -> Result<(), TlsError> {
+        let (old, new) = (
+            self.current(),
+            Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?,
+        );
+        if let (Some(before), Some(after)) = (&old.identity, &new.identity) {
+            if has_https_clients {
+                before.check_successor(after)?;
+            }
+            let keeps_authority = before.chain.root_key == after.chain.root_key
+                && old.loaded.authorities.iter().all(|it| new.loaded.authorities.contains(it));
+            if !keeps_authority && let Some((id, error)) = self.objection(peers, &old, &new) {
+                self.approach(peers, &old, &new);
+                return Err(after.refused(&format!(
+                    "this server and {id} would refuse each other ({error}). The new files \
+                     are loaded once all servers have those of the same step of \
+                     `jangada cert rotate`"
+                )));
+            }
+        }
+        *lock(&self.current) = Arc::new(new);
+        Ok(())
+    }
+}
+
+impl Tls {
+    /// Finds a peer with which TLS works now, and would not with the `new` certificates.
+    fn objection(
+        &self,
+        peers: &[(ServerId, String)],
+        old: &Current,
+        new: &Current,
+    ) -> Option<(ServerId, rustls::Error)> {
+        peers.iter().find_map(|(id, address)| {
+            let name = self.server_name(*id);
+            Some((
+                *id,
+                new.refusal_at(&name, address)
+                    .filter(|_| old.refusal_at(&name, address).is_none())?,
+            ))
+        })
+    }
+
+    /// Trusts the old and the new authorities, and shows the new certificate if the peers take it.
+    /// Otherwise servers that all change their authority at once would wait for each other for
+    /// ever.
+    fn approach(&self, peers: &[(ServerId, String)], old: &Current, new: &Current) {
+        let mut authorities = old.loaded.authorities.clone();
+        authorities.retain(|it| !new.loaded.authorities.contains(it));
+        authorities.extend_from_slice(&new.loaded.authorities);
+        let with_identity_of = |it: &Current| {
+            let loaded = LoadedFiles {
+                authorities: authorities.clone(),
+                identity: it.loaded.identity.clone(),
+            };
+            Current::new(&self.files, loaded, self.cluster, &self.role, UnixTime::now()).ok()
+        };
+        let further = with_identity_of(new).filter(|it| self.objection(peers, old, it).is_none());
+        if let Some(step) = further.or_else(|| with_identity_of(old)) {
+            *lock(&self.current) = Arc::new(step);
+        }
+    }
+}
+
+impl Certified {
+    /// Fails if HTTPS clients that accept this certificate would refuse the `new` one.
+    pub(super) fn check_successor(&self, new: &Self) -> Result<(), TlsError> {
+        if self.chain.outdated(UnixTime::now(), None).is_some() {
+            return Ok(());
+        }
+        let [mut lost, kept] = [self, new]
+            .map(|it| files::info(&it.key.cert[0]).map(|it| it.names).unwrap_or_default());
+        lost.retain(|name| !kept.contains(name) && !has_name(&new.key.cert[0], name));
+        if !lost.is_empty() {
+            let lost = lost.join(", ");
+            return Err(new.refused(&format!(
+                "it lacks {lost}, which the certificate in use has. `jangada cert renew` keeps all \
+                 names; to drop one, restart the server"
+            )));
+        }
+        match new.chain.flaws.first().filter(|_| self.chain.flaws.is_empty()) {
+            Some(flaw) => Err(new.refused(flaw)),
+            None => Ok(()),
+        }
+    }
+
+    fn refused(&self, why: &str) -> TlsError {
+        let reason = why.to_owned();
+        TlsError::Refused { path: self.chain.path().to_owned(), reason }
+    }
+}
+
+impl Current {
+    /// Returns why TLS with a server fails. One that cannot be reached has no objection.
+    fn refusal_at(&self, name: &str, address: &str) -> Option<rustls::Error> {
+        self.try_handshake(name, address).err()?.downcast().ok()
+    }
+
+    fn try_handshake(&self, name: &str, address: &str) -> io::Result<()> {
+        let socket = address
+            .to_socket_addrs()?
+            .find_map(|it| TcpStream::connect_timeout(&it, TRIAL_TIMEOUT).ok());
+        let mut socket = socket.ok_or(io::ErrorKind::NotConnected)?;
+        socket.set_read_timeout(Some(TRIAL_TIMEOUT))?;
+        let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
+        let mut tls = ClientConnection::new(self.connector.config().clone(), name)
+            .map_err(io::Error::other)?;
+        tls.complete_io(&mut socket)?;
+        // In TLS 1.3, a client learns only after its handshake that its certificate is refused.
+        tls.send_close_notify();
+        Stream::new(&mut tls, &mut socket).read(&mut [0]).map(drop)
+    }
+}
