@@ -119,14 +119,14 @@ pub mod blackbox {
 /// [`jangada_client`] has the introduction.
 pub mod client {
     pub use jangada_client::{
-        AccessKey, Appended, Archive, Backup, BackupEntry, BackupSource, Change, ChangeMembers,
-        Client, ClusterLevel, Content, DEFAULT_ENDPOINTS, Deleted, Download, Endpoint,
-        EndpointError, Error, FailedFile, FileDetails, FileInfo, FileList, Holder, KeyRequest,
-        LeftOut, ListPage, Lock, Loss, MachineBackup, MachineSource, MachineVersions, Member,
-        MemberLevel, MemberVersion, Membership, NewLimits, NewMember, Options, Part, Precondition,
-        Priority, Progress, PutOptions, ReadOptions, Refusal, Renamed, RestoreReport,
-        RestoreSummary, Restored, Status, StoreLimits, Upload, Verification, Watch, for_each,
-        read_token, run,
+        AccessKey, Appended, Archive, Author, Backup, BackupEntry, BackupSource, Change,
+        ChangeMembers, Client, ClusterLevel, Content, DEFAULT_ENDPOINTS, Deleted, Download,
+        Endpoint, EndpointError, Error, FailedFile, FileDetails, FileInfo, FileList, Finding,
+        Holder, KeyRequest, LeftOut, ListPage, Lock, Loss, MachineBackup, MachineSource,
+        MachineVersions, Member, MemberLevel, MemberVersion, Membership, NewLimits, NewMember,
+        Options, Part, Precondition, Priority, Progress, PutOptions, ReadOptions, Refusal, Renamed,
+        RestoreReport, RestoreSummary, Restored, RestoredCredentials, Status, StoreLimits,
+        TokenInfo, Upload, Verification, Watch, for_each, read_token, run,
     };
 
     /// This client of the HTTP API blocks, for programs that are not async.
@@ -176,17 +176,17 @@ pub mod explore {
 /// [`jangada_files`] has the introduction.
 pub mod files {
     pub use jangada_files::{
-        Access, AccessKey, Answer, Attributes, BatchPart, Bucket, BucketChange, BucketSettings,
-        ByteSize, CHUNK_BYTES, Capacity, Change, ChangeKind, ChunkStore, Command, Completion,
-        Condition, ContentHash, CorsRule, Deletion, Excerpt, ExpiryRule, FeatureLevel, FileDetails,
-        FileInfo, FileName, FileStore, Folder, FolderSize, FrozenStore, HistoryLimits,
-        IdempotencyKey, JoinedPart, KEY_WINDOW, Limits, Listing, LockInfo, LockToken,
-        MAX_ACCESS_KEYS, MAX_BATCH, MAX_CONDITIONS, MAX_DATA, MAX_DELETIONS, MAX_FOLDER,
-        MAX_HEADERS, MAX_LISTING, MAX_LOCKS, MAX_METADATA, MAX_PAGE, MAX_PARTS, MAX_READ,
-        MAX_REHASH, MAX_TTL, MAX_VERSIONS, MAX_WAITERS, MIN_TTL, MULTIPART_LIFETIME, Multipart,
-        MultipartInfo, MultipartListing, NameError, PartInfo, PartLabel, PartListing,
+        Access, AccessKey, Answer, Attributes, Attribution, BatchPart, BearerToken, Bucket,
+        BucketChange, BucketSettings, ByteSize, CHUNK_BYTES, Capacity, Change, ChangeKind,
+        ChunkStore, Command, Completion, Condition, ContentHash, CorsRule, Deletion, Excerpt,
+        ExpiryRule, FeatureLevel, FileDetails, FileInfo, FileName, FileStore, Folder, FolderSize,
+        FrozenStore, HistoryLimits, IdempotencyKey, JoinedPart, KEY_WINDOW, Limits, Listing,
+        LockInfo, LockToken, MAX_ACCESS_KEYS, MAX_BATCH, MAX_CONDITIONS, MAX_DATA, MAX_DELETIONS,
+        MAX_FOLDER, MAX_HEADERS, MAX_LISTING, MAX_LOCKS, MAX_METADATA, MAX_PAGE, MAX_PARTS,
+        MAX_READ, MAX_REHASH, MAX_TTL, MAX_VERSIONS, MAX_WAITERS, MIN_TTL, MULTIPART_LIFETIME,
+        Multipart, MultipartInfo, MultipartListing, NameError, PartInfo, PartLabel, PartListing,
         PendingUploads, Query, Refusal, Removal, Reply, Request, Restore, RestoreError, Selection,
-        Span, Tags, Test, Timestamp, TokenError, Usage, VersionInfo, Written, close_session,
+        Span, Tags, Test, Timestamp, TokenError, Usage, VersionInfo, Via, Written, close_session,
         escape_control, makes_room, open_session, renew,
     };
 }

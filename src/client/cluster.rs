@@ -38,12 +38,8 @@ impl Client {
                 (source, status) = latest;
             }
         }
-        // The addresses of servers behind a proxy are not meant for its clients.
-        let is_elsewhere = status.leader != Some(status.id) && !source.is_proxy();
-        let leader = status.leader_address.as_ref().filter(|_| is_elsewhere);
-        let scheme = if source.is_secure() { "https" } else { "http" };
-        let leader = leader.and_then(|address| format!("{scheme}://{address}").parse().ok());
-        if let Some(leader) = leader
+        let leader = status.leader_address.as_ref().filter(|_| status.leader != Some(status.id));
+        if let Some(leader) = leader.and_then(|address| source.sibling(address))
             && let Ok(answer) = self.call_once(&leader, Request::get(CLUSTER)).await
             && let Ok(seen) = answer.json()
         {

@@ -63,6 +63,13 @@ impl Endpoint {
         &self.path
     }
 
+    /// Returns the endpoint with the same scheme of a server that advertises this address, unless
+    /// this one is a proxy: the addresses of servers behind it are not meant for its clients.
+    pub(super) fn sibling(&self, address: &str) -> Option<Self> {
+        let other: Self = address.parse().ok().filter(|_| !self.is_proxy())?;
+        Some(Self { secure: self.secure, ..other })
+    }
+
     /// Whether it has a form that the address of a server itself never has.
     pub(super) fn is_proxy(&self) -> bool {
         self.port.is_none() || !self.path.is_empty()

@@ -7,7 +7,7 @@ use std::fmt::Write;
 use http::Method;
 use http::header::IF_NONE_MATCH;
 use jangada_engine::Consistency;
-use jangada_files::{Attributes, FileName};
+use jangada_files::{Attributes, FileName, FolderSize};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use serde_json::{Value, json};
@@ -258,12 +258,58 @@ impl Client {
         at: Option<u64>,
         consistency: Consistency,
     ) -> Result<FileDetails, Error> {
-        let parameters = [("at", at.map(|at| at.to_string())), consistency_parameter(consistency)];
+        self.describe(name, at, consistency, false).await
+    }
+
+    /// Returns what [`details`](Self::details) does, and who has made the last change, if that is
+    /// known.
+    pub async fn details_with_author(
+        &self,
+        name: &str,
+        at: Option<u64>,
+        consistency: Consistency,
+    ) -> Result<FileDetails, Error> {
+        match self.describe(name, at, consistency, true).await {
+            // The server is from before authors.
+            Err(error) if error.code() == "bad_parameter" => {
+                self.details(name, at, consistency).await
+            }
+            details => details,
+        }
+    }
+
+    async fn describe(
+        &self,
+        name: &str,
+        at: Option<u64>,
+        consistency: Consistency,
+        with_author: bool,
+    ) -> Result<FileDetails, Error> {
+        let author = ("author", with_author.then(|| "true".to_owned()));
+        let parameters =
+            [("at", at.map(|at| at.to_string())), consistency_parameter(consistency), author];
         let answer =
             self.call(Request::get(with_query(&target(name, "/stat")?, &parameters))).await?;
         let stat: FileDetails = answer.json()?;
         check_name(&answer, &stat.file.name, name)?;
         Ok(stat)
+    }
+
+    /// Measures the files whose names begin with `prefix`, however many they are. With `after`,
+    /// also measures the next folders below it: pass the empty text at first, and then each
+    /// answer's `next`.
+    pub async fn folder_size(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        consistency: Consistency,
+    ) -> Result<FolderSize, Error> {
+        let parameters = [
+            ("prefix", Some(prefix.to_owned())),
+            ("after", after.map(str::to_owned)),
+            consistency_parameter(consistency),
+        ];
+        self.call_recent_route(Request::get(with_query("/v1/size", &parameters))).await?.json()
     }
 
     /// A request that changes a file, under the lock of this client if it has one.

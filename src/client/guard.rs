@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use easy_ext::ext;
-use http::Method;
+
 use jangada_engine::Loss;
 use jangada_engine::internal::watch;
 use jangada_engine::internal::{Renewal, Tenure};
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::call::{Client, Request};
 use super::error::Error;
 use super::probe;
-use crate::api::{RELEASE, RENEW};
+use crate::api::RENEW;
 
 /// A lock that this program has taken: see [`Client::lock`]. It can go to any thread. A task on
 /// the runtime that took it renews it, so that runtime must go on, and not be blocked for long. If
@@ -215,7 +215,8 @@ impl Keeper {
 
     async fn renew_at(&self, server: usize) -> Result<(), Error> {
         let request = Request::idempotent(RENEW).if_lock(self.token);
-        self.client.call_once(&self.client.endpoints()[server], request).await?.without_content()
+        let answer = self.client.call_once(&self.client.endpoint(server), request).await;
+        answer.inspect_err(|_| _ = self.client.note_failure(server))?.without_content()
     }
 
     async fn until_gone(&self) {
@@ -228,7 +229,6 @@ impl Keeper {
     }
 
     async fn release(&self) -> Result<(), Error> {
-        let request = Request::keyed(Method::POST, RELEASE).if_lock(self.token);
-        self.client.call(request).await?.without_content()
+        self.client.unlock(self.token).await
     }
 }

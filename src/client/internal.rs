@@ -13,10 +13,12 @@ pub use crate::backup::machine_file::{MachineBackupExt, MachineSourceExt};
 pub use crate::backup::{FrameReader, FrameWriter, Names, ReadFolder, WriteFolder};
 pub use crate::call::{ClientPagesExt, client_in};
 pub use crate::connection::{Connection as HttpConnection, ResponseBody};
+pub use crate::doctor::layout_warnings;
 pub use crate::environment::{Environment, Socket};
 pub use crate::error::{FailureKind, RefusalExt};
 pub use crate::forward::{ClientForwardExt, Forwarded};
 pub use crate::guard::LockExt;
+pub use crate::members::{ClientMembersExt, host_of};
 
 pub mod api {
     pub use crate::api::*;

@@ -61,6 +61,7 @@ mod concurrent;
 mod connection;
 mod connector;
 mod content;
+mod doctor;
 mod download;
 mod endpoint;
 mod environment;
@@ -77,23 +78,26 @@ mod limits;
 mod list;
 mod locks;
 mod machine;
+mod members;
 mod pool;
 mod probe;
 mod proxy;
 mod put;
 mod request;
 mod retry;
+mod tokens;
 mod uploads;
 mod watch;
 
 pub use backup::{
     Archive, Backup, BackupEntry, BackupSource, FailedFile, LeftOut, Loss, MachineBackup,
-    MachineSource, RestoreReport, RestoreSummary, Verification,
+    MachineSource, RestoreReport, RestoreSummary, RestoredCredentials, Verification,
 };
 pub use call::{Client, Options};
 pub use concurrent::for_each;
 pub use connector::read_token;
 pub use content::Content;
+pub use doctor::Finding;
 pub use download::{Download, ReadOptions};
 pub use endpoint::{DEFAULT_ENDPOINTS, Endpoint, EndpointError};
 pub use error::{Error, Refusal};
@@ -104,7 +108,7 @@ pub use put::PutOptions;
 pub use watch::Watch;
 
 #[doc(inline)]
-pub use api::{AccessKey, KeyRequest};
+pub use api::{AccessKey, Author, KeyRequest, TokenInfo};
 #[doc(inline)]
 pub use api::{
     Appended, ChangeEvent as Change, ChangeMembers, ClusterLevel, Deleted, File as FileInfo,

@@ -14,7 +14,7 @@ use super::call::{Client, Request};
 use super::error::{Error, Refusal};
 use super::files::{check_name, valid_name, with_query};
 use super::guard::Lock;
-use crate::api::{Holder, LOCKS, MAX_VALUE_BYTES, RENEW, encode_path};
+use crate::api::{Holder, LOCKS, MAX_VALUE_BYTES, RELEASE, RENEW, encode_path};
 
 /// The longest that one request waits: proxies give up after a minute.
 const ROUND: Duration = Duration::from_secs(50);
@@ -56,6 +56,14 @@ impl Client {
     /// [`watch`](Self::watch) show a group of such files.
     pub async fn announce(&self, name: &str, value: &str, ttl: Duration) -> Result<Lock, Error> {
         self.acquire(name, value, ttl, Duration::ZERO, true).await
+    }
+
+    /// Releases the lock with this token, whoever has taken it.
+    ///
+    /// # Errors
+    /// See [`Error`]: `lock_lost` if it is gone already.
+    pub async fn unlock(&self, token: LockToken) -> Result<(), Error> {
+        self.call(Request::keyed(Method::POST, RELEASE).if_lock(token)).await?.without_content()
     }
 
     /// Returns who holds a lock, if anybody does.

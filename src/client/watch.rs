@@ -14,7 +14,7 @@ use super::answer::Answer;
 use super::call::{Client, Media, OTHER_CLUSTER, Request};
 use super::error::Error;
 use super::files::with_query;
-use crate::api::Page;
+use crate::api::{AttributedChange, Author, Page};
 
 /// A stream of changes, each exactly once and in order, even if the server changes. See
 /// [`Client::watch`].
@@ -34,6 +34,7 @@ pub struct Watch<'a> {
     part: (u64, usize),
     /// The value of `part` when the connection broke. These changes are skipped after reconnecting.
     skip: (u64, usize),
+    author: Option<Author>,
 }
 
 #[derive(Debug)]
@@ -91,6 +92,7 @@ impl Client {
             last_index,
             part: (0, 0),
             skip: (0, 0),
+            author: None,
         })
     }
 }
@@ -114,6 +116,11 @@ impl Watch<'_> {
     /// release has founded has none. Save it with a log index, for [`Client::of_founding`].
     pub fn founding(&self) -> Option<Uuid> {
         self.client.founding()
+    }
+
+    /// Who has made the change that [`next`](Self::next) has returned last, if that is known.
+    pub fn author(&self) -> Option<&Author> {
+        self.author.as_ref()
     }
 
     /// Whether the next change has the same log index as the latest one. Another watch from that
@@ -204,7 +211,7 @@ impl Watch<'_> {
             self.last_index = self.last_index.max(id);
             return Ok(Some(WatchEvent::Progress));
         }
-        let change: Change = serde_json::from_str(&event.data)
+        let AttributedChange { change, author } = serde_json::from_str(&event.data)
             .map_err(|error| confused(error.to_string(), &self.answer))?;
         // All changes of an entry have the same index. Only the last of them has an id.
         if self.skip.0 == change.index && self.skip.1 > 0 {
@@ -219,6 +226,7 @@ impl Watch<'_> {
             None if self.part.0 == change.index => (change.index, self.part.1 + 1),
             None => (change.index, 1),
         };
+        self.author = author;
         Ok(Some(WatchEvent::Change(Box::new(change))))
     }
 }

@@ -49,6 +49,9 @@ pub struct Stat {
     /// The number of parts that it was joined from; 0 if it was not, or the server does not say.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub parts: u32,
+    /// Who has made its last change, if that was asked for and is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<Box<super::Author>>,
 }
 
 /// One of the parts that a file was joined from.
@@ -165,7 +168,13 @@ impl From<FileInfo> for File {
 pub impl Stat {
     /// Describes a file, or a lock with this time to live.
     fn new(file: File, ttl: Option<Duration>, attributes: Attributes) -> Self {
-        Self { file, ttl_ms: ttl.map(|ttl| ttl.as_millis() as u64), attributes, parts: 0 }
+        Self {
+            file,
+            ttl_ms: ttl.map(|ttl| ttl.as_millis() as u64),
+            attributes,
+            parts: 0,
+            author: None,
+        }
     }
 }
 

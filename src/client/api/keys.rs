@@ -88,14 +88,7 @@ pub impl KeyRequest {
 
     /// Says why no such key can be made. A right that no bucket can match is a mistake, too.
     fn check(&self) -> Result<(), String> {
-        let fits = |it: u8| it.is_ascii_alphanumeric() || b"-._@".contains(&it);
-        if !(1..=MAX_NAME_BYTES).contains(&self.name.len()) || !self.name.bytes().all(fits) {
-            return Err(format!(
-                "`{}` cannot be the name of a key: use up to {MAX_NAME_BYTES} letters, digits and \
-                 `-._@`",
-                self.name.escape_debug()
-            ));
-        }
+        check_credential_name("key", &self.name)?;
         let grants = self.grants();
         match grants.keys().find(|it| *it != "*" && !is_bucket(it)) {
             Some(wrong) => Err(format!(
@@ -109,6 +102,19 @@ pub impl KeyRequest {
             None => Ok(()),
         }
     }
+}
+
+/// Says why a name does not suit this `kind` of credential.
+pub fn check_credential_name(kind: &str, name: &str) -> Result<(), String> {
+    let fits = |it: u8| it.is_ascii_alphanumeric() || b"-._@".contains(&it);
+    if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(fits) {
+        return Ok(());
+    }
+    let name = name.escape_debug();
+    Err(format!(
+        "`{name}` cannot be the name of a {kind}: use up to {MAX_NAME_BYTES} letters, digits and \
+         `-._@`"
+    ))
 }
 
 /// Whether a name has the length and the characters that S3 demands of a bucket.

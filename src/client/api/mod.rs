@@ -2,8 +2,10 @@
 //! definitions, so they cannot disagree, and the OpenAPI document is generated from them.
 
 pub mod attributes;
+mod author;
 pub mod blocks;
 pub(crate) mod buckets;
+mod checkup;
 mod cluster;
 pub(crate) mod files;
 pub(crate) mod keys;
@@ -11,9 +13,12 @@ pub(crate) mod level;
 mod limits;
 pub(crate) mod locks;
 pub(crate) mod machine;
+mod tokens;
 pub(crate) mod uploads;
 
+pub use author::{AttributedChange, Author};
 pub use buckets::{BucketPage, NewTags};
+pub use checkup::{CHECKUP, Checkup, DiskHealth, SERVERS};
 pub use cluster::{
     ChangeMembers, Member, Membership, NewMember, Overview, Priority, Progress, Status,
 };
@@ -22,12 +27,15 @@ pub use files::{
     ATTRIBUTES, Appended, COPY, ChangeEvent, DELETE, Deleted, FILES, File, FilePart, Names, Page,
     Renamed, Stat, Version, encode, encode_path, etag, file_location, file_target,
 };
-pub use keys::{AccessKey, AccessKeys, KEYS, KeyRequest, Link, LinkRequest, is_bucket};
+pub use keys::{
+    AccessKey, AccessKeys, KEYS, KeyRequest, Link, LinkRequest, check_credential_name, is_bucket,
+};
 pub use level::{ClusterLevel, MemberLevel, NewLevel};
 pub use limits::{LIMITS, NewLimits, StoreLimits};
 pub(crate) use locks::RELEASE;
 pub use locks::{Holder, HolderPage, IF_LOCK, LOCKS, MAX_VALUE_BYTES, RENEW};
 pub use machine::{MACHINE, MachineVersions, MemberVersion, NewVersion, Restored};
 pub(crate) use machine::{MACHINE_BACKUP, MACHINE_RESTORE, MACHINE_UPGRADE};
+pub use tokens::{CREDENTIALS, Credentials, NewToken, TOKENS, TokenInfo, TokenList};
 pub(crate) use uploads::BEGIN;
 pub use uploads::{Mark, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage};

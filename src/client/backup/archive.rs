@@ -411,10 +411,19 @@ mod tests {
         let hash = blake3::hash(b"set sail\n").to_string();
         let saved = Saved { size: 9, hash: hash.clone(), attributes: attributes.clone(), layout };
         let files = vec![(name.to_owned(), (uuid::Uuid::from_u128(7), 2), saved)];
+        let credentials = settings.is_some().then(|| {
+            let token = r#"{"name": "ci", "roles": "read", "hash": "blake3:00", "rate": 9,
+                "created": 7, "is_revoked": false}"#;
+            crate::api::Credentials {
+                keys: vec![jangada_files::AccessKey::new("KEY", [1; 32])],
+                tokens: vec![serde_json::from_str(token).unwrap()],
+            }
+        });
         let manifest = Manifest::new(
             5,
             files,
             settings.map(|it| ("notes".to_owned(), it)).into_iter().collect(),
+            credentials,
             left_out,
             None,
         );

@@ -125,7 +125,8 @@ impl Client {
         let left_out = client.left_out(locks, consistency).await;
         let buckets = client.configured_buckets(consistency).await?.into_iter();
         let buckets = buckets.map(|bucket| (bucket.name, bucket.settings)).collect();
-        Ok(Manifest::new(index, saved, buckets, left_out, incomplete))
+        let credentials = client.credentials(consistency).await?;
+        Ok(Manifest::new(index, saved, buckets, credentials, left_out, incomplete))
     }
 
     /// Returns why the server is not ready, if it is not. It may be far behind the others, or still
@@ -288,7 +289,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
     /// Saves a version, unless it has a time to live.
     async fn save(&self, name: &str, version: &Version) -> Result<Known, Error> {
         let known = locked(&version.known).clone();
-        let FileDetails { file, ttl_ms, attributes, parts } = match known {
+        let FileDetails { file, ttl_ms, attributes, parts, .. } = match known {
             Known::Listed(details) => *details,
             _ => self.describe(name, version, false).await?.details,
         };

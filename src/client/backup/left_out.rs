@@ -1,5 +1,5 @@
-//! Records what a backup does not save: locks, unfinished uploads, access keys and changed limits.
-//! A restore reports these, so that the operator can set them up again.
+//! Records what a plain restore leaves out: locks, unfinished uploads, access keys and changed
+//! limits. A restore reports these, so that the operator can set them up again.
 
 use jangada_engine::Consistency;
 use jangada_files::{Capacity, Limits};
@@ -12,6 +12,7 @@ use crate::{NewLimits, StoreLimits};
 /// What a cluster had when it was saved, and a restore does not bring back. Nobody would renew the
 /// locks or finish the uploads. And a restore takes only the right to write files: it must neither
 /// bring back a revoked key nor set limits that were made for other disks.
+/// [`Client::restore_credentials`] does that on request.
 ///
 /// A field is `None` if the backup does not say: an older version has written it, its reads were
 /// stale, or the token did not have the right to ask.

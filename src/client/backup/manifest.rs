@@ -6,7 +6,8 @@
 //!
 //! A minor version adds fields that a program may ignore, so that older ones still restore the
 //! files. Minor version 1 adds `layouts`, by name, `left_out` and `checksum` to either format. Minor
-//! version 2 adds the settings of `buckets`, by name, and is written only if there are any.
+//! version 2 adds the settings of `buckets`, by name, and `credentials`. It is written only with
+//! one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{FailedFile, LeftOut};
-use crate::api::{FilePart, Version, attributes};
+use crate::api::{Credentials, FilePart, Version, attributes};
 use crate::error::Error;
 
 /// The manifest of a backup, `manifest.json`.
@@ -89,6 +90,8 @@ struct Additions {
     left_out: LeftOut,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     buckets: BTreeMap<String, BucketSettings>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    credentials: Option<Credentials>,
     /// The BLAKE3 hash of all other fields, as compact JSON: it does not depend on blanks or on the
     /// encoding of the file.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,11 +114,14 @@ impl Manifest {
         index: u64,
         saved: Vec<(String, Version, Saved)>,
         buckets: BTreeMap<String, BucketSettings>,
+        credentials: Option<Credentials>,
         left_out: LeftOut,
         incomplete: Option<String>,
     ) -> Self {
-        let minor_version = if buckets.is_empty() { 1 } else { MINOR_VERSION };
-        let mut additions = Additions { minor_version, left_out, buckets, ..Additions::default() };
+        let minor_version =
+            if buckets.is_empty() && credentials.is_none() { 1 } else { MINOR_VERSION };
+        let mut additions =
+            Additions { minor_version, left_out, buckets, credentials, ..Additions::default() };
         let mut files = Vec::new();
         for (name, (uuid, revision), Saved { size, hash, attributes, layout }) in saved {
             if attributes != Attributes::default() {
@@ -186,6 +192,10 @@ impl Manifest {
             }
         }
         changed
+    }
+
+    pub(super) fn credentials(&self) -> Option<&Credentials> {
+        self.additions.credentials.as_ref()
     }
 
     pub(super) fn left_out(&self) -> &LeftOut {
@@ -311,8 +321,14 @@ mod tests {
             file("twice", 7, &[]),
             file("twice", 7, &[]),
         ];
-        let text =
-            serde_json::to_string(&Manifest::new(1, files, [].into(), LeftOut::default(), None));
+        let text = serde_json::to_string(&Manifest::new(
+            1,
+            files,
+            [].into(),
+            None,
+            LeftOut::default(),
+            None,
+        ));
         let mut manifest = Manifest::parse(&text.unwrap()).unwrap();
         manifest.check_contents(|_| Some(7), str::to_owned);
         let damaged: Vec<_> = manifest.damaged().into_iter().map(|file| file.name).collect();

@@ -13,6 +13,7 @@
 
 pub(crate) mod archive;
 mod buckets;
+mod credentials;
 mod directory;
 pub(crate) mod folder;
 mod gather;
@@ -26,6 +27,7 @@ mod restore;
 mod source;
 
 pub use archive::Archive;
+pub use credentials::RestoredCredentials;
 pub use folder::{Names, ReadFolder, WriteFolder};
 pub use left_out::LeftOut;
 pub use machine_file::{FrameReader, FrameWriter, MachineBackup, MachineSource};

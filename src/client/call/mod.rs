@@ -2,6 +2,7 @@
 //! attempt, and go on to the next server if the attempt fails. All attempts at a change carry the
 //! same idempotency key. `retry.rs` decides when to give up.
 
+mod directory;
 mod founding;
 
 use std::fmt;
@@ -26,8 +27,10 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use uuid::Uuid;
 
+use self::directory::Directory;
 pub(super) use self::founding::OTHER_CLUSTER;
 use super::answer::Answer;
+use super::api::SERVERS;
 use super::body::{AttemptState, RequestBody, UploadBody};
 use super::concurrent::locked;
 use super::connection::ResponseBody;
@@ -78,6 +81,8 @@ impl fmt::Debug for Options {
 pub struct Client {
     pool: Arc<Pool>,
     endpoints: Arc<[Endpoint]>,
+    /// What has become of those endpoints.
+    directory: Arc<Mutex<Directory>>,
     /// The index of the server for the next request: the one that answered last.
     next_server: Arc<AtomicUsize>,
     pub(super) timeout: Duration,
@@ -190,6 +195,7 @@ impl Client {
         let (page_size, fence, founding) = (super::list::PAGE, None, None);
         Ok(Self {
             pool,
+            directory: Arc::new(Mutex::new(Directory::new(&endpoints))),
             endpoints,
             next_server,
             timeout,
@@ -227,10 +233,29 @@ impl Client {
         let is_joining = founding::is_before_founding(&first);
         Ok(Self {
             founding: self.founding.clone().filter(|_| !is_joining),
-            endpoints: Arc::new([first.endpoint]),
-            next_server: Arc::default(),
-            ..self.clone()
+            ..self.with_endpoints(&[first.endpoint])
         })
+    }
+
+    /// Returns the same client for other servers, which must have the same scheme.
+    pub(super) fn with_endpoints(&self, endpoints: &[Endpoint]) -> Self {
+        let directory = Arc::new(Mutex::new(Directory::new(endpoints)));
+        Self { endpoints: endpoints.into(), directory, next_server: Arc::default(), ..self.clone() }
+    }
+
+    /// Returns the configured server with this index, or the one that has replaced it.
+    pub(super) fn endpoint(&self, server: usize) -> Endpoint {
+        locked(&self.directory).current[server].clone()
+    }
+
+    /// Replaces a server at which a request has failed, if it has left the cluster. Returns whether
+    /// it has.
+    pub(super) fn note_failure(&self, server: usize) -> bool {
+        locked(&self.directory).note_failure(server)
+    }
+
+    pub(super) fn new_uuid(&self) -> Uuid {
+        self.shared.environment.new_uuid()
     }
 
     /// A permit for each lock that may be watched.
@@ -295,7 +320,7 @@ impl Client {
             self.choose_server(&pending.request, self.next_server.load(Relaxed)).await;
         let mut tries = RetryState::new(&pending.request, self.endpoints.len(), self.timeout);
         loop {
-            let endpoint = &self.endpoints[next_server];
+            let endpoint = &self.endpoint(next_server);
             let state = pending.begin_attempt(endpoint);
             let answer = self.attempt(endpoint, &pending.request, &state, tries.deadline).await;
             let failure = match answer {
@@ -303,6 +328,12 @@ impl Client {
                 Err(failure) if pending.request.adapt_to(&failure.error) => continue,
                 Err(failure) => failure,
             };
+            if failure.kind != FailureKind::Permanent
+                && self.note_failure(next_server)
+                && failure.kind == FailureKind::Unreachable
+            {
+                continue;
+            }
             tries.record_failure(failure.kind, state.last_activity().elapsed());
             if tries.is_permanent(failure.kind) {
                 return Err(tries.give_up(endpoint, failure.error));
@@ -361,7 +392,7 @@ impl Client {
     async fn choose_server(&self, request: &Request, mut server: usize) -> usize {
         if request.idempotency == Idempotency::Unkeyed && self.endpoints.len() > 1 {
             for _ in self.endpoints() {
-                if self.prober().answers(&self.endpoints[server], probe::PROMPT).await {
+                if self.prober().answers(&self.endpoint(server), probe::PROMPT).await {
                     break;
                 }
                 server = self.server_after(server);
@@ -389,6 +420,9 @@ impl Client {
         }
         let mut answer = Answer::new(endpoint.clone(), response?, state.hash(), self.silence());
         self.check_founding(&answer).map_err(|it| AttemptError::new(FailureKind::Permanent, it))?;
+        if let Some(members) = answer.header(SERVERS) {
+            locked(&self.directory).learn(endpoint, members);
+        }
         if !answer.status.is_success() {
             let status = answer.status.as_u16();
             let refusal = answer.refusal().await.map_err(|reason| {
@@ -487,7 +521,8 @@ impl Client {
         if request.is_taken(state) || !can_go_on {
             return pending().await;
         }
-        while !self.prober().hangs(endpoint, &self.endpoints).await {
+        let others = locked(&self.directory).current.clone();
+        while !self.prober().hangs(endpoint, &others).await {
             match request.waits_until {
                 Some(_) => sleep(PROBE_INTERVAL).await,
                 None => pending().await,
@@ -542,6 +577,9 @@ impl Client {
             .header(USER_AGENT, concat!("jangada/", env!("CARGO_PKG_VERSION")));
         if let Some(token) = &self.shared.authorization {
             head = head.header(AUTHORIZATION, token);
+        }
+        if locked(&self.directory).is_outdated() {
+            head = head.header(SERVERS, "?");
         }
         for (name, value) in &request.headers {
             head = head.header(name, value);

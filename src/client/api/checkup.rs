@@ -1,0 +1,58 @@
+//! The JSON types with which a server reports what `jangada doctor` needs to know of it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Status;
+
+/// The path of a server's checkup.
+pub const CHECKUP: &str = "/v1/cluster/checkup";
+/// The header with which a client asks for the HTTP addresses of all members, and gets them.
+pub const SERVERS: &str = "x-jangada-servers";
+
+/// What one server knows of its own health.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Checkup {
+    /// Its state, and that of the cluster as it knows it.
+    pub status: Status,
+    /// Why it is not ready for clients.
+    pub unready: Vec<String>,
+    /// What is wrong with its certificates, tokens, addresses and audit log.
+    pub warnings: Vec<String>,
+    /// What its clock shows, in milliseconds of Unix time.
+    pub clock_ms: i64,
+    /// When the first of its certificates expires, in seconds of Unix time.
+    pub certificate_valid_until: Option<i64>,
+    /// The authorities that it trusts, each as the last digits of its signature.
+    pub authorities: Vec<String>,
+    /// The one of those that has signed its certificate.
+    pub issuer: Option<String>,
+    /// The state of its disk.
+    pub disk: DiskHealth,
+    /// The bytes of files that still fit on the disk of each member that has told it, by number.
+    pub room: BTreeMap<u64, u64>,
+    /// The feature level of a cluster of file servers.
+    pub level: Option<u32>,
+    /// The newest feature level that it understands.
+    pub understands: u32,
+    /// Its shortest election timeout, in milliseconds.
+    pub election_timeout_ms: u64,
+    /// The settings that must be the same on all servers. A file is represented by a short hash.
+    pub shared_settings: BTreeMap<String, String>,
+    /// The servers to which it has connections, including those that are not members.
+    pub connected: Vec<u64>,
+}
+
+/// The state of a server's disk, as far as it is known.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct DiskHealth {
+    /// The free bytes.
+    pub free_bytes: Option<u64>,
+    /// In how many hours it is full, if it has been filling up for some time.
+    pub full_in_hours: Option<u64>,
+    /// The mean time of a write with its sync in the last ten minutes, in milliseconds.
+    pub sync_ms: Option<u64>,
+}

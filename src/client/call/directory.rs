@@ -1,0 +1,102 @@
+//! Lets a client that runs for long outlive the servers that it was given. It asks now and then who
+//! the members are. An endpoint that is not among them is replaced by a member that is new to the
+//! client, once it fails or says so itself.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::endpoint::Endpoint;
+
+/// How long the members are taken to be known.
+const REFRESH: Duration = Duration::from_secs(10);
+/// No cluster has more servers.
+const MAX_MEMBERS: usize = 99;
+
+/// The servers that a client uses: as many as it was given.
+pub(super) struct Directory {
+    pub(super) current: Vec<Endpoint>,
+    /// For each of those, whether a server has ever named it as a member.
+    was_member: Vec<bool>,
+    members: Vec<Endpoint>,
+    learnt_at: Option<Instant>,
+}
+
+impl Directory {
+    pub(super) fn new(given: &[Endpoint]) -> Self {
+        Self {
+            current: given.to_vec(),
+            was_member: vec![false; given.len()],
+            members: Vec::new(),
+            learnt_at: None,
+        }
+    }
+
+    /// Whether the next request should ask for the members. A single endpoint is meant as it is.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.current.len() > 1 && self.learnt_at.is_none_or(|at| at.elapsed() >= REFRESH)
+    }
+
+    /// Takes the addresses that a server has sent. They are of no use if that server itself was
+    /// reached under another one, as through a tunnel or a load balancer.
+    pub(super) fn learn(&mut self, from: &Endpoint, addresses: &str) {
+        let members: Vec<_> =
+            addresses.split(',').take(MAX_MEMBERS).filter_map(|it| from.sibling(it)).collect();
+        for (endpoint, was_member) in self.current.iter().zip(&mut self.was_member) {
+            *was_member |= members.contains(endpoint);
+        }
+        let Some(server) = self.current.iter().position(|it| it == from) else { return };
+        self.members = if self.was_member[server] { members } else { Vec::new() };
+        self.replace_if_gone(server);
+        self.learnt_at = Some(Instant::now());
+    }
+
+    /// Replaces a server that has failed, if it is not a member. Returns whether it was replaced.
+    pub(super) fn note_failure(&mut self, server: usize) -> bool {
+        self.learnt_at = None;
+        self.replace_if_gone(server)
+    }
+
+    fn replace_if_gone(&mut self, server: usize) -> bool {
+        let new = self.members.iter().find(|member| !self.current.contains(member));
+        let Some(new) = new.filter(|_| !self.members.contains(&self.current[server])) else {
+            return false;
+        };
+        (self.current[server], self.was_member[server]) = (new.clone(), true);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_former_member_that_still_answers_names_its_successor() {
+        let given = ["https://a:1", "https://tunnel:2"].map(|it| it.parse().unwrap());
+        let mut directory = Directory::new(&given);
+        for (from, members) in [(0, "a:1,b:2"), (1, "a:1,b:2"), (0, "c:3,b:2")] {
+            directory.learn(&given[from], members);
+        }
+        assert_eq!(
+            directory.current,
+            ["https://c:3", "https://tunnel:2"].map(|it| it.parse().unwrap())
+        );
+    }
+
+    #[test]
+    fn only_a_former_member_is_replaced_and_only_if_addresses_are_as_advertised() {
+        for (members, expected) in [
+            ("a:1,c:3", "https://c:3"),
+            ("a:1,b:2,c:3", "https://b:2"),
+            ("inner:1,c:3", "https://b:2"),
+        ] {
+            let given = ["https://a:1", "https://b:2"].map(|it| it.parse().unwrap());
+            let mut directory = Directory::new(&given);
+            directory.learn(&given[0], members);
+            assert!(!directory.is_outdated());
+            directory.note_failure(1);
+            assert_eq!(directory.current[1].to_string(), expected);
+        }
+    }
+}

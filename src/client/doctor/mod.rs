@@ -1,0 +1,99 @@
+//! Asks all members of a cluster for their checkups, and says what is wrong or soon will be.
+//! `rules.rs` draws the conclusions.
+
+mod rules;
+#[cfg(test)]
+mod tests;
+
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::api::{CHECKUP, Checkup};
+use super::call::{Client, Request};
+use super::error::Error;
+
+pub use rules::layout_warnings;
+
+/// Something that is wrong with a cluster, or soon will be.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Finding {
+    /// The kind of problem, as one word for programs, such as `disk_fills`.
+    pub code: &'static str,
+    /// The servers that have it; none if it is one of the whole cluster.
+    pub servers: Vec<u64>,
+    /// The problem, in plain words.
+    pub problem: String,
+    /// What mends it.
+    pub remedy: String,
+}
+
+/// The checkup of one server.
+struct Report {
+    checkup: Checkup,
+    /// The least and the most that its clock can have shown when the diagnosis began, in
+    /// milliseconds.
+    clock: (i64, i64),
+}
+
+impl Finding {
+    fn new(
+        code: &'static str,
+        servers: &[u64],
+        problem: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Self {
+        Self { code, servers: servers.to_vec(), problem: problem.into(), remedy: remedy.into() }
+    }
+}
+
+impl Client {
+    /// Examines all members, also those that are not among the endpoints. Returns nothing if all is
+    /// well.
+    ///
+    /// # Errors
+    /// If no server answers.
+    pub async fn diagnose(&self) -> Result<Vec<Finding>, Error> {
+        let roster = self.roster().await?;
+        let began = Instant::now();
+        let examine = |endpoint| async move {
+            let sent = began.elapsed().as_millis() as i64;
+            let checkup: Checkup =
+                self.call_once(&endpoint, Request::get(CHECKUP)).await?.json()?;
+            let shown = checkup.clock_ms;
+            Ok(Report {
+                clock: (shown - began.elapsed().as_millis() as i64, shown - sent),
+                checkup,
+            })
+        };
+        let answers = self.of_members(&roster).ask_all(examine).await;
+        let mut answers: Vec<_> = roster
+            .endpoints
+            .iter()
+            .zip(answers)
+            .map(|((id, _), (_, answer))| (*id, answer))
+            .collect();
+        let (mut findings, mut reports) = (Vec::new(), Vec::new());
+        for member in &roster.status.members {
+            match answers.extract_if(.., |(id, _)| *id == member.id).next() {
+                Some((_, Ok(report))) if report.checkup.status.id == member.id => {
+                    reports.push(report);
+                }
+                other => findings.push(rules::silence(
+                    member,
+                    other.and_then(|(_, answer)| answer.err()),
+                    roster.status.leader.is_some(),
+                )),
+            }
+        }
+        findings.extend(rules::of_cluster(&roster.status, &reports));
+        findings.extend(rules::of_outsiders(&roster, &reports));
+        let leader = roster.endpoints.iter().find(|(id, _)| Some(*id) == roster.status.leader);
+        if let Some((_, leader)) = leader
+            && let Ok(answer) = self.call_once(leader, Request::get(crate::api::LIMITS)).await
+        {
+            findings.extend(rules::of_limits(answer.json()?));
+        }
+        Ok(findings)
+    }
+}

@@ -1,0 +1,369 @@
+//! The rules by which `jangada doctor` finds problems in what the servers report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use jangada_files::ByteSize;
+
+use super::{Finding, Report};
+use crate::api::{Checkup, DiskHealth, Member, Membership, Status, StoreLimits};
+use crate::error::Error;
+use crate::members::{Roster, host_of};
+
+const MAX_CLOCK_OFFSET_MS: i64 = 2000;
+const MIN_CERTIFICATE_DAYS: i64 = 30;
+const MIN_FREE_BYTES: u64 = 512 << 20;
+const MIN_HOURS_UNTIL_FULL: u64 = 4 * 24;
+const MAX_SYNC_MS: u64 = 100;
+/// A server that has just been started may not have all of its connections yet.
+const SETTLING_SECONDS: u64 = 10;
+
+/// Explains why a member has sent no checkup. Without an error, it could not be asked.
+pub(super) fn silence(
+    &Member { id, connected, ref refusal, .. }: &Member,
+    error: Option<Error>,
+    is_led: bool,
+) -> Finding {
+    let (code, problem, remedy) = match (error, refusal) {
+        (Some(error), _) if matches!(error.code(), "unauthorized" | "forbidden") => (
+            "token_refused",
+            format!("S{id} refuses this token, which others accept"),
+            "give all servers the same token file, or use `jangada token create`".to_owned(),
+        ),
+        (Some(error), _) if error.code() == "no_such_route" => (
+            "old_version",
+            format!("S{id} runs a version that cannot be examined"),
+            "upgrade it".to_owned(),
+        ),
+        (Some(error), _) if connected => (
+            "unreachable",
+            format!("S{id} runs, but this client gets no answer from it: {error}"),
+            "check its settings `http` and `advertise-http`, its certificate, and firewalls"
+                .to_owned(),
+        ),
+        (None, _) if connected => (
+            "unreachable",
+            format!("S{id} runs, but cannot be examined through a proxy"),
+            "name the address of each server in --endpoints".to_owned(),
+        ),
+        (_, why) => (
+            "down",
+            format!("S{id} is down or cut off{}", reason(why.as_deref())),
+            match is_led {
+                true => format!(
+                    "start it, or if its machine is lost, run `jangada cluster replace {id} HOST \
+                     --dir DIR`"
+                ),
+                false => "start it".to_owned(),
+            },
+        ),
+    };
+    Finding::new(code, &[id], problem, remedy)
+}
+
+/// Reports the servers that are not members, but have answered the client or are connected to a
+/// member.
+pub(super) fn of_outsiders(roster: &Roster, reports: &[Report]) -> impl Iterator<Item = Finding> {
+    let mut running: BTreeSet<_> = reports
+        .iter()
+        .flat_map(|it| &it.checkup.connected)
+        .chain(&roster.outsiders)
+        .copied()
+        .collect();
+    running.retain(|id| roster.status.members.iter().all(|member| member.id != *id));
+    let remedy = "finish adding it, or stop it: it still has the files and tokens of its time";
+    running.into_iter().map(move |id| {
+        Finding::new("not_member", &[id], format!("S{id} runs, but is not a member"), remedy)
+    })
+}
+
+/// Returns the problems that show in the most recent status and in the reports.
+pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
+    let voters = status
+        .members
+        .iter()
+        .filter(|it| matches!(it.membership, Membership::Voter | Membership::Joining));
+    let hosts: Vec<_> = voters.map(|it| (it.id, it.peer.as_deref().map_or("", host_of))).collect();
+    let mut findings = layout_warnings(&hosts);
+    if status.leader.is_none() {
+        let remedy =
+            "start a majority of the servers; if that is lost for good, see `jangada salvage`";
+        findings.push(Finding::new(
+            "no_leader",
+            &[],
+            "there is no leader, so nothing can be changed",
+            remedy,
+        ));
+    } else if status.changing {
+        let remedy =
+            "wait while a new server catches up, or take it back with `jangada member set`";
+        findings.push(Finding::new("changing", &[], "a change of members is not complete", remedy));
+    }
+    let checkups: Vec<_> = reports.iter().map(|report| &report.checkup).collect();
+    for checkup in &checkups {
+        findings.extend(of_server(checkup, status.leader.is_some()));
+        findings.extend(of_disk(checkup.status.id, checkup.disk, checkup.status.disk_full));
+    }
+    findings.extend(of_links(&checkups));
+    findings.extend(of_clocks(reports));
+    findings.extend(differences(&checkups));
+    if checkups.len() == status.members.len()
+        && let Some(level) = checkups.iter().filter_map(|it| it.level).max()
+        && checkups.iter().all(|it| it.understands > level)
+    {
+        let problem = format!(
+            "the cluster is at feature level {level}, although all servers understand more"
+        );
+        findings.push(Finding::new(
+            "level_low",
+            &[],
+            problem,
+            "run `jangada upgrade --raise`, unless you may want to downgrade",
+        ));
+    }
+    findings
+}
+
+/// Returns what is unwise about voters on these hosts. A cluster on the loopback addresses of one
+/// machine is taken to be meant so.
+pub fn layout_warnings(voters: &[(u64, &str)]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if let [(one, _), (other, _)] = *voters {
+        let problem = "there are two voters, so the loss of either one stops the cluster";
+        findings.push(Finding::new(
+            "two_voters",
+            &[one, other],
+            problem,
+            "add a third with `jangada cluster add HOST --dir DIR`",
+        ));
+    }
+    let is_local = |host: &str| {
+        host.is_empty()
+            || host == "localhost"
+            || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback() || it.is_unspecified())
+    };
+    if let [(only, host)] = *voters
+        && !is_local(host)
+    {
+        findings.push(Finding::new(
+            "one_voter",
+            &[only],
+            "there is one voter, so the loss of its machine stops the cluster",
+            "add two with `jangada cluster add HOST --dir DIR`",
+        ));
+    }
+    for (host, servers) in grouped(voters.iter().copied().filter(|(_, host)| !is_local(host))) {
+        if let [_, .., last] = servers[..] {
+            let problem =
+                format!("{} share the host {host}, so they fail together", named(&servers));
+            findings.push(Finding::new(
+                "shared_host",
+                &servers,
+                problem,
+                format!("move one with `jangada cluster replace {last} HOST --dir DIR`"),
+            ));
+        }
+    }
+    findings
+}
+
+fn of_server(checkup: &Checkup, is_led: bool) -> Vec<Finding> {
+    let (id, mut findings) = (checkup.status.id, Vec::new());
+    if is_led && !checkup.unready.is_empty() {
+        let problem = format!("S{id} is not ready: {}", checkup.unready.join("; "));
+        findings.push(Finding::new("not_ready", &[id], problem, "if that lasts, read its log"));
+    }
+    let days = checkup
+        .certificate_valid_until
+        .map(|until| (until - checkup.clock_ms / 1000).div_euclid(24 * 3600));
+    if let Some(days @ ..MIN_CERTIFICATE_DAYS) = days {
+        let when = match days {
+            ..0 => "has expired".to_owned(),
+            0 => "expires within a day".to_owned(),
+            _ => format!("expires within {} days", days + 1),
+        };
+        let remedy = format!(
+            "run `jangada cert renew {id} --dir DIR` and copy the file to its machine, \
+             unless the server's log names a certificate of another authority"
+        );
+        findings.push(Finding::new(
+            "certificate_ends",
+            &[id],
+            format!("a certificate of S{id} {when}"),
+            remedy,
+        ));
+    }
+    // The finding above stands for the server's own warnings of an expiry.
+    for warning in checkup.warnings.iter().filter(|it| !it.ends_with(": renew it")) {
+        let remedy = "correct that on its machine; `jangada serve --check` tests the settings";
+        findings.push(Finding::new("setup", &[id], format!("S{id} warns: {warning}"), remedy));
+    }
+    findings
+}
+
+fn of_disk(id: u64, disk: DiskHealth, is_full: bool) -> impl Iterator<Item = Finding> {
+    let filling = match (disk.free_bytes, disk.full_in_hours) {
+        _ if is_full => Some("is full".to_owned()),
+        (Some(free @ ..MIN_FREE_BYTES), _) => Some(format!("has only {} left", ByteSize(free))),
+        (_, Some(hours @ ..MIN_HOURS_UNTIL_FULL)) => {
+            Some(format!("is full within {} h at this rate", hours + 1))
+        }
+        _ => None,
+    };
+    let filling = filling.map(|state| {
+        ("disk_fills", state, "enlarge it, or delete files; `jangada du` shows what is large")
+    });
+    let slow = disk.sync_ms.filter(|mean| *mean > MAX_SYNC_MS).map(|mean| {
+        (
+            "disk_slow",
+            format!("takes {mean} ms for a sync"),
+            "give the data directory an SSD of its own",
+        )
+    });
+    filling.into_iter().chain(slow).map(move |(code, state, remedy)| {
+        Finding::new(code, &[id], format!("the disk of S{id} {state}"), remedy)
+    })
+}
+
+/// Examines each pair of servers that have both answered.
+fn of_links(checkups: &[&Checkup]) -> Vec<Finding> {
+    let (mut findings, mut longest) = (Vec::new(), None);
+    for (place, one) in checkups.iter().enumerate() {
+        for other in &checkups[place + 1..] {
+            let ids = [one.status.id, other.status.id];
+            let views = [(one, other), (other, one)]
+                .map(|(from, to)| from.status.members.iter().find(|it| it.id == to.status.id));
+            let [Some(there), Some(back)] = views else { continue };
+            let has_settled =
+                one.status.uptime_seconds.min(other.status.uptime_seconds) >= SETTLING_SECONDS;
+            if has_settled && !(there.connected && back.connected) {
+                let why = reason(there.refusal.as_deref().or(back.refusal.as_deref()));
+                let problem = format!("{} run, but do not reach each other{why}", named(&ids));
+                findings.push(Finding::new(
+                    "no_link",
+                    &ids,
+                    problem,
+                    "check their settings `advertise` and `peers`, and firewalls",
+                ));
+            }
+            // One slow ping may be chance, so the faster direction counts.
+            let round_trip =
+                there.round_trip_micros.min(back.round_trip_micros).unwrap_or(0) / 1000;
+            if 2 * round_trip > one.election_timeout_ms.min(other.election_timeout_ms) {
+                longest = longest.max(Some((round_trip, ids)));
+            }
+        }
+    }
+    findings.extend(longest.map(|(round_trip, ids)| {
+        let problem = format!(
+            "a round trip between {} takes {round_trip} ms, which is over half the \
+             election timeout",
+            named(&ids)
+        );
+        let remedy = format!(
+            "set `election-timeout = \"{}ms..{}ms\"` on all servers",
+            4 * round_trip,
+            8 * round_trip
+        );
+        Finding::new("timeout_short", &ids, problem, remedy)
+    }));
+    findings
+}
+
+/// Compares each clock with the one in the middle.
+fn of_clocks(reports: &[Report]) -> impl Iterator<Item = Finding> {
+    let mut sorted: Vec<_> = reports.iter().collect();
+    sorted.sort_by_key(|report| report.clock.1);
+    let middle = sorted.get(sorted.len() / 2).copied();
+    reports.iter().filter_map(move |Report { checkup, clock: (least, most) }| {
+        let (id, middle) = (checkup.status.id, middle?);
+        let (offset, way) =
+            (least - middle.clock.1, "ahead of").max((middle.clock.0 - most, "behind"));
+        let problem = format!(
+            "the clock of S{id} is {} s {way} that of S{}",
+            offset / 1000,
+            middle.checkup.status.id
+        );
+        (offset > MAX_CLOCK_OFFSET_MS).then(|| {
+            Finding::new(
+                "clock_apart",
+                &[id],
+                problem,
+                "run `timedatectl set-ntp true` on both machines",
+            )
+        })
+    })
+}
+
+/// Finds the versions and the shared settings that are not the same everywhere.
+fn differences(checkups: &[&Checkup]) -> Vec<Finding> {
+    let compare = |code, what: &str, remedy: &str, value: &dyn Fn(&Checkup) -> Option<String>| {
+        let values = grouped(checkups.iter().filter_map(|it| Some((it.status.id, value(it)?))));
+        let listed: Vec<_> = values
+            .iter()
+            .map(|(value, servers)| format!("{value} on {}", named(servers)))
+            .collect();
+        let fewest =
+            values.values().min_by_key(|servers| servers.len()).filter(|_| values.len() > 1)?;
+        Some(Finding::new(code, fewest, format!("{what} differs: {}", listed.join("; ")), remedy))
+    };
+    let version = |it: &Checkup| Some(format!("{} (level {})", it.status.version, it.understands));
+    let versions = compare(
+        "versions_differ",
+        "the version",
+        "upgrade the older servers, one at a time",
+        &version,
+    );
+    let names: BTreeSet<_> = checkups.iter().flat_map(|it| it.shared_settings.keys()).collect();
+    let settings = names.into_iter().filter_map(|name| {
+        let remedy = match name.as_str() {
+            "tokens" => "give all servers the same token file",
+            "leases" => "stop all servers, make it the same, and start them",
+            _ => "make it the same, and restart one server at a time",
+        };
+        compare("settings_differ", &format!("`{name}`"), remedy, &|it| {
+            it.shared_settings.get(name).cloned()
+        })
+    });
+    let authorities = compare(
+        "authorities_differ",
+        "the set of authorities",
+        "copy the files of the last step of `jangada cert rotate` to all machines",
+        &|it| Some(format!("{} (signed by {})", it.authorities.join(", "), it.issuer.as_ref()?)),
+    );
+    versions.into_iter().chain(authorities).chain(settings).collect()
+}
+
+pub(super) fn of_limits(limits: StoreLimits) -> impl Iterator<Item = Finding> {
+    let both = [
+        ("store-size", limits.used_bytes, limits.store_bytes),
+        ("files", limits.used_files, limits.files),
+    ];
+    both.into_iter().filter(|(_, used, limit)| *used >= limit - limit / 10).map(|(name, ..)| {
+        let problem = format!("the store has used at least 90% of its limit `{name}`");
+        Finding::new(
+            "store_fills",
+            &[],
+            problem,
+            format!("delete files, or raise it with `jangada limits --{name}`"),
+        )
+    })
+}
+
+fn grouped<T: Ord>(values: impl Iterator<Item = (u64, T)>) -> BTreeMap<T, Vec<u64>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    values.for_each(|(id, value)| groups.entry(value).or_default().push(id));
+    groups
+}
+
+fn named(servers: &[u64]) -> String {
+    let names: Vec<_> = servers.iter().map(|id| format!("S{id}")).collect();
+    match names.split_last() {
+        Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
+        _ => names.concat(),
+    }
+}
+
+fn reason(why: Option<&str>) -> String {
+    why.map(|why| format!(": {why}")).unwrap_or_default()
+}

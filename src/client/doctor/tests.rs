@@ -1,0 +1,82 @@
+//! Plants one problem at a time in the reports of a healthy cluster.
+
+use super::{Report, rules};
+use crate::api::{Checkup, DiskHealth, Member, Membership, Status};
+
+const DAY: i64 = 24 * 3600;
+
+/// Every figure is just within its limit.
+fn healthy(id: u64) -> Report {
+    let member = |id| Member {
+        id,
+        membership: Membership::Voter,
+        priority: 1,
+        http: None,
+        peer: Some(format!("10.0.0.{id}:4000")),
+        connected: true,
+        refusal: None,
+        round_trip_micros: Some(150_000),
+        progress: None,
+    };
+    let checkup = Checkup {
+        status: Status {
+            id,
+            leader: Some(1),
+            members: [1, 2, 3].map(member).into(),
+            uptime_seconds: 10,
+            ..Status::default()
+        },
+        certificate_valid_until: Some(30 * DAY),
+        disk: DiskHealth {
+            free_bytes: Some(512 << 20),
+            full_in_hours: Some(96),
+            sync_ms: Some(100),
+        },
+        level: Some(4),
+        understands: 4,
+        election_timeout_ms: 300,
+        shared_settings: [("leases".into(), "false".into())].into(),
+        ..Checkup::default()
+    };
+    Report { checkup, clock: (2000 * id as i64, 2000 * id as i64) }
+}
+
+#[test]
+fn each_problem_is_named_alone() {
+    type Plant = fn(&mut [Report; 3]);
+    let cases: [(&str, Plant); 18] = [
+        ("", |_| {}),
+        ("", |it| it[2].clock = (0, 60_000)),
+        ("two_voters [1, 2]", |it| {
+            it[0].checkup.status.members[2].membership = Membership::Learner;
+        }),
+        ("shared_host [1, 3]", |it| {
+            it[0].checkup.status.members[2].peer = Some("10.0.0.1:9".into());
+        }),
+        ("no_leader []", |it| it[0].checkup.status.leader = None),
+        ("changing []", |it| it[0].checkup.status.changing = true),
+        ("not_ready [2]", |it| it[1].checkup.unready.push("it lags".into())),
+        ("clock_apart [3]", |it| it[2].clock = (6001, 6001)),
+        ("clock_apart [1]", |it| it[0].clock = (0, 1999)),
+        ("certificate_ends [2]", |it| it[1].checkup.clock_ms = 1000),
+        ("disk_fills [2]", |it| it[1].checkup.disk.free_bytes = Some(511 << 20)),
+        ("disk_fills [2]", |it| it[1].checkup.disk.full_in_hours = Some(95)),
+        ("disk_slow [2]", |it| it[1].checkup.disk.sync_ms = Some(101)),
+        ("no_link [2, 3]", |it| it[2].checkup.status.members[1].connected = false),
+        ("timeout_short [2, 3]", |it| it[2].checkup.election_timeout_ms = 299),
+        ("versions_differ [3]", |it| it[2].checkup.understands = 5),
+        ("settings_differ [1]", |it| {
+            _ = it[0].checkup.shared_settings.insert("leases".into(), "true".into());
+        }),
+        ("level_low []", |it| it.iter_mut().for_each(|it| it.checkup.level = Some(3))),
+    ];
+    for (expected, plant) in cases {
+        let mut reports = [1, 2, 3].map(healthy);
+        plant(&mut reports);
+        let found = rules::of_cluster(&reports[0].checkup.status, &reports);
+        assert_eq!(
+            String::from_iter(found.iter().map(|it| format!("{} {:?}", it.code, it.servers))),
+            expected
+        );
+    }
+}

@@ -1,0 +1,148 @@
+//! Finds all members of a cluster, whichever of them the client was given, and sees the admission
+//! of a new one through.
+
+use easy_ext::ext;
+
+use super::api::{CHECKUP, ChangeMembers, Checkup, Member, Membership, Status};
+use super::call::{Client, Request};
+use super::endpoint::Endpoint;
+use super::error::Error;
+
+/// The members of a cluster, and the way to each.
+pub(super) struct Roster {
+    /// The most recent status that a server has told.
+    pub(super) status: Status,
+    /// The members that have a known address, with the endpoints at which to ask them.
+    pub(super) endpoints: Vec<(u64, Endpoint)>,
+    /// The servers of the cluster that have answered, and are not members.
+    pub(super) outsiders: Vec<u64>,
+}
+
+impl Client {
+    pub(super) async fn roster(&self) -> Result<Roster, Error> {
+        let answers = self.statuses().await.into_iter();
+        let mut answers: Vec<_> =
+            answers.filter_map(|(endpoint, status)| Some((endpoint, status.ok()?))).collect();
+        if answers.is_empty() {
+            // An ordinary request retries, and explains its failure.
+            let answer = self.call(Request::get(super::cluster::CLUSTER)).await?;
+            answers.push((answer.endpoint.clone(), answer.json()?));
+        }
+        answers.sort_by_key(|(_, it)| {
+            std::cmp::Reverse((it.term, it.leader.is_some(), it.leader == Some(it.id)))
+        });
+        let (source, status) = &answers[0];
+        let way_to = |member: &Member| match answers
+            .iter()
+            .find(|(_, it)| it.id == member.id && it.cluster == status.cluster)
+        {
+            Some((endpoint, _)) => Some((member.id, endpoint.clone())),
+            // An address that several members advertise is that of a load balancer.
+            None if status
+                .members
+                .iter()
+                .any(|other| other.id != member.id && other.http == member.http) =>
+            {
+                None
+            }
+            None => Some((member.id, source.sibling(member.http.as_ref()?)?)),
+        };
+        let is_outsider = |it: &&Status| {
+            it.cluster == status.cluster && status.members.iter().all(|member| member.id != it.id)
+        };
+        Ok(Roster {
+            outsiders: answers
+                .iter()
+                .map(|(_, it)| it)
+                .filter(is_outsider)
+                .map(|it| it.id)
+                .collect(),
+            endpoints: status.members.iter().filter_map(way_to).collect(),
+            status: status.clone(),
+        })
+    }
+
+    /// Returns the same client, whose endpoints are those of a roster.
+    pub(super) fn of_members(&self, roster: &Roster) -> Self {
+        self.with_endpoints(&Vec::from_iter(
+            roster.endpoints.iter().map(|(_, endpoint)| endpoint.clone()),
+        ))
+    }
+}
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientMembersExt)]
+pub impl Client {
+    /// Returns the checkup of the server that answers first.
+    async fn checkup(&self) -> Result<Checkup, Error> {
+        self.call_recent_route(Request::get(CHECKUP)).await?.json()
+    }
+
+    /// Returns the checkup of each configured server.
+    async fn checkups(&self) -> Vec<(Endpoint, Result<Checkup, Error>)> {
+        self.ask_all(|endpoint| async move {
+            self.call_once(&endpoint, Request::get(CHECKUP)).await?.json()
+        })
+        .await
+    }
+
+    /// Takes the next step towards making `new` a voter, in place of `old` if that is given.
+    /// Returns what to wait for before the next call, or `None` if the change is complete.
+    ///
+    /// The members stay as they are until the new server runs and is reached: otherwise a wrong
+    /// address would hold up all further changes.
+    async fn admit(&self, new: u64, old: Option<u64>) -> Result<Option<String>, Error> {
+        let status = self.status().await?;
+        if status.leader != Some(status.id) {
+            return Ok(Some("no leader answers".to_owned()));
+        }
+        let planned = status
+            .members
+            .iter()
+            .filter(|it| matches!(it.membership, Membership::Voter | Membership::Joining));
+        let mut voters: Vec<_> = planned.map(|member| member.id).collect();
+        if voters.contains(&new) && old.is_none_or(|old| !voters.contains(&old)) {
+            let is_complete = !status.changing && status.commit_index >= status.configuration_index;
+            return Ok((!is_complete).then(|| format!("S{new} catches up")));
+        }
+        Self::check_replacement(&status, old)?;
+        let checkup = self.checkup().await?;
+        if !checkup.connected.contains(&new) {
+            self.skip_server();
+            return Ok(Some(format!(
+                "S{new} has not connected yet, or S{} does not reach it at its address",
+                checkup.status.id
+            )));
+        }
+        voters.retain(|id| Some(*id) != old && *id != new);
+        voters.push(new);
+        let change = ChangeMembers {
+            voters: Some(voters),
+            expected: Some(status.configuration_index),
+            ..ChangeMembers::default()
+        };
+        match self.change_members(&change).await {
+            Ok(()) | Err(Error::Unknown(_)) => Ok(Some(format!("S{new} catches up"))),
+            Err(error) if error.code() == "refused" => Ok(Some(error.to_string())),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Fails if a server that runs is to be replaced while another voter is down, which is likely
+    /// to be a wrong number.
+    fn check_replacement(status: &Status, old: Option<u64>) -> Result<(), Error> {
+        let running = status.members.iter().find(|it| Some(it.id) == old && it.connected);
+        let down =
+            status.members.iter().find(|it| it.membership == Membership::Voter && !it.connected);
+        let Some((running, down)) = running.zip(down) else { return Ok(()) };
+        Err(Error::Conflict(format!(
+            "S{} runs, but S{1} is down: start or replace S{1} first",
+            running.id, down.id
+        )))
+    }
+}
+
+/// Returns the host of `HOST:PORT`, without the brackets of IPv6.
+pub fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
+}

@@ -1,0 +1,103 @@
+//! The calls that create, list and revoke the tokens of the HTTP API. All need the role `admin`.
+
+use http::Method;
+
+use super::api::{NewToken, TOKENS, TokenInfo, TokenList, encode};
+use super::call::{Client, Request};
+use super::error::Error;
+
+impl Client {
+    /// Makes a token with these roles, and perhaps a limit of requests per second. Returns its
+    /// secret, which is drawn here and told to no server.
+    ///
+    /// # Errors
+    /// See [`Error`]. Refused if a token has this name, or the server lacks the setting `tokens`.
+    pub async fn create_token(
+        &self,
+        name: &str,
+        roles: &[&str],
+        rate: Option<u32>,
+    ) -> Result<String, Error> {
+        let secret = format!("{}{}", self.new_uuid().simple(), self.new_uuid().simple());
+        let hash = format!("blake3:{}", blake3::hash(secret.as_bytes()));
+        let token = NewToken {
+            name: name.to_owned(),
+            roles: roles.iter().map(ToString::to_string).collect(),
+            hash,
+            rate,
+        };
+        self.on_all_servers(self.call_recent_route(Request::idempotent(TOKENS).json(&token)), None)
+            .await?
+            .without_content()?;
+        Ok(secret)
+    }
+
+    /// Returns the cluster's tokens and those in one server's token file, sorted by name.
+    pub async fn tokens(&self) -> Result<Vec<TokenInfo>, Error> {
+        Ok(self.call_recent_route(Request::get(TOKENS)).await?.json::<TokenList>()?.tokens)
+    }
+
+    /// Revokes a token, even one of the token files. Its watches and native connections end.
+    ///
+    /// # Errors
+    /// See [`Error`]. Refused if it is the last token with the role `admin`.
+    pub async fn revoke_token(&self, name: &str) -> Result<(), Error> {
+        let mut request = Request::idempotent(format!("{TOKENS}/{}", encode(name)));
+        request.method = Method::DELETE;
+        self.on_all_servers(self.call_recent_route(request), Some(name)).await?.without_content()
+    }
+
+    /// Makes a change, and has all members confirm it: a server that lists the tokens first takes
+    /// them from the leader. After the change, none should have a token with the `revoked` name.
+    pub(super) async fn on_all_servers<T>(
+        &self,
+        change: impl Future<Output = Result<T, Error>>,
+        revoked: Option<&str>,
+    ) -> Result<T, Error> {
+        // The members are looked up first, because the change may revoke the token of this client.
+        let members = match self.roster().await {
+            Ok(roster) => {
+                let unasked = roster
+                    .status
+                    .members
+                    .iter()
+                    .filter(|it| roster.endpoints.iter().all(|(id, _)| *id != it.id));
+                unasked.for_each(|it| {
+                    log::warn!(
+                        "S{} cannot be asked to confirm this: it is not among the endpoints",
+                        it.id
+                    );
+                });
+                for id in &roster.outsiders {
+                    log::warn!(
+                        "S{id} runs, but does not learn of this, because it is not a member"
+                    );
+                }
+                self.of_members(&roster)
+            }
+            Err(error) if error.code() == "forbidden" => self.clone(),
+            Err(error) => return Err(error),
+        };
+        let done = change.await?;
+        let list = |endpoint| async move {
+            self.call_once(&endpoint, Request::get(TOKENS)).await?.json::<TokenList>()
+        };
+        for (endpoint, listed) in members.ask_all(list).await {
+            match listed {
+                Ok(listed) if listed.tokens.iter().any(|token| Some(&*token.name) == revoked) => {
+                    log::warn!(
+                        "the token file of {endpoint} has another token of this name: revoke it \
+                         with that endpoint"
+                    );
+                }
+                Err(error) if error.code() != "unauthorized" => {
+                    log::warn!(
+                        "{endpoint} learns of this only when it reaches the leader: {error}"
+                    );
+                }
+                _ => {}
+            }
+        }
+        Ok(done)
+    }
+}
