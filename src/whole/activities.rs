@@ -4,7 +4,7 @@
 use jangada_host::internal::LocalFuture;
 
 use crate::cluster::Cluster;
-use crate::operator::{chores, disasters, members, salvage};
+use crate::operator::{chores, disasters, members, oversight, salvage};
 use crate::random::Rng;
 use crate::violation::Check;
 use crate::{faults, nodes, tools, users};
@@ -38,6 +38,8 @@ pub(crate) const USES: &[Activity] = table! {
     "watch", 2, users::watch::program;
     "event-source", 2, users::watch::page;
     "monitor", 1, chores::monitor;
+    "inspect", 2, oversight::inspect;
+    "tokens", 1, oversight::tokens;
     "nodes", 1, nodes::service;
 };
 

@@ -19,6 +19,7 @@ pub(crate) const READ_TOKEN: &str = "token-of-a-reader";
 pub(crate) const SETTINGS: &str = "/etc/jangada/jangada.toml";
 pub(crate) const TOKENS: &str = "/etc/jangada/tokens";
 pub(crate) const REPLICAS: &str = "/etc/jangada/replicas";
+pub(crate) const AUDIT_LOG: &str = "/var/log/jangada/audit";
 const S3_SECRET: &str = "/etc/jangada/s3-secret";
 pub(crate) const API_PORT: u16 = 3000;
 pub(crate) const S3_PORT: u16 = 3500;
@@ -86,6 +87,10 @@ impl Setup {
             {tuning}
             "#
         );
+        if id % 3 == 1 {
+            settings += &format!("audit-log = {AUDIT_LOG:?}\n");
+        }
+        drive.write_text(AUDIT_LOG, "");
         if self.has_replicas_file {
             settings += &format!("replicas-file = {REPLICAS:?}\n");
         }

@@ -78,6 +78,11 @@ impl FileSystem for Mount {
         Some(FileStatus { is_file, mode, version: version.unwrap_or(0) })
     }
 
+    fn append(&self, path: &Path, lines: &str) -> io::Result<()> {
+        self.drive.state().texts.entry(path.to_owned()).or_default().0.push_str(lines);
+        Ok(())
+    }
+
     fn open_file_limit(&self) -> Option<u64> {
         None
     }

@@ -30,7 +30,7 @@ pub(super) fn client(cluster: &Cluster, rng: &mut Rng) -> Client {
 }
 
 /// Notes how a command has ended. It may fail, but not with an answer that makes no sense.
-fn note<T: Debug>(cluster: &Cluster, command: &str, ended: &Result<T, Error>) -> Check {
+pub(super) fn note<T: Debug>(cluster: &Cluster, command: &str, ended: &Result<T, Error>) -> Check {
     cluster.note(format_args!("jangada {command}: {ended:?}"));
     let is_senseless = match ended {
         Err(Error::Refused(refusal)) => matches!(refusal.status, 401 | 403 | 500),

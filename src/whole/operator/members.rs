@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use jangada_client::internal::ClientMembersExt;
 use jangada_client::{ChangeMembers, NewMember, Status};
 use jangada_raft::ServerId;
 use tokio::sync::Mutex;
@@ -31,15 +32,14 @@ pub(crate) async fn change(cluster: &Cluster, rng: &mut Rng) -> Check {
     if machines.len() < 5 && rng.chance(0.6) {
         return add(cluster, rng).await.map(drop);
     }
-    let mut change = ChangeMembers::default();
     if machines.len() > 3 && rng.chance(0.7) {
-        change.remove = Some(old.id.0);
+        let change = ChangeMembers { remove: Some(old.id.0), ..Default::default() };
+        carry_out(cluster, rng, change, |now| now.members.iter().all(|it| it.id != old.id.0))
+            .await?;
     } else {
-        set_up(cluster, rng).await;
-        let others = cluster.machines().into_iter().filter(|it| it.id != old.id);
-        change.voters = Some(others.map(|it| it.id.0).collect());
+        let new = set_up(cluster, rng).await;
+        admit(cluster, rng, new.id.0, Some(old.id.0)).await?;
     }
-    carry_out(cluster, rng, change, |now| now.members.iter().all(|it| it.id != old.id.0)).await?;
     // The operator is in no hurry to switch the old server off.
     sleep(duration(rng)).await;
     old.retire(Signal::Terminate).await;
@@ -80,8 +80,24 @@ pub(super) async fn add(cluster: &Cluster, rng: &mut Rng) -> Check<Rc<Machine>> 
         carry_out(cluster, rng, add(true), |now| now.members.iter().any(|it| it.id == id)).await?;
         sleep(duration(rng)).await;
     }
-    carry_out(cluster, rng, add(false), |now| voters(now).contains(&id)).await?;
+    match rng.chance(0.5) {
+        true => admit(cluster, rng, id, None).await?,
+        false => carry_out(cluster, rng, add(false), |now| voters(now).contains(&id)).await?,
+    }
     Ok(machine)
+}
+
+/// Does what `jangada cluster add` and `replace` do once the new server runs, with a new client
+/// each time.
+async fn admit(cluster: &Cluster, rng: &mut Rng, new: u64, old: Option<u64>) -> Check {
+    cluster.note(format_args!("the operator admits S{new} in place of {old:?}"));
+    eventually("members_change", async || {
+        match chores::client(cluster, rng).admit(new, old).await {
+            Ok(None) => Ok(()),
+            pending => Err(format!("admitting S{new} gives {pending:?}")),
+        }
+    })
+    .await
 }
 
 /// Starts a server with the next number. The settings of the others stay as they are.

@@ -4,6 +4,7 @@
 pub(crate) mod chores;
 pub(crate) mod disasters;
 pub(crate) mod members;
+pub(crate) mod oversight;
 pub(crate) mod salvage;
 
 use std::cell::OnceCell;

@@ -1,0 +1,128 @@
+//! The operator hands out and revokes tokens, runs `doctor` and `du`, and reads the audit log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use bytes::Bytes;
+use http::Request;
+use jangada_client::Change;
+use jangada_engine::Consistency;
+use jangada_host::internal::Port;
+use serde_json::Value;
+use tokio::time::sleep;
+
+use super::chores::{client, note};
+use super::eventually;
+use crate::cluster::Cluster;
+use crate::history::State;
+use crate::machine::Machine;
+use crate::random::Rng;
+use crate::setup::AUDIT_LOG;
+use crate::violation::{Check, ensure};
+
+/// Follows a token from its creation to its revocation, at all servers.
+pub(crate) async fn tokens(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let (client, name) = (client(cluster, rng), rng.uuid().to_string());
+    ensure!(
+        client.revoke_token("operator").await.is_err(),
+        "mistake_is_refused",
+        "the last administrator is revoked"
+    );
+    let created = client.create_token(&name, &["read"], None).await;
+    note(cluster, "token create", &created)?;
+    let Ok(secret) = created else { return Ok(()) };
+    all_answer(cluster, &secret, 200).await?;
+    let revoked = client.revoke_token(&name).await;
+    note(cluster, "token revoke", &revoked)?;
+    if revoked.is_ok() {
+        all_answer(cluster, &secret, 401).await?;
+        cluster.count("tokens revoked");
+    }
+    Ok(())
+}
+
+/// Waits until every server answers a request with this token so.
+async fn all_answer(cluster: &Cluster, secret: &str, expected: u16) -> Check {
+    eventually("tokens_take_effect", async || {
+        for machine in cluster.machines() {
+            let request = Request::get("/v1/cluster/level")
+                .header("authorization", format!("Bearer {secret}"));
+            let request = request.body(Bytes::new()).expect("invariant: the request is valid");
+            let status = cluster
+                .send_to(&machine, Port::Api, |_| request)
+                .await
+                .ok()
+                .map(|it| it.status().as_u16());
+            if status != Some(expected) {
+                return Err(format!("{machine} answers {status:?}, not {expected}"));
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
+pub(crate) async fn inspect(cluster: &Cluster, rng: &mut Rng) -> Check {
+    sleep(rng.millis(0..5000)).await;
+    let client = client(cluster, rng);
+    let findings = client.diagnose().await;
+    note(cluster, "doctor", &findings)?;
+    for finding in findings.into_iter().flatten() {
+        let has_cause = match finding.code {
+            "clock_apart" => cluster.has_happened("shift-clock"),
+            "settings_differ" | "versions_differ" | "token_refused" | "shared_host" => false,
+            _ => true,
+        };
+        ensure!(has_cause, "commands_work", "the doctor imagines {finding:?}");
+    }
+    let call = cluster.history.begin("du");
+    if let Ok(size) = client.folder_size("", Some(""), Consistency::Linearizable).await {
+        call.saw(&size, |state| {
+            size.folders
+                .iter()
+                .chain([&size])
+                .all(|it| measure(state, &it.prefix) == (it.files, it.bytes))
+        })?;
+    }
+    cluster.machines().iter().try_for_each(|machine| check_audit_log(cluster, machine))
+}
+
+fn measure(state: &State, prefix: &str) -> (u64, u64) {
+    let files = state.files.iter().filter(|(name, _)| name.starts_with(prefix));
+    files.fold((0, 0), |(files, bytes), (name, file)| {
+        (files + u64::from(!name.ends_with('/')), bytes + file.size())
+    })
+}
+
+/// Checks that an audit log has each change up to its last one, unless it admits a gap there.
+fn check_audit_log(cluster: &Cluster, machine: &Machine) -> Check {
+    let text = machine.drive.files().read_text(Path::new(AUDIT_LOG), u64::MAX).unwrap_or_default();
+    let (mut logged, mut gaps) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+    for line in text.lines() {
+        let line: Value = serde_json::from_str(line).expect("invariant: the lines are JSON");
+        gaps.extend(
+            line["after"]
+                .as_u64()
+                .zip(line["until"].as_u64())
+                .into_iter()
+                .flat_map(|(after, until)| after + 1..=until),
+        );
+        if let Ok(change) = serde_json::from_value::<Change>(line) {
+            logged.entry(change.index).or_default().push(change);
+        }
+    }
+    let (first, last) =
+        (cluster.history.first_index(), logged.keys().next_back().copied().unwrap_or(0));
+    for state in cluster
+        .history
+        .states_since(first)
+        .iter()
+        .filter(|it| (first + 1..=last).contains(&it.index) && !gaps.contains(&it.index))
+    {
+        for change in state.changes.iter().map(Change::from) {
+            let is_logged = logged.get(&change.index).is_some_and(|all| all.contains(&change));
+            ensure!(is_logged, "audit_log_is_complete", "that of {machine} lacks {change:?}");
+        }
+    }
+    Ok(())
+}
