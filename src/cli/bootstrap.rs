@@ -147,7 +147,7 @@ pub(super) fn directory() -> impl TypedValueParser<Value = PathBuf> {
     })
 }
 
-fn parse_server_id(text: &str) -> Result<ServerId, String> {
+pub(super) fn parse_server_id(text: &str) -> Result<ServerId, String> {
     match server_ids(text)?[..] {
         [id] => Ok(id),
         _ => Err("expected one number".to_owned()),

@@ -14,9 +14,12 @@ fn groups() -> Vec<(&'static str, Vec<String>)> {
     vec![
         ("Learn and experiment", named("console web lesson grade run replay why diagram")),
         ("Work with files", files.get_subcommands().map(|it| it.get_name().to_owned()).collect()),
-        ("Coordinate programs", named("lock elect announce")),
+        ("Coordinate programs", named("lock unlock elect announce")),
         ("Set up servers", named("cluster serve init join config cert token")),
-        ("Operate a cluster", named("status member transfer snapshot bucket key limits upgrade")),
+        (
+            "Operate a cluster",
+            named("status doctor member transfer snapshot bucket key limits upgrade"),
+        ),
         ("Back up and recover", named("backup restore log salvage adopt")),
         ("Look for bugs", named("sim explore check-history museum")),
         ("Get help", named("help man completions")),

@@ -7,6 +7,7 @@ mod cert;
 mod check_history;
 mod cluster;
 mod diagram;
+mod durable;
 mod explore;
 mod help;
 mod lesson;
@@ -75,7 +76,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run a cluster of processes on this machine, or prepare one for several machines.
+    /// Run a cluster of processes on this machine, or set up and change one on several.
     Cluster(cluster::Arguments),
     /// Run one server of a cluster as a process.
     Serve(serve::Arguments),
@@ -118,10 +119,10 @@ enum Command {
     Sim(sim::Arguments),
     /// Try every schedule of a few servers, within bounds.
     Explore(explore::Arguments),
-    /// Create and show the certificates of a cluster.
+    /// Create, renew and show the certificates of a cluster.
     Cert(cert::Arguments),
-    /// Create a token for HTTP clients.
-    Token(token::Arguments),
+    /// Make, list or revoke tokens for HTTP clients.
+    Token(Box<token::Arguments>),
     /// Check or print the log in a data directory, without a server.
     #[command(subcommand)]
     Log(log::Arguments),
@@ -145,7 +146,8 @@ pub(crate) fn main() -> ExitCode {
     if let Some(code) = watchdog::run_if_asked() {
         return code;
     }
-    let matches = without_empty_variables(help::with_groups(Cli::command())).get_matches();
+    let matches = without_empty_variables(help::with_groups(token::with_any_name(Cli::command())))
+        .get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // `args_conflicts_with_subcommands` would refuse `--log`, too.
     if cli.command.is_some() && cli.console != Cli::parse_from(["jangada"]).console {
@@ -199,7 +201,7 @@ fn run(cli: Cli) -> Outcome {
         let log = cli.log.or_else(variable);
         let mut logger = env_logger::Builder::new();
         // Unless a log is asked for, the client's warnings look like the command's other messages.
-        if log.is_none() && matches!(cli.command, Some(Command::Remote(_))) {
+        if log.is_none() && matches!(cli.command, Some(Command::Remote(_) | Command::Token(_))) {
             logger.format(|line, record| {
                 let warning = record.args().to_string();
                 writeln!(line, "jangada: warning: {}", escape_control(&warning))
@@ -229,7 +231,7 @@ fn run(cli: Cli) -> Outcome {
         Some(Command::Sim(arguments)) => sim::run(&arguments),
         Some(Command::Explore(arguments)) => explore::run(&arguments),
         Some(Command::Cert(arguments)) => cert::run(&arguments),
-        Some(Command::Token(arguments)) => token::run(&arguments),
+        Some(Command::Token(arguments)) => token::run(*arguments),
         Some(Command::Log(arguments)) => log::run(&arguments),
         #[cfg(feature = "museum")]
         Some(Command::Museum(arguments)) => museum::run(&arguments),

@@ -1,5 +1,5 @@
-//! `jangada token` generates a token for an HTTP client, and adds its line to the file from which
-//! servers learn the tokens and their roles.
+//! `jangada token NAME ROLES --file FILE` generates a token for an HTTP client, and adds its line
+//! to the file from which servers learn their first tokens. The subcommands ask a running cluster.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -7,25 +7,36 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::Args;
+use clap::{Args, Command};
 use jangada::http::{Tokens, hash_token};
 use jangada_daemon::internal::TokensExt;
 use uuid::Uuid;
 
 use super::bootstrap::file;
+use super::remote::tokens::TokenCommand;
 use super::{Outcome, failed};
 
 const EXAMPLES: &str = "\
 Examples:
-  jangada token deploy read,write --file tokens > deploy.token
-  jangada token prometheus metrics --file tokens > prometheus.token
+  jangada token create deploy read,write > deploy.token
+  jangada token revoke deploy
+  jangada token admin read,write,admin --file tokens > admin.token
 
-Servers with `--tokens tokens` notice within two seconds that the file has changed. Clients send the
-token with `--token-file deploy.token`.";
+The last form needs no cluster. Servers with `--tokens tokens` notice within two seconds that the
+file has changed. Clients send a token with `--token-file deploy.token`.";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct Arguments {
+    #[command(subcommand)]
+    command: Option<TokenCommand>,
+    #[command(flatten)]
+    for_file: Option<ForFile>,
+}
+
+#[derive(Args)]
+struct ForFile {
     /// The name of the token, for the logs
     name: String,
     /// Its roles: any of read, write, admin, chaos, metrics (`read` includes metrics)
@@ -36,9 +47,21 @@ pub(crate) struct Arguments {
     file: PathBuf,
 }
 
-pub(crate) fn run(arguments: &Arguments) -> Outcome {
+/// Leaves out the subcommands if `--file` is given, so that a token can have one of their names.
+pub(super) fn with_any_name(program: Command) -> Command {
+    if !std::env::args_os()
+        .any(|it| it == "--file" || it.as_encoded_bytes().starts_with(b"--file="))
+    {
+        return program;
+    }
+    program.mut_subcommand("token", |_| ForFile::augment_args(Command::new("token")))
+}
+
+pub(crate) fn run(Arguments { command, for_file }: Arguments) -> Outcome {
+    let Some(ForFile { name, roles, file }) = &for_file else {
+        return Ok(command.expect("invariant: clap demands one of the two forms").run());
+    };
     let failed = |why| failed(format!("jangada token: {why}"));
-    let Arguments { name, roles, file } = arguments;
     let token = generate(name, roles, file).map_err(failed)?;
     writeln!(io::stdout(), "{token}").map_err(|error| {
         let file = file.display();

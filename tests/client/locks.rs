@@ -267,3 +267,29 @@ fn a_lock_that_was_granted_but_cannot_be_confirmed_has_an_unknown_outcome() {
     let error = run(client.lock("a", "", ttl, Duration::ZERO)).unwrap_err();
     assert!(matches!(error, jangada::client::Error::Unknown(_)), "{error:?}");
 }
+
+#[test]
+fn a_lock_can_outlast_its_command() {
+    let cluster = Cluster::insecure(1);
+    let endpoints = all_endpoints(&cluster);
+    let exits = |arguments: &str, code, message| {
+        Holder::start(&endpoints, arguments).assert_exits(code, message);
+    };
+    exits("lock cron --min-hold 1h -- false", 1, "");
+    exits("lock cron --min-hold 1h -- true", 124, "which has finished");
+    assert!(jangada(&endpoints, "stat cron").text().contains("ttl       35"));
+    exits("lock a --detach", 2, "--ttl");
+    let token = jangada(&endpoints, "lock a --detach --ttl 1h").text().to_owned();
+    exits("lock a --wait 0s -- true", 124, "");
+    exits(&format!("unlock {token}"), 0, "released");
+    exits(&format!("unlock {token}"), 5, "");
+}
+
+#[test]
+fn grace_decides_when_a_job_is_killed() {
+    let cluster = Cluster::insecure(1);
+    let endpoints = all_endpoints(&cluster);
+    Holder::start(&endpoints, "lock a --grace 4s -- true").assert_exits(2, "needs --ttl 12s");
+    let stubborn = r#"lock a --ttl 10h --grace 1ms -- sh -c 'trap "" TERM; tail -f /dev/null &'"#;
+    Holder::start(&endpoints, stubborn).assert_exits(0, "");
+}

@@ -129,6 +129,9 @@ fn the_native_port_asks_for_a_token_where_http_does() {
     };
     let (code, output, error) = load_with("all");
     assert_eq!((code, error.as_str()), (0, ""), "{output}");
+    let all = format!("--token-file={}", cluster.path("all").display());
+    let (_, stat, _) = crate::process::run(&["stat", "f", "--endpoints", &cluster.http(1), &all]);
+    assert!(stat.contains("author    token all from 127.0.0.1 at "), "{stat}");
     let (code, _, error) = load_with("reader");
     assert!(code == 1 && error.contains("`read` and `write`"), "{error}");
 }

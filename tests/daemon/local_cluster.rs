@@ -33,7 +33,7 @@ impl Terminal {
         until(part, || Some(self.text()).filter(|text| text.contains(part)))
     }
 
-    fn exit_code(&mut self) -> Option<i32> {
+    pub(crate) fn exit_code(&mut self) -> Option<i32> {
         until("it ends", || self.process.try_wait().unwrap()).code()
     }
 

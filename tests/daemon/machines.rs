@@ -11,7 +11,7 @@ use crate::manual::{CLIENTS, CREATE, SERVE, SETUP, block};
 use crate::process::{output_of, shell, skip, until};
 
 /// A network and a file `/etc/hosts` of its own, for as long as its process lives.
-struct Machine(Child);
+pub(crate) struct Machine(Child);
 
 impl Machine {
     /// Returns `None` unless this user may create namespaces.
@@ -26,7 +26,7 @@ impl Machine {
         BufReader::new(machine.0.stdout.take().unwrap()).lines().next().map(|_| machine)
     }
 
-    fn shell(&self, script: &str, folder: &Path) -> Command {
+    pub(crate) fn shell(&self, script: &str, folder: &Path) -> Command {
         let enter = format!("exec nsenter -t {} --net --mount bash -euc \"$SCRIPT\"", self.0.id());
         let mut command = shell(&enter, folder);
         command.env("SCRIPT", format!("cd '{}'; PATH+=:/usr/sbin\n{script}", folder.display()));
@@ -40,9 +40,9 @@ impl Drop for Machine {
     }
 }
 
-/// Returns a machine for clients and three for servers, on a network of their own. The third is
+/// Returns a machine for clients and others for servers, on a network of their own. The third is
 /// also `third`, which it resolves to a loopback address itself, as Debian does.
-fn network(folder: &Path) -> Option<(Machine, [Machine; 3])> {
+pub(crate) fn network<const N: usize>(folder: &Path) -> Option<(Machine, [Machine; N])> {
     let client = Machine::boot(folder, "10.0.0.3 third")?;
     let addresses = |device, host| {
         format!(
@@ -52,7 +52,8 @@ fn network(folder: &Path) -> Option<(Machine, [Machine; 3])> {
     };
     let switch = format!("ip link add switch type bridge; {}", addresses("switch", 9));
     output_of(client.shell(&switch, folder));
-    let servers = [1, 2, 3].map(|host| {
+    let servers = std::array::from_fn(|place| {
+        let host = place + 1;
         let hosts = if host == 3 { "127.0.1.1 third" } else { "10.0.0.3 third" };
         let machine = Machine::boot(folder, hosts).unwrap();
         let cable = format!(
@@ -73,7 +74,7 @@ fn three_machines_serve_in_three_steps_and_found_nothing_over_lost_disks() {
     }
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
-    let Some((client, machines)) = network(path) else {
+    let Some((client, machines)) = network::<3>(path) else {
         return skip::because("only root can create network namespaces");
     };
     let create = block(SETUP, CREATE).replace("10.0.0.2,10.0.0.3", "fd00::2,third:7000");

@@ -41,5 +41,6 @@ mod released_backups;
 mod runtimes;
 mod s3;
 mod script;
+mod second_day;
 mod torture;
 mod web;

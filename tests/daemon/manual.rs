@@ -13,8 +13,8 @@ use crate::script::{ScriptCluster, commands, free_ports};
 
 const README: &str = include_str!("../../README.md");
 pub(crate) const SETUP: &str = include_str!("../../docs/setup.md");
-const SECURITY: &str = include_str!("../../docs/security.md");
-const OPERATIONS: &str = include_str!("../../docs/operations.md");
+pub(crate) const SECURITY: &str = include_str!("../../docs/security.md");
+pub(crate) const OPERATIONS: &str = include_str!("../../docs/operations.md");
 const UPGRADING: &str = include_str!("../../docs/upgrading.md");
 const FAILURES: &str = include_str!("../../docs/failures.md");
 const STORAGE: &str = include_str!("../../docs/storage.md");
@@ -27,14 +27,22 @@ const REPLAY: &str = "jangada replay d1 ";
 const CONSOLE: &str = "jangada console --connect ";
 const SCENARIOS: &str = "jangada run --cluster ";
 const CERTIFICATES: &str = "jangada cert ca certs  ";
-const RENEWAL: &str = "mkdir -p old";
+pub(crate) const RENEWAL: &str = "jangada cert renew ";
+pub(crate) const ROTATION: &str = "jangada cert rotate ";
+pub(crate) const TOKENS: &str = "jangada token create ";
+pub(crate) const GROWTH: &str = "jangada cluster replace ";
+pub(crate) const SPACE: &str = "jangada du ";
 const LOG: &str = "jangada log verify ";
 const RESCUE: &str = "jangada salvage ";
 pub(crate) const CREATE: &str = "jangada cluster create ";
 pub(crate) const SERVE: &str = "jangada serve --config 1/";
 pub(crate) const CLIENTS: &str = "eval \"$(jangada cluster env --dir ";
 const UPGRADE: &str = "curl -fsS --retry ";
-const RUN: [&str; 12] = [
+const RUN: [&str; 16] = [
+    ROTATION,
+    TOKENS,
+    GROWTH,
+    SPACE,
     UPGRADE,
     UP,
     FOUNDING,
@@ -195,7 +203,7 @@ fn cluster_is_operated_as_shown() {
     let mut founded = Founded::found();
     founded.run("echo first line > notes.txt; jangada put notes.txt; jangada cat notes.txt");
 
-    founded.run(block(SECURITY, RENEWAL));
+    founded.run(&block(SECURITY, RENEWAL).replace("prod", "certs"));
     until("the certificates are read again", || {
         let log = fs::read_to_string(founded.log(1)).unwrap();
         log.contains("certificates reloaded").then_some(())

@@ -165,10 +165,13 @@ fn key_of(command: &[u8]) -> Option<IdempotencyKey> {
     const STAMPED: u8 = 4;
     /// The first byte of the envelope with the leader's time, which takes eight more.
     const TIMED: u8 = 127;
+    /// The same, followed by the length of an author, and the author.
+    const ATTRIBUTED: u8 = 126;
     match command {
         [KEYED, rest @ ..] => Some(postcard::from_bytes(rest).unwrap()),
         [STAMPED, rest @ ..] => postcard::from_bytes(&rest[16..]).unwrap(),
         [TIMED, rest @ ..] => key_of(&rest[8..]),
+        [ATTRIBUTED, rest @ ..] => key_of(&rest[9 + usize::from(rest[8])..]),
         _ => None,
     }
 }

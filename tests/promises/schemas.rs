@@ -23,6 +23,10 @@ impl Schemas<'_> {
             // The names of OpenAPI's schemas are those of types in generated clients.
             let named = reference.strip_prefix("#/components/schemas/");
             facts.add(name, named.map(|named| format!("is={named}")));
+            // A schema that contains itself is being described already.
+            if named.is_some() && named == name.split_once('.').map(|(outer, _)| outer) {
+                return;
+            }
             let schema = self.0.pointer(&reference[1..]).unwrap();
             return self.describe(named.unwrap_or(name), schema, writer, facts);
         }

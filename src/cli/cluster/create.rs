@@ -12,30 +12,27 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 
 use clap::Args;
 use jangada::net::Role;
 use jangada::net::tls::{Authority, Validity};
 use jangada::raft::ServerId;
+use jangada_client::internal::layout_warnings;
 use jangada_daemon::internal::toml_string;
-use jangada_net::internal::is_host;
 use uuid::Uuid;
 
 use super::folder::Shape;
-use super::{
-    DEFAULT_PORT, PEER_PORT_OFFSET, Result, S3_PORT_OFFSET, at, joined, own_name, quote_path, s3,
-    say,
-};
-use crate::cli::token;
+use super::machine::Machine;
+use super::{DEFAULT_PORT, Result, S3_PORT_OFFSET, at, joined, own_name, quote_path, s3, say};
+use crate::cli::{print_error, token};
 
-const AUTHORITY: &str = "authority";
-const CLIENT: &str = "client";
-const ENDPOINTS: &str = "endpoints";
-const S3_ENDPOINTS: &str = "s3-endpoints";
-const CA: &str = "ca.pem";
-const TOKENS: &str = "tokens";
+pub(super) const AUTHORITY: &str = "authority";
+pub(super) const CLIENT: &str = "client";
+pub(super) const ENDPOINTS: &str = "endpoints";
+pub(super) const S3_ENDPOINTS: &str = "s3-endpoints";
+pub(super) const CA: &str = "ca.pem";
+pub(super) const TOKENS: &str = "tokens";
 const MAX_ENDPOINTS_BYTES: u64 = 64 << 10;
 
 #[derive(Args)]
@@ -48,70 +45,6 @@ pub(super) struct Arguments {
     /// repeated
     #[arg(long = "host", value_name = "HOST")]
     more_hosts: Vec<String>,
-}
-
-/// Where a server is.
-#[derive(PartialEq, Eq, Debug)]
-struct Machine {
-    id: ServerId,
-    /// A name, or an address without brackets.
-    host: String,
-    http: u16,
-}
-
-impl Machine {
-    /// Parses `HOST` or `HOST:PORT`. An IPv6 address needs brackets only before a port.
-    fn parse(text: &str, number: u16, base: u16) -> Result<Self> {
-        let (host, port) = match text.rsplit_once(':') {
-            Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, Some(port)),
-            _ => (text, None),
-        };
-        let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        let host = inner.filter(|it| it.parse::<Ipv6Addr>().is_ok()).unwrap_or(host);
-        let address = host.parse::<IpAddr>().ok();
-        let http = port.map_or(Some(base + number), |port| port.parse().ok());
-        let most = u16::MAX - PEER_PORT_OFFSET;
-        match http.filter(|port| (1..=most).contains(port)) {
-            Some(http) if is_host(host) && !address.is_some_and(|it| it.is_unspecified()) => {
-                let host = address.map_or_else(|| host.to_ascii_lowercase(), |it| it.to_string());
-                Ok(Self { id: ServerId(number.into()), host, http })
-            }
-            _ => Err(format!(
-                "`{text}` is not a machine: write its name or address, as in `db1.example.org`, \
-                 `10.0.0.1:3001` or `[fd00::1]:3001`, with a port up to {most}"
-            )),
-        }
-    }
-
-    fn folder(&self) -> String {
-        self.id.0.to_string()
-    }
-
-    /// Its addresses for HTTP and for other servers, as others use them.
-    fn addresses(&self) -> [String; 2] {
-        self.addresses_at(&self.host)
-    }
-
-    fn addresses_at(&self, host: &str) -> [String; 2] {
-        [0, PEER_PORT_OFFSET].map(|offset| self.address(host, offset))
-    }
-
-    /// Its port that is this far above the one for HTTP, at a host.
-    fn address(&self, host: &str, offset: u16) -> String {
-        let port = self.http + offset;
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-    }
-
-    /// The host on which the server listens. It takes all addresses, because the one that others
-    /// use may be a router's, and many systems resolve their own name to a loopback address.
-    fn listening_host(&self) -> &str {
-        match self.host.parse::<IpAddr>() {
-            Ok(address) if address.is_loopback() => &self.host,
-            Ok(IpAddr::V4(_)) => "0.0.0.0",
-            Err(_) if self.host == "localhost" => &self.host,
-            _ => "::",
-        }
-    }
 }
 
 fn machines(lists: &[String], base: u16, s3: bool) -> Result<Vec<Machine>> {
@@ -163,11 +96,21 @@ pub(super) fn run(arguments: &Arguments, dir: &Path, shape: Shape) -> Result {
     plan.write(draft.path())?;
     publish(draft.path(), dir)?;
     say(plan.instructions(dir));
+    warn_of(layout_warnings(&Vec::from_iter(
+        plan.machines.iter().map(|it| (it.id.0, it.host.as_str())),
+    )));
     Ok(())
 }
 
+/// Prints what `jangada doctor` will say of voters on these hosts.
+pub(super) fn warn_of(findings: impl IntoIterator<Item = jangada::client::Finding>) {
+    for finding in findings {
+        print_error(&format!("warning: {}; {}", finding.problem, finding.remedy));
+    }
+}
+
 /// Moves the folders of the draft to their place, if all their names are free there.
-fn publish(draft: &Path, dir: &Path) -> Result {
+pub(super) fn publish(draft: &Path, dir: &Path) -> Result {
     let names = fs::read_dir(draft).and_then(|all| all.map(|it| Ok(it?.file_name())).collect());
     let mut names: Vec<_> = names.map_err(at(draft))?;
     names.sort();
@@ -308,7 +251,7 @@ impl Plan<'_> {
 }
 
 /// Durably writes a file.
-fn write(folder: &Path, name: &str, text: &str) -> Result {
+pub(super) fn write(folder: &Path, name: &str, text: &str) -> Result {
     let path = folder.join(name);
     let write = || -> io::Result<()> {
         fs::create_dir_all(folder)?;
@@ -323,12 +266,7 @@ fn write(folder: &Path, name: &str, text: &str) -> Result {
 pub(super) fn client_variables(dir: &Path) -> Result<Option<Vec<(&'static str, String)>>> {
     let mut folders = [dir.to_owned(), dir.join(CLIENT)].into_iter();
     let Some(folder) = folders.find(|it| it.join(ENDPOINTS).is_file()) else { return Ok(None) };
-    let urls = |name| -> Result<Vec<String>> {
-        let path = folder.join(name);
-        let text = jangada_text::read(&path, MAX_ENDPOINTS_BYTES);
-        let text = text.map_err(|error| format!("{}: {error}", path.display()))?;
-        Ok(jangada_text::list(&text).map(String::from).collect())
-    };
+    let urls = |name| read_urls(&folder.join(name));
     let mut variables = vec![("JANGADA_ENDPOINTS", urls(ENDPOINTS)?.join(","))];
     let mut files = vec![("JANGADA_CACERT", CA), ("JANGADA_TOKEN_FILE", "admin.token")];
     if folder.join(S3_ENDPOINTS).is_file() {
@@ -340,6 +278,12 @@ pub(super) fn client_variables(dir: &Path) -> Result<Option<Vec<(&'static str, S
         variables.extend(path.map(|path| (variable, path.display().to_string())));
     }
     Ok(Some(variables))
+}
+
+pub(super) fn read_urls(path: &Path) -> Result<Vec<String>> {
+    let text = jangada_text::read(path, MAX_ENDPOINTS_BYTES);
+    let text = text.map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(jangada_text::list(&text).map(String::from).collect())
 }
 
 #[cfg(test)]

@@ -4,9 +4,14 @@
 
 mod create;
 mod folder;
+mod grow;
+mod machine;
 mod node;
 mod processes;
 mod s3;
+mod template;
+
+pub(super) use grow::client_of;
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -15,10 +20,11 @@ use std::path::{Path, PathBuf, absolute};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, value_parser};
+use jangada::raft::ServerId;
 use rustix::fs::Mode;
 
 use self::folder::{Folder, Shape};
-use super::bootstrap::directory;
+use super::bootstrap::{directory, parse_server_id};
 use super::{Outcome, failed, print_result};
 
 const EXAMPLES: &str = "\
@@ -30,6 +36,8 @@ Examples:
   jangada cluster node 3              server 3 of five, in this terminal
   jangada cluster create 10.0.0.1,10.0.0.2,10.0.0.3 --dir prod
                                       a folder for each machine, and one for clients
+  jangada cluster replace 3 10.0.0.4 --dir prod
+                                      a new machine in place of that of server 3
 
 On this machine, server N has its settings, its data and its log in DIR/N.";
 
@@ -92,6 +100,16 @@ enum Verb {
     Node(Server),
     /// Write settings, certificates and tokens for several machines.
     Create(create::Arguments),
+    /// Write the folder of one more machine, and wait until its server votes.
+    Add(grow::Arguments),
+    /// Do the same for a machine that takes the place of another.
+    Replace {
+        /// The number of the server that is to leave
+        #[arg(value_name = "N", value_parser = parse_server_id)]
+        old: ServerId,
+        #[command(flatten)]
+        new: grow::Arguments,
+    },
 }
 
 #[derive(Args)]
@@ -146,6 +164,8 @@ impl Arguments {
             },
             Verb::Node(server) => node::run(&dir, shape, &self.program()?, &server.number),
             Verb::Create(arguments) => create::run(arguments, &dir, shape),
+            Verb::Add(new) => jangada::client::run(new.run(&dir, shape, None)),
+            Verb::Replace { old, new } => jangada::client::run(new.run(&dir, shape, Some(old.0))),
         }
     }
 
@@ -200,12 +220,12 @@ fn quote(text: &str) -> Cow<'_, str> {
     }
 }
 
-fn quote_path(path: &Path) -> String {
+pub(super) fn quote_path(path: &Path) -> String {
     quote(&path.to_string_lossy()).into_owned()
 }
 
 /// Returns a function that turns an error into a message that begins with the path.
-fn at(path: &Path) -> impl Fn(io::Error) -> String {
+pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
 }
 

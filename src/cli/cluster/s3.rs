@@ -1,21 +1,21 @@
 //! Sets up S3 for `jangada cluster`: generates the secret that the servers share and, for a cluster
 //! on this machine, assigns their ports and creates a first access key.
 
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
 use jangada::client::{AccessKey, Client, Error, KeyRequest, Options};
 use jangada_console::internal::ServerFolder;
 use jangada_daemon::internal::toml_string;
-use tempfile::NamedTempFile;
+
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::folder::{Folder, ensure_free, lock, read_settings, url};
 use super::processes::{POLL_INTERVAL, UP};
 use super::{Result, S3_PORT_OFFSET, at};
+use crate::cli::durable::replace;
 use crate::cli::remote::keys;
 
 pub(super) const SECRET: &str = "s3-secret";
@@ -123,17 +123,4 @@ async fn create_key(folder: &Folder) -> std::result::Result<AccessKey, Box<dyn s
     let mut wanted = KeyRequest::new(KEY_NAME);
     wanted.admin.push("*".to_owned());
     Ok(client.create_key(&wanted).await?)
-}
-
-/// Durably replaces a file: all of it, or nothing.
-fn replace(path: &Path, text: &str) -> Result {
-    let folder = path.parent().unwrap_or(path);
-    let write = || {
-        let mut file = NamedTempFile::new_in(folder)?;
-        file.write_all(text.as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        File::open(folder)?.sync_all()
-    };
-    write().map_err(at(path))
 }

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use jangada::actors::Consistency;
 use jangada::client::{ChangeMembers, Client, Error, Member, Membership, NewMember};
-use jangada::files::{FeatureLevel, escape_control};
+use jangada::files::{ByteSize, FeatureLevel, escape_control};
+use jangada_client::internal::ClientMembersExt;
 use serde_json::json;
 
 use super::failure::{Failure, UNAVAILABLE, code_of};
@@ -74,7 +75,11 @@ const SETTLING_SECONDS: u64 = 10;
 impl ClientCommand for Status {
     /// Shows the status of every server that answers, and lists those that should but do not.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let (all, levels) = tokio::join!(client.statuses(), client.levels());
+        let (all, levels, checkups) =
+            tokio::join!(client.statuses(), client.levels(), client.checkups());
+        let checkups = checkups.into_iter().filter_map(|(_, checkup)| checkup.ok());
+        let free: BTreeMap<_, _> =
+            checkups.filter_map(|it| Some((it.status.id, it.disk.free_bytes?))).collect();
         let answers: Vec<_> = all.iter().filter_map(|(_, status)| status.as_ref().ok()).collect();
         let known = |address: &str| {
             answers.iter().flat_map(|it| &it.members).any(|member| is_at(member, address))
@@ -117,7 +122,9 @@ impl ClientCommand for Status {
                         runs = Some(name.escape_debug().to_string());
                         (entry["machine"], has_machines) = (name.into(), true);
                     }
-                    rows.push(status_row(status, current, runs, address));
+                    let free = free.get(&status.id).copied();
+                    entry["free_bytes"] = free.into();
+                    rows.push(status_row(status, current, runs, free, address));
                     entries.push(entry);
                 }
                 Err(error) if !screen.uses_default_endpoints() || known(&address) => {
@@ -147,7 +154,7 @@ impl ClientCommand for Status {
         } else if !rows.is_empty() {
             let titles = ["SERVER", "ROLE", "TERM", "LEADER", "COMMITTED", "APPLIED", "SNAPSHOT"];
             let runs = if has_machines { "MACHINE" } else { "LEVEL" };
-            let titles = [&titles[..], &[runs, "UP", "ADDRESS"]].concat();
+            let titles = [&titles[..], &[runs, "UP", "FREE", "ADDRESS"]].concat();
             screen.print_table(&titles, rows)?;
             let public = public.inspect_err(|error| {
                 screen.say(format!("it is not known what is public: {error}"));
@@ -189,6 +196,7 @@ fn status_row(
     status: &jangada::client::Status,
     current: &[Member],
     runs: Option<String>,
+    free: Option<u64>,
     address: String,
 ) -> Vec<String> {
     let leader = status.leader.map_or_else(|| "-".to_owned(), |it| format!("S{it}"));
@@ -199,14 +207,15 @@ fn status_row(
     row.extend([status.term.to_string(), leader]);
     row.extend(numbers.map(|number| number.to_string()));
     row.push(runs.unwrap_or_else(|| "-".to_owned()));
-    row.extend([format!("{} s", status.uptime_seconds), address]);
+    let free = free.map_or_else(|| "-".to_owned(), |free| ByteSize(free).to_string());
+    row.extend([format!("{} s", status.uptime_seconds), free, address]);
     row
 }
 
 /// The table row of a server that has not answered.
 fn row_without_status(server: String, role: &str, address: String) -> Vec<String> {
     let mut row = vec![server, role.to_owned()];
-    row.extend(std::iter::repeat_n("-".to_owned(), 7));
+    row.extend(std::iter::repeat_n("-".to_owned(), 8));
     row.push(address);
     row
 }

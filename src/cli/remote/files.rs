@@ -18,7 +18,7 @@ use serde_json::json;
 use super::failure::Failure;
 use super::options::{ConsistencyArguments, PreconditionArguments};
 use super::{
-    ClientCommand, Fenced, Names, Screen, WithOptions, browse, buckets, copy, delete, folder,
+    ClientCommand, Fenced, Names, Screen, WithOptions, browse, buckets, copy, delete, du, folder,
     limits, sync, tag, transfer, watch,
 };
 
@@ -33,6 +33,8 @@ pub(crate) enum FileCommand {
     Cat(WithOptions<transfer::Cat>),
     /// List the files.
     Ls(WithOptions<Ls>),
+    /// Show how large the folders and buckets are.
+    Du(WithOptions<du::Du>),
     /// Append to a file.
     Append(Fenced<transfer::Append>),
     /// Delete files.
@@ -63,6 +65,7 @@ impl FileCommand {
             Self::Get(command) => command.run(),
             Self::Cat(command) => command.run(),
             Self::Ls(command) => command.run(),
+            Self::Du(command) => command.run(),
             Self::Append(command) => command.run(),
             Self::Rm(command) => command.run(),
             Self::Mv(command) => command.run(),
@@ -301,7 +304,8 @@ impl ClientCommand for Stat {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let stat = client.details(&self.name, self.at, self.reads.consistency()).await?;
+        let stat =
+            client.details_with_author(&self.name, self.at, self.reads.consistency()).await?;
         if screen.is_json() {
             screen.print_json(&stat)?;
             return Ok(());
@@ -334,6 +338,9 @@ impl ClientCommand for Stat {
         }
         if let Some(ttl) = stat.ttl_ms {
             writeln!(out, "ttl       {:?}", Duration::from_millis(ttl))?;
+        }
+        if let Some(author) = stat.author {
+            writeln!(out, "author    {}", escape_control(&author.to_string()))?;
         }
         out.flush()?;
         Ok(())

@@ -4,6 +4,8 @@
 use clap::Args;
 use jangada::client::{Client, NewLimits};
 use jangada::files::ByteSize;
+use jangada_client::internal::ClientMembersExt;
+use serde_json::json;
 
 use super::{ClientCommand, Failure, Screen};
 
@@ -39,8 +41,16 @@ impl ClientCommand for Limits {
             true => client.limits().await?,
             false => client.set_limits(&new).await?,
         };
+        // A server of an older version has no checkup.
+        let room = client
+            .checkup()
+            .await
+            .ok()
+            .and_then(|it| it.room.into_iter().min_by_key(|(_, bytes)| *bytes));
         if screen.is_json() {
-            return Ok(screen.print_json(&limits)?);
+            let mut all = json!(limits);
+            all["free_bytes"] = room.map(|(_, bytes)| bytes).into();
+            return Ok(screen.print_json(&all)?);
         }
         let size = |bytes| ByteSize(bytes).to_string();
         let rows = vec![
@@ -48,7 +58,14 @@ impl ClientCommand for Limits {
             vec!["store-size".to_owned(), size(limits.store_bytes), size(limits.used_bytes)],
             vec!["files".to_owned(), limits.files.to_string(), limits.used_files.to_string()],
         ];
-        Ok(screen.print_table(&["LIMIT", "VALUE", "USED"], rows)?)
+        screen.print_table(&["LIMIT", "VALUE", "USED"], rows)?;
+        if let Some((id, bytes)) = room {
+            screen.say(format_args!(
+                "{} of files still fit on the fullest disk, that of S{id}",
+                size(bytes)
+            ));
+        }
+        Ok(())
     }
 }
 

@@ -9,6 +9,8 @@ mod buckets;
 mod cluster;
 mod copy;
 mod delete;
+mod doctor;
+mod du;
 mod failure;
 mod files;
 mod folder;
@@ -21,6 +23,7 @@ mod report;
 mod screen;
 mod sync;
 mod tag;
+pub(super) mod tokens;
 mod transfer;
 mod twins;
 mod upgrade;
@@ -68,12 +71,15 @@ pub(crate) struct Fenced<T: Args> {
 }
 
 #[derive(Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process has one")]
 pub(crate) enum Remote {
     #[command(flatten)]
     File(FileCommand),
     /// Run a command while holding a lock.
     #[command(after_help = lock::EXIT_CODES)]
     Lock(WithOptions<lock::Run>),
+    /// Release a lock that `lock --detach` has taken.
+    Unlock(WithOptions<lock::Unlock>),
     /// Campaign to be the one master, or observe who is.
     #[command(after_help = lock::EXIT_CODES)]
     Elect(WithOptions<lock::Elect>),
@@ -81,6 +87,8 @@ pub(crate) enum Remote {
     Announce(WithOptions<lock::Announce>),
     /// Show the state of the servers; fails while a member is down or its disk is full.
     Status(WithOptions<cluster::Status>),
+    /// Say what is wrong or soon will be, and what mends it; fails unless all is well.
+    Doctor(WithOptions<doctor::Doctor>),
     /// List or change the members of the cluster.
     Member {
         #[command(subcommand)]
@@ -159,6 +167,8 @@ pub(crate) fn run(remote: Remote) -> ExitCode {
         Remote::Limits(with) => with.run(),
         Remote::Bucket { command } => command.run(),
         Remote::Lock(with) => with.run(),
+        Remote::Unlock(with) => with.run(),
+        Remote::Doctor(with) => with.run(),
         Remote::Elect(with) => with.run(),
         Remote::Announce(with) => with.run(),
         Remote::Status(with) => with.run(),

@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 
 use clap::Args;
-use jangada::client::{Change, Client};
+use jangada::client::{Author, Change, Client};
 use jangada::files::escape_control;
 use serde::Serialize;
 use uuid::Uuid;
@@ -25,6 +25,9 @@ pub(crate) struct Watch {
     /// End after this many changes, and those with the same index as the last
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
+    /// Also say who has made each change, when and from where; JSON always does
+    #[arg(short, long)]
+    long: bool,
 }
 
 /// A change as JSON.
@@ -32,6 +35,8 @@ pub(crate) struct Watch {
 struct Line<'a> {
     #[serde(flatten)]
     change: &'a Change,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    author: Option<&'a Author>,
     #[serde(skip_serializing_if = "Option::is_none")]
     founding: Option<Uuid>,
 }
@@ -61,11 +66,18 @@ impl Watch {
         while self.limit.is_none_or(|limit| count < limit) || watch.is_within_entry() {
             let change = watch.next().await?;
             if screen.is_json() {
-                let line = Line { change: &change, founding: watch.founding() };
+                let line =
+                    Line { change: &change, author: watch.author(), founding: watch.founding() };
                 serde_json::to_writer(&mut out, &line).map_err(io::Error::from)?;
                 writeln!(out)?;
             } else {
-                writeln!(out, "{}", escape_control(&line(&change)))?;
+                let author =
+                    watch.author().filter(|_| self.long).map(|author| format!(" by {author}"));
+                writeln!(
+                    out,
+                    "{}",
+                    escape_control(&(line(&change) + &author.unwrap_or_default()))
+                )?;
             }
             out.flush()?;
             count += 1;

@@ -63,6 +63,9 @@ pub(crate) struct Restore {
     /// or the state of a node's machine, although it has been given commands
     #[arg(long)]
     replace: bool,
+    /// Also bring back the access keys, tokens and limits; needs the role `admin`
+    #[arg(long)]
+    credentials: bool,
     /// Leave the settings of all buckets as they are
     #[arg(long)]
     no_settings: bool,
@@ -231,6 +234,12 @@ impl ClientCommand for Backup {
         let summary = json!({ "index": index, "files": count, "bytes": bytes });
         let message = format!("{dir} has {} as of index {index}: {bytes} bytes", files(count));
         self.show(screen, &summary, message)?;
+        if !screen.is_json()
+            && self.reads.consistency() != Consistency::Stale
+            && client.tokens().await.is_err_and(|it| it.code() == "forbidden")
+        {
+            screen.say("keys and tokens are not saved, because this token lacks the role `admin`");
+        }
         let Some(why) = backup.incomplete else { return Ok(()) };
         let reason = format!(
             "{dir} may lack acknowledged writes: {why}. Without a leader, a restarted server has \
@@ -263,11 +272,21 @@ impl ClientCommand for Restore {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         if let Some(source) = &self.machine {
+            if self.credentials {
+                return Err(Failure::Usage(
+                    "the backup of a state machine has no credentials".to_owned(),
+                ));
+            }
             return machine::restore(client, screen, source, self.replace).await;
         }
         let source = match &self.archive {
             Some(archive) => archive,
             None => &self.select(BackupSource::folder(&self.dir).await?)?,
+        };
+        // The limits come before the files, which may need them.
+        let credentials = match self.credentials {
+            true => report::credentials(screen, &client.restore_credentials(source).await?),
+            false => Ok(()),
         };
         buckets::warn_before_restore(client, source.backup()).await;
         let bar = screen.files("restore");
@@ -280,7 +299,13 @@ impl ClientCommand for Restore {
                     format!("{what} is a backup of the file store, but {}", refusal.detail);
                 Err(Error::Refused(refusal).into())
             }
-            done => report::restore(screen, &done?),
+            done => {
+                let mut done = done?;
+                if self.credentials {
+                    done.left_out.keys = Some(Vec::new());
+                }
+                report::restore(screen, &done).and(credentials)
+            }
         }
     }
 }

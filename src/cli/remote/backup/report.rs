@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use jangada::client::{Error, FailedFile, LeftOut, NewLimits, RestoreReport, Verification};
+use jangada::client::{
+    Error, FailedFile, LeftOut, NewLimits, RestoreReport, RestoredCredentials, Verification,
+};
 use serde_json::json;
 
 use super::super::failure::{FAILED, code_of};
@@ -38,6 +40,20 @@ pub(super) fn verification(
     if found.is_sound() { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
 }
 
+/// Reports what a restore has done to keys, tokens and limits, and returns the failure with which
+/// to end.
+pub(super) fn credentials(screen: &Screen, done: &RestoredCredentials) -> Result<(), Failure> {
+    if !screen.is_json() {
+        done.effects.iter().for_each(|it| screen.say(it));
+    }
+    for FailedFile { name, error, .. } in &done.refused {
+        warn(format!("not restored: the key or token `{name}`: {error}"));
+    }
+    done.refused
+        .first()
+        .map_or(Ok(()), |first| Err(Failure::AlreadyReported(code_of(&first.error))))
+}
+
 pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Failure> {
     let RestoreReport { stored, present, failed, not_tried, skipped_markers, .. } = report;
     report.doubts.iter().for_each(warn);
@@ -61,7 +77,7 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
         );
     }
     if !screen.is_json() {
-        left_out(&report.left_out).for_each(|it| screen.say(format!("not part of a backup: {it}")));
+        left_out(&report.left_out).for_each(|it| screen.say(format!("left out: {it}")));
     }
     print_failures(failed);
     for FailedFile { name, error, .. } in &report.unconfigured_buckets {
@@ -108,7 +124,7 @@ fn left_out(found: &LeftOut) -> impl Iterator<Item = String> {
     let all = [
         named("locks", &found.locks),
         named("unfinished uploads", &found.uploads),
-        named("access keys", &found.keys),
+        named("access keys", &found.keys).map(|keys| keys + " (see --credentials)"),
         limits,
     ];
     all.into_iter().flatten()

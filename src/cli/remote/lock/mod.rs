@@ -16,7 +16,7 @@ use std::time::Duration;
 use clap::Args;
 use jangada::actors::Loss;
 use jangada::client::{Client, Error, Lock};
-use jangada::files::{MAX_TTL, MIN_TTL, Refusal, escape_control};
+use jangada::files::{LockToken, MAX_TTL, MIN_TTL, Refusal, escape_control};
 use jangada::script::parse_duration;
 use jangada_client::internal::LockExt;
 use rustix::process::Signal;
@@ -53,9 +53,24 @@ pub(crate) struct Run {
     name: String,
     #[command(flatten)]
     terms: Terms,
+    /// Leave the lock taken until this long after the command began, and do not wait for it unless
+    /// --wait says so: then a job of cron runs on only one machine
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+    min_hold: Option<Duration>,
+    /// Run nothing, but print the fencing token. The lock is held for --ttl, or until
+    /// `jangada unlock`
+    #[arg(long, requires = "ttl", conflicts_with_all = ["command", "min_hold", "grace"])]
+    detach: bool,
     /// The command, which gets the fencing token in JANGADA_LOCK
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
+}
+
+#[derive(Args)]
+pub(crate) struct Unlock {
+    /// The fencing token of the lock
+    #[arg(value_parser = parse_token)]
+    token: LockToken,
 }
 
 #[derive(Args)]
@@ -66,7 +81,7 @@ pub(crate) struct Elect {
     #[arg(required_unless_present = "observe")]
     value: Option<String>,
     /// Do not campaign, but print the value of the master, and of each new one
-    #[arg(long, conflicts_with_all = ["value", "ttl", "wait", "command"])]
+    #[arg(long, conflicts_with_all = ["value", "ttl", "wait", "grace", "command"])]
     observe: bool,
     #[command(flatten)]
     terms: Terms,
@@ -94,6 +109,10 @@ struct Terms {
     /// for ever]
     #[arg(long, value_name = "TIME", value_parser = parse_wait)]
     wait: Option<Duration>,
+    /// How long the command has between SIGTERM and SIGKILL; at most a third of --ttl [default: a
+    /// tenth]
+    #[arg(long, value_name = "TIME", value_parser = parse_wait)]
+    grace: Option<Duration>,
 }
 
 #[derive(Args)]
@@ -104,12 +123,37 @@ struct Life {
 }
 
 impl ClientCommand for Run {
+    fn prepare(&mut self) -> Result<(), Failure> {
+        self.terms.wait = self.terms.wait.or(self.min_hold.map(|_| Duration::ZERO));
+        Ok(())
+    }
+
     fn handles_signals(&self) -> bool {
         true
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        self.terms.hold(client, screen, &self.name, &this_process(), &self.command).await
+        let (name, value) = (&self.name, this_process());
+        if !self.detach {
+            return self
+                .terms
+                .hold(client, screen, (name, &value), &self.command, self.min_hold)
+                .await;
+        }
+        let lock = self.terms.take(client, screen, (name, &value), &mut catch_signals()?).await?;
+        if let Err(error) = print_token(screen, &lock, &value) {
+            lock.release().await?;
+            return Err(error.into());
+        }
+        lock.abandon();
+        Ok(())
+    }
+}
+
+impl ClientCommand for Unlock {
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        client.unlock(self.token).await?;
+        Ok(screen.show(&json!({ "token": self.token }), "released")?)
     }
 }
 
@@ -120,7 +164,9 @@ impl ClientCommand for Elect {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         match &self.value {
-            Some(value) => self.terms.hold(client, screen, &self.name, value, &self.command).await,
+            Some(value) => {
+                self.terms.hold(client, screen, (&self.name, value), &self.command, None).await
+            }
             None => tokio::select! {
                 done = observe(client, screen, &self.name) => done,
                 () = screen.reader_closed() => Ok(()),
@@ -152,41 +198,63 @@ impl ClientCommand for Announce {
 }
 
 impl Terms {
+    /// Returns the time that a job gets to end. It must leave time for renewals before it.
+    fn grace(&self) -> Result<Duration, Failure> {
+        match self.grace.unwrap_or(self.life.ttl / 10) {
+            grace if grace <= self.life.ttl / 3 => Ok(grace),
+            grace => Err(Failure::Usage(format!(
+                "--grace {grace:?} needs --ttl {:?} or more",
+                grace.saturating_mul(3)
+            ))),
+        }
+    }
+
+    /// Waits for a lock, and takes it.
+    async fn take(
+        &self,
+        client: &Client,
+        screen: &Screen,
+        (name, value): (&str, &str),
+        signals: &mut Signals,
+    ) -> Result<Lock, Failure> {
+        let (ttl, wait) = (self.life.ttl, self.wait.unwrap_or(Duration::MAX));
+        let lock = despite_outage(screen, wait, |left| client.lock(name, value, ttl, left));
+        let lock = tokio::select! {
+            lock = unless_signalled(signals, lock) => lock,
+            never = screen.report_holder(client, name) => never,
+        };
+        lock.map_err(|error| match (error.code(), code_of(&error)) {
+            ("lock_held", _) => fail(HELD, error),
+            (_, USAGE) => fail(USAGE, error),
+            _ => fail(NOT_TAKEN, error),
+        })
+    }
+
     /// Takes a lock, and holds it while the command runs, or else until a signal comes.
     async fn hold(
         &self,
         client: &Client,
         screen: &Screen,
-        name: &str,
-        value: &str,
+        (name, value): (&str, &str),
         command: &[OsString],
+        min_hold: Option<Duration>,
     ) -> Result<(), Failure> {
-        let mut signals = catch_signals()?;
+        let (grace, mut signals) = (self.grace()?, catch_signals()?);
         // The watchdog is started before the wait for the lock, during which an upgrade may replace
         // this program's file.
         let watchdog = (!command.is_empty()).then(Watchdog::start).transpose();
         let watchdog = watchdog
             .map_err(|error| fail(NOT_TAKEN, format!("the watchdog cannot be started: {error}")))?;
-        let (ttl, wait) = (self.life.ttl, self.wait.unwrap_or(Duration::MAX));
-        let lock = despite_outage(screen, wait, |left| client.lock(name, value, ttl, left));
-        let lock = tokio::select! {
-            lock = unless_signalled(&mut signals, lock) => lock,
-            never = screen.report_holder(client, name) => never,
-        };
-        let lock = lock.map_err(|error| match (error.code(), code_of(&error)) {
-            ("lock_held", _) => fail(HELD, error),
-            (_, USAGE) => fail(USAGE, error),
-            _ => fail(NOT_TAKEN, error),
-        })?;
+        let (lock, began) =
+            (self.take(client, screen, (name, value), &mut signals).await?, Instant::now());
         let lost = |loss: Loss| fail(LOST, format!("the lock `{name}` is lost: {loss}"));
         let Some(watchdog) = watchdog else {
-            let elected = json!({ "name": name, "value": value, "token": lock.token() });
-            print_line(screen, &elected, &lock.token().to_string())?;
+            print_token(screen, &lock, value)?;
             return Err(lost(hold_until_lost(lock, screen, &mut signals).await));
         };
         let outcome = match watchdog.run(command, lock.token(), lock.deadline()).await {
             Ok(mut job) => {
-                let outcome = supervise(&mut job, &lock, ttl / 10, &mut signals).await;
+                let outcome = supervise(&mut job, &lock, grace, &mut signals).await;
                 if !has_ended(&mut job, &lock, screen, &mut signals).await {
                     lock.abandon();
                     let reason = format!("the job still runs, but `{name}` is no longer renewed");
@@ -203,7 +271,12 @@ impl Terms {
                 Err(fail(code, format!("`{}` cannot be run: {reason}", command[0].display())))
             }
         };
-        release(lock, screen, &mut signals).await;
+        match min_hold.and_then(|it| it.checked_sub(began.elapsed())).filter(|_| outcome.is_ok()) {
+            Some(rest) => {
+                unless_signalled(&mut signals, leave_held(client, screen, lock, value, rest)).await;
+            }
+            None => release(lock, screen, &mut signals).await,
+        }
         exit_like(outcome?)
     }
 }
@@ -304,6 +377,26 @@ async fn release(lock: Lock, screen: &Screen, signals: &mut Signals) {
     if let Ok(Err(error)) = unless_signalled(signals, release).await {
         screen.say(format_args!("jangada: warning: the lock was not released: {error}"));
     }
+}
+
+/// Replaces a lock, in one step, with one that expires after this time.
+async fn leave_held(client: &Client, screen: &Screen, lock: Lock, value: &str, time: Duration) {
+    let value = format!("{value}, which has finished");
+    match client.if_lock(lock.token()).announce(lock.name(), &value, time.max(MIN_TTL)).await {
+        Ok(successor) => successor.abandon(),
+        Err(error) => screen
+            .say(format_args!("jangada: warning: the lock may end before --min-hold: {error}")),
+    }
+    lock.abandon();
+}
+
+fn parse_token(text: &str) -> Result<LockToken, String> {
+    text.parse().map_err(|why| format!("{why}. Without its token, `jangada rm NAME` ends a lock"))
+}
+
+fn print_token(screen: &Screen, lock: &Lock, value: &str) -> io::Result<()> {
+    let held = json!({ "name": lock.name(), "value": value, "token": lock.token() });
+    print_line(screen, &held, &lock.token().to_string())
 }
 
 /// Prints the value of each master.

@@ -1,5 +1,7 @@
 //! `jangada cert` creates a cluster's certificate authority, issues the certificates of servers and
-//! clients, and shows what a certificate says.
+//! clients, renews them, and shows what a certificate says.
+
+mod renewal;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -19,9 +21,10 @@ Examples:
   jangada cert server 1 --dir certs   certs/server1.pem and certs/server1.key
   jangada cert client ada --dir certs for a client over the native port
   jangada cert show certs/server1.pem whose it is, and how long it is valid
+  jangada cert renew --dir prod       all certificates that `jangada cluster create` has made
 
-Files are never overwritten. Each server needs ca.pem and its own two files. Only this command
-needs ca.key: keep it off the servers.";
+Only `renew` and `rotate` overwrite files. Each server needs ca.pem and its own two files.
+Only this command needs ca.key: keep it off the servers.";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
@@ -65,6 +68,10 @@ enum CertCommand {
         #[command(flatten)]
         days: Days,
     },
+    /// Renew certificates, with the names and addresses that they have.
+    Renew(renewal::Renew),
+    /// Move a running cluster to a new authority, in three steps.
+    Rotate(renewal::Rotate),
     /// Show the certificates in a file.
     Show {
         /// The file, or `-` for standard input
@@ -89,6 +96,8 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         CertCommand::Client { name, dir, days } => {
             make(dir, &Role::Client(name.clone()), &[], days)
         }
+        CertCommand::Renew(renew) => renew.run(),
+        CertCommand::Rotate(rotate) => rotate.run(),
         CertCommand::Show { file } => CertificateInfo::of_file(file)
             .map(|all| all.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n\n"))
             .map_err(|error| error.to_string()),

@@ -1,0 +1,308 @@
+//! `jangada cluster add` and `cluster replace` bring a new machine into a cluster that
+//! `cluster create` has prepared. They keep no state but the folders and the members, so they can
+//! be run again at any point.
+
+use std::fs::{self, File, TryLockError};
+use std::net::{IpAddr, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use jangada::client::{Client, Error, Membership, Options, Status, read_token};
+use jangada::raft::ServerId;
+use jangada_client::internal::{ClientMembersExt, host_of};
+use tokio::time::{Instant, sleep};
+
+use super::create::{CA, CLIENT, ENDPOINTS, S3_ENDPOINTS, read_urls, warn_of};
+use super::folder::Shape;
+use super::machine::Machine;
+use super::template::Template;
+use super::{DEFAULT_PORT, Result, S3_PORT_OFFSET, at, joined, quote_path, say};
+use crate::cli::bootstrap::{file, parse_server_id};
+use crate::cli::durable::replace;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const BY_HAND: &str =
+    "Without one, as after a salvage, use `jangada join` and `jangada member add`";
+
+#[derive(Args)]
+pub(super) struct Arguments {
+    /// The name or address of the new machine, perhaps with `:PORT` as for `create`
+    host: String,
+    /// The number of the new server, which no other may have had [default: the next]
+    #[arg(long, value_name = "N", value_parser = parse_server_id)]
+    id: Option<ServerId>,
+    /// How long to wait until it votes
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = jangada_text::duration)]
+    wait: Duration,
+    /// A file with a token that has the roles `read` and `admin` [default: DIR/client/admin.token]
+    #[arg(long, value_name = "FILE", value_parser = file())]
+    token_file: Option<PathBuf>,
+}
+
+impl Arguments {
+    /// Makes the new machine's server a voter, in place of `old` if that is given.
+    pub(super) async fn run(&self, dir: &Path, shape: Shape, old: Option<u64>) -> Result {
+        if shape.servers.is_some() || shape.port.is_some() || shape.insecure || shape.s3 {
+            return Err("a new server is set up like the others: leave out the options for \
+                        creating a cluster"
+                .to_owned());
+        }
+        let (folders, token_file) = (Template::all(dir)?, self.token_file.as_deref());
+        let client = client_of(dir, token_file, folders.last().map(|it| &it.machine))?;
+        let turn = File::open(dir).map_err(at(dir))?;
+        if let Err(TryLockError::WouldBlock) = turn.try_lock() {
+            return Err("another command is adding a server to this folder: wait for it".to_owned());
+        }
+        let status = client.status().await.map_err(|it| it.to_string())?;
+        if status.leader.is_none() {
+            return Err(
+                "the cluster has no leader, so its members cannot change: see `jangada doctor`"
+                    .to_owned(),
+            );
+        }
+        // Servers that are too old, and a token without the role `admin`, are noticed before
+        // anything is written.
+        client.checkup().await.map_err(|it| it.to_string())?;
+        if let Err(error) = client.tokens().await
+            && error.code() == "forbidden"
+        {
+            return Err(error.to_string());
+        }
+        let new = self.prepare(dir, &folders, &status, old)?;
+        if membership(&status, new.id.0).is_none() {
+            let (id, host, folder) = (new.id.0, &new.host, quote_path(&dir.join(new.folder())));
+            say(format_args!(
+                "Copy {folder} to {host}. Run this beside it, now and at each later start:"
+            ));
+            say(format_args!("  jangada serve --config {id}/{id}.toml"));
+        }
+        let client = client_of(dir, token_file, Some(&new))?;
+        self.wait_for_vote(&client, &new, old).await?;
+        let announced = read_urls(&dir.join(CLIENT).join(ENDPOINTS))?;
+        let has_left = |it: &&Machine| {
+            Some(it.id.0) == old
+                || it.id != new.id
+                    && is_among(it, &announced)
+                    && membership(&status, it.id.0).is_none()
+        };
+        let former: Vec<_> = folders.iter().map(|it| &it.machine).filter(has_left).collect();
+        update_endpoints(dir, &new, &former)?;
+        for machine in former {
+            fs::rename(dir.join(machine.folder()), retired(dir, machine.id.0)).map_err(at(dir))?;
+        }
+        say(format_args!(
+            "{} votes, and {} names it for new clients",
+            new.id,
+            dir.join(CLIENT).display()
+        ));
+        if let Some(old) = old {
+            say(format_args!("S{old} is no longer a member: stop it, if it still runs"));
+        }
+        let findings = client.diagnose().await.unwrap_or_default();
+        // These are to be expected just after a change.
+        warn_of(
+            findings
+                .into_iter()
+                .filter(|it| !matches!(it.code, "not_ready" | "not_member" | "changing")),
+        );
+        Ok(())
+    }
+
+    /// Returns the new server. Writes its folder, unless an earlier run has.
+    fn prepare(
+        &self,
+        dir: &Path,
+        folders: &[Template],
+        status: &Status,
+        old: Option<u64>,
+    ) -> Result<Machine> {
+        let template = folders.iter().find(|it| it.setting("cluster") == Some(&status.cluster));
+        let template = template.ok_or_else(|| {
+            format!(
+                "{} has no server's folder of the cluster {}. {BY_HAND}",
+                dir.display(),
+                status.cluster
+            )
+        })?;
+        let base =
+            template.machine.http.checked_sub(template.machine.id.0 as u16).unwrap_or(DEFAULT_PORT);
+        let numbered = |id: u64| Machine::parse(&self.host, id as u16, base);
+        let old_is_due = old.is_some_and(|old| {
+            matches!(membership(status, old), Some(Membership::Voter | Membership::Joining))
+        });
+        if old_is_due {
+            Client::check_replacement(status, old).map_err(|it| it.to_string())?;
+        }
+        let announced = read_urls(&dir.join(CLIENT).join(ENDPOINTS))?;
+        let is_of_earlier_run = |it: &&Template| {
+            let id = it.machine.id;
+            // The earlier run was complete if clients were told. Its server may have died or left
+            // since.
+            let is_over = is_among(&it.machine, &announced)
+                && !status.members.iter().any(|member| member.id == id.0 && member.connected);
+            let is_founder = jangada_text::list(it.setting("founders").unwrap_or("1"))
+                .any(|it| it.parse() == Ok(id.0));
+            !is_founder
+                && !is_over
+                && Some(id.0) != old
+                && self.id.is_none_or(|wanted| wanted == id)
+                && numbered(id.0).as_ref() == Ok(&it.machine)
+        };
+        let earlier = folders.iter().rfind(is_of_earlier_run).map(|it| it.machine.id.0);
+        let is_used = |id: &u64| {
+            membership(status, *id).is_some()
+                || dir.join(id.to_string()).exists()
+                || retired(dir, *id).exists()
+        };
+        match (earlier.map(|id| (id, membership(status, id).is_some())), old) {
+            (Some((id, _)), None) => return numbered(id),
+            (Some((id, is_member)), Some(old)) if is_member != old_is_due && is_used(&old) => {
+                return numbered(id);
+            }
+            (_, Some(old)) if !old_is_due => {
+                return Err(format!("S{old} is not a voter; see `jangada member list`"));
+            }
+            _ => {}
+        }
+        let next = (1..=ServerId::MAX_NUMBER).rfind(is_used).unwrap_or(0) + 1;
+        let new = numbered(self.id.map_or(next, |id| id.0))?;
+        if is_used(&new.id.0) || new.id.0 > ServerId::MAX_NUMBER {
+            return Err(format!(
+                "the number {} is not free: choose one that no server has had, with --id",
+                new.id.0
+            ));
+        }
+        self.check_place(&new, status, old)?;
+        let peers =
+            status.members.iter().filter_map(|it| Some(format!("{}={}", it.id, it.peer.as_ref()?)));
+        template.write_sibling(dir, &new, joined(peers, ","))?;
+        Ok(new)
+    }
+
+    /// Refuses a host that does not exist, or has a server already. With a port, sharing it is
+    /// meant.
+    fn check_place(&self, new: &Machine, status: &Status, old: Option<u64>) -> Result {
+        let (host, has_port) = (&new.host, self.host.ends_with(&format!(":{}", new.http)));
+        (host.as_str(), 0)
+            .to_socket_addrs()
+            .map_err(|error| format!("there is no host `{host}`: {error}"))?;
+        let is_loopback = |host: &str| {
+            host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
+        };
+        if is_loopback(host)
+            && !status
+                .members
+                .iter()
+                .filter_map(|it| it.peer.as_deref())
+                .any(|it| is_loopback(host_of(it)))
+        {
+            return Err(format!(
+                "other machines do not reach `{host}`: name the machine as they know it"
+            ));
+        }
+        for member in status.members.iter().filter(|it| Some(it.id) != old || it.connected) {
+            let mut addresses = member.http.iter().chain(&member.peer);
+            let may_share = has_port || Some(member.id) == old;
+            if addresses.any(|it| new.addresses().contains(it) || !may_share && host_of(it) == host)
+            {
+                return Err(format!(
+                    "S{} is on {host} already: name another machine or port, or replace that \
+                     server",
+                    member.id
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn wait_for_vote(&self, client: &Client, new: &Machine, old: Option<u64>) -> Result {
+        let (began, mut said) = (Instant::now(), String::new());
+        loop {
+            let reason = match client.admit(new.id.0, old).await {
+                Ok(None) => return Ok(()),
+                Ok(Some(reason)) => reason,
+                Err(error) if error.is_outage() || matches!(error, Error::Conflict(_)) => {
+                    error.to_string()
+                }
+                Err(error) => return Err(error.to_string()),
+            };
+            if began.elapsed() >= self.wait {
+                return Err(format!(
+                    "{reason}: run this again to go on. If the host was wrong, remove the folder \
+                     `{}`",
+                    new.folder()
+                ));
+            }
+            if reason != said {
+                say(format_args!("waiting: {reason}"));
+                said = reason;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns a client with the files in `dir`. It also knows the `newest` server, which may come to
+/// be the only one.
+pub(in crate::cli) fn client_of(
+    dir: &Path,
+    token_file: Option<&Path>,
+    newest: Option<&Machine>,
+) -> Result<Client> {
+    let existing = |name| Some(dir.join(CLIENT).join(name)).filter(|path| path.is_file());
+    let endpoints = existing(ENDPOINTS).ok_or_else(|| {
+        format!(
+            "{} is not a folder of `jangada cluster create`: name that with --dir. {BY_HAND}",
+            dir.display()
+        )
+    })?;
+    let mut urls = read_urls(&endpoints)?;
+    urls.extend(
+        newest
+            .filter(|_| urls.len() == 1)
+            .map(|it| format!("{}://{}", scheme_of(&urls), it.address(&it.host, 0))),
+    );
+    urls.dedup();
+    let endpoints = urls
+        .into_iter()
+        .map(|url| url.parse().map_err(|why| format!("{why}")))
+        .collect::<Result<_>>()?;
+    let token =
+        read_token(token_file.map(Path::to_owned).or_else(|| existing("admin.token")).as_deref())
+            .map_err(|it| it.to_string())?;
+    Client::new(Options { endpoints, authority: existing(CA), token, ..Options::default() })
+        .map_err(|it| it.to_string())
+}
+
+fn membership(status: &Status, id: u64) -> Option<Membership> {
+    status.members.iter().find(|member| member.id == id).map(|member| member.membership)
+}
+
+fn is_among(machine: &Machine, urls: &[String]) -> bool {
+    urls.iter().any(|url| url.ends_with(&format!("//{}", machine.addresses()[0])))
+}
+
+/// Returns the folder of a former member, which keeps its number from being used again.
+fn retired(dir: &Path, id: u64) -> PathBuf {
+    dir.join(format!("{id}.replaced"))
+}
+
+fn update_endpoints(dir: &Path, new: &Machine, former: &[&Machine]) -> Result {
+    let files = [(ENDPOINTS, 0), (S3_ENDPOINTS, S3_PORT_OFFSET)]
+        .map(|(name, offset)| (dir.join(CLIENT).join(name), offset));
+    for (path, offset) in files.into_iter().filter(|(path, _)| path.is_file()) {
+        let mut urls = read_urls(&path)?;
+        let scheme = scheme_of(&urls);
+        let url_of =
+            |machine: &Machine| format!("{scheme}://{}", machine.address(&machine.host, offset));
+        urls.retain(|url| former.iter().chain([&new]).all(|machine| *url != url_of(machine)));
+        urls.push(url_of(new));
+        replace(&path, &(urls.join(",") + "\n"))?;
+    }
+    Ok(())
+}
+
+fn scheme_of(urls: &[String]) -> &'static str {
+    if urls.iter().any(|url| url.starts_with("https:")) { "https" } else { "http" }
+}

@@ -1,0 +1,73 @@
+//! Parses the machine that an operator names for a server, and derives the server's addresses from
+//! it.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use jangada::raft::ServerId;
+use jangada_net::internal::is_host;
+
+use super::{PEER_PORT_OFFSET, Result};
+
+/// Where a server is.
+#[derive(PartialEq, Eq, Debug)]
+pub(in crate::cli) struct Machine {
+    pub(super) id: ServerId,
+    /// A name, or an address without brackets.
+    pub(super) host: String,
+    pub(super) http: u16,
+}
+
+impl Machine {
+    /// Parses `HOST` or `HOST:PORT`. An IPv6 address needs brackets only before a port.
+    pub(super) fn parse(text: &str, number: u16, base: u16) -> Result<Self> {
+        let (host, port) = match text.rsplit_once(':') {
+            Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, Some(port)),
+            _ => (text, None),
+        };
+        let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+        let host = inner.filter(|it| it.parse::<Ipv6Addr>().is_ok()).unwrap_or(host);
+        let address = host.parse::<IpAddr>().ok();
+        let http = port.map_or(Some(base + number), |port| port.parse().ok());
+        let most = u16::MAX - PEER_PORT_OFFSET;
+        match http.filter(|port| (1..=most).contains(port)) {
+            Some(http) if is_host(host) && !address.is_some_and(|it| it.is_unspecified()) => {
+                let host = address.map_or_else(|| host.to_ascii_lowercase(), |it| it.to_string());
+                Ok(Self { id: ServerId(number.into()), host, http })
+            }
+            _ => Err(format!(
+                "`{text}` is not a machine: write its name or address, as in `db1.example.org`, \
+                 `10.0.0.1:3001` or `[fd00::1]:3001`, with a port up to {most}"
+            )),
+        }
+    }
+
+    pub(super) fn folder(&self) -> String {
+        self.id.0.to_string()
+    }
+
+    /// Its addresses for HTTP and for other servers, as others use them.
+    pub(super) fn addresses(&self) -> [String; 2] {
+        self.addresses_at(&self.host)
+    }
+
+    pub(super) fn addresses_at(&self, host: &str) -> [String; 2] {
+        [0, PEER_PORT_OFFSET].map(|offset| self.address(host, offset))
+    }
+
+    /// Its port that is this far above the one for HTTP, at a host.
+    pub(super) fn address(&self, host: &str, offset: u16) -> String {
+        let port = self.http + offset;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+
+    /// The host on which the server listens. It takes all addresses, because the one that others
+    /// use may be a router's, and many systems resolve their own name to a loopback address.
+    pub(super) fn listening_host(&self) -> &str {
+        match self.host.parse::<IpAddr>() {
+            Ok(address) if address.is_loopback() => &self.host,
+            Ok(IpAddr::V4(_)) => "0.0.0.0",
+            Err(_) if self.host == "localhost" => &self.host,
+            _ => "::",
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Reads the folders of servers that `jangada cluster create` has written, and writes that of a new
+//! server after the pattern of one of them.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use jangada::daemon::config::KEYS;
+use jangada::net::Role;
+use jangada::net::tls::{Authority, Validity};
+use jangada::raft::ServerId;
+use jangada_daemon::internal::{AllLayers, toml_string};
+use jangada_net::internal::AuthorityExt;
+
+use super::create::{AUTHORITY, CA, TOKENS, publish, write};
+use super::machine::Machine;
+use super::{Result, S3_PORT_OFFSET, at};
+use crate::cli::print_error;
+
+/// The settings that a new server does not take from another.
+const PERSONAL: [&str; 3] = ["data", "tls-cert", "tls-key"];
+
+/// The folder of one server.
+pub(super) struct Template {
+    pub(super) machine: Machine,
+    folder: PathBuf,
+    settings: AllLayers,
+}
+
+impl Template {
+    /// Reads the folders of all servers, by number.
+    pub(super) fn all(dir: &Path) -> Result<Vec<Self>> {
+        let files = (1..=ServerId::MAX_NUMBER as u16)
+            .map(|number| (number, dir.join(format!("{number}/{number}.toml"))));
+        files
+            .filter(|(_, file)| file.is_file())
+            .map(|(number, file)| Self::read(number, &file))
+            .collect()
+    }
+
+    fn read(number: u16, file: &Path) -> Result<Self> {
+        // Without `portable`, paths stay as they are written.
+        let settings =
+            AllLayers::new(&[("portable", "false".to_owned())].into(), |_| None, Some(file))
+                .map_err(|it| it.to_string())?;
+        let address = settings
+            .given("advertise-http")
+            .ok_or_else(|| format!("{} lacks `advertise-http`", file.display()))?;
+        Ok(Self {
+            machine: Machine::parse(address, number, 0)?,
+            folder: file.with_file_name(""),
+            settings,
+        })
+    }
+
+    pub(super) fn setting(&self, name: &str) -> Option<&str> {
+        self.settings.given(name)
+    }
+
+    /// Writes all of the folder of a server that joins these `peers`, or nothing.
+    pub(super) fn write_sibling(&self, dir: &Path, new: &Machine, peers: String) -> Result {
+        let draft = tempfile::tempdir_in(dir).map_err(at(dir))?;
+        let (folder, home) = (draft.path().join(new.folder()), dir.join(AUTHORITY));
+        write(&folder, &format!("{}.toml", new.id.0), &self.settings_for(new, peers))?;
+        let [master, copy] = [&home, &self.folder].map(|it| it.join(TOKENS));
+        if let (Ok(one), Ok(other)) = (fs::read(&master), fs::read(&copy))
+            && one != other
+        {
+            return Err(format!(
+                "{} and {} differ: give both the tokens that the servers have",
+                master.display(),
+                copy.display()
+            ));
+        }
+        self.copy_files(&folder)?;
+        if self.setting("tls").is_some() {
+            let (certificate, key) = self.certify(&home, new).map_err(|it| it.to_string())?;
+            write(&folder, CA, &fs::read_to_string(home.join(CA)).map_err(at(&home))?)?;
+            write(&folder, &format!("server{}.pem", new.id.0), &certificate)?;
+            write(&folder, &format!("server{}.key", new.id.0), &key)?;
+        }
+        publish(draft.path(), dir)
+    }
+
+    /// Copies the files beside the settings that those name, and warns of each other path.
+    fn copy_files(&self, to: &Path) -> Result {
+        for name in
+            KEYS.iter().filter(|key| matches!(key.value, Some("FILE" | "DIR"))).map(|key| key.name)
+        {
+            let Some(path) = self.setting(name).filter(|path| *path != ".") else { continue };
+            let (from, id) = (self.folder.join(path), self.machine.id);
+            let is_beside = !path.trim_start_matches("./").contains('/');
+            match name {
+                _ if PERSONAL.contains(&name) => print_error(&format!(
+                    "warning: `{name}` of {id} is not taken over: set it for the new server if \
+                     need be"
+                )),
+                "audit-log" if is_beside => {}
+                _ if is_beside && from.is_file() => {
+                    write(to, path, &fs::read_to_string(&from).map_err(at(&from))?)?;
+                }
+                _ => print_error(&format!(
+                    "warning: `{name}` is {path}, as for {id}: check that on the new machine"
+                )),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a certificate and a key for the new server. It gets the further names of this one,
+    /// such as that of a load balancer.
+    fn certify(
+        &self,
+        home: &Path,
+        new: &Machine,
+    ) -> std::result::Result<(String, String), Box<dyn std::error::Error>> {
+        if !home.is_dir() {
+            return Err(
+                format!("{} is missing: bring it back for this command", home.display()).into()
+            );
+        }
+        let (authority, id) = (Authority::open(home)?, self.machine.id);
+        let hosts = authority
+            .hosts_in(&Role::Server(id), &self.folder.join(format!("server{}.pem", id.0)))?;
+        let mut hosts = hosts.ok_or_else(|| format!("{} is of another cluster", home.display()))?;
+        hosts.retain(|host| ![&self.machine.host, &new.host].contains(&host));
+        hosts.insert(0, new.host.clone());
+        Ok(authority.certify(&Role::Server(new.id), &hosts, Validity::default(), None)?)
+    }
+
+    fn settings_for(&self, new: &Machine, peers: String) -> String {
+        let ([advertise_http, advertise], [http, listen]) =
+            (new.addresses(), new.addresses_at(new.listening_host()));
+        let mut own = BTreeMap::from([
+            ("id", new.id.0.to_string()),
+            // A server that is not among the founders creates its data directory, and joins.
+            ("founders", self.setting("founders").unwrap_or("1").to_owned()),
+            ("portable", "true".to_owned()),
+            ("listen", listen),
+            ("http", http),
+            ("advertise", advertise),
+            ("advertise-http", advertise_http),
+            ("peers", peers),
+        ]);
+        if self.setting("s3").is_some_and(|it| it != "off") {
+            own.insert("s3", new.address(new.listening_host(), S3_PORT_OFFSET));
+        }
+        let lines = KEYS.iter().filter(|key| !PERSONAL.contains(&key.name)).filter_map(|key| {
+            let value = own.get(key.name).map(String::as_str).or_else(|| self.setting(key.name))?;
+            let is_bare = key.name == "id" || value.parse::<bool>().is_ok();
+            Some(format!(
+                "{} = {}\n",
+                key.name,
+                if is_bare { value.to_owned() } else { toml_string(value) }
+            ))
+        });
+        format!("# `jangada serve --help` describes every setting.\n{}", String::from_iter(lines))
+    }
+}

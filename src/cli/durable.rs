@@ -1,0 +1,28 @@
+//! Writes the files of an operator so that an interruption leaves either the old or the new
+//! content.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::{Path, absolute};
+
+use tempfile::NamedTempFile;
+
+/// Durably replaces a file, and keeps its mode and its owner. A new file is for this user alone.
+pub(super) fn replace(path: &Path, text: &str) -> Result<(), String> {
+    let write = || -> io::Result<()> {
+        let path = path.canonicalize().or_else(|_| absolute(path))?;
+        let folder = path.parent().unwrap_or(&path);
+        let mut file = NamedTempFile::new_in(folder)?;
+        if let Ok(old) = path.metadata() {
+            // Only root can give a file to another user.
+            let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
+            file.as_file().set_permissions(old.permissions())?;
+        }
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist(&path)?;
+        File::open(folder)?.sync_all()
+    };
+    write().map_err(|error| format!("{}: {error}", path.display()))
+}

@@ -1,0 +1,33 @@
+//! `jangada doctor` prints what is wrong with a cluster or soon will be, and what mends it.
+
+use clap::Args;
+use jangada::client::{Client, Finding};
+use jangada::files::escape_control;
+use serde_json::json;
+
+use super::failure::FAILED;
+use super::{ClientCommand, Failure, Screen, print_result};
+
+#[derive(Args)]
+pub(crate) struct Doctor {}
+
+impl ClientCommand for Doctor {
+    fn only_prints(&self) -> bool {
+        true
+    }
+
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let findings = client.diagnose().await?;
+        if screen.is_json() {
+            screen.print_json(&json!({ "healthy": findings.is_empty(), "findings": findings }))?;
+        } else if findings.is_empty() {
+            screen.say("all is well");
+        } else {
+            let lines = findings
+                .iter()
+                .map(|Finding { problem, remedy, .. }| format!("{problem}\n  to mend: {remedy}\n"));
+            print_result(escape_control(&String::from_iter(lines)).as_bytes())?;
+        }
+        if findings.is_empty() { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
+    }
+}

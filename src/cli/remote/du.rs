@@ -1,0 +1,92 @@
+//! `jangada du` shows how large a folder and the folders in it are. The servers keep sums, so no
+//! files are listed for that.
+
+use std::io;
+
+use clap::Args;
+use jangada::client::Client;
+use jangada::files::{ByteSize, FolderSize, escape_control};
+use serde_json::json;
+
+use super::failure::NOT_FOUND;
+use super::options::ConsistencyArguments;
+use super::{ClientCommand, Failure, Screen, print_error, print_result};
+
+#[derive(Args)]
+pub(crate) struct Du {
+    /// The folder or bucket [default: the whole store]
+    #[arg(default_value = "", hide_default_value = true)]
+    folder: String,
+    /// How many levels of folders to show; 0 shows only the total
+    #[arg(short, long, value_name = "N", default_value_t = 1)]
+    depth: u8,
+    /// Print sizes as numbers of bytes, for `sort -n`
+    #[arg(short, long)]
+    bytes: bool,
+    #[command(flatten)]
+    reads: ConsistencyArguments,
+}
+
+impl ClientCommand for Du {
+    fn only_prints(&self) -> bool {
+        true
+    }
+
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let prefix = match self.folder.trim_matches('/') {
+            "" | "." => String::new(),
+            folder => format!("{folder}/"),
+        };
+        let consistency = self.reads.consistency();
+        let total = client.folder_size(&prefix, None, consistency).await?;
+        // An empty folder may still have a marker.
+        if total.files == 0
+            && !prefix.is_empty()
+            && client
+                .list(&prefix, consistency)
+                .next_page()
+                .await?
+                .is_none_or(|page| page.files.is_empty())
+        {
+            print_error(&format!("jangada: there is no folder `{prefix}`; see `jangada ls -d`"));
+            return Err(Failure::AlreadyReported(NOT_FOUND));
+        }
+        if !screen.is_json() {
+            print_row("SIZE", "FILES", "FOLDER")?;
+        }
+        self.print_tree(client, screen, total, self.depth).await
+    }
+}
+
+impl Du {
+    /// Prints the folders in a folder, and then the folder itself.
+    async fn print_tree(
+        &self,
+        client: &Client,
+        screen: &Screen,
+        folder: FolderSize,
+        depth: u8,
+    ) -> Result<(), Failure> {
+        let FolderSize { prefix, files, bytes, .. } = folder;
+        let mut after = (depth > 0).then(String::new);
+        while after.is_some() {
+            let page =
+                client.folder_size(&prefix, after.as_deref(), self.reads.consistency()).await?;
+            for inner in page.folders {
+                Box::pin(self.print_tree(client, screen, inner, depth - 1)).await?;
+            }
+            after = page.next;
+        }
+        if screen.is_json() {
+            return Ok(
+                screen.print_json(&json!({ "folder": prefix, "files": files, "bytes": bytes }))?
+            );
+        }
+        let size = if self.bytes { bytes.to_string() } else { ByteSize(bytes).to_string() };
+        Ok(print_row(&size, &files.to_string(), if prefix.is_empty() { "total" } else { &prefix })?)
+    }
+}
+
+fn print_row(size: &str, files: &str, folder: &str) -> io::Result<()> {
+    print_result(format!("{size:>14}  {files:>9}  {}\n", escape_control(folder)).as_bytes())
+}

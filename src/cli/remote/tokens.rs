@@ -1,0 +1,97 @@
+//! `jangada token create`, `list` and `revoke` manage the tokens of a running cluster.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand, value_parser};
+use jangada::client::{Client, TokenInfo};
+use jangada::files::Timestamp;
+use jangada_client::internal::api::attributes::format_time;
+use serde_json::json;
+
+use super::{ClientCommand, Failure, Screen, WithOptions, print_error, print_result};
+
+#[derive(Subcommand)]
+pub(crate) enum TokenCommand {
+    /// Make a token that all servers accept, and print it, only this once.
+    Create(WithOptions<Create>),
+    /// List the tokens, with their roles.
+    List(WithOptions<List>),
+    /// Revoke a token on all servers, even one of the token files.
+    Revoke(WithOptions<Revoke>),
+}
+
+#[derive(Args)]
+pub(crate) struct Create {
+    /// A name for the token, under which its changes are recorded
+    name: String,
+    /// Its roles: any of read, write, admin, chaos, metrics (`read` includes metrics)
+    #[arg(value_name = "ROLE,...")]
+    roles: String,
+    /// Its limit of requests per second at each server [default: the servers' `http-rate`]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    rate: Option<u32>,
+}
+
+#[derive(Args)]
+pub(crate) struct List {}
+
+#[derive(Args)]
+pub(crate) struct Revoke {
+    /// The name of the token
+    name: String,
+}
+
+impl TokenCommand {
+    pub(crate) fn run(self) -> ExitCode {
+        match self {
+            Self::Create(command) => command.run(),
+            Self::List(command) => command.run(),
+            Self::Revoke(command) => command.run(),
+        }
+    }
+}
+
+impl ClientCommand for Create {
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let (name, roles) = (&self.name, Vec::from_iter(jangada_text::list(&self.roles)));
+        let token = client.create_token(name, &roles, self.rate).await?;
+        let printed = match screen.is_json() {
+            true => screen.print_json(&json!({ "name": name, "token": token })),
+            false => print_result(format!("{token}\n").as_bytes()),
+        };
+        Ok(printed.inspect_err(|_| {
+            print_error(&format!("jangada: the token is lost: revoke `{name}`"));
+        })?)
+    }
+}
+
+impl ClientCommand for List {
+    fn only_prints(&self) -> bool {
+        true
+    }
+
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let tokens = client.tokens().await?;
+        if screen.is_json() {
+            return Ok(tokens.iter().try_for_each(|token| screen.print_json(token))?);
+        }
+        let row = |TokenInfo { name, roles, rate, created, .. }| {
+            let rate = rate.map_or_else(|| "-".to_owned(), |rate| format!("{rate}/s"));
+            let created = created
+                .map(Timestamp::from_seconds)
+                .map_or_else(|| "in the token file".to_owned(), format_time);
+            vec![name, roles.join(","), rate, created]
+        };
+        Ok(screen.print_table(
+            &["NAME", "ROLES", "RATE", "CREATED"],
+            tokens.into_iter().map(row).collect(),
+        )?)
+    }
+}
+
+impl ClientCommand for Revoke {
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        client.revoke_token(&self.name).await?;
+        Ok(screen.show(&json!({ "name": self.name }), format!("revoked {}", self.name))?)
+    }
+}
