@@ -18,7 +18,7 @@ fn attributes_are_given_shown_and_copied() {
         jangada put -p a.svg d/ --meta Turned=$'\\xe2\\x80\\xaex'
         jangada cp -p d/a.svg d/e/b --type 'text/plain; charset=utf-8'
         fails 2 jangada put a.svg --meta a=$'\\e[2J'; fails 5 jangada cp d/a.svg d/e/b --no-replace
-        jangada stat d/e/b | tail -4; jangada ls d/ -dl | tr -s ' '");
+        jangada stat d/e/b | grep -A3 ^modified; jangada ls d/ -dl | tr -s ' '");
     let expected = "modified  2020-05-01T12:00:00Z\nmode      0640\n\
                     type      text/plain; charset=utf-8\nmeta      turned=\\u{202e}x\n \
                     SIZE REVISION MODE MODIFIED TYPE NAME\n \

@@ -102,7 +102,9 @@ fn a_restore_of_a_large_file_goes_on_wherever_it_was_interrupted() {
         ["a", "b"].map(|name| {
             let stat = place.sh(&format!("jangada stat {name} -o json"));
             let mut stat: serde_json::Map<_, _> = serde_json::from_str(&stat).unwrap();
-            stat.retain(|field, _| !["uuid", "revision", "index"].contains(&field.as_str()));
+            stat.retain(|field, _| {
+                !["uuid", "revision", "index", "author"].contains(&field.as_str())
+            });
             stat
         })
     };

@@ -30,7 +30,7 @@ fn the_command_has_the_input_and_the_token_and_gives_its_status() {
     assert!(missing.code == 127 && missing.error.contains("`no-such-command`"), "{missing:?}");
     assert_eq!(lock(&["/dev/null"]).code, 126);
     let program = env!("CARGO_BIN_EXE_jangada");
-    assert!(lock(&[program, "stat", "a"]).good().text().ends_with("ttl       3600s\n"));
+    assert!(lock(&[program, "stat", "a"]).good().text().contains("ttl       3600s\n"));
     let inner = lock(&[program, "lock", "a", "--wait", "100ms", "--", "true"]);
     assert!(inner.code == 124 && inner.error.contains("held by `process "), "{inner:?}");
 }

@@ -110,7 +110,10 @@ pub(crate) fn assert_clients_cannot_raise(cluster: &Cluster) {
                     Err(error) => println!("it is proposed again: {error}"),
                 }
             };
-            assert_first_level(&answer);
+            // A server takes off the envelope of a client, and the request in it has no session.
+            if !matches!(answer, Err(Refusal::SessionExpired { .. })) {
+                assert_first_level(&answer);
+            }
         }
     });
     for id in cluster.running() {

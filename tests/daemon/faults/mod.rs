@@ -61,9 +61,8 @@ fn fails_when_written_to(cluster: &mut Cluster) -> String {
     with_runtime(async {
         let client = connect(cluster).await.client();
         // More than fits into the open segment.
-        let much = vec![b'x'; 1 << 20];
         for number in 0..64 {
-            if client.load_bytes(&format!("{number}"), much.clone()).await.is_err() {
+            if client.load_bytes(&format!("{number}"), vec![number; 1 << 20]).await.is_err() {
                 return;
             }
         }
@@ -98,7 +97,8 @@ fn full_disk_is_logged_once_and_recovers() {
         let client = patient(&cluster).await;
         // The existing segments have space for some of the files.
         for number in 0..64 {
-            let much = vec![b'x'; 1 << 20];
+            // Equal files would share their space.
+            let much = vec![number; 1 << 20];
             client.load_bytes(&format!("{number}"), much).await.expect("the others have room");
             if count(&full) > 0 {
                 break;
