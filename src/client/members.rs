@@ -110,8 +110,7 @@ pub impl Client {
         if !checkup.connected.contains(&new) {
             self.skip_server();
             return Ok(Some(format!(
-                "S{new} has not connected yet, or S{} does not reach it at its address",
-                checkup.status.id
+                "S{new} has not connected yet, or is not reached at its address"
             )));
         }
         voters.retain(|id| Some(*id) != old && *id != new);

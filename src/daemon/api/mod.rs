@@ -71,9 +71,12 @@ impl FileApi {
         let handle = async |auth: &AuthContext| {
             let (route, subject) = found?;
             is_verbatim(query)?;
+            if self.is_doubtful_change(request) {
+                Box::pin(self.confirm_token(auth)).await?;
+            }
             match (route.handler)(&self, Call { request, payload, auth }, &subject).await {
                 Err(problem) => Err(self.with_full_disks(problem).await),
-                Ok(response) if self.may_be_revoked(request) => {
+                Ok(response) if self.is_doubtful_read(request) => {
                     Box::pin(self.confirm_token(auth)).await.map(|()| response)
                 }
                 response => response,

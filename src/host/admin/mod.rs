@@ -8,6 +8,7 @@ pub(crate) mod why;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use jangada_client::internal::api::{
@@ -54,6 +55,8 @@ pub(crate) struct AdminService {
     pub(crate) health: HealthMonitor,
     pub(crate) registry: Registry,
     pub(crate) audit_log: Option<AuditLog>,
+    /// Whether the last attempt to write the copy of the tokens has failed.
+    pub(crate) has_unsaved_tokens: AtomicBool,
     /// Returns a checkup with only what the settings, the credentials and the clock tell.
     pub(crate) examine_setup: Box<dyn Fn() -> Checkup + Send + Sync>,
     pub(crate) began: Instant,
@@ -224,6 +227,10 @@ impl Admin for AdminService {
             let (status, peers, mut setup) =
                 (self.status().await?, &self.links.peers, (self.examine_setup)());
             setup.warnings.extend(self.audit_log.as_ref().and_then(AuditLog::error));
+            if self.has_unsaved_tokens.load(Relaxed) {
+                let warning = "`replicated-tokens` in its data directory cannot be written";
+                setup.warnings.push(warning.to_owned());
+            }
             Ok(Checkup {
                 status,
                 unready: self.ready().err().unwrap_or_default(),
@@ -457,6 +464,7 @@ mod tests {
             let peers = Peers::start(config, |_| {}).await.unwrap();
             let admin = AdminService {
                 audit_log: None,
+                has_unsaved_tokens: false.into(),
                 examine_setup: Box::new(Checkup::default),
                 cluster,
                 handle: server.handle(),

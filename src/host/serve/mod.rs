@@ -202,6 +202,7 @@ impl Process {
             relay,
             registry,
             audit_log,
+            has_unsaved_tokens: false.into(),
             examine_setup: setup_report::examiner(
                 environment.clone(),
                 &settings,

@@ -5,6 +5,7 @@
 //! operator.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -69,7 +70,12 @@ impl ReplicatedTokens {
         let here = at_leader.with(Consistency::Stale).waiting_at(admin.handle.id());
         loop {
             let is_ready = admin.ready().is_ok();
-            self.tokens.set_current(is_ready && self.tokens.is_current());
+            let was_current = self.tokens.is_current();
+            // A server that has once caught up knows the feature level. A low one has no revocations.
+            self.tokens.set_current(match admin.keeps_authors() {
+                true => is_ready && was_current,
+                false => is_ready || was_current,
+            });
             let client = if self.tokens.is_current() { &here } else { &at_leader };
             if admin.keeps_authors()
                 && let Ok(ClientResponse { index, answer: Answer::Tokens { tokens, checksum } }) =
@@ -92,6 +98,7 @@ impl ReplicatedTokens {
             }
             if lock(&self.unsaved).is_some() {
                 self.save().await;
+                admin.has_unsaved_tokens.store(lock(&self.unsaved).is_some(), Relaxed);
             }
             tokio::time::sleep(INTERVAL).await;
         }

@@ -84,6 +84,29 @@ fn applications_keep_their_credentials_after_a_restore_into_a_new_cluster() {
 }
 
 #[test]
+fn a_new_server_changes_nothing_for_a_revoked_token_of_its_file() {
+    let Some(mut site) = Site::of_three() else { return };
+    site.run("jangada token create new read,write,admin >new.token; jangada token revoke admin");
+    let add = "jangada cluster add 10.0.0.4 --dir prod --token-file new.token";
+    site.expect_refusal(&format!("{add} --wait 1ms"), "has not connected");
+    site.start(4, 4, "");
+    let put = site.spawn(
+        r#"exec curl -sv --cacert $JANGADA_CACERT -X PUT -d x -w '\nstatus %{http_code}\n' \
+        -H "Authorization: Bearer $(cat $JANGADA_TOKEN_FILE)" https://10.0.0.4:3004/v1/files/a"#,
+    );
+    put.wait_for("> PUT");
+    site.run(add);
+    put.wait_for("\nstatus ");
+    assert_eq!(site.run("jangada ls --names --token-file new.token"), "");
+
+    site.run(
+        "cp new.token $JANGADA_TOKEN_FILE; cd disk/1/data; rm -f replicated-tokens
+        mkdir replicated-tokens; jangada token revoke metrics",
+    );
+    site.expect_findings(&["setup"]);
+}
+
+#[test]
 fn an_open_native_connection_changes_nothing_after_its_token_is_revoked() {
     let Some(site) = Site::of_three() else { return };
     site.run("jangada token create app read,write >app.token; mkfifo revoked");

@@ -87,15 +87,22 @@ impl FileApi {
         Ok(HttpResponse::NoContent().finish())
     }
 
+    fn may_lack_revocations(&self) -> bool {
+        self.shared.config.tokens.as_ref().is_some_and(|tokens| !tokens.is_current())
+    }
+
+    /// Whether the leader must confirm the token before this change. The store checks that of an
+    /// author, but a new server names none before it has learnt the cluster's feature level.
+    pub(crate) fn is_doubtful_change(&self, request: &HttpRequest) -> bool {
+        !request.method().is_safe()
+            && !self.shared.admin.keeps_authors()
+            && self.may_lack_revocations()
+    }
+
     /// Whether this is a read through the leader, at a server that may have missed a revocation.
-    /// For a change, the store itself checks the token.
-    pub(crate) fn may_be_revoked(&self, request: &HttpRequest) -> bool {
-        self.shared
-            .config
-            .tokens
-            .as_ref()
-            .is_some_and(|tokens| request.method().is_safe() && !tokens.is_current())
-            && self.shared.admin.keeps_authors()
+    pub(crate) fn is_doubtful_read(&self, request: &HttpRequest) -> bool {
+        request.method().is_safe()
+            && self.may_lack_revocations()
             && request.path() != "/v1/overview"
             && !request.query_string().split('&').any(|it| it == "consistency=stale")
     }
