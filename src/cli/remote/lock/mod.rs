@@ -101,7 +101,7 @@ pub(crate) struct Announce {
     life: Life,
 }
 
-#[derive(Args)]
+#[derive(Args, Clone, Copy)]
 struct Terms {
     #[command(flatten)]
     life: Life,
@@ -115,7 +115,7 @@ struct Terms {
     grace: Option<Duration>,
 }
 
-#[derive(Args)]
+#[derive(Args, Clone, Copy)]
 struct Life {
     /// How long it outlives this program, if that dies or is cut off; from 1s to 24h
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_ttl)]
@@ -245,8 +245,12 @@ impl Terms {
         let watchdog = (!command.is_empty()).then(Watchdog::start).transpose();
         let watchdog = watchdog
             .map_err(|error| fail(NOT_TAKEN, format!("the watchdog cannot be started: {error}")))?;
-        let (lock, began) =
-            (self.take(client, screen, (name, value), &mut signals).await?, Instant::now());
+        // The lock must last for `min_hold` even if this process is killed.
+        let life = Life { ttl: self.life.ttl.max(min_hold.unwrap_or_default()) };
+        let (lock, began) = (
+            Self { life, ..*self }.take(client, screen, (name, value), &mut signals).await?,
+            Instant::now(),
+        );
         let lost = |loss: Loss| fail(LOST, format!("the lock `{name}` is lost: {loss}"));
         let Some(watchdog) = watchdog else {
             print_token(screen, &lock, value)?;
