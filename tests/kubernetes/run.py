@@ -193,6 +193,7 @@ def wrong_values_are_refused(_: Node) -> None:
         ("settings: {heartbeat: 151ms}", "over half the election-timeout"),
         ("settings: {audit-log: /var/log/audit}", "no volume that can be written"),
         ("salvage: {pod: 0}", "given together"),
+        ("salvage: {pod: 7, cluster: 11111111-1111-4111-8111-111111111111}", "numbered from 0 to 2"),
     ]:
         refused(f"helm template {CHART} -f -", reason, values)
 

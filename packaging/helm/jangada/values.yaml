@@ -17,6 +17,8 @@ salvage:
   pod: null
   # The folder to copy: `data`, which is the default, or the uuid of an earlier salvage.
   from: ""
+  # Tells `helm template`, which sees no cluster, that the salvage is over, so that its pod may be gone.
+  done: false
 
 image:
   # What packaging/Containerfile builds, in your registry.

@@ -132,8 +132,8 @@
   {{- end -}}
 {{- else if and $old (not $new.from) -}}
   {{- fail (printf "the cluster was salvaged before: set salvage.from to %s for its present data, or to `data` for the original" $old.cluster) -}}
-{{- /* Without a cluster to look at, the salvage may be an old one, from a pod that has since been removed. */ -}}
-{{- else if and $present (ge (int $new.pod) (int .Values.replicas)) -}}
-  {{- fail (printf "salvage.pod is %v, but the pods are numbered from 0 to %d" $new.pod (sub .Values.replicas 1)) -}}
+{{- else if and (or $present (not $new.done)) (ge (int $new.pod) (int .Values.replicas)) -}}
+  {{- $advice := ternary "; if it was removed after the salvage, set salvage.done" "" (not $present) -}}
+  {{- fail (printf "salvage.pod is %v, but the pods are numbered from 0 to %d%s" $new.pod (sub .Values.replicas 1) $advice) -}}
 {{- end -}}
 {{- end }}
