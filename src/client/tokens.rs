@@ -68,11 +68,6 @@ impl Client {
                         it.id
                     );
                 });
-                for id in &roster.outsiders {
-                    log::warn!(
-                        "S{id} runs, but does not learn of this, because it is not a member"
-                    );
-                }
                 self.of_members(&roster)
             }
             Err(error) if error.code() == "forbidden" => self.clone(),
@@ -92,7 +87,7 @@ impl Client {
                 }
                 Err(error) if error.code() != "unauthorized" => {
                     log::warn!(
-                        "{endpoint} learns of this only when it reaches the leader: {error}"
+                        "{endpoint} learns of this only when it reaches the others: {error}"
                     );
                 }
                 _ => {}

@@ -13,6 +13,7 @@ use jangada_engine::internal::ClientExt;
 use jangada_engine::{ClientResponse, Consistency};
 use jangada_files::{Answer, BearerToken, Query};
 use jangada_net::internal::lock;
+use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::AdminService;
@@ -67,8 +68,9 @@ impl ReplicatedTokens {
     pub(super) async fn follow(&self, admin: &AdminService) {
         let (at_leader, (mut latest, mut known)) =
             (admin.handle.client().with_patience(Duration::ZERO), self.at_start);
-        let here = at_leader.with(Consistency::Stale).waiting_at(admin.handle.id());
-        loop {
+        let stale = at_leader.with(Consistency::Stale);
+        let here = stale.waiting_at(admin.handle.id());
+        for turn in 0_usize.. {
             let is_ready = admin.ready().is_ok();
             let was_current = self.tokens.is_current();
             // A server that has once caught up knows the feature level. A low one has no revocations.
@@ -76,8 +78,13 @@ impl ReplicatedTokens {
                 true => is_ready && was_current,
                 false => is_ready || was_current,
             });
-            let client = if self.tokens.is_current() { &here } else { &at_leader };
-            if admin.keeps_authors()
+            let client = match (self.tokens.is_current(), is_ready) {
+                (true, _) => admin.keeps_authors().then(|| here.clone()),
+                (false, true) => Some(at_leader.clone()),
+                // Without a leader, as outside the cluster, any other server may know more.
+                (false, false) => connected_server(admin, turn).map(|id| stale.at(id)),
+            };
+            if let Some(client) = client
                 && let Ok(ClientResponse { index, answer: Answer::Tokens { tokens, checksum } }) =
                     client.query(Query::Tokens { known: Some(known) }).await
             {
@@ -120,6 +127,14 @@ impl ReplicatedTokens {
         };
         self.environment.threads.run_blocking(Box::new(write)).await;
     }
+}
+
+/// Returns each server that this one is connected to, in turn.
+fn connected_server(admin: &AdminService, turn: usize) -> Option<ServerId> {
+    let peers = &admin.links.peers;
+    let mut all = peers.known();
+    all.retain(|id| peers.is_connected(*id));
+    Some(all[turn.checked_rem(all.len())?])
 }
 
 fn decode(text: &str) -> Result<Saved, String> {

@@ -146,3 +146,16 @@ fn a_server_that_has_missed_a_revocation_neither_writes_nor_reads_for_the_token(
     );
     site.run("jangada cat a --token-file new.token");
 }
+
+#[test]
+fn servers_outside_the_cluster_learn_of_a_revocation() {
+    let Some(mut site) = Site::of_three() else { return };
+    site.expect_refusal("jangada cluster add 10.0.0.4 --dir prod --wait 1ms", "has not connected");
+    site.start(4, 4, "");
+    site.run("jangada member remove 3; sed -i 's|$|,https://10.0.0.4:3004|' prod/client/endpoints");
+    assert_eq!(answers(&site, "prod/client/admin.token"), "200 ".repeat(4));
+    site.run("jangada token create new read,write,admin >new.token; jangada token revoke admin");
+    until("all refuse it", || {
+        (answers(&site, "prod/client/admin.token") == "401 ".repeat(4)).then_some(())
+    });
+}
