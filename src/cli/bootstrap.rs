@@ -91,7 +91,7 @@ Examples:
 
 Only for a cluster that has permanently lost its majority. The new cluster has the data of this
 server: the last changes may be missing. The server keeps its number, and needs certificates of the
-new cluster. Others can join it later (`jangada join`).";
+new cluster, which `jangada cluster salvage` writes. Others can join it later.";
 
 #[derive(Args)]
 #[command(after_help = SALVAGE_EXAMPLES)]

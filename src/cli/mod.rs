@@ -7,7 +7,7 @@ mod cert;
 mod check_history;
 mod cluster;
 mod diagram;
-mod durable;
+
 mod explore;
 mod help;
 mod lesson;

@@ -9,7 +9,7 @@ use std::path::{Path, absolute};
 use tempfile::NamedTempFile;
 
 /// Durably replaces a file, and keeps its mode and its owner. A new file is for this user alone.
-pub(super) fn replace(path: &Path, text: &str) -> Result<(), String> {
+pub fn replace(path: &Path, text: &str) -> Result<(), String> {
     let write = || -> io::Result<()> {
         let path = path.canonicalize().or_else(|_| absolute(path))?;
         let folder = path.parent().unwrap_or(&path);
@@ -24,5 +24,10 @@ pub(super) fn replace(path: &Path, text: &str) -> Result<(), String> {
         file.persist(&path)?;
         File::open(folder)?.sync_all()
     };
-    write().map_err(|error| format!("{}: {error}", path.display()))
+    write().map_err(at(path))
+}
+
+/// Returns a function that turns an error into a message that begins with the path.
+pub fn at(path: &Path) -> impl Fn(io::Error) -> String {
+    move |error| format!("{}: {error}", path.display())
 }

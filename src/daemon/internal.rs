@@ -3,7 +3,9 @@
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::api::fuzzing::{http_body, http_path};
+pub use crate::durable::{at, replace};
 pub use crate::hosting::file_store_from;
+pub use crate::renewal::Holdings;
 pub use crate::salvage::{damage_remedy, damage_report, inspect_damage, salvage_damaged};
 pub use crate::server::ServerExt;
 pub use jangada_host::internal::{

@@ -14,10 +14,12 @@
 mod api;
 mod clients;
 pub mod config;
+mod durable;
 mod hosting;
 mod idle_uploads;
 #[doc(hidden)]
 pub mod internal;
+mod renewal;
 mod s3;
 mod salvage;
 mod server;

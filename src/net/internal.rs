@@ -19,4 +19,4 @@ pub use crate::tls::files::TlsFilesExt;
 #[cfg(feature = "tcp")]
 pub use crate::tls::{TlsExt, authority::is_host, https::Https};
 #[cfg(feature = "tcp")]
-pub use crate::tls::{authority::AuthorityExt, succession::TlsSuccessionExt};
+pub use crate::tls::{authority::AuthorityExt, succession::Partner, succession::TlsSuccessionExt};

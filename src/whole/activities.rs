@@ -4,7 +4,7 @@
 use jangada_host::internal::LocalFuture;
 
 use crate::cluster::Cluster;
-use crate::operator::{chores, disasters, members, oversight, salvage};
+use crate::operator::{certificates, chores, disasters, members, oversight, salvage};
 use crate::random::Rng;
 use crate::violation::Check;
 use crate::{faults, nodes, tools, users};
@@ -40,6 +40,7 @@ pub(crate) const USES: &[Activity] = table! {
     "monitor", 1, chores::monitor;
     "inspect", 2, oversight::inspect;
     "tokens", 1, oversight::tokens;
+    "certificates", 1, certificates::replace;
     "nodes", 1, nodes::service;
 };
 

@@ -51,6 +51,7 @@ pub(crate) struct Machine {
     pub(crate) is_full: Cell<bool>,
     /// What its last process held when it ended.
     pub(crate) last_heap: Cell<Heap>,
+    starts: Cell<u64>,
     is_retired: Cell<bool>,
     leads: Cell<bool>,
     /// No process is started while this has other owners.
@@ -93,6 +94,7 @@ impl Machine {
             is_unreliable: Cell::new(false),
             is_full: Cell::new(false),
             last_heap: Cell::default(),
+            starts: Cell::new(0),
             is_retired: Cell::new(false),
             leads: Cell::new(false),
             downtime: Rc::default(),
@@ -122,6 +124,11 @@ impl Machine {
 
     pub(crate) fn is_retired(&self) -> bool {
         self.is_retired.get()
+    }
+
+    /// Returns a number that tells the running process from the earlier ones.
+    pub(crate) fn process(&self) -> Option<u64> {
+        (!self.signals.borrow().is_closed()).then(|| self.starts.get())
     }
 
     /// Sends a signal to the process, if there is one.
@@ -192,6 +199,7 @@ impl Machine {
         cluster.note(format_args!("{self} starts"));
         let (sender, mut signals) = mpsc::unbounded_channel();
         self.signals.replace(sender);
+        self.starts.update(|it| it + 1);
         let interface = cluster.network.interface(self.id.0);
         let clock = skewed_clock(cluster.wall_clock(), self.skew.clone());
         let computer = Computer::new(interface.clone(), rng.fork());

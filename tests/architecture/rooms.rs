@@ -22,7 +22,21 @@ const ROOMS: &[(&str, &[&str])] = &[
             "run",
         ],
     ),
-    ("daemon", &["config", "clients", "idle_uploads", "s3", "api", "hosting", "server", "salvage"]),
+    (
+        "daemon",
+        &[
+            "config",
+            "clients",
+            "idle_uploads",
+            "s3",
+            "api",
+            "hosting",
+            "server",
+            "salvage",
+            "durable",
+            "renewal",
+        ],
+    ),
 ];
 
 #[test]

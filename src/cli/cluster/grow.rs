@@ -11,6 +11,7 @@ use clap::Args;
 use jangada::client::{Client, Error, Membership, Options, Status, read_token};
 use jangada::raft::ServerId;
 use jangada_client::internal::{ClientMembersExt, host_of};
+use jangada_daemon::internal::replace;
 use tokio::time::{Instant, sleep};
 
 use super::create::{CA, CLIENT, ENDPOINTS, S3_ENDPOINTS, read_urls, warn_of};
@@ -19,11 +20,9 @@ use super::machine::Machine;
 use super::template::Template;
 use super::{DEFAULT_PORT, Result, S3_PORT_OFFSET, at, joined, quote_path, say};
 use crate::cli::bootstrap::{file, parse_server_id};
-use crate::cli::durable::replace;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const BY_HAND: &str =
-    "Without one, as after a salvage, use `jangada join` and `jangada member add`";
+const BY_HAND: &str = "Without one, use `jangada join` and `jangada member add`";
 
 #[derive(Args)]
 pub(super) struct Arguments {
@@ -120,7 +119,8 @@ impl Arguments {
         let template = folders.iter().find(|it| it.setting("cluster") == Some(&status.cluster));
         let template = template.ok_or_else(|| {
             format!(
-                "{} has no server's folder of the cluster {}. {BY_HAND}",
+                "{} has no server's folder of the cluster {}: name the right one with --dir. \
+                 {BY_HAND}",
                 dir.display(),
                 status.cluster
             )
@@ -141,8 +141,7 @@ impl Arguments {
             // since.
             let is_over = is_among(&it.machine, &announced)
                 && !status.members.iter().any(|member| member.id == id.0 && member.connected);
-            let is_founder = jangada_text::list(it.setting("founders").unwrap_or("1"))
-                .any(|it| it.parse() == Ok(id.0));
+            let is_founder = jangada_text::list(&it.founders()).any(|it| it.parse() == Ok(id.0));
             !is_founder
                 && !is_over
                 && Some(id.0) != old
@@ -288,7 +287,7 @@ fn retired(dir: &Path, id: u64) -> PathBuf {
     dir.join(format!("{id}.replaced"))
 }
 
-fn update_endpoints(dir: &Path, new: &Machine, former: &[&Machine]) -> Result {
+pub(super) fn update_endpoints(dir: &Path, new: &Machine, former: &[&Machine]) -> Result {
     let files = [(ENDPOINTS, 0), (S3_ENDPOINTS, S3_PORT_OFFSET)]
         .map(|(name, offset)| (dir.join(CLIENT).join(name), offset));
     for (path, offset) in files.into_iter().filter(|(path, _)| path.is_file()) {

@@ -9,18 +9,19 @@ mod machine;
 mod node;
 mod processes;
 mod s3;
+mod salvage;
 mod template;
 
 pub(super) use grow::client_of;
 
 use std::borrow::Cow;
 use std::fmt::Display;
-use std::io;
 use std::path::{Path, PathBuf, absolute};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, value_parser};
 use jangada::raft::ServerId;
+use jangada_daemon::internal::at;
 use rustix::fs::Mode;
 
 use self::folder::{Folder, Shape};
@@ -110,6 +111,8 @@ enum Verb {
         #[command(flatten)]
         new: grow::Arguments,
     },
+    /// Write the folder of a new cluster, after the old one has lost its majority.
+    Salvage(salvage::Arguments),
 }
 
 #[derive(Args)]
@@ -164,6 +167,7 @@ impl Arguments {
             },
             Verb::Node(server) => node::run(&dir, shape, &self.program()?, &server.number),
             Verb::Create(arguments) => create::run(arguments, &dir, shape),
+            Verb::Salvage(arguments) => arguments.run(&dir),
             Verb::Add(new) => jangada::client::run(new.run(&dir, shape, None)),
             Verb::Replace { old, new } => jangada::client::run(new.run(&dir, shape, Some(old.0))),
         }
@@ -222,11 +226,6 @@ fn quote(text: &str) -> Cow<'_, str> {
 
 pub(super) fn quote_path(path: &Path) -> String {
     quote(&path.to_string_lossy()).into_owned()
-}
-
-/// Returns a function that turns an error into a message that begins with the path.
-pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> String {
-    move |error| format!("{}: {error}", path.display())
 }
 
 /// Joins items with a separator.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use jangada::client::{AccessKey, Client, Error, KeyRequest, Options};
 use jangada_console::internal::ServerFolder;
-use jangada_daemon::internal::toml_string;
+use jangada_daemon::internal::{replace, toml_string};
 
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
@@ -15,7 +15,6 @@ use uuid::Uuid;
 use super::folder::{Folder, ensure_free, lock, read_settings, url};
 use super::processes::{POLL_INTERVAL, UP};
 use super::{Result, S3_PORT_OFFSET, at};
-use crate::cli::durable::replace;
 use crate::cli::remote::keys;
 
 pub(super) const SECRET: &str = "s3-secret";

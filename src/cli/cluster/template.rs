@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 
 use jangada::daemon::config::KEYS;
 use jangada::net::Role;
-use jangada::net::tls::{Authority, Validity};
+use jangada::net::tls::{Authority, CertificateInfo, Validity};
 use jangada::raft::ServerId;
 use jangada_daemon::internal::{AllLayers, toml_string};
 use jangada_net::internal::AuthorityExt;
+use uuid::Uuid;
 
 use super::create::{AUTHORITY, CA, TOKENS, publish, write};
 use super::machine::Machine;
@@ -57,11 +58,18 @@ impl Template {
         self.settings.given(name)
     }
 
+    /// Returns the numbers of the founders. A server without that setting has begun alone.
+    pub(super) fn founders(&self) -> String {
+        self.setting("founders").map_or_else(|| self.machine.id.0.to_string(), str::to_owned)
+    }
+
     /// Writes all of the folder of a server that joins these `peers`, or nothing.
     pub(super) fn write_sibling(&self, dir: &Path, new: &Machine, peers: String) -> Result {
         let draft = tempfile::tempdir_in(dir).map_err(at(dir))?;
         let (folder, home) = (draft.path().join(new.folder()), dir.join(AUTHORITY));
-        write(&folder, &format!("{}.toml", new.id.0), &self.settings_for(new, peers))?;
+        // A server that is not among the founders creates its data directory, and joins.
+        let settings = self.settings_for(new, [("peers", peers), ("founders", self.founders())]);
+        write(&folder, &format!("{}.toml", new.id.0), &settings)?;
         let [master, copy] = [&home, &self.folder].map(|it| it.join(TOKENS));
         if let (Ok(one), Ok(other)) = (fs::read(&master), fs::read(&copy))
             && one != other
@@ -73,13 +81,18 @@ impl Template {
             ));
         }
         self.copy_files(&folder)?;
-        if self.setting("tls").is_some() {
-            let (certificate, key) = self.certify(&home, new).map_err(|it| it.to_string())?;
-            write(&folder, CA, &fs::read_to_string(home.join(CA)).map_err(at(&home))?)?;
-            write(&folder, &format!("server{}.pem", new.id.0), &certificate)?;
-            write(&folder, &format!("server{}.key", new.id.0), &key)?;
-        }
+        self.certify(&home, new, &folder).map_err(|it| it.to_string())?;
         publish(draft.path(), dir)
+    }
+
+    /// Writes into `dir` the folder of this server as the only one of another cluster.
+    pub(super) fn write_survivor(&self, dir: &Path, cluster: Uuid) -> Result {
+        let (own, folder) = (&self.machine, dir.join(self.machine.folder()));
+        let peers = format!("{}={}", own.id.0, own.addresses()[1]);
+        let settings = self.settings_for(own, [("peers", peers), ("cluster", cluster.to_string())]);
+        write(&folder, &format!("{}.toml", own.id.0), &settings)?;
+        self.copy_files(&folder)?;
+        self.certify(&dir.join(AUTHORITY), own, &folder).map_err(|it| it.to_string())
     }
 
     /// Copies the files beside the settings that those name, and warns of each other path.
@@ -107,46 +120,58 @@ impl Template {
         Ok(())
     }
 
-    /// Returns a certificate and a key for the new server. It gets the further names of this one,
-    /// such as that of a load balancer.
+    /// Writes the files for TLS into the new server's `folder`, if this server has them. The
+    /// certificate gets the further names of this one, such as that of a load balancer.
     fn certify(
         &self,
         home: &Path,
         new: &Machine,
-    ) -> std::result::Result<(String, String), Box<dyn std::error::Error>> {
+        folder: &Path,
+    ) -> std::result::Result<(), Box<dyn std::error::Error>> {
+        if self.setting("tls").is_none() {
+            return Ok(());
+        }
         if !home.is_dir() {
             return Err(
                 format!("{} is missing: bring it back for this command", home.display()).into()
             );
         }
-        let (authority, id) = (Authority::open(home)?, self.machine.id);
-        let hosts = authority
-            .hosts_in(&Role::Server(id), &self.folder.join(format!("server{}.pem", id.0)))?;
-        let mut hosts = hosts.ok_or_else(|| format!("{} is of another cluster", home.display()))?;
-        hosts.retain(|host| ![&self.machine.host, &new.host].contains(&host));
-        hosts.insert(0, new.host.clone());
-        Ok(authority.certify(&Role::Server(new.id), &hosts, Validity::default(), None)?)
+        let (authority, id) = (Authority::open(home)?, self.machine.id.0);
+        let own = CertificateInfo::of_file(&self.folder.join(format!("server{id}.pem")))?;
+        let is_further = |host: &&String| {
+            !host.ends_with(".jangada") && ![&self.machine.host, &new.host].contains(host)
+        };
+        let further = own[0].names.iter().filter(is_further);
+        let hosts: Vec<_> = [&new.host].into_iter().chain(further).cloned().collect();
+        let written = Self::read(new.id.0 as u16, &folder.join(format!("{}.toml", new.id.0)))?;
+        if written.setting("cluster") != Some(&authority.cluster().to_string()) {
+            return Err(format!("{} is of another cluster", home.display()).into());
+        }
+        let (certificate, key) =
+            authority.certify(&Role::Server(new.id), &hosts, Validity::default(), None)?;
+        write(folder, CA, &fs::read_to_string(home.join(CA)).map_err(at(home))?)?;
+        write(folder, &format!("server{}.pem", new.id.0), &certificate)?;
+        Ok(write(folder, &format!("server{}.key", new.id.0), &key)?)
     }
 
-    fn settings_for(&self, new: &Machine, peers: String) -> String {
+    fn settings_for(&self, new: &Machine, changed: [(&str, String); 2]) -> String {
         let ([advertise_http, advertise], [http, listen]) =
             (new.addresses(), new.addresses_at(new.listening_host()));
         let mut own = BTreeMap::from([
             ("id", new.id.0.to_string()),
-            // A server that is not among the founders creates its data directory, and joins.
-            ("founders", self.setting("founders").unwrap_or("1").to_owned()),
             ("portable", "true".to_owned()),
             ("listen", listen),
             ("http", http),
             ("advertise", advertise),
             ("advertise-http", advertise_http),
-            ("peers", peers),
         ]);
+        own.extend(changed);
         if self.setting("s3").is_some_and(|it| it != "off") {
             own.insert("s3", new.address(new.listening_host(), S3_PORT_OFFSET));
         }
         let lines = KEYS.iter().filter(|key| !PERSONAL.contains(&key.name)).filter_map(|key| {
-            let value = own.get(key.name).map(String::as_str).or_else(|| self.setting(key.name))?;
+            let inherited = self.setting(key.name).filter(|_| key.name != "founders");
+            let value = own.get(key.name).map(String::as_str).or(inherited)?;
             let is_bare = key.name == "id" || value.parse::<bool>().is_ok();
             Some(format!(
                 "{} = {}\n",

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jangada_net::Peers;
-use jangada_net::internal::{TlsSuccessionExt, lock};
+use jangada_net::internal::{Partner, TlsSuccessionExt, lock};
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::credentials::{Credentials, read_tokens};
@@ -86,8 +86,9 @@ impl WatchedFiles {
         let news = [
             self.tls.poll(asked, |_| {
                 let connected = peers.known().into_iter().filter(|id| peers.is_connected(*id));
-                let peers: Vec<_> =
-                    connected.filter_map(|id| Some((id, peers.address(id)?.0))).collect();
+                let peers: Vec<_> = connected
+                    .filter_map(|id| Some((id, Partner::At(peers.address(id)?.0))))
+                    .collect();
                 let has_clients =
                     https.as_ref().is_some_and(|https| https.presents_that_of_cluster());
                 tls.iter().try_for_each(|it| it.reload_if_accepted(&peers, has_clients))

@@ -1,6 +1,7 @@
 //! A running server does not replace certificates that work with ones that clients or other servers
 //! would refuse. An operator who means it restarts the server.
 
+use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use easy_ext::ext;
 use jangada_raft::ServerId;
 use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
-use tokio_rustls::rustls::{self, ClientConnection, Stream};
+use tokio_rustls::rustls::{self, ClientConnection, Connection, ServerConnection, Stream};
 
 use super::chain::parse;
 use super::files::LoadedFiles;
@@ -18,6 +19,14 @@ use crate::mutex::lock;
 
 /// How long another server may take for each step of a trial handshake.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The other end of a trial handshake.
+pub enum Partner {
+    /// The server at this address.
+    At(String),
+    /// A server in this process, as in a simulation.
+    Local(Arc<Tls>),
+}
 
 /// The methods of [`Tls`] that are for the other crates, and not for programs.
 #[ext(TlsSuccessionExt)]
@@ -36,11 +45,16 @@ pub impl Tls {
         (trusted, issuer.map(|it| files::mark(it)))
     }
 
+    /// Returns why a connection to another server would fail.
+    fn refusal(&self, id: ServerId, partner: &Partner) -> Option<rustls::Error> {
+        self.current().refusal_at(&self.server_name(id), partner)
+    }
+
     /// Reads the files again, unless that would lock out one of the `peers`, or HTTPS clients if
     /// there are any. If the authority changes, this blocks for trial handshakes.
     fn reload_if_accepted(
         &self,
-        peers: &[(ServerId, String)],
+        peers: &[(ServerId, Partner)],
         has_https_clients: bool,
     ) -> Result<(), TlsError> {
         let (old, new) = (
@@ -71,16 +85,16 @@ impl Tls {
     /// Finds a peer with which TLS works now, and would not with the `new` certificates.
     fn objection(
         &self,
-        peers: &[(ServerId, String)],
+        peers: &[(ServerId, Partner)],
         old: &Current,
         new: &Current,
     ) -> Option<(ServerId, rustls::Error)> {
-        peers.iter().find_map(|(id, address)| {
+        peers.iter().find_map(|(id, partner)| {
             let name = self.server_name(*id);
             Some((
                 *id,
-                new.refusal_at(&name, address)
-                    .filter(|_| old.refusal_at(&name, address).is_none())?,
+                new.refusal_at(&name, partner)
+                    .filter(|_| old.refusal_at(&name, partner).is_none())?,
             ))
         })
     }
@@ -88,7 +102,7 @@ impl Tls {
     /// Trusts the old and the new authorities, and shows the new certificate if the peers take it.
     /// Otherwise servers that all change their authority at once would wait for each other for
     /// ever.
-    fn approach(&self, peers: &[(ServerId, String)], old: &Current, new: &Current) {
+    fn approach(&self, peers: &[(ServerId, Partner)], old: &Current, new: &Current) {
         let mut authorities = old.loaded.authorities.clone();
         authorities.retain(|it| !new.loaded.authorities.contains(it));
         authorities.extend_from_slice(&new.loaded.authorities);
@@ -136,22 +150,39 @@ impl Certified {
 
 impl Current {
     /// Returns why TLS with a server fails. One that cannot be reached has no objection.
-    fn refusal_at(&self, name: &str, address: &str) -> Option<rustls::Error> {
-        self.try_handshake(name, address).err()?.downcast().ok()
+    fn refusal_at(&self, name: &str, partner: &Partner) -> Option<rustls::Error> {
+        let name = ServerName::try_from(name.to_owned()).ok()?;
+        let client = ClientConnection::new(self.connector.config().clone(), name).ok()?;
+        match partner {
+            Partner::At(address) => shake_hands_at(address, client).err()?.downcast().ok(),
+            Partner::Local(tls) => {
+                let server =
+                    ServerConnection::new(tls.current().acceptor.as_ref()?.config().clone());
+                shake_hands_in_memory(client.into(), server.ok()?.into()).err()
+            }
+        }
     }
+}
 
-    fn try_handshake(&self, name: &str, address: &str) -> io::Result<()> {
-        let socket = address
-            .to_socket_addrs()?
-            .find_map(|it| TcpStream::connect_timeout(&it, TRIAL_TIMEOUT).ok());
-        let mut socket = socket.ok_or(io::ErrorKind::NotConnected)?;
-        socket.set_read_timeout(Some(TRIAL_TIMEOUT))?;
-        let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
-        let mut tls = ClientConnection::new(self.connector.config().clone(), name)
-            .map_err(io::Error::other)?;
-        tls.complete_io(&mut socket)?;
-        // In TLS 1.3, a client learns only after its handshake that its certificate is refused.
-        tls.send_close_notify();
-        Stream::new(&mut tls, &mut socket).read(&mut [0]).map(drop)
+fn shake_hands_at(address: &str, mut tls: ClientConnection) -> io::Result<()> {
+    let socket = address
+        .to_socket_addrs()?
+        .find_map(|it| TcpStream::connect_timeout(&it, TRIAL_TIMEOUT).ok());
+    let mut socket = socket.ok_or(io::ErrorKind::NotConnected)?;
+    socket.set_read_timeout(Some(TRIAL_TIMEOUT))?;
+    tls.complete_io(&mut socket)?;
+    // In TLS 1.3, a client learns only after its handshake that its certificate is refused.
+    tls.send_close_notify();
+    Stream::new(&mut tls, &mut socket).read(&mut [0]).map(drop)
+}
+
+fn shake_hands_in_memory(mut from: Connection, mut to: Connection) -> Result<(), rustls::Error> {
+    let mut bytes = VecDeque::new();
+    while from.write_tls(&mut bytes).is_ok_and(|written| written > 0) {
+        while !bytes.is_empty() && to.read_tls(&mut bytes).is_ok() {
+            to.process_new_packets()?;
+        }
+        (from, to) = (to, from);
     }
+    Ok(())
 }

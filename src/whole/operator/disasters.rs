@@ -5,6 +5,7 @@ use jangada_client::Error;
 use jangada_files::{Attributes, FeatureLevel};
 use tokio::time::sleep;
 
+use super::oversight::all_answer;
 use super::{found, heal, members};
 use crate::cluster::Cluster;
 use crate::faults::duration;
@@ -17,6 +18,7 @@ use crate::{tools, users};
 
 /// Takes a backup, loses all machines, and restores the backup into a new cluster.
 pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
+    let token = old.client(rng).create_token("application", &["read"], None).await.ok();
     let backup = tools::take_backup(old, rng).await?;
     switch_off(old).await;
     let mut setup = Setup::draw(rng);
@@ -28,6 +30,11 @@ pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster>
     found(&new, rng)?;
     heal(&new, rng).await?;
     tools::restore_into(&new, rng, &backup).await?;
+    if let Some(token) = token.filter(|_| has_level(&new.setup, FeatureLevel::BUCKET_SETTINGS)) {
+        all_answer(&new, &token, 401).await?;
+        tools::restore_credentials(&new, rng, &backup).await?;
+        all_answer(&new, &token, 200).await?;
+    }
     Ok(new)
 }
 
@@ -67,7 +74,11 @@ async fn write_a_file(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 fn has_founding_id(setup: &Setup) -> bool {
-    setup.init_level.is_none_or(|level| FeatureLevel::new(level) >= FeatureLevel::ATTRIBUTES)
+    has_level(setup, FeatureLevel::ATTRIBUTES)
+}
+
+fn has_level(setup: &Setup, needed: FeatureLevel) -> bool {
+    setup.init_level.is_none_or(|level| FeatureLevel::new(level) >= needed)
 }
 
 pub(super) async fn switch_off(cluster: &Cluster) {

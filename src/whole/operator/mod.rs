@@ -1,6 +1,7 @@
 //! The operator founds a cluster and looks after it, as the manual says. It learns the state of the
 //! cluster only as a person would, from `/readyz` and `jangada status`.
 
+pub(crate) mod certificates;
 pub(crate) mod chores;
 pub(crate) mod disasters;
 pub(crate) mod members;

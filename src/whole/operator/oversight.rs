@@ -42,7 +42,7 @@ pub(crate) async fn tokens(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 /// Waits until every server answers a request with this token so.
-async fn all_answer(cluster: &Cluster, secret: &str, expected: u16) -> Check {
+pub(super) async fn all_answer(cluster: &Cluster, secret: &str, expected: u16) -> Check {
     eventually("tokens_take_effect", async || {
         for machine in cluster.machines() {
             let request = Request::get("/v1/cluster/level")

@@ -12,7 +12,7 @@ use jangada_client::{Client, Error};
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::backup::{backup, take_backup};
-pub(crate) use self::restore::{restore, restore_into};
+pub(crate) use self::restore::{restore, restore_credentials, restore_into};
 pub(crate) use self::sync::sync;
 use crate::cluster::Cluster;
 use crate::random::Rng;

@@ -80,6 +80,21 @@ pub(crate) async fn restore_into(cluster: &Cluster, rng: &mut Rng, saved: &Saved
     Ok(())
 }
 
+/// Restores keys, tokens and limits into a healthy cluster, after up to two interrupted runs.
+pub(crate) async fn restore_credentials(cluster: &Cluster, rng: &mut Rng, saved: &Saved) -> Check {
+    for runs_left in (0..=rng.below(3)).rev() {
+        let run = Run::new(cluster, rng, "restore --credentials".to_owned(), runs_left > 0);
+        let source = BackupSource::read(saved.folder.clone()).await;
+        let source = source.map_err(|error| run.unexplained(error))?;
+        if let Some(report) = run.wait_for(run.client.restore_credentials(&source)).await? {
+            let report = report.map_err(|error| run.unexplained(error))?;
+            ensure!(report.refused.is_empty(), BRINGS_ALL_BACK, "{report:?}");
+        }
+    }
+    cluster.count("credentials restored");
+    Ok(())
+}
+
 impl Restore<'_> {
     /// Runs `restore` to its end, after up to two interrupted runs. Returns the last report.
     async fn finish(&self, rng: &mut Rng) -> Check<Option<RestoreReport>> {

@@ -139,3 +139,24 @@ fn a_server_keeps_certificates_that_work() {
     site.run("cp hasty/client/ca.pem prod/client; cp hasty/1/* disk/1; cp hasty/3/* disk/3");
     site.expect_findings(&[]);
 }
+
+#[test]
+fn a_salvaged_cluster_grows_like_any_other() {
+    let Some(mut site) = Site::of_three() else { return };
+    site.run("jangada transfer 3; echo kept | jangada put - a; mv prod old");
+    site.servers.clear();
+    site.expect_refusal("jangada cluster salvage 4 prod --dir old", "has no folder of S4");
+    site.expect_refusal("jangada cluster salvage 3 old --dir old", "is never overwritten");
+    site.run(
+        "jangada cluster salvage 3 prod --dir old >steps; cd disk; rm -r 1 2; mv 3 3.old
+        cp -r ../prod/3 .; $(grep '^  jangada salvage' ../steps)",
+    );
+    site.start(3, 3, "");
+    site.expect("jangada cat a", "kept");
+    site.bring_in("jangada cluster add 10.0.0.1 --id 1 --dir prod", 1);
+    site.bring_in("jangada cluster add 10.0.0.4 --dir prod", 4);
+    site.expect_findings(&[]);
+    site.expect("jangada cert show disk/4/server4.pem", "10.0.0.4, all.example");
+    site.servers.remove(&3);
+    site.expect("jangada cat a", "kept");
+}

@@ -1,0 +1,78 @@
+//! `jangada cluster salvage` writes the operator's folder for a cluster that is to be salvaged from
+//! one server. It has that server's settings and tokens, a new uuid and a new authority, so that
+//! `cluster add` and `cert renew` work as before.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use jangada::net::tls::Authority;
+use jangada::raft::ServerId;
+use uuid::Uuid;
+
+use super::create::{AUTHORITY, CA, CLIENT, TOKENS, publish, write};
+use super::grow::update_endpoints;
+use super::template::Template;
+use super::{Result, at, quote_path, say};
+use crate::cli::bootstrap::{directory, parse_server_id};
+
+#[derive(Args)]
+pub(super) struct Arguments {
+    /// The number of the server whose data is left
+    #[arg(value_name = "N", value_parser = parse_server_id)]
+    survivor: ServerId,
+    /// The folder to write for the new cluster
+    #[arg(value_parser = directory())]
+    new: PathBuf,
+    /// The uuid that `jangada salvage` has printed, if it has run already [default: a new one]
+    #[arg(long, value_name = "UUID")]
+    cluster: Option<Uuid>,
+}
+
+impl Arguments {
+    pub(super) fn run(&self, old: &Path) -> Result {
+        let (Self { survivor, new, .. }, folders) = (self, Template::all(old)?);
+        let template = folders.iter().find(|it| it.machine.id == *survivor).ok_or_else(|| {
+            format!(
+                "{} has no folder of {survivor}: name the old cluster with --dir",
+                old.display()
+            )
+        })?;
+        let cluster = self.cluster.unwrap_or_else(Uuid::new_v4);
+        fs::create_dir_all(new).map_err(at(new))?;
+        let draft = tempfile::tempdir_in(new).map_err(at(new))?;
+        let [home, client] = [AUTHORITY, CLIENT].map(|it| draft.path().join(it));
+        let of_clients = old.join(CLIENT);
+        for entry in fs::read_dir(&of_clients).map_err(at(&of_clients))? {
+            copy_if_present(&entry.map_err(at(&of_clients))?.path(), &client)?;
+        }
+        let lost: Vec<_> = folders.iter().map(|it| &it.machine).collect();
+        update_endpoints(draft.path(), &template.machine, &lost)?;
+        if template.setting("tls").is_some() {
+            Authority::create(&home, cluster).map_err(|it| it.to_string())?;
+            copy_if_present(&home.join(CA), &client)?;
+            copy_if_present(&old.join(template.machine.folder()).join(TOKENS), &home)?;
+        }
+        template.write_survivor(draft.path(), cluster)?;
+        publish(draft.path(), new)?;
+        let (id, host, new) = (survivor.0, &template.machine.host, quote_path(new));
+        let data = match self.cluster {
+            Some(_) => format!("mv SALVAGED {id}/data"),
+            None => format!("jangada salvage {id}.old/data {id}/data --cluster {cluster}"),
+        };
+        say(format_args!(
+            "On {host}, stop the server, and rename its folder to {id}.old. Copy {new}/{id} there, \
+             and run this\n(for systemd: as the user jangada, with the data in /var/lib/jangada/{id}):\
+             \n  {data}\
+             \n  jangada serve --config {id}/{id}.toml\
+             \nThen give clients {new}/{CLIENT}, and add machines with \
+             `jangada cluster add HOST --dir {new}`."
+        ));
+        Ok(())
+    }
+}
+
+fn copy_if_present(file: &Path, folder: &Path) -> Result {
+    let Some(name) = file.file_name().filter(|_| file.is_file()) else { return Ok(()) };
+    write(folder, &name.to_string_lossy(), &fs::read_to_string(file).map_err(at(file))?)
+}
