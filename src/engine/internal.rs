@@ -21,6 +21,9 @@ pub use crate::files::client::settings::ClientSettingsExt;
 pub use crate::files::client::staged::ClientStagedExt;
 pub use crate::files::client::write::ClientWriteExt;
 pub use crate::files::{LockRequest, Renewal, Tenure, claim_disk, find_damage, recover_files};
+pub use crate::foreign::{
+    ForeignCore, ForeignInput, ForeignState, ForeignStep, has_foreign_servers, use_foreign_servers,
+};
 pub use crate::order::{
     Intervention, LinkSet, MESSAGE_KINDS, MeantExt, MessageAction, MessageChoice, MessageFilter,
     OrderExt, Rate, ServersExt, TimerAction, text,

@@ -31,6 +31,7 @@ mod client;
 mod clock;
 mod event;
 mod files;
+mod foreign;
 #[doc(hidden)]
 pub mod internal;
 mod machine;

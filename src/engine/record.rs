@@ -49,6 +49,8 @@ struct Record {
     /// The first violation of each property, oldest first.
     violations: Vec<(Time, Violation)>,
     chronicle: Chronicle,
+    /// The latest lines of debug output of foreign servers.
+    output: VecDeque<(Time, ServerId, String)>,
 }
 
 /// Held by an actor. If a panic ends the actor, this records it; nobody else would notice.
@@ -59,6 +61,9 @@ pub(crate) struct PanicGuard {
 
 /// Most events that are kept, and most votes; beyond it, older ones are dropped.
 const MAX_EVENTS: usize = 10_000;
+/// Most lines of debug output that are kept, and most characters of each.
+const MAX_OUTPUT_LINES: usize = 200;
+const MAX_OUTPUT_WIDTH: usize = 500;
 
 impl Recorder {
     /// Returns the recorder with a sink for metrics.
@@ -119,6 +124,19 @@ impl Recorder {
         // A message has a number in a trace. No other line refers to this one.
         let sent = TraceKind::Sent { from, to, number: 0, message: Message::from(*reply) };
         record.votes.push_back(TraceEvent::new(record.clock.now(), sent));
+    }
+
+    pub(crate) fn record_output(&self, server: ServerId, text: &str) {
+        let Record { output, clock, .. } = &mut *self.record.borrow_mut();
+        for line in text.lines() {
+            output.push_back((clock.now(), server, line.chars().take(MAX_OUTPUT_WIDTH).collect()));
+        }
+        output.drain(..output.len().saturating_sub(MAX_OUTPUT_LINES));
+    }
+
+    /// Records a violation that the monitor cannot see.
+    pub(crate) fn record_violation(&self, violation: Violation) {
+        self.record.borrow_mut().add_violation(violation);
     }
 
     pub(crate) fn has_monitor(&self) -> bool {
@@ -205,6 +223,7 @@ pub impl Recorder {
             votes: VecDeque::new(),
             violations: Vec::new(),
             chronicle: Chronicle::default(),
+            output: VecDeque::new(),
         };
         Self {
             record: Rc::new(RefCell::new(record)),
@@ -253,6 +272,11 @@ pub impl Recorder {
         if let Some((server, how)) = lost {
             self.report(&Fact::Lost { server, how: &how });
         }
+    }
+
+    /// Returns the latest lines that foreign servers have printed, oldest first.
+    fn output(&self) -> Vec<(Time, ServerId, String)> {
+        self.record.borrow().output.iter().cloned().collect()
     }
 
     /// Returns the latest votes and refusals, oldest first.

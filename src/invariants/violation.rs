@@ -50,6 +50,8 @@ pub enum Property {
     /// No lock expires before its time to live has passed on the fastest clock, nor while its guard
     /// believes that it holds it.
     NeverEarly,
+    /// Each step of a server of `jangada exercise` follows the rules of figure 2.
+    Figure2,
 }
 
 /// A violated property, and how it was violated.
@@ -87,6 +89,7 @@ impl Property {
             Self::Assertion => "assertion",
             Self::Fencing => "fencing",
             Self::NeverEarly => "never_early",
+            Self::Figure2 => "figure_2",
         }
     }
 
@@ -119,6 +122,7 @@ pub impl Property {
         Self::Assertion,
         Self::Fencing,
         Self::NeverEarly,
+        Self::Figure2,
     ];
 }
 

@@ -17,6 +17,7 @@ pub use crate::run::screen::show_remarks;
 pub use crate::run::shown_calls::ShownCall;
 pub use crate::sim::own_machine::SimulationExt;
 pub use crate::sim::parallel::run_seeds;
+pub use crate::sim::shrink::shrink_scenario;
 pub use crate::why::explanation::explain_unless;
 pub use crate::why::failure::explain_failure;
 pub use crate::why::live::{LiveRun, explain_live};

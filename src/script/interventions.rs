@@ -53,6 +53,12 @@ pub(super) fn timer(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Intervene(Intervention::Timer { servers, action }))
 }
 
+pub(super) fn request(c: &mut Cursor<'_>) -> Result<Statement> {
+    let servers = value::servers(c)?;
+    let count = c.optional("commands", |c| value::number(c, "a number of commands", 1, 100))?;
+    Ok(Statement::Intervene(Intervention::Request { servers, count: count.unwrap_or(1) }))
+}
+
 pub(super) fn rate(c: &mut Cursor<'_>) -> Result<Statement> {
     let links = orders::links(c)?;
     if c.eat_keyword("unlimited") {

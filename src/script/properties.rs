@@ -41,6 +41,7 @@ const STATEMENTS: &[&str] = &[
     "try rate LINK unlimited",
     "timer SERVERS expire",
     "entries-per-message COUNT",
+    "request SERVERS",
     "messages NUMBER",
     "duplicate message NUMBER",
     "drop next KIND LINK",

@@ -137,6 +137,7 @@ fn mistakes_in_staging_and_goals_are_explained() {
         ("timer 1", "hold, run or expire"),
         ("bug vote-twice", "did you mean `votes-twice`?"),
         ("entries-per-message 0", "from 1 to 4096"),
+        ("request 1 commands 0", "from 1 to 100"),
         ("expect term 3", "expected a comparison"),
         ("expect entry 4 committed", "`4` is not an entry"),
         ("expect violated safety", "valid are election_safety,"),

@@ -4,6 +4,7 @@
 //! a sandbox, the supervisor sets the rules, and messages end in the mailbox of their receiver. A
 //! server in its own process sends through the same rules, and then through its transport.
 
+mod any_server;
 mod link_orders;
 mod pipe;
 mod rates;
@@ -24,6 +25,7 @@ use jangada_storage::StorageError;
 use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
 
+pub(crate) use any_server::AnyServer;
 use pipe::Pipe;
 pub use single_messages::InFlight;
 use single_messages::{Caught, Trap};
@@ -36,7 +38,7 @@ use super::messages::{PeerAudit, PeerGone};
 use super::order::{OrderError, Servers, ServersExt};
 use super::peer_transport::PeerTransport;
 use super::record::Recorder;
-use super::server::{Links, RunningServer, deliver_rpc};
+use super::server::Links;
 use super::traffic::Traffic;
 use crate::TraceKind;
 
@@ -87,7 +89,7 @@ struct Inner {
 /// What the network knows about one server.
 #[derive(Default)]
 struct Endpoint {
-    running: Option<RunningServer>,
+    running: Option<AnyServer>,
     /// How often the server has ended.
     incarnation: u64,
     /// Latency added to every message that the server handles.
@@ -209,7 +211,7 @@ impl Network {
     }
 
     /// Connects a server that has started.
-    pub(crate) fn attach(&self, id: ServerId, server: RunningServer) {
+    pub(crate) fn attach(&self, id: ServerId, server: AnyServer) {
         let inner = &mut *self.0.borrow_mut();
         if let Some(endpoint) = inner.endpoints.get_mut(&id) {
             endpoint.running = Some(server);
@@ -217,11 +219,11 @@ impl Network {
     }
 
     /// Disconnects a server. It counts as ended at once, and everything in flight to it is lost.
-    pub(crate) fn detach(&self, id: ServerId) -> Option<RunningServer> {
+    pub(crate) fn detach(&self, id: ServerId) -> Option<AnyServer> {
         let inner = &mut *self.0.borrow_mut();
         let endpoint = inner.endpoints.get_mut(&id)?;
         let running = endpoint.running.take()?;
-        running.shared.end();
+        running.shared().end();
         endpoint.incarnation += 1;
         endpoint.held.clear();
         endpoint.room = None;
@@ -240,7 +242,7 @@ impl Network {
         std::mem::take(&mut self.0.borrow_mut().failed)
     }
 
-    pub(crate) fn running(&self, id: ServerId) -> Option<RunningServer> {
+    pub(crate) fn running(&self, id: ServerId) -> Option<AnyServer> {
         self.0.borrow().endpoints.get(&id)?.running.clone()
     }
 
@@ -275,7 +277,7 @@ impl Network {
     pub(crate) fn leader(&self) -> Option<ServerId> {
         let inner = self.0.borrow();
         let leads = |(id, endpoint): (&ServerId, &Endpoint)| {
-            let (role, term) = endpoint.running.as_ref()?.shared.role()?;
+            let (role, term) = endpoint.running.as_ref()?.shared().role()?;
             (role == RoleKind::Leader).then_some((term, *id))
         };
         inner.endpoints.iter().filter_map(leads).max().map(|(_, id)| id)
@@ -329,7 +331,7 @@ impl Network {
         let inner = &mut *self.0.borrow_mut();
         let Some(endpoint) = inner.endpoints.get_mut(&id) else { return };
         let Some(running) = &endpoint.running else { return };
-        running.shared.set_paused(paused);
+        running.shared().set_paused(paused);
         if !paused {
             for envelope in std::mem::take(&mut endpoint.held) {
                 inner.deliver(id, envelope);
@@ -549,7 +551,7 @@ impl ClientTransport for Network {
         let votes = |id: &ServerId| members.is_none_or(|(_, known)| known.is_voter(*id));
         let voters: Vec<_> = inner.endpoints.iter().filter(|(id, _)| votes(id)).collect();
         let up = |endpoint: &Endpoint| {
-            endpoint.running.as_ref().is_some_and(|it| !it.shared.is_paused())
+            endpoint.running.as_ref().is_some_and(|it| !it.shared().is_paused())
         };
         Some((voters.iter().filter(|(_, endpoint)| up(endpoint)).count(), voters.len()))
     }
@@ -698,7 +700,7 @@ impl Inner {
                 (_, envelope) => self.trace_loss(to, &envelope, "the server is down"),
             };
         };
-        if running.shared.is_paused() {
+        if running.shared().is_paused() {
             if endpoint.held.len() < MAX_HELD {
                 endpoint.held.push_back(envelope);
                 let what = "messages while it is paused";
@@ -706,17 +708,18 @@ impl Inner {
             }
             return self.reject(to, envelope, "the paused server's buffer is full");
         }
-        match envelope {
-            Envelope::Call(call) => running.call_queue.push([call]),
-            Envelope::Peer(from, PeerMessage::Audit(audit)) => {
-                running.address.do_send(PeerAudit { from, audit });
+        match (envelope, running) {
+            (Envelope::Call(call), AnyServer::Own(server)) => server.call_queue.push([call]),
+            (Envelope::Peer(from, PeerMessage::Audit(audit)), AnyServer::Own(server)) => {
+                server.address.do_send(PeerAudit { from, audit });
             }
-            Envelope::Peer(from, PeerMessage::Gone) => {
-                running.address.do_send(PeerGone(from));
+            (Envelope::Peer(from, PeerMessage::Gone), AnyServer::Own(server)) => {
+                server.address.do_send(PeerGone(from));
             }
-            Envelope::Peer(from, PeerMessage::Raft { message, attachment, number, .. }) => {
+            (Envelope::Peer(from, PeerMessage::Raft { message, attachment, number, .. }), _) => {
                 self.deliver_message(from, to, message, attachment, number);
             }
+            (_, AnyServer::Foreign(..)) => {}
         }
     }
 
@@ -735,10 +738,10 @@ impl Inner {
         };
         self.recorder.trace(|| TraceKind::Delivered { to, from, number });
         if self.recorder.has_monitor() {
-            let role = running.shared.role().map(|(role, _)| role);
+            let role = running.shared().role().map(|(role, _)| role);
             self.traffic.deliver(self.clock.now(), from, to, role, &message);
         }
-        deliver_rpc(&running.address, from, message, attachment);
+        running.deliver(from, message, attachment);
     }
 
     /// Drops something because a buffer is full. A client is told that the server is busy.
@@ -764,7 +767,7 @@ impl Inner {
     fn update_fast_path(&mut self) {
         let free = |endpoint: &Endpoint| {
             let paused =
-                endpoint.running.as_ref().is_some_and(|running| running.shared.is_paused());
+                endpoint.running.as_ref().is_some_and(|running| running.shared().is_paused());
             endpoint.latency.is_zero() && !paused
         };
         let mut clusters = self.endpoints.values().map(|endpoint| endpoint.cluster);

@@ -83,7 +83,7 @@ impl Inner {
         for (from, to) in [(from, to), (to, from)] {
             let rule = self.rules.get(&(from, to)).copied().unwrap_or_default();
             let running = self.endpoints.get(&to).and_then(|it| it.running.as_ref());
-            if rule.cut || rule.loss >= 1.0 || running.is_none_or(|it| it.shared.is_paused()) {
+            if rule.cut || rule.loss >= 1.0 || running.is_none_or(|it| it.shared().is_paused()) {
                 return false;
             }
             round_trip += rule.latency + self.latency;

@@ -126,4 +126,13 @@ pub enum OrderError {
          build --release --features museum`"
     )]
     NoMuseum,
+    /// The servers of `jangada exercise` cannot carry out this order.
+    #[error(
+        "the servers of an exercise have only the Raft of figure 2: `request leader` gives them a \
+         command, and their processes, timers, links and messages take orders"
+    )]
+    NotInExercise,
+    /// Only those servers can.
+    #[error("`request` is for the servers of `jangada exercise`; these take `write NAME TEXT`")]
+    OnlyInExercise,
 }

@@ -46,6 +46,13 @@ pub enum Intervention {
         /// Which messages are meant.
         choice: MessageChoice,
     },
+    /// Hands commands to foreign servers, as a client does.
+    Request {
+        /// The servers, which all get the same commands.
+        servers: Servers,
+        /// The number of commands.
+        count: u64,
+    },
 }
 
 /// What is done to election timers.
@@ -159,7 +166,7 @@ impl Intervention {
     /// Returns every selection of servers in it.
     pub fn servers_mut(&mut self) -> Vec<&mut Servers> {
         match self {
-            Self::Timer { servers, .. } => vec![servers],
+            Self::Request { servers, .. } | Self::Timer { servers, .. } => vec![servers],
             Self::Rate { links, .. }
             | Self::Messages {
                 choice:
@@ -173,7 +180,10 @@ impl Intervention {
 
     /// Whether it says how the whole cluster works, rather than what happens to it.
     pub fn is_setting(&self) -> bool {
-        !matches!(self, Self::Timer { .. } | Self::Rate { .. } | Self::Messages { .. })
+        matches!(
+            self,
+            Self::PaperRaft | Self::Bug(_) | Self::Latency(_) | Self::EntriesPerMessage(_)
+        )
     }
 }
 
@@ -253,6 +263,8 @@ impl Display for Intervention {
                 };
                 write!(f, "timer {servers} {action}")
             }
+            Self::Request { servers, count: 1 } => write!(f, "request {servers}"),
+            Self::Request { servers, count } => write!(f, "request {servers} commands {count}"),
             Self::Rate { links, rate: Some(rate) } => write!(f, "rate {links} {rate}"),
             Self::Rate { links, rate: None } => write!(f, "rate {links} unlimited"),
             Self::Messages { action, choice } => write!(f, "{action} {choice}"),

@@ -45,7 +45,7 @@ use super::messages::{
     AdminCall, AdminRequest, CheckState, End, Observation, Observe, PeerAudit, PeerGone, Synced,
     TakeSnapshot,
 };
-use super::network::Network;
+use super::network::{AnyServer, Network};
 use super::order::OrderError;
 use super::panic::install_panic_hook;
 use super::peer_transport::PeerTransport;
@@ -301,7 +301,7 @@ pub impl Replica {
             apply_delay: Some(Duration::ZERO),
             black_box: options.black_box,
         });
-        network.attach(id, running.clone());
+        network.attach(id, AnyServer::Own(running.clone()));
         let handle = ReplicaHandle(Arc::new(Shared {
             id,
             seed,

@@ -28,6 +28,7 @@ use super::caller::has_local_set;
 use super::client::{Requester, StateMachineClient};
 use super::clock::{Clock, ClockExt};
 use super::files::Client;
+use super::foreign::{LATENCY, has_foreign_servers};
 use super::machine::StateMachine;
 use super::messages::{End, Peek};
 use super::network::{InFlight, Network};
@@ -72,6 +73,9 @@ impl Sandbox {
         if !has_local_set() {
             return Err(StartError::NoLocalSet);
         }
+        if has_foreign_servers() {
+            options.disks = DiskKind::Memory;
+        }
         let clock = Clock::start();
         let servers = (1..=options.servers).map(ServerId);
         // Panics are reported even without a monitor, and only the hook knows their messages.
@@ -84,6 +88,9 @@ impl Sandbox {
         let rng = seeded_rng(seed, &RngStream::Network);
         let network = Network::new(servers, clock, rng, recorder.clone());
         network.set_announces_exits(options.announces_exits);
+        if has_foreign_servers() {
+            network.set_common_latency(LATENCY);
+        }
         let SandboxOptions { raft, snapshots: policy, machine, announces_exits, .. } = options;
         let options = ServerOptions { seed, raft, disks, snapshots: policy, machine };
         let supervisor = Supervisor::new(options, clock, network.clone(), recorder.clone());
@@ -187,7 +194,7 @@ impl Sandbox {
     /// Returns a way to send opaque commands to one server, if it is running. It works until that
     /// server ends, and without the latency of a slow server.
     pub fn proposer(&self, server: ServerId) -> Option<Proposer> {
-        let call_queue = self.network.running(server)?.call_queue;
+        let call_queue = self.network.running(server)?.own()?.call_queue;
         Some(Proposer::new(move |call| call_queue.push([call])))
     }
 
@@ -287,7 +294,7 @@ pub impl Sandbox {
     /// Asks the state machine of a server, past the protocol and the network. Returns its
     /// `last_applied` and its answer, or `None` if the server is down.
     async fn peek(&self, server: ServerId, query: Bytes) -> Option<(Index, Bytes)> {
-        self.network.running(server)?.machine.send(Peek(query)).await.ok()
+        self.network.running(server)?.own()?.machine.send(Peek(query)).await.ok()
     }
 
     /// Returns a function that tells whether this sandbox has ended.

@@ -62,6 +62,7 @@ use scrub::Scrub;
 pub(crate) use snapshots::SnapshotPace;
 pub use snapshots::SnapshotPolicy;
 use snapshots::Snapshots;
+pub(crate) use timer::tick_at;
 
 use super::call::{Call, Reply};
 use super::clock::{Clock, LocalClock};

@@ -1,12 +1,14 @@
 //! Runs the one timer of a server. It is set to the earliest deadline of the node, the disk and the
 //! scrubber, and so drives elections, heartbeats and all periodic work.
 
-use actix::prelude::{AsyncContext, Context, Handler};
+use actix::prelude::{Actor, AsyncContext, Context, Handler};
 use jangada_raft::internal::{NodeBusyLinksExt, NodeManualControlExt};
 use jangada_raft::{Input, RoleKind, Time};
 use rand::Rng;
+use tokio::task::JoinHandle;
 
 use super::{InputData, Server};
+use crate::clock::Clock;
 use crate::messages::{BacksLease, ByHand, Tick};
 
 impl Handler<Tick> for Server {
@@ -66,14 +68,7 @@ impl Server {
             }
             task.abort();
         }
-        let (clock, server) = (self.clock, ctx.address().downgrade());
-        let task = actix_rt::spawn(async move {
-            clock.sleep_until(due).await;
-            if let Some(server) = server.upgrade() {
-                server.do_send(Tick);
-            }
-        });
-        self.timer = Some((due, task));
+        self.timer = Some((due, tick_at(self.clock, due, ctx)));
     }
 
     pub(super) fn on_timer(&mut self, ctx: &mut Context<Self>) {
@@ -110,4 +105,18 @@ impl Server {
             self.apply_committed();
         }
     }
+}
+
+/// Starts a task that sends an actor a [`Tick`] when it is `due`.
+pub(crate) fn tick_at<A>(clock: Clock, due: Time, ctx: &Context<A>) -> JoinHandle<()>
+where
+    A: Actor<Context = Context<A>> + Handler<Tick>,
+{
+    let server = ctx.address().downgrade();
+    actix_rt::spawn(async move {
+        clock.sleep_until(due).await;
+        if let Some(server) = server.upgrade() {
+            server.do_send(Tick);
+        }
+    })
 }

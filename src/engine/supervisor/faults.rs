@@ -13,6 +13,7 @@ use super::hosts::Host;
 use crate::TraceKind;
 use crate::clock::LocalClock;
 use crate::messages::{SetApplyDelay, Wake};
+use crate::network::AnyServer;
 use crate::order::{OrderError, Servers};
 use crate::record::RecorderExt;
 
@@ -27,11 +28,11 @@ impl Supervisor {
 
     pub(super) fn resume(&self, servers: &Servers) -> Result<(), OrderError> {
         for (id, server) in self.resolve_running(servers)? {
-            if server.shared.is_paused() {
+            if server.shared().is_paused() {
                 self.recorder.trace(|| TraceKind::Resumed { server: id });
             }
             self.network.set_paused(id, false);
-            server.address.do_send(Wake);
+            server.tell(Wake);
         }
         Ok(())
     }
@@ -47,7 +48,7 @@ impl Supervisor {
                 change(host, self.clock.now());
             }
             if let Some(server) = self.network.running(id) {
-                server.address.do_send(Wake);
+                server.tell(Wake);
             }
         }
         Ok(())
@@ -112,7 +113,7 @@ impl Supervisor {
                 host.machine.destroy();
             }
             if let Some(server) = running {
-                server.address.do_send(Wake);
+                server.tell(Wake);
             }
         }
         Ok(())
@@ -127,7 +128,7 @@ impl Supervisor {
             if let Some(host) = self.hosts.get_mut(&id) {
                 host.apply_delay = apply_delay;
             }
-            if let Some(server) = self.network.running(id) {
+            if let Some(server) = self.network.running(id).and_then(AnyServer::own) {
                 server.machine.do_send(SetApplyDelay(apply_delay));
             }
         }

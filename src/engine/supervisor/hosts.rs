@@ -13,7 +13,9 @@ use uuid::Uuid;
 use super::Supervisor;
 use crate::clock::LocalClock;
 use crate::event::EventKind;
+use crate::foreign::{ForeignServer, SharedCore, new_core};
 use crate::messages::End;
+use crate::network::AnyServer;
 use crate::order::{Order, OrderError, Servers};
 use crate::random::{RngStream, seeded_rng};
 use crate::record::RecorderExt;
@@ -34,6 +36,8 @@ pub(super) struct Host {
     pub(super) ended: Condition,
     /// Why it has failed, if it has.
     pub(super) failure: Option<StorageError>,
+    /// The Raft of a foreign server.
+    pub(super) foreign: Option<SharedCore>,
 }
 
 impl Host {
@@ -54,6 +58,7 @@ impl Supervisor {
             apply_delay: Some(Duration::ZERO),
             ended: Condition::Stopped,
             failure: None,
+            foreign: new_core(id, &self.network.servers()),
         };
         self.staging.borrow_mut().clocks.insert(id, host.clock.clone());
         self.hosts.insert(id, host);
@@ -110,25 +115,34 @@ impl Supervisor {
         };
         let incarnation = self.network.incarnation(id);
         let chosen = self.staging.borrow().machines.as_ref().map(|choose| choose(id));
-        let running = launch(Launch {
-            id,
-            cluster: self.network.cluster(id),
-            options: self.options.raft.clone(),
-            policy: self.options.snapshots,
-            scrub_period: None,
-            storage,
-            network: Box::new(self.network.clone()),
-            recorder: self.recorder.clone(),
-            clock: self.clock,
-            local: host.clock.clone(),
-            rng: seeded_rng(self.options.seed, &RngStream::Server { id, incarnation }),
-            machine: chosen.unwrap_or_else(|| (self.options.machine)()),
-            apply_delay: host.apply_delay,
-            black_box: None,
-        });
+        let rng = seeded_rng(self.options.seed, &RngStream::Server { id, incarnation });
+        let (network, recorder) = (self.network.clone(), self.recorder.clone());
+        let running = if let Some(core) = host.foreign.clone() {
+            // A foreign server also ends by itself, when its program does.
+            host.ended = Condition::Crashed;
+            let timing = self.options.raft.timing;
+            ForeignServer::launch(id, core, storage, network, recorder, timing, rng)
+        } else {
+            AnyServer::Own(launch(Launch {
+                id,
+                cluster: self.network.cluster(id),
+                options: self.options.raft.clone(),
+                policy: self.options.snapshots,
+                scrub_period: None,
+                storage,
+                network: Box::new(network),
+                recorder,
+                clock: self.clock,
+                local: host.clock.clone(),
+                rng,
+                machine: chosen.unwrap_or_else(|| (self.options.machine)()),
+                apply_delay: host.apply_delay,
+                black_box: None,
+            }))
+        };
         host.failure = None;
-        running.shared.set_machine_home(MachineHome::Sandbox(Rc::downgrade(&host.machine)));
-        running.shared.set_timer_held(self.staging.borrow().held_timers.contains(&id));
+        running.shared().set_machine_home(MachineHome::Sandbox(Rc::downgrade(&host.machine)));
+        running.shared().set_timer_held(self.staging.borrow().held_timers.contains(&id));
         self.network.attach(id, running);
     }
 
@@ -157,7 +171,7 @@ impl Supervisor {
     /// everything that its disk has not synced.
     pub(super) fn end(&mut self, id: ServerId, condition: Condition) {
         let Some(running) = self.network.detach(id) else { return };
-        running.address.do_send(End);
+        running.tell(End);
         let orderly = condition == Condition::Stopped;
         if let Some(host) = self.hosts.get_mut(&id) {
             host.disk.server_stopped(orderly, self.clock.now());

@@ -12,8 +12,9 @@ use jangada_raft::{RoleKind, ServerId};
 
 use super::Supervisor;
 use crate::clock::LocalClock;
+use crate::foreign::{Request, has_foreign_servers};
 use crate::messages::{BacksLease, ByHand};
-use crate::network::InFlight;
+use crate::network::{AnyServer, InFlight};
 use crate::order::{Intervention, Meant, OrderError, Servers, TimerAction};
 use crate::sandbox::VirtualTime;
 use crate::{Recorder, StateMachine, TraceKind};
@@ -25,6 +26,8 @@ type ChooseMachine = Rc<dyn Fn(ServerId) -> Box<dyn StateMachine>>;
 #[derive(Default)]
 pub(crate) struct Staging {
     paper: bool,
+    /// How many commands `request` has made.
+    requests: u64,
     bug: Option<Bug>,
     entries_per_message: Option<NonZeroU64>,
     pub(super) held_timers: BTreeSet<ServerId>,
@@ -74,11 +77,11 @@ impl Handler<Intervene> for Supervisor {
             let expiring = expiring.into_iter().filter_map(|id| Some((id, network.running(id)?)));
             let expiring: Vec<_> = expiring.collect();
             for (id, server) in &expiring {
-                if server.address.send(BacksLease).await.unwrap_or_default() {
+                if server.ask(BacksLease).await.unwrap_or_default() {
                     return Err(OrderError::BacksLease(*id));
                 }
             }
-            expiring.iter().for_each(|(_, server)| server.address.do_send(ByHand::ExpireTimer));
+            expiring.iter().for_each(|(_, server)| server.tell(ByHand::ExpireTimer));
             Ok((meant, messages))
         };
         Box::pin(async move { work.await.inspect_err(|error| trace_refusal(&recorder, error)) })
@@ -103,6 +106,10 @@ impl Supervisor {
             return Err(OrderError::OwnLink(one));
         }
         match order {
+            Intervention::EntriesPerMessage(_) | Intervention::Bug(_) if has_foreign_servers() => {
+                return Err(OrderError::NotInExercise);
+            }
+            Intervention::Request { servers, count } => self.request(&servers, count)?,
             Intervention::PaperRaft => {
                 let raft = &mut self.options.raft;
                 (raft.pre_vote, raft.check_quorum, raft.leases) = (false, false, false);
@@ -141,13 +148,27 @@ impl Supervisor {
         Ok(Vec::new())
     }
 
+    /// Hands new commands to foreign servers.
+    fn request(&self, servers: &Servers, count: u64) -> Result<(), OrderError> {
+        let first = self.staging.borrow().requests + 1;
+        for server in self.resolve_awake(servers)? {
+            let AnyServer::Foreign(address, _) = server else {
+                return Err(OrderError::OnlyInExercise);
+            };
+            (first..first + count)
+                .for_each(|number| address.do_send(Request(format!("x={number}"))));
+        }
+        self.staging.borrow_mut().requests += count;
+        Ok(())
+    }
+
     /// Returns the servers whose election timers are to run out. `all` skips those that have none.
     fn expiring(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
         let named = matches!(servers, Servers::Leader | Servers::Only(_));
         let mut expiring = Vec::new();
         for (id, server) in self.resolve_running(servers)? {
-            let refusal = match server.shared.role() {
-                _ if server.shared.is_paused() => OrderError::Paused(id),
+            let refusal = match server.shared().role() {
+                _ if server.shared().is_paused() => OrderError::Paused(id),
                 Some((RoleKind::Leader, _)) => OrderError::NoElectionTimer(id),
                 _ => {
                     expiring.push(id);
@@ -168,8 +189,8 @@ impl Supervisor {
             let changed =
                 if held { staging.held_timers.insert(id) } else { staging.held_timers.remove(&id) };
             if let Some(server) = self.network.running(id).filter(|_| changed) {
-                server.shared.set_timer_held(held);
-                server.address.do_send(ByHand::RestartTimer);
+                server.shared().set_timer_held(held);
+                server.tell(ByHand::RestartTimer);
             }
         }
         if *servers == Servers::All {
@@ -180,7 +201,7 @@ impl Supervisor {
 
     fn tell_all(&self, change: &ByHand) {
         for server in self.network.servers().into_iter().filter_map(|id| self.network.running(id)) {
-            server.address.do_send(change.clone());
+            server.tell(change.clone());
         }
     }
 }

@@ -39,6 +39,7 @@ impl Supervisor {
     pub(super) fn ask(&self, request: AdminRequest) -> Result<Answer, OrderError> {
         let leader = self.network.leader().ok_or(OrderError::NoLeader)?;
         let running = self.network.running(leader).ok_or(OrderError::NoLeader)?;
+        let running = running.own().ok_or(OrderError::NotInExercise)?;
         if running.shared.is_paused() {
             return Err(OrderError::Paused(leader));
         }
@@ -53,7 +54,7 @@ impl Supervisor {
         let stopping = self.network.resolve(servers).ok()?;
         let leader = self.network.leader().filter(|leader| stopping.contains(leader))?;
         let stays = |id: &ServerId| !stopping.contains(id) && self.network.running(*id).is_some();
-        let paused = self.network.running(leader)?.shared.is_paused();
+        let paused = self.network.running(leader)?.shared().is_paused();
         let others = self.network.servers().iter().any(stays);
         if paused || !others { None } else { self.ask(AdminRequest::StepDown).ok() }
     }

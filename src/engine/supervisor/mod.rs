@@ -27,9 +27,10 @@ pub(crate) use reports::{GetLog, GetStates, GetStatus};
 
 use super::clock::Clock;
 use super::event::EventKind;
+use super::foreign::has_foreign_servers;
 use super::machine::{StateMachineFactory, restorable_snapshot};
 use super::messages::{Campaign, End, SetTiming, TakeSnapshot};
-use super::network::Network;
+use super::network::{AnyServer, Network};
 use super::order::{Meant, MeantExt, Order, OrderError, OrderExt, Servers};
 use super::record::{Recorder, RecorderExt};
 use super::server::SnapshotPolicy;
@@ -85,8 +86,8 @@ impl Handler<ExecuteOrder> for Supervisor {
         {
             *servers = leader.into();
         }
-        let request = self
-            .admin_request(&order)
+        let request = check_kind_of_servers(&order)
+            .and_then(|()| self.admin_request(&order))
             .and_then(|request| request.map(|it| self.ask(it)).transpose());
         match request.map(|request| request.or_else(|| self.step_down_before_stop(&order))) {
             Ok(Some(answer)) => Box::pin(answer.into_actor(self).map(move |answer, this, _| {
@@ -217,13 +218,13 @@ impl Supervisor {
         let awake = self.resolve_awake(servers)?;
         self.network.check_eligible(&self.network.resolve(servers)?)?;
         for server in awake {
-            server.address.do_send(Campaign);
+            server.tell(Campaign);
         }
         Ok(())
     }
 
     fn take_snapshots(&self, servers: &Servers) -> Result<(), OrderError> {
-        for server in self.resolve_awake(servers)? {
+        for server in self.resolve_awake(servers)?.into_iter().filter_map(AnyServer::own) {
             let machine = (self.options.machine)();
             if machine.opener().is_none() && restorable_snapshot(&*machine, None).is_none() {
                 return Err(OrderError::NoSnapshots);
@@ -237,8 +238,34 @@ impl Supervisor {
         self.options.raft.timing = timing;
         for id in self.network.servers() {
             if let Some(server) = self.network.running(id) {
-                server.address.do_send(SetTiming(timing));
+                server.tell(SetTiming(timing));
             }
         }
+    }
+}
+
+/// Refuses foreign servers an order about clocks, disks, state machines or members.
+fn check_kind_of_servers(order: &Order) -> Result<(), OrderError> {
+    match order {
+        Order::Speed { .. }
+        | Order::Crash(_)
+        | Order::Stop(_)
+        | Order::Recover(_)
+        | Order::Start(_)
+        | Order::Pause(_)
+        | Order::Resume(_)
+        | Order::Timeout(_)
+        | Order::ElectionTimeout { .. }
+        | Order::Heartbeat(_)
+        | Order::Partition(_)
+        | Order::Cut { .. }
+        | Order::Delay { .. }
+        | Order::Loss { .. }
+        | Order::Duplicate { .. }
+        | Order::Reorder { .. }
+        | Order::Heal
+        | Order::HealLinks { .. } => Ok(()),
+        _ if has_foreign_servers() => Err(OrderError::NotInExercise),
+        _ => Ok(()),
     }
 }

@@ -33,11 +33,11 @@ impl Handler<GetStatus> for Supervisor {
             let mut statuses = Vec::with_capacity(servers.len());
             for (mut status, running, local) in servers {
                 if let Some(running) = running
-                    && let Ok(seen) = running.address.send(Observe).await
+                    && let Ok(seen) = running.ask(Observe).await
                 {
                     let deadline = local.when(seen.raft.deadline);
                     let timer = deadline.since(clock.now());
-                    let timer = (!running.shared.is_timer_held()).then_some(timer);
+                    let timer = (!running.shared().is_timer_held()).then_some(timer);
                     status.update(seen.raft, seen.applied, timer);
                 }
                 statuses.push(status);
@@ -52,7 +52,7 @@ impl Supervisor {
     fn external_status(&self, id: ServerId, host: &Host) -> ServerStatus {
         let (term, voted_for, last_log) = host.disk.summary();
         let condition = match self.network.running(id) {
-            Some(server) if server.shared.is_paused() => Condition::Paused,
+            Some(server) if server.shared().is_paused() => Condition::Paused,
             Some(_) => Condition::Running,
             None => host.ended,
         };
@@ -93,7 +93,7 @@ impl Handler<GetLog> for Supervisor {
         MessageResult(self.network.check_exists(server).map(|id| {
             /// Most bytes of entries that one request reads.
             const MAX_BYTES: u64 = 16 << 20;
-            let Some(Host { disk, .. }) = self.hosts.get(&id) else { return Vec::new() };
+            let Some(Host { disk, foreign, .. }) = self.hosts.get(&id) else { return Vec::new() };
             let after = after.max(disk.log_base());
             let machine = (self.options.machine)();
             let indexes = (after.0..).skip(1).map(Index);
@@ -104,6 +104,9 @@ impl Handler<GetLog> for Supervisor {
                 command: match &entry.payload {
                     Payload::NoOp => "no-op".to_owned(),
                     Payload::Configuration(configuration) => configuration.to_string(),
+                    Payload::Command(text) if foreign.is_some() => {
+                        String::from_utf8_lossy(text).into_owned()
+                    }
                     Payload::Command(command) => machine.describe(command),
                 },
             };
@@ -123,7 +126,7 @@ impl Handler<GetStates> for Supervisor {
     fn handle(&mut self, _: GetStates, _: &mut Context<Self>) -> Self::Result {
         let running = self.network.servers().into_iter();
         let running: Vec<_> =
-            running.filter_map(|id| Some((id, self.network.running(id)?))).collect();
+            running.filter_map(|id| Some((id, self.network.running(id)?.own()?))).collect();
         Box::pin(async move {
             let mut states = Vec::with_capacity(running.len());
             for (id, server) in running {

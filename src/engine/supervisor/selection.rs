@@ -4,29 +4,26 @@
 use jangada_raft::ServerId;
 
 use super::Supervisor;
+use crate::network::AnyServer;
 use crate::order::{OrderError, Servers, ServersExt};
-use crate::server::RunningServer;
 
 impl Supervisor {
     /// Resolves `servers` to running ones. A named server that is down is an error; `all` skips it.
     pub(super) fn resolve_running(
         &self,
         servers: &Servers,
-    ) -> Result<Vec<(ServerId, RunningServer)>, OrderError> {
+    ) -> Result<Vec<(ServerId, AnyServer)>, OrderError> {
         let running = |id| Some((id, self.network.running(id)?));
         servers.select(self.network.resolve(servers)?, running, OrderError::Down)
     }
 
     /// Resolves `servers` to running ones that are not paused. A named server that is paused is an
     /// error; `all` and `followers` skip it.
-    pub(super) fn resolve_awake(
-        &self,
-        servers: &Servers,
-    ) -> Result<Vec<RunningServer>, OrderError> {
+    pub(super) fn resolve_awake(&self, servers: &Servers) -> Result<Vec<AnyServer>, OrderError> {
         let named = matches!(servers, Servers::Leader | Servers::Only(_));
         let mut awake = Vec::new();
         for (id, server) in self.resolve_running(servers)? {
-            match server.shared.is_paused() {
+            match server.shared().is_paused() {
                 false => awake.push(server),
                 true if named => return Err(OrderError::Paused(id)),
                 true => {}

@@ -34,7 +34,7 @@ pub(crate) mod own_machine;
 pub(crate) mod parallel;
 mod profile;
 mod run;
-mod shrink;
+pub(crate) mod shrink;
 mod tally;
 #[cfg(test)]
 mod tests;

@@ -95,6 +95,21 @@ pub fn shrink(
     shrinker.shrink()
 }
 
+/// Shrinks any scenario without variables. Its last `fixed` statements stay as they are.
+///
+/// # Errors
+/// Those of `fails_alike`.
+pub fn shrink_scenario(
+    scenario: &Scenario,
+    fixed: usize,
+    violation: Violation,
+    limit: u64,
+    fails_alike: FailsAlike<'_>,
+) -> io::Result<Shrunk> {
+    let best = Candidate::of(scenario, fixed);
+    Shrinker { fails_alike, tries: TRIES, best, violation, runs: 0, limit }.shrink()
+}
+
 impl Candidate {
     /// Takes a world's scenario apart. Such a scenario has no variables, and every line of it
     /// parses.

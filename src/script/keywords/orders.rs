@@ -433,4 +433,12 @@ pub(super) const BY_HAND: &[Keyword] = &[
         arguments: "",
         grammar: Grammar::Order(interventions::entries_per_message),
     },
+    Keyword {
+        names: &["request"],
+        usage: "request SERVERS [commands NUMBER]",
+        help: "Hands a client's command to the servers of `jangada exercise`",
+        example: "request leader",
+        arguments: "SERVERS commands",
+        grammar: Grammar::Order(interventions::request),
+    },
 ];

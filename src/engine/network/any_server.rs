@@ -1,0 +1,61 @@
+//! The network and the supervisor reach both kinds of servers through [`AnyServer`].
+
+use actix::{Addr, Handler, MailboxError};
+use jangada_net::Attachment;
+use jangada_raft::{Message, ServerId};
+
+use crate::foreign::ForeignServer;
+use crate::messages::Rpc;
+use crate::server::{RunningServer, Server, deliver_rpc};
+use crate::shared_status::SharedStatus;
+
+/// A running server.
+#[derive(Clone)]
+pub(crate) enum AnyServer {
+    Own(RunningServer),
+    Foreign(Addr<ForeignServer>, SharedStatus),
+}
+
+impl AnyServer {
+    pub(crate) fn shared(&self) -> &SharedStatus {
+        let (Self::Own(RunningServer { shared, .. }) | Self::Foreign(_, shared)) = self;
+        shared
+    }
+
+    pub(crate) fn own(self) -> Option<RunningServer> {
+        if let Self::Own(server) = self { Some(server) } else { None }
+    }
+
+    /// Sends a message that both kinds handle.
+    pub(crate) fn tell<M: actix::Message<Result = ()> + Send + 'static>(&self, message: M)
+    where
+        Server: Handler<M>,
+        ForeignServer: Handler<M>,
+    {
+        match self {
+            Self::Own(server) => server.address.do_send(message),
+            Self::Foreign(address, _) => address.do_send(message),
+        }
+    }
+
+    /// Sends such a message, and waits for the answer.
+    pub(crate) async fn ask<M>(&self, message: M) -> Result<M::Result, MailboxError>
+    where
+        M: actix::Message<Result: Send> + Send + 'static,
+        Server: Handler<M>,
+        ForeignServer: Handler<M>,
+    {
+        match self {
+            Self::Own(server) => server.address.send(message).await,
+            Self::Foreign(address, _) => address.send(message).await,
+        }
+    }
+
+    #[inline]
+    pub(super) fn deliver(&self, from: ServerId, message: Message, attachment: Attachment) {
+        match self {
+            Self::Own(server) => deliver_rpc(&server.address, from, message, attachment),
+            Self::Foreign(address, _) => address.do_send(Rpc { from, message, attachment }),
+        }
+    }
+}
