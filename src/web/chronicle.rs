@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use jangada_engine::{ClusterStatus, TraceEvent, TraceKind};
 use jangada_invariants::internal::{EntryDigest, Fact};
-use jangada_raft::{Index, Message, RoleKind, ServerId, Term, Time};
+use jangada_raft::{Entry, Index, Message, Payload, RoleKind, ServerId, Term, Time};
 
 use crate::message::Sent;
 use crate::narration;
@@ -206,6 +206,9 @@ impl Chronicle {
             Fact::WroteEntries { server, first, entries, .. } if !entries.is_empty() => {
                 let past = self.past(server);
                 let lost = past.replace(at, first, entries);
+                // The leaders of an exercise need not begin with a no-op.
+                let no_op = Entry { term: past.term, payload: Payload::NoOp };
+                past.just_elected &= entries[0] == EntryDigest::of(&no_op);
                 let last = Index(first.0 + entries.len() as u64 - 1);
                 let happening = narration::of_write(at, server, past, first..=last, lost);
                 past.just_elected = false;

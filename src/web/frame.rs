@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use jangada_engine::internal::has_foreign_servers;
 use jangada_engine::{ClusterStatus, Condition, LogLine, Membership, ServerStatus};
 use jangada_raft::{Index, PeerStatus, RoleKind, ServerId};
 use jangada_script::internal::{AnyInquiry, AnyQuestion, NORMAL, SLOW, Time};
@@ -176,10 +177,19 @@ pub(crate) fn lamps(violations: &[Violated]) -> Vec<Lamp> {
     };
     let lamp = |(id, name, text): (&'static str, _, _)| {
         let violation = violations.iter().find(|it| lamp_of(it) == id).map(|it| match id {
-            "other" => Dated { at: it.at, text: format!("{}: {}", it.property, it.text) },
+            "other" if !has_foreign_servers() => {
+                Dated { at: it.at, text: format!("{}: {}", it.property, it.text) }
+            }
             _ => Dated { at: it.at, text: it.text.clone() },
         });
-        Lamp { id, name, text, violation }
+        match id {
+            "other" if has_foreign_servers() => {
+                let text =
+                    "Each step of your program keeps the rules of figure 2, and the protocol.";
+                Lamp { id, name: "Figure 2", text, violation }
+            }
+            _ => Lamp { id, name, text, violation },
+        }
     };
     LAMPS.map(lamp).into()
 }

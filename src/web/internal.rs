@@ -6,3 +6,5 @@ pub use crate::sandbox::talk::Talk;
 pub use crate::server::ServerExt;
 #[cfg(unix)]
 pub use crate::server::store::StorePage;
+#[cfg(unix)]
+pub use crate::server::subject::exercise_subject;

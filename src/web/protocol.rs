@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use jangada_console::internal::{LineKind, Transcript};
+use jangada_engine::internal::has_foreign_servers;
 use jangada_raft::{Index, ServerId, Term, Time};
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -203,13 +204,15 @@ pub(crate) struct Hello {
     pub(crate) lessons: Vec<ListedLesson>,
     pub(crate) rules: &'static [Rule],
     pub(crate) limits: Limits,
+    pub(crate) exercise: bool,
 }
 
 impl Hello {
     pub(crate) fn new(engine: &'static str, subject: Option<String>) -> Self {
         let (version, limits) = (env!("CARGO_PKG_VERSION"), Limits::DEFAULT);
         let (examples, talks, lessons) = Default::default();
-        Self { engine, version, subject, examples, talks, lessons, rules: RULES, limits }
+        let exercise = has_foreign_servers();
+        Self { engine, version, subject, examples, talks, lessons, rules: RULES, limits, exercise }
     }
 }
 
@@ -266,6 +269,7 @@ pub(crate) struct Frame {
     pub(crate) lamps: Vec<Lamp>,
     pub(crate) questions: Vec<Question>,
     pub(crate) lesson: Option<Attempt>,
+    pub(crate) printed: Vec<Printed>,
 }
 
 #[derive(Default, Serialize)]
@@ -432,6 +436,14 @@ pub(crate) struct Lamp {
 #[derive(Clone, PartialEq, Serialize)]
 pub(crate) struct Dated {
     pub(crate) at: Moment,
+    pub(crate) text: String,
+}
+
+/// A line of debug output.
+#[derive(Serialize)]
+pub(crate) struct Printed {
+    pub(crate) at: Moment,
+    pub(crate) server: ServerId,
     pub(crate) text: String,
 }
 

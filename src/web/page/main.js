@@ -12,7 +12,7 @@ import { recall } from "./preferences.js";
 import { openFile, openFresh, openLink } from "./runs.js";
 import { deselect, placeCard } from "./selection.js";
 import { demand } from "./session.js";
-import { changed, isLive, isSandbox, onChange, state } from "./state.js";
+import { changed, isExercise, isLive, isSandbox, onChange, state } from "./state.js";
 import { caption } from "./views/caption.js";
 import { card } from "./views/card.js";
 import { header, notice } from "./views/header.js";
@@ -111,6 +111,7 @@ async function start() {
   listen();
   const { hello } = await demand({ op: "hello" });
   if (!hello) return;
+  if (isExercise()) changed({ tab: "output" });
   if (!isSandbox() || !(await openLink(location.hash))) {
     // A link that could not be opened has left its message, which is to outlast the new run.
     const { notice } = state;

@@ -102,6 +102,8 @@ export interface Hello {
   rules: Rule[];
   /** The longest scenario in bytes, and the longest run. */
   limits: { scriptBytes: number; time: Time };
+  /** Whether the servers of the sandbox run a student's program. */
+  exercise: boolean;
 }
 
 export interface Rule {
@@ -143,6 +145,8 @@ export interface Frame {
   /** What can be asked now, for the "Why?" of a server, an entry or a vote. */
   questions: Question[];
   lesson: Attempt | null;
+  /** The latest 200 lines of debug output of a student's program, oldest first. */
+  printed: { at: Time; server: ServerId; text: string }[];
 }
 
 export type Role = "follower" | "pre-candidate" | "candidate" | "leader";

@@ -6,7 +6,16 @@ import { decode, encode, encodeLesson, encodeTalk, tooLong } from "./fragment.js
 import { recallWork, tell } from "./lessons.js";
 import { pause, play, seek } from "./player.js";
 import { demand } from "./session.js";
-import { changed, isSandbox, lesson, notify, reducedMotion, state, toured } from "./state.js";
+import {
+  changed,
+  isExercise,
+  isSandbox,
+  lesson,
+  notify,
+  reducedMotion,
+  state,
+  toured,
+} from "./state.js";
 import { beginTalk } from "./talk.js";
 import { decodeText } from "./text.js";
 
@@ -31,11 +40,14 @@ export async function open(source) {
 }
 
 /**
- * Opens a new cluster just before its first election, and lets it run.
+ * Opens a new cluster just before its first election, and lets it run. An exercise opens at its
+ * first mistake, if it has one.
  * @param {Source & { seed?: number }} [source]
  */
 export async function openFresh(source = {}) {
   if (!(await open(source)) || !state.frame || !isSandbox() || state.frame.lesson) return;
+  const mistake = isExercise() && state.tape.marks.find(({ kind }) => kind === "violation");
+  if (mistake) return seek(mistake.at);
   const timeouts = state.frame.servers.map((server) => server.timer?.due ?? Infinity);
   const orders = state.tape.orders.map(({ at, acts }) => (acts && at ? at : Infinity));
   const first = Math.min(...timeouts, ...orders);

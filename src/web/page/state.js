@@ -12,7 +12,7 @@
  *   | { kind: "lamp", id: string }
  *   | { kind: "client", server?: number }} Selection
  */
-/** @typedef {"roles" | "rules" | "network" | "files" | "locks" | "events" | "why"} Tab */
+/** @typedef {"output" | "roles" | "rules" | "network" | "files" | "locks" | "events" | "why"} Tab */
 /** @typedef {"lessons" | "talks" | "runs" | "share" | "help"} Sheet */
 /** @typedef {{ kind: "line" | "result" | "notice" | "step" | "error", text: string }} Said */
 
@@ -100,6 +100,11 @@ export function isSandbox() {
   return state.hello?.engine === "sandbox";
 }
 
+/** Whether the servers run a student's program. */
+export function isExercise() {
+  return state.hello?.exercise ?? false;
+}
+
 export function isLive() {
   return state.hello?.engine === "cluster";
 }
@@ -115,6 +120,8 @@ export function lesson() {
  * @param {string} keyword
  */
 export function allows(keyword) {
+  if (isExercise())
+    return !["add", "remove", "snapshot", "write", "append", "cat"].includes(keyword);
   return isSandbox() && (lesson()?.allowed.includes(keyword) ?? true);
 }
 

@@ -21,7 +21,8 @@ use crate::chronicle::{MAX_ENTRIES, MAX_MESSAGES, Violated};
 use crate::frame;
 use crate::message::Sent;
 use crate::protocol::{
-    Asked, Attempt, Call, Cause, File, Files, Frame, Goal, Message, Moment, Script, Verdict, Why,
+    Asked, Attempt, Call, Cause, File, Files, Frame, Goal, Message, Moment, Printed, Script,
+    Verdict, Why,
 };
 
 /// The most characters of a call's line that a frame has.
@@ -50,6 +51,7 @@ impl Run {
         let mut violations: Vec<_> = violations.map(violated).collect();
         violations.extend(self.wall.clone().filter(|wall| status.at >= tick_before(wall.at)));
         let (fingerprint, (begun, busy)) = (present.fingerprint(), debugger.progress());
+        let output = present.sandbox().events().output().into_iter();
         Ok(Frame {
             end: Moment(debugger.timeline().end().max(status.at)),
             fingerprint: Some(format!("{}:{:016x}", fingerprint.lines, fingerprint.hash)),
@@ -60,6 +62,9 @@ impl Run {
             calls: present.latest_calls().into_iter().map(call).collect(),
             locks: locks::locks(present, &status),
             lamps: frame::lamps(&violations),
+            printed: output
+                .map(|(at, server, text)| Printed { at: Moment(at), server, text })
+                .collect(),
             questions: frame::questions(&status, chronicle),
             ..frame
         })

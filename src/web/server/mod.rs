@@ -3,7 +3,7 @@
 
 mod guard;
 pub(crate) mod store;
-mod subject;
+pub(crate) mod subject;
 mod tabs;
 
 use std::io;

@@ -1,6 +1,7 @@
 //! A [`Subject`] is what `jangada web` was asked to show: a scenario, lessons, a cluster or
 //! recordings. It is checked once at the start, and creates the engine of each tab.
 
+use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ enum Kind {
     Scenario(Given),
     Cluster(Options),
     Recordings(Arc<Incident>),
+    Exercise(Given, Arc<dyn Fn() + Send + Sync + RefUnwindSafe>),
 }
 
 impl Subject {
@@ -94,8 +96,22 @@ impl Subject {
             Some(Kind::Scenario(given)) => {
                 Box::new(SandboxEngine::new(Some(given), Limits::DEFAULT))
             }
+            Some(Kind::Exercise(given, prepare)) => {
+                prepare();
+                Box::new(SandboxEngine::new(Some(given), Limits::DEFAULT))
+            }
             Some(Kind::Cluster(options)) => Box::new(ClusterEngine::new(options)),
             Some(Kind::Recordings(incident)) => Box::new(RecordingEngine::new(incident)),
         }
     }
+}
+
+/// Returns a sandbox that begins with this scenario. `prepare` runs on the thread of each tab, and
+/// gives it foreign servers.
+pub fn exercise_subject(
+    name: String,
+    text: String,
+    prepare: impl Fn() + Send + Sync + RefUnwindSafe + 'static,
+) -> Subject {
+    Subject(Some(Kind::Exercise(Given { name, text, ..Given::default() }, Arc::new(prepare))))
 }

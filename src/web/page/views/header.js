@@ -3,8 +3,8 @@
 import { classes, h } from "../dom.js";
 import { pause } from "../player.js";
 import { recall, remember } from "../preferences.js";
-import { fragment } from "../runs.js";
-import { changed, isSandbox, state } from "../state.js";
+import { fragment, save } from "../runs.js";
+import { changed, isExercise, isSandbox, state } from "../state.js";
 import { button, icon, iconButton } from "./controls.js";
 
 export function header() {
@@ -23,6 +23,7 @@ export function header() {
       h("span", {}, "jangada"),
     ),
     isSandbox() &&
+      !isExercise() &&
       h(
         "nav",
         {},
@@ -33,9 +34,11 @@ export function header() {
         button("Runs", () => show("runs")),
       ),
     h("p.subject", {}, kind && h("b", {}, kind), kind ? hello?.subject : tape.title),
+    isExercise() && button("Save the run", save),
     iconButton("theme", "Light or dark", switchTheme),
     iconButton("help", "Help", () => show("help")),
     isSandbox() &&
+      !isExercise() &&
       button([icon("share"), h("span", {}, "Share")], share, {
         class: "share",
         "aria-label": "Share",

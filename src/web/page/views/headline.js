@@ -2,12 +2,13 @@
 
 /** @import { Frame } from "../protocol.js" */
 import { classes, h } from "../dom.js";
-import { isLive, state } from "../state.js";
+import { isExercise, isLive, state } from "../state.js";
 import { seconds } from "../words.js";
 
 /** @param {Frame} frame */
 export function headline({ headline, lamps, leader }) {
-  const violation = lamps.find((lamp) => lamp.violation)?.violation;
+  // In an exercise, the last lamp has the mistake from which the other violations follow.
+  const violation = lamps.filter((lamp) => lamp.violation).at(isExercise() ? -1 : 0)?.violation;
   // At the end of a stop, its caption says what matters, and the last event may be beside the point.
   const isTold = state.stop !== null && !state.playing && !state.tape.orders.some((it) => it.typed);
   if (isTold && !violation) return h("p", { "aria-live": "polite" }, "\u00a0");
@@ -17,6 +18,6 @@ export function headline({ headline, lamps, leader }) {
     "p",
     { "aria-live": "polite", class: classes({ violated: violation }) },
     shown && !isLive() && h("time", {}, seconds(shown.at)),
-    h("span", {}, shown?.text ?? quiet),
+    h("span", {}, shown?.text.split("\n")[0] ?? quiet),
   );
 }

@@ -3,7 +3,7 @@
 
 /** @import { Frame } from "../protocol.js" */
 import { classes, h } from "../dom.js";
-import { changed, state } from "../state.js";
+import { changed, isExercise, state } from "../state.js";
 import { askAnything, endDetour } from "../why.js";
 import { latestFile } from "./card-client.js";
 import { button, icon, iconButton, orderButton } from "./controls.js";
@@ -32,6 +32,12 @@ export function moves(frame) {
         class: classes({ primary: true, suggested: state.tour === "crash" && leader !== null }),
       }),
       orderButton([icon("write"), "Write"], write, { key: "write" }),
+      isExercise() &&
+        orderButton(
+          [icon("write"), "Send a command"],
+          `request ${leader ?? "leader"}`,
+          needsLeader,
+        ),
       links.some(({ cut }) => cut)
         ? orderButton([icon("heal"), "Heal the links"], "heal")
         : orderButton(

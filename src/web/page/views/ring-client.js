@@ -6,7 +6,7 @@
 /** @import { Room } from "./labels.js" */
 import { h } from "../dom.js";
 import { selects } from "../selection.js";
-import { isSandbox, state } from "../state.js";
+import { isExercise, isSandbox, state } from "../state.js";
 import { pressable } from "./controls.js";
 import { RADIUS, segment } from "./geometry.js";
 
@@ -30,7 +30,7 @@ const CHARACTER = 9.7;
  */
 export function client({ calls }, layout, room) {
   const call = calls.at(-1);
-  if (!isSandbox() || (!call && state.stop !== null)) return null;
+  if (!isSandbox() || isExercise() || (!call && state.stop !== null)) return null;
   const line = call?.line.replace(/^& /, "") ?? "no call yet";
   const free = layout.seats.size < 3 ? layout.width : layout.width / 2 - 66;
   const width = Math.max(184, Math.min(free, 320, 21 + CHARACTER * line.length));

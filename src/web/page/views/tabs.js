@@ -6,12 +6,13 @@
 /** @import { Tab } from "../state.js" */
 import { byId, h } from "../dom.js";
 import { shownPanel } from "../panel.js";
-import { changed, state } from "../state.js";
+import { changed, isExercise, state } from "../state.js";
 import { button } from "./controls.js";
 import { events } from "./tab-events.js";
 import { files } from "./tab-files.js";
 import { locks } from "./tab-locks.js";
 import { network } from "./tab-network.js";
+import { output } from "./tab-output.js";
 import { roles } from "./tab-roles.js";
 import { rules } from "./tab-rules.js";
 import { why } from "./tab-why.js";
@@ -19,11 +20,12 @@ import { talkPanel } from "./talk-panel.js";
 
 /** @type {{ id: Tab, label: string, view: (frame: Frame) => Child, not?: string[] }[]} */
 const TABS = [
+  { id: "output", label: "Output", view: output, not: ["sandbox", "cluster", "recording"] },
   { id: "roles", label: "Roles", view: roles },
   { id: "rules", label: "Rules", view: rules, not: ["cluster"] },
   { id: "network", label: "Network", view: network },
-  { id: "files", label: "Files", view: files, not: ["recording"] },
-  { id: "locks", label: "Locks", view: locks, not: ["cluster", "recording"] },
+  { id: "files", label: "Files", view: files, not: ["recording", "exercise"] },
+  { id: "locks", label: "Locks", view: locks, not: ["cluster", "recording", "exercise"] },
   { id: "events", label: "Events", view: events },
   { id: "why", label: "Causes", view: why },
 ];
@@ -32,7 +34,8 @@ const TABS = [
 export function tabs(frame) {
   const panel = shownPanel();
   if (panel) return talkPanel(panel, frame);
-  const shown = TABS.filter(({ not }) => !not?.includes(state.hello?.engine ?? ""));
+  const kind = isExercise() ? "exercise" : (state.hello?.engine ?? "");
+  const shown = TABS.filter(({ not }) => !not?.includes(kind));
   const current = shown.findIndex(({ id }) => id === state.tab);
   /** @param {KeyboardEvent} event */
   const onkeydown = (event) => {
