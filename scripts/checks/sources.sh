@@ -13,7 +13,7 @@ warnings_are_errors() {
 
 check_format() {
     needs rustfmt
-    cargo fmt --all --check
+    cargo fmt --all --check && rustfmt --edition 2021 --check src/exercise/solutions/rust/main.rs
 }
 
 check_lints() {
@@ -53,6 +53,7 @@ check_scripts() {
         "$linters/ruff" check --no-cache --extend-exclude target || failed=1
         written_in python3 scripts |
             xargs "$linters/mypy" --strict --scripts-are-modules --cache-dir target/tools/mypy || failed=1
+        "$linters/mypy" --strict --cache-dir target/tools/mypy src/exercise/solutions/python || failed=1
     fi
     return "$failed"
 }

@@ -23,6 +23,7 @@ test_program() {
     case $1 in
     client) needs curl && wants nginx rsync exfat ;;
     daemon) needs curl && wants promtool ip strace ;;
+    exercise) needs python ;;
     http) wants curl sse ;;
     esac
     cargo_test --test "$@"

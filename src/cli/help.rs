@@ -12,7 +12,7 @@ fn groups() -> Vec<(&'static str, Vec<String>)> {
     let named = |names: &str| names.split(' ').map(str::to_owned).collect();
     let files = FileCommand::augment_subcommands(Command::new("files"));
     vec![
-        ("Learn and experiment", named("console web lesson grade run replay why diagram")),
+        ("Learn and experiment", named("console web lesson grade exercise run replay why diagram")),
         ("Work with files", files.get_subcommands().map(|it| it.get_name().to_owned()).collect()),
         ("Coordinate programs", named("lock unlock elect announce")),
         ("Set up servers", named("cluster serve init join config cert token")),

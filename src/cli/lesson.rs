@@ -117,7 +117,7 @@ fn columns(Verdict { passed, goals, orders, prediction, .. }: &Verdict) -> [Stri
     ]
 }
 
-fn print_row(cells: [&str; 7]) -> Result<(), super::Failure> {
+pub(super) fn print_row<const N: usize>(cells: [&str; N]) -> Result<(), super::Failure> {
     let mut row = csv::Writer::from_writer(Vec::new());
     row.write_record(cells.map(escape_formulas)).map_err(failed)?;
     print_result(&row.into_inner().map_err(failed)?).map_err(failed)

@@ -7,6 +7,7 @@ mod cert;
 mod check_history;
 mod cluster;
 mod diagram;
+mod exercise;
 
 mod explore;
 mod help;
@@ -109,6 +110,8 @@ enum Command {
     Lesson(lesson::Arguments),
     /// Check what students have handed in for a lesson, and print CSV.
     Grade(lesson::Grade),
+    /// Write your own Raft, in any language, and let the laboratory test it.
+    Exercise(exercise::Arguments),
     /// Find the commands that caused an outage, or another event, in a scenario.
     Why(why::Arguments),
     /// Draw a trace as a sequence diagram.
@@ -224,6 +227,7 @@ fn run(cli: Cli) -> Outcome {
         Some(Command::Replay(arguments)) => replay::replay(&arguments),
         Some(Command::Web(arguments)) => web::web(&arguments),
         Some(Command::Lesson(arguments)) => lesson::run(&arguments),
+        Some(Command::Exercise(arguments)) => exercise::run(&arguments),
         Some(Command::Grade(arguments)) => lesson::grade(&arguments),
         Some(Command::Why(arguments)) => why::run(&arguments),
         Some(Command::Diagram(arguments)) => diagram::run(&arguments),

@@ -41,6 +41,13 @@ pub(crate) struct Arguments {
     /// Leave the solutions, hints, morals and comments out of these lessons
     #[arg(long, requires = "subject")]
     exam: bool,
+    #[command(flatten)]
+    serving: Serving,
+}
+
+/// How a page is served.
+#[derive(Args)]
+pub(super) struct Serving {
     /// The port to listen on [default: 7238, or a free one]
     #[arg(long, value_name = "N")]
     port: Option<u16>,
@@ -50,7 +57,11 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn web(arguments: &Arguments) -> Outcome {
-    let (port, subject) = (arguments.port.unwrap_or(USUAL_PORT), subject(arguments)?);
+    serve(subject(arguments)?, &arguments.serving)
+}
+
+pub(super) fn serve(subject: Subject, arguments: &Serving) -> Outcome {
+    let port = arguments.port.unwrap_or(USUAL_PORT);
     let listen = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     let listener =
         listen(port).or_else(|error| arguments.port.map_or_else(|| listen(0), |_| Err(error)));

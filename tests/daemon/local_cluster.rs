@@ -1,56 +1,14 @@
 //! These tests run a cluster on one machine with `jangada cluster`.
 
-use std::fs::{self, File};
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 
 use tempfile::TempDir;
 
 use crate::process::{output_of, send_signal, shell, until};
 use crate::s3::signer::Key;
 use crate::script::free_ports;
-
-/// A command that keeps running, with everything that it prints in a file.
-pub(crate) struct Terminal {
-    process: Child,
-    screen: PathBuf,
-}
-
-impl Terminal {
-    pub(crate) fn open(mut command: Command, folder: &Path) -> Self {
-        let (file, screen) = tempfile::NamedTempFile::new_in(folder).unwrap().keep().unwrap();
-        let error = File::try_clone(&file).unwrap();
-        Self { process: command.stdout(file).stderr(error).spawn().unwrap(), screen }
-    }
-
-    pub(crate) fn text(&self) -> String {
-        fs::read_to_string(&self.screen).unwrap_or_default()
-    }
-
-    /// Waits until it has printed this, and returns all that it has.
-    pub(crate) fn wait_for(&self, part: &str) -> String {
-        until(part, || Some(self.text()).filter(|text| text.contains(part)))
-    }
-
-    pub(crate) fn exit_code(&mut self) -> Option<i32> {
-        until("it ends", || self.process.try_wait().unwrap()).code()
-    }
-
-    fn end(&mut self, signal: &str) -> Option<i32> {
-        send_signal(self.process.id(), signal);
-        self.exit_code()
-    }
-}
-
-impl Drop for Terminal {
-    fn drop(&mut self) {
-        let _ = self.process.kill().and_then(|()| self.process.wait());
-        if std::thread::panicking() {
-            println!("a terminal shows:\n{}", self.text());
-        }
-    }
-}
+use crate::terminal::Terminal;
 
 /// A folder in which commands are typed. `$DIR` is its cluster, which is ended with the test.
 struct Desk {

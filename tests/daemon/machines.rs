@@ -6,9 +6,9 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::local_cluster::Terminal;
 use crate::manual::{CLIENTS, CREATE, SERVE, SETUP, block};
 use crate::process::{output_of, shell, skip, until};
+use crate::terminal::Terminal;
 
 /// A network and a file `/etc/hosts` of its own, for as long as its process lives.
 pub(crate) struct Machine(Child);

@@ -42,5 +42,6 @@ mod runtimes;
 mod s3;
 mod script;
 mod second_day;
+mod terminal;
 mod torture;
 mod web;

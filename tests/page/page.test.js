@@ -7,6 +7,7 @@ import "./newcomer.js";
 import "./controls.js";
 import "./locks.js";
 import "./lessons.js";
+import "./exercise.js";
 import "./talks.js";
 import "./sharing.js";
 import "./access.js";

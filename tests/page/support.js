@@ -63,10 +63,15 @@ export function start(...args) {
 }
 
 /** Starts `jangada web`, and returns its address. */
-export async function serve(...args) {
-  const child = start("web", "--no-open", "--port", "0", ...args);
+export function serve(...args) {
+  return serveWith("web", ...args);
+}
+
+/** Starts any command that serves the page, and returns its address. */
+export async function serveWith(...args) {
+  const child = start(...args, "--no-open", "--port", "0");
   for await (const line of createInterface({ input: child.stdout })) return line;
-  throw new Error(`jangada web ${args.join(" ")} has ended without an address: ${child.said}`);
+  throw new Error(`jangada ${args.join(" ")} has ended without an address: ${child.said}`);
 }
 
 export async function address(engine) {

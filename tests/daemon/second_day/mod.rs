@@ -12,9 +12,9 @@ use std::fs;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::local_cluster::Terminal;
 use crate::machines::{Machine, network};
 use crate::process::{output_of, shell, skip, until};
+use crate::terminal::Terminal;
 
 const ENV: &str = r#"eval "$(jangada cluster env --dir prod)"; export NO_PROXY='*' no_proxy='*'"#;
 

@@ -1,0 +1,277 @@
+//! `jangada exercise` writes a Raft with blanks, and checks, shows and runs what a student has made
+//! of it.
+
+use std::fs;
+use std::num::NonZero;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand, value_parser};
+use jangada::script::Scenario;
+use jangada_daemon::internal::replace;
+use jangada_exercise::internal::{
+    Check, Failure, LANGUAGES, Node, Program, Stage, install, situation, trace, write_skeleton,
+};
+use jangada_script::internal::pluralize;
+use jangada_web::internal::exercise_subject;
+
+use super::bootstrap::directory;
+use super::cluster::quote_path;
+use super::lesson::print_row;
+use super::web::{Serving, serve};
+use super::{Outcome, failed, invalid, invalid_file, print, print_error};
+
+const EXAMPLES: &str = "\
+Examples:
+  jangada exercise new python my-raft     a Raft with blanks; its README.md says how to go on
+  jangada exercise check my-raft          names the first mistake
+  jangada exercise show my-raft           shows that mistake in a browser
+  jangada exercise check class/*          a line of CSV for each student
+
+All but `new` run the code in the folder, with your rights: it can read and change your files.";
+
+const CHECK: &str = "\
+This runs the code in each folder with your rights: it can read and change your files. Check the
+work of others in a container or a virtual machine.
+
+Exit codes: 0 all pass; 1 a program fails; 2 the arguments are invalid.";
+
+/// The file in which `check` leaves the run that has failed.
+const FAILURE: &str = "failure.jangada";
+const FREE_RUN: &str = "servers 5\nwait 1s\n";
+const MAX_SCENARIO_BYTES: u64 = 256 << 10;
+/// Each thread has six processes of the program, and each of those four open pipes.
+const MAX_JOBS: usize = 4;
+
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Write a small Raft with blanks to fill in.
+    New(New),
+    /// Run a program through classic situations and random faults, and explain its first mistake.
+    #[command(after_help = CHECK)]
+    Check(CheckArguments),
+    /// Show the program's servers in a browser: in the last failure, or else in a free run.
+    Show(Show),
+    /// Run one server in this terminal, on port 3000 + N; Ctrl+C is a crash.
+    Node(NodeArguments),
+}
+
+#[derive(Args)]
+struct New {
+    /// The language; for any other, PROTOCOL.md in the new folder is all that you need
+    #[arg(ignore_case = true, value_parser = LANGUAGES.map(|(name, _)| name))]
+    language: String,
+    /// The folder to write
+    #[arg(value_parser = directory())]
+    dir: PathBuf,
+    /// Fill in the blanks of this stage, and of those before it
+    #[arg(long, value_name = "STAGE", ignore_case = true, value_parser = stage())]
+    solved: Option<Stage>,
+}
+
+#[derive(Args)]
+struct CheckArguments {
+    /// The folder of a program; with several, the result is CSV
+    #[arg(value_name = "DIR", required = true, value_parser = directory())]
+    dirs: Vec<PathBuf>,
+    /// Check only this stage [default: all, up to the first that fails]
+    #[arg(long, value_name = "NAME", ignore_case = true, value_parser = stage())]
+    stage: Option<Stage>,
+    /// The number of runs with random faults, in each stage
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = value_parser!(u64).range(..=1_000_000))]
+    seeds: u64,
+    /// Print CSV even for one folder
+    #[arg(long)]
+    csv: bool,
+}
+
+#[derive(Args)]
+struct Show {
+    /// The folder of the program
+    #[arg(value_parser = directory())]
+    dir: PathBuf,
+    /// `free`, the name of a situation such as `figure-8`, or a scenario file
+    run: Option<String>,
+    /// Print every line to and from the program, in place of the page
+    #[arg(long, conflicts_with_all = ["port", "no_open"])]
+    trace: bool,
+    #[command(flatten)]
+    serving: Serving,
+}
+
+#[derive(Args)]
+struct NodeArguments {
+    /// The folder of the program; what the servers save is in its folder `saved`
+    #[arg(value_parser = directory())]
+    dir: PathBuf,
+    /// The number of the server
+    #[arg(value_name = "N")]
+    id: u16,
+    /// The number of servers
+    // Under the name `servers`, clap would take it for the option of the prompt.
+    #[arg(long = "servers", value_name = "N", default_value_t = 5, value_parser = value_parser!(u16).range(3..=9))]
+    count: u16,
+    /// Server N listens on PORT + N
+    #[arg(long, default_value_t = 3000, value_parser = value_parser!(u16).range(1000..=65_000))]
+    port: u16,
+}
+
+fn stage() -> impl TypedValueParser<Value = Stage> {
+    let names = PossibleValuesParser::new(Stage::ALL.map(Stage::name));
+    names.try_map(|name| Stage::named(&name).ok_or("there is no such stage"))
+}
+
+pub(crate) fn run(Arguments { verb }: &Arguments) -> Outcome {
+    match verb {
+        Verb::New(new) => new.run(),
+        Verb::Check(check) => match &check.dirs[..] {
+            [dir] if !check.csv => check.for_student(dir),
+            _ => check.for_class(),
+        },
+        Verb::Show(show) => show.run(),
+        Verb::Node(node) => node.run(),
+    }
+}
+
+fn build(dir: &Path) -> Result<std::sync::Arc<Program>, super::Failure> {
+    Program::check_folder(dir).map_err(invalid)?;
+    Program::build(dir).map_err(failed)
+}
+
+fn exit_code(has_passed: bool) -> ExitCode {
+    ExitCode::from(u8::from(!has_passed))
+}
+
+impl New {
+    fn run(&self) -> Outcome {
+        let known = LANGUAGES.iter().find(|(name, _)| name.eq_ignore_ascii_case(&self.language));
+        let (_, files) = known.expect("invariant: clap has checked the language");
+        write_skeleton(&self.dir, files, self.solved).map_err(|it| invalid_file(&self.dir, it))?;
+        let [readme, source] = ["README.md", files[0].0].map(|it| quote_path(&self.dir.join(it)));
+        let dir = quote_path(&self.dir);
+        print(format_args!(
+            "Read {readme}, and fill in the blanks of {source}. Then run\n  jangada exercise check {dir}\n"
+        ));
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+impl CheckArguments {
+    fn stages(&self) -> impl Iterator<Item = Stage> {
+        Stage::ALL.into_iter().filter(|stage| self.stage.is_none_or(|only| only == *stage))
+    }
+
+    /// Checks a folder up to its first failure, which it leaves there for `show`.
+    fn check(
+        &self,
+        dir: &Path,
+        mut passed: impl FnMut(Stage),
+    ) -> Result<Option<(Stage, Failure)>, super::Failure> {
+        let (program, path) = (build(dir)?, dir.join(FAILURE));
+        let jobs = std::thread::available_parallelism().map_or(1, NonZero::get).min(MAX_JOBS);
+        // There may be none.
+        let _ = fs::remove_file(&path);
+        for stage in self.stages() {
+            if let Some(failure) = Check::run(&program, stage, self.seeds, jobs).map_err(failed)? {
+                if let Err(why) = replace(&path, &failure.scenario.to_string()) {
+                    print_error(&format!("warning: `show` will not find this failure: {why}"));
+                }
+                return Ok(Some((stage, failure)));
+            }
+            passed(stage);
+        }
+        Ok(None)
+    }
+
+    fn for_student(&self, dir: &Path) -> Outcome {
+        let failure = self.check(dir, |stage| {
+            let situations = pluralize(stage.situations().len(), "situation");
+            let seeds = pluralize(self.seeds as usize, "seed");
+            print(format_args!("{:12} passes {situations} and {seeds}\n", stage.name()));
+        })?;
+        if let Some((stage, Failure { origin, finding, scenario })) = &failure {
+            let lines = scenario.to_string().trim_end().replace('\n', "\n  ");
+            print(format_args!(
+                "{:12} FAILS in {origin}: {}\n\n{finding:#}\n\n",
+                stage.name(),
+                finding.name
+            ));
+            print(format_args!("This run leads there:\n  {lines}\n\n"));
+            print(format_args!("To watch it: jangada exercise show {}\n", quote_path(dir)));
+        }
+        Ok(exit_code(failure.is_none()))
+    }
+
+    fn for_class(&self) -> Outcome {
+        print_row(["folder", "result", "stages_passed", "failed_stage", "rule", "detail"])?;
+        let mut all_pass = true;
+        for dir in &self.dirs {
+            let mut passed = 0;
+            let checked = self.check(dir, |_| passed += 1);
+            let [result, stage, rule, detail] = match &checked {
+                Ok(None) => ["pass", "", "", ""],
+                Ok(Some((stage, it))) => ["fail", stage.name(), &it.finding.name, &it.finding.what],
+                Err(error) => ["error", "", "", &error.why[..error.why.floor_char_boundary(300)]],
+            };
+            print_row([&dir.to_string_lossy(), result, &passed.to_string(), stage, rule, detail])?;
+            all_pass &= result == "pass";
+        }
+        Ok(exit_code(all_pass))
+    }
+}
+
+impl Show {
+    fn run(&self) -> Outcome {
+        let (name, text) = self.scenario()?;
+        let scenario = Scenario::parse(text.as_bytes());
+        let scenario = scenario.map_err(|error| invalid(error.report(&name).trim_end()))?;
+        let (program, dir) = (build(&self.dir)?, self.dir.clone());
+        if self.trace {
+            let finding = trace(&program, &scenario, print).map_err(failed)?;
+            finding.iter().for_each(|finding| print(format_args!("\n{finding:#}\n")));
+            return Ok(exit_code(finding.is_none()));
+        }
+        // Each tab builds the program again, so reloading the page shows the latest code.
+        serve(exercise_subject(name, text, move || install(Program::build(&dir))), &self.serving)
+    }
+
+    /// Returns the name and the text of the run.
+    fn scenario(&self) -> Result<(String, String), super::Failure> {
+        let path = match self.run.as_deref() {
+            None if self.dir.join(FAILURE).exists() => self.dir.join(FAILURE),
+            None | Some("free") => return Ok(("a free run".to_owned(), FREE_RUN.to_owned())),
+            Some(name) => match situation(name) {
+                Some(text) => return Ok((name.to_owned(), text)),
+                None => name.into(),
+            },
+        };
+        let text = jangada_text::read(&path, MAX_SCENARIO_BYTES).map_err(|error| {
+            let names = Stage::ALL.into_iter().flat_map(Stage::situations).map(|(name, _)| *name);
+            let names = Vec::from_iter(names).join(", ");
+            invalid_file(&path, format!("{error}; the situations are {names}"))
+        })?;
+        Ok((path.file_name().unwrap_or_default().to_string_lossy().into_owned(), text))
+    }
+}
+
+impl NodeArguments {
+    fn run(&self) -> Outcome {
+        let Self { id, count: servers, port: base_port, .. } = *self;
+        if !(1..=servers).contains(&id) {
+            return Err(invalid(format!(
+                "there is no server {id}: they are numbered from 1 to {servers}"
+            )));
+        }
+        let say = |line| print(format_args!("{line}\n"));
+        let node = Node { program: build(&self.dir)?, id, servers, base_port, say };
+        Err(failed(node.run().map_err(failed)?))
+    }
+}

@@ -1,0 +1,161 @@
+//! A [`Check`] runs a program through the scenarios of a stage, and shrinks the first that fails.
+
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jangada_lab::internal::{run_seeds, shrink_scenario};
+use jangada_lab::sim::Violation;
+use jangada_raft::ServerId;
+use jangada_script::Scenario;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::finding::Finding;
+use crate::process::Stopwatch;
+use crate::program::Program;
+use crate::referee::rules;
+use crate::sandbox;
+use crate::server::Exchange;
+use crate::stage::{Stage, Trial};
+
+/// The real time that a stage may take for each of its runs, and besides.
+const TIME_PER_RUN: Duration = Duration::from_secs(1);
+const TIME_PER_STAGE: Duration = Duration::from_secs(60);
+const MAX_SHRINK_RUNS: u64 = 600;
+/// The most steps that are compared between two runs.
+const MAX_COMPARED_STEPS: usize = 20_000;
+/// Figure 2 takes it for granted that a majority needs messages, and tolerates a crash.
+const MIN_SERVERS: u64 = 3;
+
+/// The check of one stage.
+#[derive(Clone)]
+pub struct Check {
+    program: Arc<Program>,
+    stage: Stage,
+    runs: u64,
+    stopwatch: Stopwatch,
+}
+
+/// A mistake, and a run that shows it.
+pub struct Failure {
+    /// The situation or the seed that has failed first.
+    pub origin: String,
+    /// The mistake, as it happens in `scenario`.
+    pub finding: Finding,
+    /// The shortest run with this mistake that was found.
+    pub scenario: Scenario,
+}
+
+/// One event of a run: the beginnings of its two lines, and the hash of the whole answer.
+struct Step {
+    at: Duration,
+    server: ServerId,
+    input: String,
+    output: String,
+    hash: u64,
+}
+
+impl Check {
+    /// Runs the situations of a stage and so many `seeds` on `jobs` threads. The failure is that of
+    /// the earliest run, however many threads there are.
+    pub fn run(
+        program: &Arc<Program>,
+        stage: Stage,
+        seeds: u64,
+        jobs: usize,
+    ) -> io::Result<Option<Failure>> {
+        let runs = stage.situations().len() as u64 + seeds;
+        let check = Self { program: program.clone(), stage, runs, stopwatch: Stopwatch::start() };
+        let (shared, mut failed) = (check.clone(), Vec::new());
+        let attempt = move |number| shared.attempt(&stage.trial(number));
+        run_seeds(0..runs, jobs, Duration::MAX, attempt, |number, finding| {
+            failed.extend(finding.map(|it| (number, it)));
+            failed.is_empty()
+        })?;
+        let first = failed.into_iter().min_by_key(|(number, _)| *number);
+        let failure = first.map(|(number, it)| check.shrink(stage.trial(number), it)).transpose();
+        program.end_idle_processes();
+        failure
+    }
+
+    /// Runs a trial, and perhaps again to see that it repeats. A failure must do so in new
+    /// processes.
+    fn attempt(&self, trial: &Trial) -> io::Result<Option<Finding>> {
+        let (finding, first) = self.run_once(&trial.scenario)?;
+        match &finding {
+            Some(finding) if is_final(finding) => return Ok(Some(finding.clone())),
+            Some(_) => {}
+            None if trial.is_repeated => {}
+            None => return Ok(None),
+        }
+        let program = if finding.is_some() { self.program.anew() } else { self.program.clone() };
+        let (again, second) = Self { program, ..*self }.run_once(&trial.scenario)?;
+        Ok(again.filter(is_final).or_else(|| difference(&first, &second)).or(finding))
+    }
+
+    fn run_once(&self, scenario: &Scenario) -> io::Result<(Option<Finding>, Vec<Step>)> {
+        let (steps, check) = (Rc::new(RefCell::new(Vec::new())), self.clone());
+        let recorded = steps.clone();
+        let watch = move |at, server, Exchange { input, output, .. }: &Exchange| {
+            let steps = &mut *recorded.borrow_mut();
+            if steps.len() < MAX_COMPARED_STEPS {
+                let hash = xxh3_64(output.as_bytes());
+                let [input, output] = [input, output]
+                    .map(|it| it[..it.floor_char_boundary(600)].trim_end().to_owned());
+                steps.push(Step { at, server, input, output, hash });
+            }
+            check.is_out_of_time().then(|| Finding::new(rules::SLOW, at, "the program is too slow"))
+        };
+        let finding = sandbox::run(&self.program, scenario, Box::new(watch))?;
+        // Until the last stage, a run ends without a verdict where it comes to figure 8.
+        let counts = |it: &Finding| self.stage == Stage::Figure8 || !it.is(rules::OLD_TERM);
+        Ok((finding.filter(counts), steps.take()))
+    }
+
+    fn is_out_of_time(&self) -> bool {
+        self.stopwatch.elapsed() > TIME_PER_STAGE + TIME_PER_RUN * self.runs as u32
+    }
+
+    fn shrink(&self, trial: Trial, mut finding: Finding) -> io::Result<Failure> {
+        let Trial { origin, mut scenario, closing, .. } = trial;
+        // Without the orders that heal it, any cluster would fail to make progress.
+        let fixed = if finding.is(rules::PROGRESS) { closing } else { Some(0) };
+        if let Some(fixed) = fixed.filter(|_| !is_final(&finding)) {
+            let violation = |it: &Finding| Violation {
+                property: it.name.clone(),
+                text: it.what.clone(),
+                at: it.at,
+            };
+            let first = violation(&finding);
+            let mut fails_alike = |candidate: &Scenario| {
+                if candidate.servers < Some(MIN_SERVERS) || self.is_out_of_time() {
+                    return Ok(None);
+                }
+                let alike = self.run_once(candidate)?.0.filter(|it| it.name == finding.name);
+                Ok(alike.inspect(|it| finding.clone_from(it)).as_ref().map(violation))
+            };
+            scenario = shrink_scenario(&scenario, fixed, first, MAX_SHRINK_RUNS, &mut fails_alike)?
+                .scenario;
+        }
+        Ok(Failure { origin, finding, scenario })
+    }
+}
+
+/// Whether another run would take too long, or tell nothing.
+fn is_final(finding: &Finding) -> bool {
+    use rules::{FLOOD, HANG, MEMORY, OUTPUT, REPEATABLE, SLOW};
+    [FLOOD, HANG, MEMORY, OUTPUT, REPEATABLE, SLOW].into_iter().any(|rule| finding.is(rule))
+}
+
+/// Finds the first answer in which two runs of one scenario differ.
+fn difference(first: &[Step], second: &[Step]) -> Option<Finding> {
+    let (one, other) = first.iter().zip(second).find(|(one, other)| one.hash != other.hash)?;
+    let what =
+        format!("{} is not deterministic: it answers the same events in two ways", one.server);
+    let facts = [("event", &one.input), ("once", &one.output), ("then", &other.output)];
+    let shown = |text: &String| if text.is_empty() { "no answer".to_owned() } else { text.clone() };
+    let facts = facts.map(|(label, text)| (label, shown(text))).into();
+    Some(Finding { facts, ..Finding::new(rules::REPEATABLE, one.at, what) })
+}

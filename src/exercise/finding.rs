@@ -1,0 +1,104 @@
+//! A [`Finding`] tells a student which rule the program has broken, at which server, and when.
+
+use std::fmt::{self, Display, Formatter};
+use std::os::unix::process::ExitStatusExt;
+use std::time::Duration;
+
+use jangada_lab::sim::Violation;
+
+use crate::process::{MAX_MEMORY_MIB, PATIENCE, Trouble};
+use crate::referee::rules::{self, Breach, Rule};
+
+/// The most lines that are shown of what a program has printed in its last step.
+const SHOWN_LINES: usize = 20;
+const WIDTH: usize = 80;
+
+/// A mistake of a program.
+#[derive(Clone)]
+pub struct Finding {
+    /// The short name of the rule.
+    pub name: String,
+    /// One sentence that says what has happened.
+    pub what: String,
+    pub(crate) rule: &'static str,
+    pub(crate) at: Duration,
+    /// The facts of the step, each with its label.
+    pub(crate) facts: Vec<(&'static str, String)>,
+}
+
+impl Finding {
+    /// `what` is a sentence without its time and its full stop.
+    pub(crate) fn new(rule: Rule, at: Duration, what: impl Display) -> Self {
+        let what = format!("At {:.3} s, {:.600}.", at.as_secs_f64(), what.to_string());
+        Self { name: rule.name.to_owned(), what, rule: rule.text, at, facts: Vec::new() }
+    }
+
+    /// Describes what the monitor has seen, or an expectation of a scenario that has failed.
+    pub(crate) fn of_violation(Violation { property, text, at }: Violation) -> Self {
+        let mut lines = text.lines().map(str::trim);
+        let first = lines.next().unwrap_or_default();
+        if !matches!(&*property, "liveness" | "scenario") {
+            let what = format!("{property} is violated: {first}");
+            return Self { name: property.replace('_', "-"), ..Self::new(rules::SAFETY, at, what) };
+        }
+        let (_place, unmet) = first.split_once(": ").unwrap_or(("", first));
+        let facts = lines.map(|line| ("", line.to_owned())).collect();
+        Self { facts, ..Self::new(rules::PROGRESS, at, format!("the run cannot go on: {unmet}")) }
+    }
+
+    pub(crate) fn is(&self, rule: Rule) -> bool {
+        self.name == rule.name
+    }
+
+    pub(crate) fn add_printed(&mut self, printed: &str) {
+        let last = printed.lines().skip(printed.lines().count().saturating_sub(SHOWN_LINES));
+        self.facts.extend(last.map(|line| ("printed", format!("{line:.300}"))));
+    }
+}
+
+/// Says why a program that has `printed` this has given no answer.
+pub(crate) fn breach_of(trouble: Trouble, printed: &str) -> Breach {
+    let lacks_memory = ["MemoryError", "memory allocation", "out of memory", "bad_alloc"];
+    match trouble {
+        Trouble::Ended(_) if lacks_memory.iter().any(|words| printed.contains(words)) => {
+            rules::MEMORY.broken(format!("wants more than {MAX_MEMORY_MIB} MiB of memory"))
+        }
+        Trouble::Ended(status) => rules::CRASH.broken(match (status.code(), status.signal()) {
+            (Some(126 | 127), _) => "cannot be started: see `run` in exercise.toml".to_owned(),
+            (Some(code), _) => format!("crashes: its program ends with exit code {code}"),
+            (_, signal) => format!("crashes: its program gets signal {}", signal.unwrap_or(0)),
+        }),
+        Trouble::Silent => {
+            rules::HANG.broken(format!("hangs: it has not answered for {PATIENCE:?}"))
+        }
+        Trouble::Floods => rules::FLOOD.broken("prints too much for one event"),
+        Trouble::Io(error) => rules::CRASH.broken(format!("cannot be run: {error}")),
+    }
+}
+
+/// Breaks a text into lines for a terminal.
+fn wrapped(text: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut().filter(|line| line.len() + word.len() < WIDTH) {
+            Some(line) => line.extend([" ", word]),
+            None => lines.push(word.to_owned()),
+        }
+    }
+    lines.join("\n")
+}
+
+/// With `{:#}`, the rule is broken into lines.
+impl Display for Finding {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let rule = if f.alternate() { wrapped(self.rule) } else { self.rule.to_owned() };
+        write!(f, "{}\n{rule}", self.what)?;
+        let mut previous = None;
+        for (label, text) in &self.facts {
+            let gap = if previous.is_none() { "\n" } else { "" };
+            let label = if previous.replace(label) == Some(label) { "" } else { label };
+            write!(f, "{gap}\n  {label:8} {text}")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,10 @@
+//! The command `jangada` needs these items of `jangada-exercise`. They are not promised to
+//! programs, and may change in any release.
+
+pub use crate::check::{Check, Failure};
+pub use crate::finding::Finding;
+pub use crate::node::Node;
+pub use crate::program::Program;
+pub use crate::sandbox::{install, trace};
+pub use crate::skeleton::{LANGUAGES, write_skeleton};
+pub use crate::stage::{Stage, situation};

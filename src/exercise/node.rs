@@ -1,0 +1,178 @@
+//! A [`Node`] runs one server of a student's program in real time, so that each server can have a
+//! terminal. It has a port on loopback, and a file for its disk. Each message is a connection of
+//! its own, so a node that is ended and started again needs no further care.
+
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
+use std::{fs, thread};
+
+use jangada_raft::{ServerId, Timing};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use serde_json::Value;
+
+use crate::process::{MAX_LINE_BYTES, Stopwatch};
+use crate::program::Program;
+use crate::protocol::{Answer, Event, Outgoing, Role};
+use crate::server::{Exchange, Server};
+
+/// The timers are so many times slower than in the laboratory, so that a person can follow.
+const SLOWDOWN: u32 = 10;
+/// How long one message may take.
+const TIMEOUT: Duration = Duration::from_millis(100);
+const MAX_WAITING_EVENTS: usize = 64;
+const MAX_COMMAND_BYTES: u64 = 1024;
+
+/// One server of a cluster on this machine.
+pub struct Node {
+    /// Its program.
+    pub program: Arc<Program>,
+    /// Its number, from 1 to `servers`.
+    pub id: u16,
+    /// The size of the cluster.
+    pub servers: u16,
+    /// Server N listens at this port plus N.
+    pub base_port: u16,
+    /// Shows a line to the user.
+    pub say: fn(String),
+}
+
+impl Node {
+    /// Runs until the program fails, and returns why it has.
+    pub fn run(&self) -> io::Result<String> {
+        let (id, all) =
+            (ServerId(self.id.into()), Vec::from_iter((1..=self.servers.into()).map(ServerId)));
+        let address = self.address(id);
+        let listener = TcpListener::bind(address).map_err(|error| {
+            io::Error::other(format!("cannot listen on {address}: {error}; is {id} running already? --port chooses others"))
+        })?;
+        let mut server = Server::new(self.program.clone(), id, &all);
+        server.saved = self.load()?;
+        (self.say)(format!(
+            "{id} listens on {address}. A line that you type is a command; Ctrl+C is a crash."
+        ));
+        let (sender, events) = sync_channel(MAX_WAITING_EVENTS);
+        let (typed, peers) = (sender.clone(), server.referee.peers.clone());
+        thread::Builder::new().spawn(move || read_commands(&typed))?;
+        thread::Builder::new().spawn(move || accept(&listener, &peers, &sender))?;
+
+        let mut rng = ChaCha8Rng::seed_from_u64(std::process::id().into());
+        let Timing { election_timeout_min, election_timeout_max, heartbeat } = Timing::default();
+        let (clock, mut event, mut due) =
+            (Stopwatch::start(), server.start_event(), Duration::ZERO);
+        let (mut standing, mut reported, mut has_led) = (String::new(), Vec::new(), false);
+        loop {
+            let Exchange { printed, answer, finding, .. } = server.handle(clock.elapsed(), &event);
+            let Some(answer) = answer else {
+                return Ok(finding.map(|it| it.to_string()).unwrap_or_default());
+            };
+            printed.lines().for_each(|line| (self.say)(format!("  {line}")));
+            if let Some(finding) = finding.filter(|it| !reported.contains(&it.name)) {
+                (self.say)(format!("{finding:#}"));
+                reported.push(finding.name);
+            }
+            self.carry_out(&answer)?;
+            let leads = answer.state.role == Role::Leader;
+            if matches!(event, Event::Command { .. }) && !leads {
+                (self.say)(format!("{id} does not lead: type commands at the leader"));
+            }
+            if std::mem::replace(&mut standing, describe(&server)) != standing {
+                (self.say)(standing.clone());
+            }
+            let is_timer = !matches!(event, Event::Message { .. } | Event::Command { .. });
+            if std::mem::replace(&mut has_led, leads) != leads
+                || is_timer
+                || (answer.reset_timer && !leads)
+            {
+                let timeout = rng.random_range(election_timeout_min..=election_timeout_max);
+                due = clock.elapsed() + if leads { heartbeat } else { timeout } * SLOWDOWN;
+            }
+            let next =
+                due.checked_sub(clock.elapsed()).and_then(|left| events.recv_timeout(left).ok());
+            event = next.unwrap_or(if leads { Event::Heartbeat } else { Event::Timeout });
+        }
+    }
+
+    fn address(&self, id: ServerId) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.base_port + id.0 as u16).into()
+    }
+
+    fn disk(&self) -> PathBuf {
+        self.program.folder.join(format!("saved/{}.json", self.id))
+    }
+
+    fn load(&self) -> io::Result<Value> {
+        let read = |file| Ok(serde_json::from_reader(BufReader::new(file))?);
+        match fs::File::open(self.disk()).and_then(read) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Value::Null),
+            read => read.map_err(|error| self.at_disk(&error)),
+        }
+    }
+
+    fn save(&self, saved: &Value) -> io::Result<()> {
+        let folder = self.disk().with_file_name("");
+        fs::create_dir_all(&folder)?;
+        let mut file = tempfile::NamedTempFile::new_in(folder)?;
+        file.write_all(saved.to_string().as_bytes())?;
+        file.as_file().sync_all()?;
+        Ok(file.persist(self.disk()).map(drop)?)
+    }
+
+    fn at_disk(&self, error: &io::Error) -> io::Error {
+        let path = self.disk();
+        io::Error::other(format!(
+            "{}: {error}; without its folder, the cluster begins anew",
+            path.display()
+        ))
+    }
+
+    fn carry_out(&self, Answer { save, send, apply, .. }: &Answer) -> io::Result<()> {
+        save.iter().try_for_each(|it| self.save(it)).map_err(|error| self.at_disk(&error))?;
+        for Outgoing { to, message } in send {
+            let json = serde_json::to_vec(&(self.id, message))?;
+            // A message to a server that is down is lost.
+            let _ =
+                TcpStream::connect_timeout(&self.address(*to), TIMEOUT).and_then(|mut stream| {
+                    stream.set_write_timeout(Some(TIMEOUT))?;
+                    stream.write_all(&json)
+                });
+        }
+        apply.iter().flatten().for_each(|it| (self.say)(format!("S{} applies {it:?}", self.id)));
+        Ok(())
+    }
+}
+
+fn describe(Server { referee, .. }: &Server) -> String {
+    let leader = referee.leader.filter(|leader| *leader != referee.id);
+    let follows = leader.map(|leader| format!(", and follows {leader}")).unwrap_or_default();
+    format!("{} is {}{follows}", referee.id, referee.state)
+}
+
+/// Makes a command of each line of standard input, and several of one that is too long.
+fn read_commands(events: &SyncSender<Event>) {
+    let (mut input, mut line) = (io::stdin().lock(), Vec::new());
+    while (&mut input).take(MAX_COMMAND_BYTES).read_until(b'\n', &mut line).is_ok_and(|it| it > 0) {
+        let command = String::from_utf8_lossy(&std::mem::take(&mut line)).trim().to_owned();
+        if !command.is_empty() && events.send(Event::Command { command }).is_err() {
+            return;
+        }
+    }
+}
+
+/// Reads a message from each connection, and ignores whatever else comes.
+fn accept(listener: &TcpListener, peers: &[ServerId], events: &SyncSender<Event>) {
+    for stream in listener.incoming().flatten() {
+        if stream.set_read_timeout(Some(TIMEOUT)).is_ok()
+            && let Ok((from, message)) =
+                serde_json::from_reader(BufReader::new(stream.take(MAX_LINE_BYTES as u64)))
+            && peers.contains(&from)
+            && events.send(Event::Message { from, message }).is_err()
+        {
+            return;
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! A [`Process`] of a student's program answers one line with another. Whatever it does instead, it
+//! takes a bounded time and a bounded amount of memory.
+
+use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read, Write};
+use std::os::fd::AsFd;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus};
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::{Errno, ioctl_fionbio};
+use rustix::process::{Pid, Signal, kill_process_group};
+
+/// How long an answer may take.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const MAX_LINE_BYTES: usize = 1 << 20;
+/// The most debug output for one event.
+pub(crate) const MAX_PRINTED_BYTES: usize = 64 << 10;
+pub(crate) const MAX_MEMORY_MIB: usize = 1024;
+/// Time is counted in steps, so that a check which is suspended with Ctrl+Z loses only one.
+const STEP: Duration = Duration::from_millis(100);
+
+/// A command of the shell, with everything that it starts. All of that ends when this is dropped.
+pub(crate) struct Process {
+    child: Child,
+    /// Leads the process group, and kills it when its input closes: even if jangada is killed.
+    guard: Child,
+    input: PipeWriter,
+    /// Standard output and standard error, until they are closed.
+    outputs: [Option<PipeReader>; 2],
+}
+
+/// Why there is no answer.
+pub(crate) enum Trouble {
+    Ended(ExitStatus),
+    Silent,
+    Floods,
+    Io(io::Error),
+}
+
+impl From<io::Error> for Trouble {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+/// Measures real time, which only ever ends a run.
+#[derive(Clone, Copy)]
+pub(crate) struct Stopwatch(RealTime);
+
+#[expect(clippy::disallowed_types, reason = "a student's program takes real time")]
+type RealTime = std::time::Instant;
+
+impl Stopwatch {
+    #[expect(clippy::disallowed_methods, reason = "as for the type")]
+    pub(crate) fn start() -> Self {
+        Self(RealTime::now())
+    }
+
+    pub(crate) fn elapsed(self) -> Duration {
+        self.0.elapsed()
+    }
+}
+
+impl Process {
+    pub(crate) fn start(folder: &Path, command: &str) -> io::Result<Self> {
+        let shell = |script: &str| {
+            let mut shell = Command::new("/bin/sh");
+            shell.args(["-c", script]).current_dir(folder);
+            shell
+        };
+        let [(stdin, input), (answers, stdout), (printed, stderr)] =
+            [io::pipe()?, io::pipe()?, io::pipe()?];
+        for end in [input.as_fd(), answers.as_fd(), printed.as_fd()] {
+            ioctl_fionbio(end, true)?;
+        }
+        let mut guard = shell("read -r _; kill -9 0");
+        let guard = guard.stdin(std::process::Stdio::piped()).process_group(0).spawn()?;
+        let child = shell(command)
+            // Python would otherwise order its sets of strings differently in each process.
+            .env("PYTHONHASHSEED", "0")
+            .process_group(guard.id().cast_signed())
+            .stdin(stdin)
+            .stdout(stdout)
+            .stderr(stderr)
+            .spawn()?;
+        Ok(Self { child, guard, input, outputs: [Some(answers), Some(printed)] })
+    }
+
+    /// Writes `input`, and returns the standard output once that has a whole line. Standard error
+    /// is added to `printed`.
+    pub(crate) fn ask(
+        &mut self,
+        mut input: &[u8],
+        printed: &mut Vec<u8>,
+        mut patience: Duration,
+    ) -> Result<Vec<u8>, Trouble> {
+        let mut answer = Vec::new();
+        while !patience.is_zero() {
+            let stopwatch = Stopwatch::start();
+            match self.input.write(input) {
+                Ok(written) => input = &input[written..],
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => input = &[],
+                Err(_) => {}
+            }
+            self.wait_for_pipes(!input.is_empty())?;
+            let ended = self.child.try_wait()?;
+            // What was printed before the answer is in its pipe by the time that the answer is
+            // read.
+            drain(&mut self.outputs[0], &mut answer, MAX_LINE_BYTES)?;
+            drain(&mut self.outputs[1], printed, MAX_PRINTED_BYTES)?;
+            if answer.contains(&b'\n') {
+                return Ok(answer);
+            }
+            if let Some(status) = ended {
+                return Err(Trouble::Ended(status));
+            }
+            patience = patience.saturating_sub(stopwatch.elapsed().min(STEP));
+        }
+        Err(Trouble::Silent)
+    }
+
+    fn wait_for_pipes(&self, has_input: bool) -> io::Result<()> {
+        let open = self.outputs.iter().flatten();
+        let mut pipes: Vec<_> = open.map(|pipe| PollFd::new(pipe, PollFlags::IN)).collect();
+        // A process that has closed both outputs is about to end.
+        let time = if pipes.is_empty() { STEP / 100 } else { STEP };
+        pipes.extend(has_input.then(|| PollFd::new(&self.input, PollFlags::OUT)));
+        match poll(&mut pipes, Timespec::try_from(time).ok().as_ref()) {
+            Ok(_) | Err(Errno::INTR) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Reads all that is in a pipe now.
+fn drain(pipe: &mut Option<PipeReader>, into: &mut Vec<u8>, limit: usize) -> Result<(), Trouble> {
+    let Some(open) = pipe else { return Ok(()) };
+    into.reserve(1024);
+    match open.take((limit + 1 - into.len()) as u64).read_to_end(into) {
+        _ if into.len() > limit => return Err(Trouble::Floods),
+        Ok(_) => *pipe = None,
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // The child may have left the group. These calls fail only for what has ended already.
+        let _ = kill_process_group(Pid::from_child(&self.guard), Signal::KILL);
+        let _ = (self.child.kill(), self.child.wait(), self.guard.wait());
+    }
+}

@@ -1,0 +1,100 @@
+//! A [`Program`] is a student's folder, whose file `exercise.toml` says how to build and run it.
+//!
+//! Starting an interpreter takes longer than most runs. So a process whose server has crashed waits
+//! to become another server, which the event `start` tells it.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use jangada_net::internal::lock;
+use serde::Deserialize;
+
+use crate::process::{MAX_MEMORY_MIB, Process, Trouble};
+
+const SETTINGS: &str = "exercise.toml";
+const MAX_SETTINGS_BYTES: u64 = 64 << 10;
+const BUILD_PATIENCE: Duration = Duration::from_secs(300);
+/// The most lines that are shown of a failed build.
+const SHOWN_LINES: usize = 60;
+
+/// A program that is ready to run.
+pub struct Program {
+    pub(crate) folder: PathBuf,
+    command: String,
+    /// There are never more of these than servers have run at once, and one more for each thread.
+    idle: Mutex<VecDeque<Process>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Settings {
+    run: String,
+    build: Option<String>,
+}
+
+impl Program {
+    /// Fails unless a folder has valid settings.
+    pub fn check_folder(folder: &Path) -> Result<(), String> {
+        read_settings(folder).map(drop)
+    }
+
+    /// Builds the program of a folder, or says why that fails.
+    pub fn build(folder: &Path) -> Result<Arc<Self>, String> {
+        let Settings { run, build: build_command } = read_settings(folder)?;
+        build_command.map(|command| build(folder, &command)).transpose()?;
+        let command = format!("ulimit -c 0; ulimit -d {} 2>/dev/null; {run}", MAX_MEMORY_MIB << 10);
+        Ok(Arc::new(Self { folder: folder.to_owned(), command, idle: Mutex::default() }))
+    }
+
+    /// Returns the same program without any processes.
+    pub(crate) fn anew(&self) -> Arc<Self> {
+        let (folder, command) = (self.folder.clone(), self.command.clone());
+        Arc::new(Self { folder, command, idle: Mutex::default() })
+    }
+
+    /// Returns the process that has waited longest, or a new one.
+    pub(crate) fn take_process(&self) -> io::Result<Process> {
+        let idle = lock(&self.idle).pop_front();
+        idle.map_or_else(|| Process::start(&self.folder, &self.command), Ok)
+    }
+
+    pub(crate) fn give_back(&self, process: Option<Process>) {
+        lock(&self.idle).extend(process);
+    }
+
+    pub(crate) fn end_idle_processes(&self) {
+        lock(&self.idle).clear();
+    }
+}
+
+fn read_settings(folder: &Path) -> Result<Settings, String> {
+    let path = folder.join(SETTINGS);
+    if !path.is_file() {
+        let folder = folder.display();
+        return Err(format!(
+            "{folder} has no {SETTINGS}: name a folder that `jangada exercise new` has written"
+        ));
+    }
+    let text = jangada_text::read(&path, MAX_SETTINGS_BYTES).map_err(|it| it.to_string());
+    let settings = text.and_then(|text| toml::from_str(&text).map_err(|it| it.to_string()));
+    settings.map_err(|why| format!("{}: {}", path.display(), why.trim_end()))
+}
+
+fn build(folder: &Path, command: &str) -> Result<(), String> {
+    // The line after the command is the answer, and says that it has succeeded.
+    let (script, mut printed) = (format!("({command}\n) </dev/null >&2 && echo"), Vec::new());
+    let process = Process::start(folder, &script).map_err(Trouble::Io);
+    let why = match process.and_then(|mut it| it.ask(&[], &mut printed, BUILD_PATIENCE)) {
+        Ok(_) => return Ok(()),
+        Err(Trouble::Ended(_)) => "fails".to_owned(),
+        Err(Trouble::Silent) => format!("has not ended after {BUILD_PATIENCE:?}"),
+        Err(Trouble::Floods) => "prints too much".to_owned(),
+        Err(Trouble::Io(error)) => format!("cannot be run: {error}"),
+    };
+    let printed = String::from_utf8_lossy(&printed);
+    let lines = Vec::from_iter(printed.lines().take(SHOWN_LINES)).join("\n");
+    Err(format!("the program does not build: `{command}` {why}\n{lines}"))
+}

@@ -1,0 +1,165 @@
+//! These rules are about votes, roles and the election timer (sections 5.2 and 5.4.1).
+
+use jangada_raft::ServerId;
+
+use super::rules::{self, Verdict, require};
+use super::{Referee, Step};
+use crate::protocol::{Event, Message, Role, Term};
+
+impl Referee {
+    pub(super) fn check_election(&self, step: &Step<'_>) -> Verdict {
+        if let Event::Timeout = step.event {
+            self.check_campaign(step)?;
+        } else {
+            check_vote(step)?;
+            self.check_role(step)?;
+            check_timer(step)?;
+        }
+        for (_, message) in step.sent() {
+            if let Message::RequestVote { last_log_term, last_log_index, .. } = *message {
+                let is_own = (last_log_term, last_log_index) == step.after.last();
+                require!(is_own, CAMPAIGN, "asks for votes with another last entry than its own");
+            }
+        }
+        let owes_heartbeats = step.is_elected() || matches!(step.event, Event::Heartbeat);
+        match self.left_out(step).filter(|_| owes_heartbeats) {
+            Some(peer) => {
+                Err(rules::HEARTBEAT.broken(format!("leads, and sends {peer} no heartbeat")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn check_campaign(&self, step: &Step<'_>) -> Verdict {
+        let (after, next) = (step.after, step.before.current_term.saturating_add(1));
+        let stands = after.role == Role::Candidate || self.is_majority(0);
+        require!(
+            stands && after.current_term == next,
+            CAMPAIGN,
+            "times out, and does not become a candidate in term {next}"
+        );
+        require!(after.voted_for == Some(self.id), CAMPAIGN, "does not vote for itself");
+        match self.left_out(step) {
+            Some(peer) => Err(rules::CAMPAIGN.broken(format!("does not ask {peer} for its vote"))),
+            None => Ok(()),
+        }
+    }
+
+    fn check_role(&self, step: &Step<'_>) -> Verdict {
+        let (old, new, term) = (step.before.role, step.after.role, step.before.current_term);
+        let (votes, servers) = (self.votes.len() + 1, self.peers.len() + 1);
+        match step.current() {
+            Some((_, message)) if message.term() > term => {}
+            Some((from, Message::AppendEntries(_))) if old == Role::Candidate => {
+                require!(
+                    new == Role::Follower,
+                    FOLLOW,
+                    "hears that {from} leads its term {term}, and stays a {new}"
+                );
+            }
+            _ if old == Role::Candidate && self.is_majority(self.votes.len()) => {
+                require!(
+                    new == Role::Leader,
+                    MAJORITY,
+                    "has {votes} of {servers} votes, its own included, and does not become the \
+                     leader"
+                );
+            }
+            _ if old == Role::Candidate && new == Role::Leader => {
+                return Err(rules::MAJORITY.broken(format!("becomes the leader, but only {votes} of {servers} servers have voted for it in \
+                     term {term}")));
+            }
+            _ => require!(new == old, ROLE, "becomes a {new} without a reason"),
+        }
+        Ok(())
+    }
+}
+
+fn check_vote(step: &Step<'_>) -> Verdict {
+    let (Step { before, after, .. }, term) = (step, step.after.current_term);
+    let given = before.voted_for.filter(|_| before.current_term == term);
+    match step.current() {
+        Some((from, &Message::RequestVote { last_log_term, last_log_index, .. })) => {
+            check_request(step, given, from, (last_log_term, last_log_index))?;
+        }
+        Some((from, Message::AppendEntries(_))) if after.voted_for == Some(from) => {}
+        _ => require!(
+            given.is_some() || after.voted_for.is_none(),
+            GRANT,
+            "votes without being asked"
+        ),
+    }
+    if let Some(given) = given {
+        require!(
+            after.voted_for == Some(given),
+            ONE_VOTE,
+            "forgets its vote for {given}, although it is still in term {term}"
+        );
+    }
+    Ok(())
+}
+
+/// Checks the answer to a candidate whose log ends with `last`.
+fn check_request(
+    step: &Step<'_>,
+    given: Option<ServerId>,
+    from: ServerId,
+    last: (Term, usize),
+) -> Verdict {
+    let (grants, term, own) = (step.agrees(), step.after.current_term, step.before.last());
+    if let Some(other) = given.filter(|given| *given != from) {
+        require!(
+            !grants,
+            ONE_VOTE,
+            "votes for {from}, after it has voted for {other} in term {term}"
+        );
+    } else if last != own {
+        let (does, is) = if grants { ("votes for", "behind") } else { ("refuses", "ahead of") };
+        require!(grants == (last > own), UP_TO_DATE, "{does} {from}, whose log is {is} its own");
+    } else {
+        require!(
+            grants,
+            GRANT,
+            "refuses {from}, although it has voted for no other in term {term}, and their logs are \
+             equal"
+        );
+    }
+    match grants {
+        true => require!(
+            step.after.voted_for == Some(from),
+            ONE_VOTE,
+            "votes for {from}, and does not note that in voted_for"
+        ),
+        false => require!(
+            given.is_some() || step.after.voted_for.is_none(),
+            GRANT,
+            "refuses {from}, and yet sets voted_for"
+        ),
+    }
+    Ok(())
+}
+
+fn check_timer(step: &Step<'_>) -> Verdict {
+    let (resets, Step { before, after, .. }) = (step.answer.reset_timer, step);
+    match step.current() {
+        // A leader has no election timer, and gets a new one when it steps down.
+        _ if before.role == Role::Leader => {}
+        Some((from, Message::AppendEntries(_))) => {
+            require!(resets, TIMER, "hears from its leader {from}, and does not reset its timer");
+        }
+        Some((from, Message::RequestVote { .. })) if step.agrees() => {
+            let is_repeated = before.persistent() == after.persistent();
+            require!(
+                resets || is_repeated,
+                TIMER,
+                "votes for {from}, and does not reset its timer"
+            );
+        }
+        _ => require!(
+            !resets || before.role != after.role,
+            TIMER,
+            "resets its timer, although it has neither voted nor heard from its leader"
+        ),
+    }
+    Ok(())
+}

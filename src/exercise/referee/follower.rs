@@ -1,0 +1,70 @@
+//! These rules say what the receiver of an `AppendEntries` does to its log (section 5.3).
+
+use super::Step;
+use super::rules::{self, Verdict, require};
+use crate::protocol::{Append, Message};
+
+/// Checks the answer to the leader of the current term.
+pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
+    let (Step { before, after, .. }, prev, term) =
+        (step, request.prev_log_index, request.prev_log_term);
+    let (old, new) = (before.commit_index, after.commit_index);
+    if before.term_at(prev) != Some(term) {
+        require!(
+            !step.agrees(),
+            CONSISTENCY,
+            "replies with success, but has no entry {prev} of term {term}"
+        );
+        // An entry at `prev` conflicts with the leader's, so it may go at once.
+        let is_cut = Some(after.log()) == before.log().get(..prev.saturating_sub(1));
+        let is_unchanged = (after.log() == before.log() || is_cut) && new == old;
+        require!(
+            is_unchanged,
+            CONSISTENCY,
+            "refuses the request, and yet changes its log or its commit_index"
+        );
+        return Ok(());
+    }
+    require!(
+        step.agrees(),
+        CONSISTENCY,
+        "refuses its leader, although their logs agree at prev_log_index {prev}"
+    );
+    check_log(step, request)?;
+    let last = request.last_index();
+    if let Some((_, &Message::AppendEntriesReply { match_index, .. })) = step.replies().next() {
+        require!(
+            match_index == last,
+            MATCHED,
+            "replies with match_index {match_index}, but the request reaches up to {last}"
+        );
+    }
+    let right = old.max(request.leader_commit.min(last));
+    require!(new == right, FOLLOWER_COMMIT, "has the commit_index {new}, and should have {right}");
+    Ok(())
+}
+
+fn check_log(Step { before, after, .. }: &Step<'_>, request: &Append) -> Verdict {
+    let (old, new, prev) = (before.log(), after.log(), request.prev_log_index);
+    let equal =
+        |one: &[_], other| one.iter().zip(other).take_while(|(one, other)| one == other).count();
+    let known = prev + equal(&old[prev..], &request.entries[..]);
+    let has_news = known < request.last_index();
+    let joined = has_news.then(|| [&old[..prev], &request.entries].concat());
+    let right = joined.as_deref().unwrap_or(old);
+    let index = equal(new, right) + 1;
+    if new == right {
+        Ok(())
+    } else if index <= if has_news { known } else { old.len() } {
+        Err(rules::KEEP.broken(format!("deletes its entry {index}, which conflicts with nothing")))
+    } else if index <= old.len() && new.get(index - 1) == old.get(index - 1) {
+        let first = known + 1;
+        Err(rules::CONFLICT
+            .broken(format!("has a conflict at index {first}, and keeps its entry {index}")))
+    } else if index <= right.len() {
+        Err(rules::APPEND.broken(format!("does not put the leader's entry at index {index}")))
+    } else {
+        Err(rules::APPEND
+            .broken(format!("appends an entry at {index}, where the leader has sent none")))
+    }
+}

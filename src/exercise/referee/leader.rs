@@ -1,0 +1,169 @@
+//! These rules say how a leader appends, sends and commits entries (sections 5.3 and 5.4.2), and
+//! that no other server does so.
+
+use std::time::Duration;
+
+use jangada_raft::ServerId;
+
+use super::rules::{self, Verdict, require};
+use super::{Referee, Step};
+use crate::protocol::{Append, Entry, Event, Message, Role};
+
+/// A leader is stuck with a follower that has answered so many heartbeats, for so long, in vain.
+const STUCK_AFTER: (u32, Duration) = (30, Duration::from_secs(2));
+
+/// What a leader has learnt of one follower.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The highest `match_index` among the follower's successes.
+    confirmed: usize,
+    lowest_prev: Option<usize>,
+    /// Whether the latest reply was a success, and whether it has come since the last heartbeat.
+    has_succeeded: bool,
+    has_replied: bool,
+    /// The answered heartbeats since anything has moved, and when that was.
+    stuck: (u32, Duration),
+}
+
+impl Progress {
+    pub(super) fn take_note(&mut self, peer: ServerId, step: &Step<'_>) {
+        let before = (self.confirmed, self.lowest_prev);
+        if let Some((from, &Message::AppendEntriesReply { success, match_index, .. })) =
+            step.current()
+            && from == peer
+        {
+            (self.has_succeeded, self.has_replied) = (success, true);
+            self.confirmed = self.confirmed.max(if success { match_index } else { 0 });
+        }
+        let sent = requests(step).filter(|(to, _)| *to == peer).map(|(_, it)| it.prev_log_index);
+        self.lowest_prev = sent.chain(self.lowest_prev).min();
+        // Entries of earlier terms may wait until the leader has one of its own to commit.
+        let (term, last) = step.after.last();
+        let is_behind = self.confirmed < last && term == step.after.current_term;
+        if before != (self.confirmed, self.lowest_prev) || !is_behind {
+            self.stuck = (0, step.now);
+        } else if matches!(step.event, Event::Heartbeat) {
+            self.stuck.0 += u32::from(std::mem::take(&mut self.has_replied));
+        }
+    }
+
+    fn check(&self, peer: ServerId, step: &Step<'_>) -> Verdict {
+        let confirmed = self.confirmed;
+        if let Some(&believed) = step.after.match_index.get(&peer) {
+            require!(
+                believed == confirmed,
+                MATCH_INDEX,
+                "has the match_index {believed} for {peer}, which has confirmed up to {confirmed} \
+                 in this term"
+            );
+        }
+        if self.stuck.0 >= STUCK_AFTER.0 && step.now >= self.stuck.1 + STUCK_AFTER.1 {
+            return Err(match self.has_succeeded {
+                true => {
+                    rules::SEND.broken(format!("never brings entry {} to {peer}", confirmed + 1))
+                }
+                false => rules::BACK_UP.broken(format!(
+                    "is refused by {peer} again and again, and never goes further back"
+                )),
+            });
+        }
+        Ok(())
+    }
+}
+
+fn requests<'a>(step: &'a Step<'_>) -> impl Iterator<Item = (ServerId, &'a Append)> {
+    step.sent().filter_map(|(to, message)| match message {
+        Message::AppendEntries(request) => Some((to, request)),
+        _ => None,
+    })
+}
+
+impl Referee {
+    /// Checks a step in which no leader has sent this server anything.
+    pub(super) fn check_leader(&self, step: &Step<'_>) -> Verdict {
+        check_log(step)?;
+        if step.after.role != Role::Leader {
+            let is_unchanged = step.after.commit_index == step.before.commit_index;
+            require!(
+                is_unchanged,
+                FOLLOWER_COMMIT,
+                "changes its commit_index, and no leader has told it to"
+            );
+            return Ok(());
+        }
+        self.progress.iter().try_for_each(|(peer, progress)| progress.check(*peer, step))?;
+        self.check_commit(step)?;
+        requests(step).try_for_each(|(to, request)| check_request(step, to, request))
+    }
+
+    fn check_commit(&self, Step { before, after, event, .. }: &Step<'_>) -> Verdict {
+        let (old, new, term) = (before.commit_index, after.commit_index, after.current_term);
+        let copies = |index| self.progress.values().filter(|it| it.confirmed >= index).count();
+        require!(new >= old, COMMIT, "takes its commit_index back from {old} to {new}");
+        if new > old {
+            let (known, servers) = (copies(new) + 1, self.peers.len() + 1);
+            require!(
+                self.is_majority(copies(new)),
+                COMMIT,
+                "commits entry {new}, but knows it to be on only {known} of {servers} servers"
+            );
+            let own = after.term_at(new).unwrap_or_default();
+            require!(
+                own == term,
+                OLD_TERM,
+                "commits entry {new}, of term {own}, by counting its copies in term {term}"
+            );
+        }
+        let is_due =
+            |index: &usize| after.term_at(*index) == Some(term) && self.is_majority(copies(*index));
+        if let Event::Heartbeat = event
+            && let Some(due) = (new + 1..=after.log().len()).find(is_due)
+        {
+            return Err(rules::COMMIT.broken(format!(
+                "has not committed entry {due}, although a majority has confirmed it"
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn check_log(step: &Step<'_>) -> Verdict {
+    let entry = |command| [Entry { term: step.after.current_term, command }];
+    let Some(added) = step.after.log().strip_prefix(step.before.log()) else {
+        return Err(rules::APPEND_ONLY.broken("changes or deletes entries of its log"));
+    };
+    match step.event {
+        Event::Command { command } if step.after.role == Role::Leader => {
+            require!(
+                added == entry(Some(command.clone())),
+                COMMAND,
+                "does not append the command as one entry of its term"
+            );
+        }
+        _ if step.is_elected() && added == entry(None) => {}
+        _ => require!(added.is_empty(), COMMAND, "appends an entry that it must not"),
+    }
+    Ok(())
+}
+
+fn check_request(Step { before, after, .. }: &Step<'_>, to: ServerId, request: &Append) -> Verdict {
+    let Append { prev_log_index: prev, prev_log_term: term, leader_commit: commit, .. } = *request;
+    require!(
+        after.term_at(prev) == Some(term),
+        SEND,
+        "tells {to} of a previous entry {prev} of term {term}, which it does not have"
+    );
+    require!(
+        after.log()[prev..].starts_with(&request.entries),
+        SEND,
+        "sends {to} other entries than those that follow prev_log_index {prev} in its log"
+    );
+    // A follower commits nothing beyond the request, so the leader need not tell it more.
+    let least = before.commit_index.min(request.last_index());
+    require!(
+        (least..=after.commit_index).contains(&commit),
+        SEND,
+        "sends {to} the leader_commit {commit}, which is not its commit_index"
+    );
+    Ok(())
+}

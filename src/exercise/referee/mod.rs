@@ -1,0 +1,179 @@
+//! A [`Referee`] compares each step of one server with figure 2 of the paper. It knows only what
+//! that server knows, so it can name a mistake in the step that makes it, whether or not the
+//! mistake does harm in this run.
+//!
+//! It allows what the figure leaves open, such as when a leader sends entries, and how many.
+
+mod election;
+mod follower;
+mod leader;
+mod restart;
+pub(crate) mod rules;
+mod terms;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use jangada_raft::ServerId;
+
+use self::leader::Progress;
+use self::restart::Promises;
+use self::rules::{Verdict, require};
+use crate::protocol::{Answer, Event, Message, Role, State};
+
+/// The most requests with which a server may answer the messages of one second.
+const MAX_REQUESTS: usize = 2000;
+
+pub(crate) struct Referee {
+    pub(crate) id: ServerId,
+    pub(crate) peers: Vec<ServerId>,
+    /// The latest state, always with its log.
+    pub(crate) state: State,
+    /// How many entries the server has applied since it started.
+    pub(crate) applied: usize,
+    /// The leader of its term, if it has heard of one.
+    pub(crate) leader: Option<ServerId>,
+    /// The others whose votes it has received in its term.
+    votes: BTreeSet<ServerId>,
+    /// What it has heard from each follower as the leader of its term.
+    progress: BTreeMap<ServerId, Progress>,
+    promises: Promises,
+    /// The present second, and the requests that count towards [`MAX_REQUESTS`].
+    requests: (u64, usize),
+}
+
+/// One step of a server.
+struct Step<'a> {
+    now: Duration,
+    event: &'a Event,
+    answer: &'a Answer,
+    before: &'a State,
+    after: &'a State,
+}
+
+impl Step<'_> {
+    fn received(&self) -> Option<(ServerId, &Message)> {
+        let Event::Message { from, message } = self.event else { return None };
+        Some((*from, &message.message))
+    }
+
+    /// Returns the message that has arrived, unless it is of an earlier term.
+    fn current(&self) -> Option<(ServerId, &Message)> {
+        self.received().filter(|(_, message)| message.term() >= self.before.current_term)
+    }
+
+    fn sent(&self) -> impl Iterator<Item = (ServerId, &Message)> {
+        self.answer.send.iter().map(|it| (it.to, &it.message.message))
+    }
+
+    fn replies(&self) -> impl Iterator<Item = (ServerId, &Message)> {
+        self.sent().filter(|(_, message)| message.agrees().is_some())
+    }
+
+    fn agrees(&self) -> bool {
+        self.replies().any(|(_, reply)| reply.agrees() == Some(true))
+    }
+
+    fn is_elected(&self) -> bool {
+        self.before.role != Role::Leader && self.after.role == Role::Leader
+    }
+}
+
+impl Referee {
+    pub(crate) fn new(id: ServerId, peers: Vec<ServerId>) -> Self {
+        let (state, applied, leader, votes, progress, promises, requests) = Default::default();
+        Self { id, peers, state, applied, leader, votes, progress, promises, requests }
+    }
+
+    /// Takes note of a step, and returns the first rule that it breaks.
+    pub(crate) fn judge(&mut self, now: Duration, event: &Event, answer: &Answer) -> Verdict {
+        let (before, mut after) = (std::mem::take(&mut self.state), answer.state.clone());
+        let starts = matches!(event, Event::Start { .. });
+        after.log = after.log.or(before.log.clone().filter(|_| !starts));
+        if starts {
+            self.applied = 0;
+        }
+        if starts || after.current_term != before.current_term {
+            (self.leader, self.votes, self.progress) = Default::default();
+        }
+        let step = Step { now, event, answer, before: &before, after: &after };
+        self.take_note(&step);
+        let verdict = if starts { self.promises.check_start(&step) } else { self.check(&step) };
+        let verdict = verdict.and_then(|()| self.check_applied(&step));
+        self.promises.take_note(&step);
+        self.applied += answer.apply.len();
+        self.state = after;
+        verdict
+    }
+
+    fn take_note(&mut self, step: &Step<'_>) {
+        match step.received().filter(|(_, it)| it.term() == step.after.current_term) {
+            Some((from, Message::RequestVoteReply { vote_granted: true, .. })) => {
+                self.votes.insert(from);
+            }
+            Some((from, Message::AppendEntries(_))) if step.after.role == Role::Follower => {
+                self.leader = Some(from);
+            }
+            _ => {}
+        }
+        if step.after.role == Role::Leader {
+            self.leader = Some(self.id);
+            for peer in &self.peers {
+                self.progress.entry(*peer).or_default().take_note(*peer, step);
+            }
+        }
+        if self.requests.0 != step.now.as_secs() {
+            self.requests = (step.now.as_secs(), 0);
+        }
+        if step.received().is_some() {
+            self.requests.1 += step.sent().count() - step.replies().count();
+        }
+    }
+
+    /// One mistake may break several rules. They are ordered so that the first names its cause.
+    fn check(&self, step: &Step<'_>) -> Verdict {
+        terms::check(step)?;
+        self.check_election(step)?;
+        match step.current() {
+            Some((_, Message::AppendEntries(request))) => follower::check(step, request)?,
+            _ => self.check_leader(step)?,
+        }
+        require!(
+            self.requests.1 <= MAX_REQUESTS,
+            STORM,
+            "floods the network with more than {MAX_REQUESTS} requests a second"
+        );
+        Ok(())
+    }
+
+    fn check_applied(&self, Step { after, answer, .. }: &Step<'_>) -> Verdict {
+        let (committed, last) = (after.commit_index, self.applied + answer.apply.len());
+        for (place, command) in (self.applied..).zip(&answer.apply) {
+            let (index, entry) = (place + 1, after.log().get(place).filter(|_| place < committed));
+            let shown = command.as_deref().unwrap_or("a no-op");
+            require!(
+                entry.is_some(),
+                APPLY,
+                "applies `{shown}`, although it has applied all that it knows to be committed"
+            );
+            require!(
+                entry.is_some_and(|it| it.command == *command),
+                APPLY,
+                "applies `{shown}`, but entry {index} is next"
+            );
+        }
+        require!(last >= committed, APPLY, "does not apply the committed entry {}", last + 1);
+        Ok(())
+    }
+
+    /// Whether this server and so many `others` are a majority.
+    fn is_majority(&self, others: usize) -> bool {
+        others + 1 >= jangada_raft::internal::majority(self.peers.len() + 1)
+    }
+
+    /// Returns a peer to which a step sends no request.
+    fn left_out(&self, step: &Step<'_>) -> Option<ServerId> {
+        let is_asked = |peer| step.sent().any(|(to, it)| to == peer && it.agrees().is_none());
+        self.peers.iter().copied().find(|peer| !is_asked(*peer))
+    }
+}

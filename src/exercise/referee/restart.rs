@@ -1,0 +1,84 @@
+//! These rules say what a server must know when it starts. What it saves is its own affair, so a
+//! mistake shows only after a crash.
+
+use super::Step;
+use super::rules::{self, Verdict, require};
+use crate::protocol::{Event, Role, State};
+
+/// What others may rely on.
+#[derive(Default)]
+pub(super) struct Promises {
+    /// The state in which the server has last sent a message, and each later one. A leader sends
+    /// with each heartbeat, and any other server with each timeout, so there are few.
+    states: Vec<State>,
+    /// The first step since the last `save` that has changed the persistent state.
+    unsaved: Option<String>,
+    /// The step of the last `save`.
+    saved: Option<String>,
+}
+
+impl Promises {
+    pub(super) fn take_note(&mut self, Step { now, event, answer, before, after }: &Step<'_>) {
+        let starts = matches!(event, Event::Start { .. });
+        let has_changed = before.persistent() != after.persistent();
+        if starts || !answer.send.is_empty() {
+            self.states.clear();
+        }
+        if has_changed || self.states.is_empty() {
+            self.states.push(State::clone(after));
+        }
+        let when = || format!("at {:.3} s, after {event}", now.as_secs_f64());
+        if answer.save.is_some() {
+            self.saved = Some(when());
+        }
+        if starts || answer.save.is_some() {
+            self.unsaved = None;
+        } else if has_changed {
+            self.unsaved.get_or_insert_with(when);
+        }
+    }
+
+    pub(super) fn check_start(
+        &self,
+        Step { event, answer, before, after, .. }: &Step<'_>,
+    ) -> Verdict {
+        require!(after.role == Role::Follower, START, "starts as a {}", after.role);
+        require!(answer.send.is_empty(), START, "sends a message as it starts");
+        let Some(promised) = self.states.first() else {
+            // `jangada exercise node` starts from a disk whose past nobody knows.
+            let has_disk = matches!(event, Event::Start { saved, .. } if !saved.is_null());
+            let is_empty = after.persistent() == before.persistent();
+            require!(
+                has_disk || is_empty,
+                START,
+                "has a term, a vote or entries at its first start"
+            );
+            return Ok(());
+        };
+        if self.states.iter().any(|it| it.persistent() == after.persistent()) {
+            let commit = after.commit_index;
+            require!(
+                commit <= before.commit_index,
+                START,
+                "starts with the commit_index {commit}, which it never had"
+            );
+            return Ok(());
+        }
+        let lost = if after.current_term != promised.current_term {
+            "term"
+        } else if after.voted_for != promised.voted_for {
+            "vote"
+        } else {
+            "log"
+        };
+        let hint = match (&self.unsaved, &self.saved) {
+            (Some(when), _) => format!("It did not save {when}"),
+            (_, Some(when)) => format!(
+                "Its last save was {when}. That came too early, lacks something, or is not read \
+                 back"
+            ),
+            _ => "It has never saved".to_owned(),
+        };
+        Err(rules::PERSIST.broken(format!("restarts without the {lost} that it had. {hint}")))
+    }
+}

@@ -1,0 +1,173 @@
+//! These are all rules that a program can break, in the words that a student is shown.
+
+#[derive(Clone, Copy)]
+pub(crate) struct Rule {
+    pub(crate) name: &'static str,
+    pub(crate) text: &'static str,
+}
+
+/// A broken rule.
+pub(crate) struct Breach {
+    pub(crate) rule: Rule,
+    /// What the server does, as a sentence without its subject.
+    pub(crate) what: String,
+}
+
+pub(crate) type Verdict = Result<(), Breach>;
+
+impl Rule {
+    pub(crate) fn broken(self, what: impl Into<String>) -> Breach {
+        Breach { rule: self, what: what.into() }
+    }
+}
+
+/// Returns a breach of the rule unless the condition holds.
+macro_rules! require {
+    ($holds:expr, $rule:ident, $($what:tt)+) => {
+        if !$holds {
+            return Err(crate::referee::rules::$rule.broken(format!($($what)+)));
+        }
+    };
+}
+pub(super) use require;
+
+macro_rules! rules {
+    ($($constant:ident $name:literal: $text:literal;)*) => {
+        $(pub(crate) const $constant: Rule = Rule { name: $name, text: $text };)*
+    };
+}
+
+rules! {
+    REPLY "reply":
+        "Figure 2, RequestVote and AppendEntries: each request gets exactly one reply, in every \
+         role, even if the answer is no. A server that steps down then handles the same request \
+         as a follower.";
+    HIGHER_TERM "higher-term":
+        "Figure 2, all servers: a server that sees a higher term, in a request or in a reply, \
+         takes that term and becomes a follower (section 5.1).";
+    NEW_VOTE "new-vote":
+        "Figure 2, state: voted_for is the vote of the current term. In a new term, a server has \
+         voted for nobody.";
+    OWN_TERM "own-term":
+        "Section 5.1: each message has the current term of its sender. The term changes only with \
+         an election, or with a message of a higher term.";
+    STALE_REQUEST "stale-request":
+        "Figure 2, step 1 of both RPCs: a request of an earlier term is refused, and changes \
+         nothing (section 5.1).";
+    STALE_REPLY "stale-reply":
+        "Section 5.1: a reply can arrive late. One of an earlier term says nothing about the \
+         current term, and must be ignored.";
+    ROLE "role":
+        "Figure 4: a role changes only with a timeout, a majority of votes, a higher term, or \
+         word from the leader. Only candidates send RequestVote, and only leaders AppendEntries.";
+    CAMPAIGN "campaign":
+        "Figure 2, candidates: when its timer runs out, a server enters the next term, votes for \
+         itself, and asks all others, with the index and the term of its last entry (section \
+         5.2).";
+    ONE_VOTE "one-vote":
+        "Figure 2, RequestVote, step 2: a server has one vote in each term, and remembers it for \
+         all of that term. Otherwise two candidates can win (Election Safety, section 5.2).";
+    GRANT "grant":
+        "Figure 2, RequestVote, step 2: a server grants its vote, and sets voted_for, if it has \
+         voted for nobody or for this candidate in the term, and the candidate's log is at least \
+         as up to date as its own.";
+    UP_TO_DATE "up-to-date":
+        "Section 5.4.1: a candidate gets a free vote exactly if its log is at least as up to date \
+         as the voter's. The terms of the last entries decide, and the lengths only if those are \
+         equal. Otherwise a leader can lack committed entries (Leader Completeness).";
+    MAJORITY "majority":
+        "Figure 2, candidates: a candidate leads once more than half of all servers, itself \
+         included, have granted their votes in this term. Replies can say no, come twice, or be \
+         of an earlier term (Election Safety, section 5.2).";
+    FOLLOW "follow":
+        "Figure 2, candidates: a candidate that gets AppendEntries of its own term has lost, and \
+         becomes a follower (section 5.2).";
+    TIMER "timer":
+        "Figure 2, followers: the election timer is reset by each AppendEntries of the current \
+         leader, even one that is refused, and by granting a vote. With fewer resets, good \
+         leaders are deposed; with more, a server that cannot win keeps the others from standing.";
+    HEARTBEAT "heartbeat":
+        "Figure 2, leaders: a leader sends AppendEntries to every other server when it is \
+         elected, and at each heartbeat (section 5.2).";
+    CONSISTENCY "consistency":
+        "Figure 2, AppendEntries, step 2: a follower accepts a request exactly if it has an entry \
+         of prev_log_term at prev_log_index. That holds for heartbeats, too, and index 0 always \
+         agrees (Log Matching, section 5.3).";
+    CONFLICT "conflict":
+        "Figure 2, AppendEntries, step 3: an entry that has the index of a new one, but another \
+         term, is deleted together with all that follow it (Log Matching, section 5.3).";
+    KEEP "keep":
+        "Figure 2, AppendEntries, step 3: a follower deletes entries only from a conflict on. A \
+         request can be late or short, and the entries behind it may be committed.";
+    APPEND "append":
+        "Figure 2, AppendEntries, step 4: the entries belong at prev_log_index + 1 and onwards. A \
+         follower appends those that it does not have yet; a request can come twice.";
+    MATCHED "matched":
+        "Section 5.3: a success shows that the logs agree up to prev_log_index plus the number of \
+         entries. What the follower has behind that may be of another leader.";
+    FOLLOWER_COMMIT "follower-commit":
+        "Figure 2, AppendEntries, step 5: a follower raises its commit_index to leader_commit, \
+         but not beyond prev_log_index plus the number of entries, and never lowers it (State \
+         Machine Safety).";
+    COMMAND "command":
+        "Figure 2, leaders: the leader appends a client's command to its log, with its current \
+         term. Other servers get entries only from the leader (section 5.3).";
+    APPEND_ONLY "append-only":
+        "Figure 3, Leader Append-Only: a leader never changes its entries, and any other server \
+         only when its leader sends others.";
+    SEND "send":
+        "Figure 2, leaders: a leader sends the entries from next_index on, the index and the term \
+         of the one before them, and its commit_index. After a success, next_index moves on \
+         (section 5.3).";
+    BACK_UP "back-up":
+        "Figure 2, leaders: when a follower refuses because their logs differ, the leader lowers \
+         next_index, and tries again (section 5.3).";
+    MATCH_INDEX "match-index":
+        "Figure 2, state: match_index is 0 after each election, and then the highest index that \
+         the follower has confirmed. Replies can be late, and the leader's log may have grown \
+         meanwhile.";
+    COMMIT "commit":
+        "Figure 2, leaders: a leader commits the last entry of its term that more than half of \
+         all servers have, itself included (Leader Completeness, section 5.3).";
+    OLD_TERM "old-term":
+        "Figure 8: an entry of an earlier term can be overwritten although a majority has it. So \
+         a leader counts copies only for entries of its own term, and those before them are \
+         committed with them (Leader Completeness, section 5.4.2).";
+    APPLY "apply":
+        "Figure 2, all servers: a server applies each committed entry once, in order, and no \
+         other. After a restart, it begins at entry 1 again (State Machine Safety, section 5.3).";
+    START "start":
+        "Figure 2, state: a server starts as a follower that knows of no commits, and the first \
+         time in term 0, with no vote and no entries.";
+    PERSIST "persist":
+        "Figure 2, state: current_term, voted_for and the log are saved before any message that \
+         depends on them is sent. This is the stage `persistence`.";
+    SAFETY "safety":
+        "The properties of figure 3 must hold at all times.";
+    PROGRESS "progress":
+        "Section 2: a majority of servers that reach each other elects a leader, keeps it, and \
+         brings its entries to all.";
+    STORM "storm":
+        "A request in answer to every reply never ends. Send one only if the follower lacks \
+         entries, and otherwise wait for the next heartbeat.";
+    CRASH "crash":
+        "A program must answer each event, until its input ends.";
+    HANG "hang":
+        "A program answers each event with one line, and flushes it. It never sleeps or waits: \
+         time passes between the events.";
+    FLOOD "flood":
+        "For each event, a program may print 1 MiB as its answer, and 64 KiB on standard error.";
+    MEMORY "memory":
+        "Look for a loop that adds to a list without end.";
+    SLOW "slow":
+        "A stage may take a minute, and a second for each run. A program never needs to sleep.";
+    OUTPUT "output":
+        "Standard output is for the one line that answers an event. Print all else on standard \
+         error, as `eprintln!` does.";
+    PROTOCOL "protocol":
+        "PROTOCOL.md says what an answer has. No index or term is ever negative.";
+    REPEATABLE "repeatable":
+        "The same events must lead to the same answers. Use no clock, random number, thread, file \
+         or order of a hash map. Keep nothing in global or class variables: `start` must forget \
+         all that came before.";
+}

@@ -1,0 +1,70 @@
+//! These rules hold for all servers: each request gets a reply, and terms decide (section 5.1).
+
+use jangada_raft::ServerId;
+
+use super::Step;
+use super::rules::{Verdict, require};
+use crate::protocol::{Event, Message, Role};
+
+pub(super) fn check(step: &Step<'_>) -> Verdict {
+    check_replies(step)?;
+    let (old, new) = (step.before.current_term, step.after.current_term);
+    match step.received() {
+        Some((from, message)) if message.term() > old => check_higher(step, from, message)?,
+        Some((_, message)) if message.term() < old => check_stale(step, message)?,
+        _ if matches!(step.event, Event::Timeout) => {}
+        _ => require!(new == old, OWN_TERM, "goes from term {old} to term {new} without a reason"),
+    }
+    for (_, message) in step.sent() {
+        let (name, term, role) = (message.name(), message.term(), step.after.role);
+        require!(term == new, OWN_TERM, "sends {name} with term {term}, but is in term {new}");
+        let may_send = match message {
+            Message::RequestVote { .. } => role == Role::Candidate,
+            Message::AppendEntries(_) => role == Role::Leader,
+            _ => true,
+        };
+        require!(may_send, ROLE, "sends {name}, although it is a {role} by then");
+    }
+    Ok(())
+}
+
+fn check_replies(step: &Step<'_>) -> Verdict {
+    let request = step.received().filter(|(_, message)| message.agrees().is_none());
+    if let Some((from, request)) = request {
+        let name = request.name();
+        let replies = step.replies().filter(|(to, it)| *to == from && it.name().starts_with(name));
+        let count = replies.count();
+        require!(count > 0, REPLY, "gets {name} from {from}, and sends it no {name}Reply");
+        require!(count == 1, REPLY, "replies {count} times to one {name}");
+    }
+    let is_asked_for = step.replies().count() == usize::from(request.is_some());
+    require!(is_asked_for, REPLY, "sends a reply for which nobody has asked");
+    Ok(())
+}
+
+fn check_higher(Step { after, .. }: &Step<'_>, from: ServerId, message: &Message) -> Verdict {
+    let (name, term, role, own) = (message.name(), message.term(), after.role, after.current_term);
+    require!(
+        (role, own) == (Role::Follower, term),
+        HIGHER_TERM,
+        "sees the higher term {term} in {from}'s {name}, and is then a {role} in term {own}"
+    );
+    // A vote for the leader of the new term does no harm.
+    let is_new = after.voted_for.is_none_or(|vote| vote == from && message.agrees().is_none());
+    require!(is_new, NEW_VOTE, "enters term {term}, and keeps its vote of the earlier term");
+    Ok(())
+}
+
+fn check_stale(step: &Step<'_>, message: &Message) -> Verdict {
+    let (Step { before, after, .. }, name, term) = (step, message.name(), message.term());
+    let is_unchanged = before.persistent() == after.persistent()
+        && (before.role, before.commit_index) == (after.role, after.commit_index)
+        && (&before.next_index, &before.match_index) == (&after.next_index, &after.match_index);
+    let is_refused = is_unchanged && !step.agrees();
+    let own = before.current_term;
+    match message.agrees() {
+        None => require!(is_refused, STALE_REQUEST, "acts on {name} of term {term} in term {own}"),
+        Some(_) => require!(is_refused, STALE_REPLY, "acts on {name} of term {term} in term {own}"),
+    }
+    Ok(())
+}

@@ -1,0 +1,124 @@
+//! Follows the manual through the skeletons, the solutions, a class and five terminals.
+
+use std::io::Write;
+use std::process::Stdio;
+
+use crate::Desk;
+use crate::process::{reserve_port, shell, until};
+use crate::terminal::Terminal;
+
+const MANUAL: &str = include_str!("../../docs/exercise.md");
+const PROTOCOL: &str = include_str!("../../docs/exercise-protocol.md");
+
+/// Returns the rest of the block or line that has this beginning.
+fn after<'a>(page: &'a str, beginning: &str, end: &str) -> &'a str {
+    page.split_once(beginning).unwrap().1.split_once(end).unwrap().0
+}
+
+/// Checks that each stage fails as long as it has blanks, and that all pass without any.
+fn work_through(language: &str, seeds: &str) {
+    let (desk, mut solved) = (Desk::new(), String::new());
+    // Copying keeps what has been built.
+    let write = format!("rm -rf new; mkdir -p mine; jangada exercise new {language} new");
+    let check = "cp -R new/. mine; jangada exercise check mine";
+    for stage in ["election", "replication", "persistence", "figure-8"] {
+        desk.expect(
+            &format!("{write} {solved}; {check} --seeds 2"),
+            1,
+            &format!("{stage:12} FAILS"),
+        );
+        solved = format!("--solved {stage}");
+    }
+    desk.expect(&format!("{write} {solved}; {check} {seeds}"), 0, "figure-8     passes");
+    desk.expect("ls mine/failure.jangada || echo gone", 0, "gone");
+}
+
+#[test]
+fn the_stages_pass_one_by_one_in_python() {
+    work_through("python", "");
+}
+
+#[test]
+fn the_stages_pass_one_by_one_in_rust() {
+    work_through("rust", "--seeds 10");
+}
+
+#[test]
+fn the_manual_shows_what_the_commands_print() {
+    let desk =
+        Desk::new().edit("candidate_request_vote_reply", "> self.cluster", ">= self.cluster");
+    let first = after(MANUAL, "```sh\n", "```").replace("check my-raft", "check my-raft || true");
+    desk.expect(&first.replace("show my-raft", "show my-raft --trace"), 1, "S1 < {");
+    assert_eq!(desk.read("my-raft/PROTOCOL.md"), PROTOCOL);
+    let said = desk.expect("cp raft/raft.py my-raft; jangada exercise check my-raft", 1, "");
+    assert_eq!(said, after(MANUAL, "```text\n", "```"));
+}
+
+#[test]
+fn the_example_of_the_protocol_is_accepted() {
+    let desk = Desk::new();
+    let lines: Vec<_> = after(PROTOCOL, "```text\n", "```").lines().map(|it| &it[2..]).collect();
+    // S2 is a shell script that knows only these lines.
+    let [start, started, request, reply] = lines[..] else { panic!("{lines:?}") };
+    let script = format!(
+        r#"read -r line; [ "$line" = '{start}' ] || {{ (echo "$line"; cat) | python3 raft.py; }}
+        echo '{started}'; read -r line; echo '{reply}'"#
+    );
+    desk.write("raft/run.sh", &script);
+    desk.write("raft/exercise.toml", "run = 'sh run.sh'");
+    desk.write("vote", "servers 3\ncut 3 -> 1\ntimeout 1\nwait 25ms\nexpect role 1 leader");
+    let said = desk.expect("jangada exercise show raft vote --trace", 0, reply);
+    let json = |text| serde_json::from_str::<serde_json::Value>(text).unwrap();
+    assert_eq!(json(after(&said, "0.010 S2 < ", "\n")), json(request));
+}
+
+#[test]
+fn a_class_gets_a_row_for_each_folder() {
+    let script = "jangada exercise new python =ben >/dev/null
+        jangada exercise check --seeds 0 --stage election =ben absent raft | cut -d, -f1-5";
+    let rows = "'=ben,fail,0,election,reply\nabsent,error,0,,\nraft,pass,1,,\n";
+    Desk::new().expect(script, 1, rows);
+}
+
+#[test]
+fn wrong_arguments_are_refused_and_change_nothing() {
+    let desk = Desk::new();
+    desk.write("members", "add 6");
+    desk.write("files", "write a b");
+    for (arguments, code, words) in [
+        ("new rust raft", 2, "is never overwritten"),
+        ("check .", 2, "has no exercise.toml"),
+        ("check raft --stage 1", 2, "election, replication"),
+        ("show raft figure8", 2, "the situations are"),
+        ("show raft members --trace", 1, "only the Raft of figure 2"),
+        ("show raft files --trace", 1, "only the Raft of figure 2"),
+        ("node raft 6", 2, "from 1 to 5"),
+    ] {
+        desk.expect(&format!("jangada exercise {arguments}"), code, words);
+    }
+    desk.expect("test ! -e raft/src; echo request 1 | jangada", 1, "these take `write");
+}
+
+#[test]
+fn nodes_elect_a_leader_and_keep_a_command_through_crashes() {
+    let desk = Desk::new();
+    let reserve = |base: u16| {
+        Some((base, Option::<Vec<_>>::from_iter((base + 1..=base + 5).map(reserve_port))?))
+    };
+    let (base, _held) = (30_000..32_000).step_by(10).find_map(reserve).unwrap();
+    let line = |id| format!("exec jangada exercise node raft {id} --port {base}");
+    let start = |id| {
+        let mut command = shell(&line(id), desk.0.path());
+        command.stdin(Stdio::piped());
+        Terminal::open(command, desk.0.path())
+    };
+    for (ids, command) in [([1, 2, 3], "first"), ([3, 4, 5], "second")] {
+        let nodes = ids.map(start);
+        let leader = until("one leads", || nodes.iter().find(|it| it.text().contains("is leader")));
+        writeln!(leader.process.stdin.as_ref().unwrap(), "{command}").unwrap();
+        for node in &nodes {
+            assert!(node.wait_for(&format!("applies {command:?}")).contains(r#"applies "first""#));
+        }
+        desk.expect(&line(3), 1, "is S3 running already?");
+    }
+}

@@ -1,0 +1,60 @@
+//! These tests use `jangada exercise` as students and teachers do.
+#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
+#![expect(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "processes take real time"
+)]
+
+mod commands;
+mod misbehaviour;
+mod mistakes;
+#[expect(dead_code, reason = "these tests start no cluster")]
+#[path = "../daemon/process.rs"]
+mod process;
+#[path = "../daemon/terminal.rs"]
+mod terminal;
+
+use std::fs;
+
+use tempfile::TempDir;
+
+use crate::process::shell;
+
+/// A folder in which commands are typed. `raft` in it has the solution in Python.
+struct Desk(TempDir);
+
+impl Desk {
+    fn new() -> Self {
+        let desk = Self(tempfile::tempdir().unwrap());
+        desk.expect("jangada exercise new python raft --solved figure-8", 0, "raft/raft.py");
+        desk
+    }
+
+    /// Replaces the first `old` from a method of the solution on.
+    #[track_caller]
+    fn edit(self, method: &str, old: &str, new: &str) -> Self {
+        let source = self.read("raft/raft.py");
+        let (before, rest) = source.split_at(source.find(&format!("def {method}(")).unwrap());
+        assert!(rest.contains(old), "{method} has no `{old}`");
+        self.write("raft/raft.py", &(before.to_owned() + &rest.replacen(old, new, 1)));
+        self
+    }
+
+    /// Runs a script that must end with this code, and print this `part`. Returns its output.
+    #[track_caller]
+    fn expect(&self, script: &str, code: i32, part: &str) -> String {
+        let output = shell(&format!("exec 2>&1\n{script}"), self.0.path()).output().unwrap();
+        let said = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.code() == Some(code) && said.contains(part), "{script}: {said}");
+        said
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.0.path().join(name)).unwrap()
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.0.path().join(name), text).unwrap();
+    }
+}

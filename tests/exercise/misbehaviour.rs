@@ -1,0 +1,95 @@
+//! A program that does not even follow the protocol gets a message that says what it does.
+
+use crate::Desk;
+use crate::process::{shell, until};
+use crate::terminal::Terminal;
+
+const CHECK: &str = "jangada exercise check raft --stage election --seeds 0";
+
+/// Returns a solution that runs this line at each election timeout.
+fn with(line: &str) -> Desk {
+    let line = format!("import os, time; {line}\n        self.role =");
+    Desk::new().edit("on_timeout", "self.role =", &line)
+}
+
+#[test]
+fn a_crash_comes_with_its_traceback() {
+    let said = with("self.log[3]").expect(CHECK, 1, "its program ends with exit code 1");
+    assert!(said.contains("in on_timeout") && said.contains("IndexError"), "{said}");
+    with("(").expect(CHECK, 1, "SyntaxError");
+}
+
+#[test]
+fn a_hang_ends() {
+    with("print('so far'); time.sleep(600)").expect(CHECK, 1, "printed  so far");
+}
+
+#[test]
+fn nothing_outlives_a_check_that_is_killed() {
+    let desk = with("os.system('echo $$ >>pids; exec sleep 600')");
+    let mut check = Terminal::open(
+        shell(&format!("touch raft/pids; exec {CHECK}"), desk.0.path()),
+        desk.0.path(),
+    );
+    let succeeds = |script| shell(script, desk.0.path()).status().unwrap().success().then_some(());
+    until("it hangs", || succeeds("test -s raft/pids"));
+    check.end("KILL");
+    until("all have ended", || succeeds("! ps -o stat= -p $(paste -sd, raft/pids) | grep -v Z"));
+}
+
+#[test]
+fn floods_end() {
+    for stream in [1, 2] {
+        let flood = format!("any(not os.write({stream}, b'x' * 999) for _ in iter(int, 1))");
+        with(&flood).expect(CHECK, 1, "prints too much");
+    }
+    with("self.peers *= 99").expect(CHECK, 1, "more than 100 messages");
+    Desk::new().edit("track_follower", "self.advance_commit()", "self.on_heartbeat()").expect(
+        CHECK,
+        1,
+        "floods the network",
+    );
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn memory_is_limited() {
+    with("bytes(2 << 30)").expect(CHECK, 1, "wants more than 1024 MiB of memory");
+}
+
+#[test]
+fn other_output_is_quoted_as_text() {
+    with(r"os.write(1, b'\x1b[2Jhello\n')").expect(
+        CHECK,
+        1,
+        r"prints `\u{1b}[2Jhello` on standard",
+    );
+    with("self.commit_index = -1").expect(CHECK, 1, r#""commit_index": -1`"#);
+    with("self.peers = [self.id]").expect(CHECK, 1, "not one of its peers");
+}
+
+#[test]
+fn randomness_and_global_state_are_noticed() {
+    with("self.next_index = {1: os.getpid() + time.time_ns()}").expect(
+        CHECK,
+        1,
+        "is not deterministic",
+    );
+    let shared = "self.log = globals().setdefault('LOG', [])";
+    let desk = Desk::new().edit("__init__", "self.log: list[Entry] = []", shared);
+    desk.expect("jangada exercise check raft --stage replication", 1, "global or class variables");
+}
+
+#[test]
+fn wrong_settings_are_explained() {
+    let desk = Desk::new();
+    for (settings, code, words) in [
+        ("run = './absent'", 1, "cannot be started: see `run`"),
+        ("run = 'true'\nbuild = 'echo oops; false'", 1, "fails\noops"),
+        ("command = 'true'", 2, "unknown field `command`"),
+        ("\u{feff}run = 'python3 raft.py'\r\n", 0, "passes"),
+    ] {
+        desk.write("raft/exercise.toml", settings);
+        desk.expect(CHECK, code, words);
+    }
+}
