@@ -227,6 +227,7 @@ impl Handler<End> for StateMachineActor {
     type Result = ();
 
     fn handle(&mut self, _: End, ctx: &mut Context) {
-        ctx.terminate();
+        // After `terminate`, actix would loop for ever if a timer was cancelled in the same turn.
+        ctx.stop();
     }
 }
