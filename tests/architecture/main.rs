@@ -37,6 +37,10 @@ const FORBIDDEN_WORDS: &[(&str, &[&str])] = &[
     // These are an operator's commands for the directory of a server that does not run.
     ("host/founding/bootstrap", &[]),
     ("daemon/salvage", &[]),
+    // These work on the operator's own folder, which in the simulation is a temporary one.
+    ("daemon/durable", &[]),
+    ("daemon/renewal", &[]),
+    ("whole/operator/certificates", &["std::thread", "new_v4"]),
     ("why", PURE),
     ("lab/diagram", PURE),
     ("lab/explore", PURE),

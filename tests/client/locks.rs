@@ -275,7 +275,7 @@ fn a_lock_can_outlast_its_command() {
     let exits = |arguments: &str, code, message| {
         Holder::start(&endpoints, arguments).assert_exits(code, message);
     };
-    exits("lock cron --min-hold 1h -- false", 1, "");
+    exits("lock cron --min-hold 1h --grace 30s -- false", 1, "");
     exits("lock cron --min-hold 1h -- true", 124, "which has finished");
     assert!(jangada(&endpoints, "stat cron").text().contains("ttl       35"));
     let killed =

@@ -39,6 +39,11 @@ impl Arguments {
             )
         })?;
         let cluster = self.cluster.unwrap_or_else(Uuid::new_v4);
+        if template.setting("cluster") == Some(&cluster.to_string()) {
+            return Err(
+                "that is the old cluster: give the uuid that `jangada salvage` has printed".into(),
+            );
+        }
         fs::create_dir_all(new).map_err(at(new))?;
         let draft = tempfile::tempdir_in(new).map_err(at(new))?;
         let [home, client] = [AUTHORITY, CLIENT].map(|it| draft.path().join(it));
@@ -56,9 +61,17 @@ impl Arguments {
         template.write_survivor(draft.path(), cluster)?;
         publish(draft.path(), new)?;
         let (id, host, new) = (survivor.0, &template.machine.host, quote_path(new));
+        let data = Path::new(template.setting("data").unwrap_or("data"));
+        let [mut from, to] =
+            [".old", ""].map(|it| quote_path(&Path::new(&format!("{id}{it}")).join(data)));
+        let mut aside = String::new();
+        if data.is_absolute() {
+            from = quote_path(&data.with_added_extension("old"));
+            aside = format!("mv {to} {from}\n  ");
+        }
         let data = match self.cluster {
-            Some(_) => format!("mv SALVAGED {id}/data"),
-            None => format!("jangada salvage {id}.old/data {id}/data --cluster {cluster}"),
+            Some(_) => format!("{aside}mv SALVAGED {to}"),
+            None => format!("{aside}jangada salvage {from} {to} --cluster {cluster}"),
         };
         say(format_args!(
             "On {host}, stop the server, and rename its folder to {id}.old. Copy {new}/{id} there, \

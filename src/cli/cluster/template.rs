@@ -20,6 +20,8 @@ use crate::cli::print_error;
 
 /// The settings that a new server does not take from another.
 const PERSONAL: [&str; 3] = ["data", "tls-cert", "tls-key"];
+/// The settings that a server does not keep in a salvaged cluster.
+const OUTDATED: [&str; 3] = ["founders", "tls-cert", "tls-key"];
 
 /// The folder of one server.
 pub(super) struct Template {
@@ -68,7 +70,7 @@ impl Template {
         let draft = tempfile::tempdir_in(dir).map_err(at(dir))?;
         let (folder, home) = (draft.path().join(new.folder()), dir.join(AUTHORITY));
         // A server that is not among the founders creates its data directory, and joins.
-        let settings = self.settings_for(new, [("peers", peers), ("founders", self.founders())]);
+        let settings = self.settings_for(new, peers);
         write(&folder, &format!("{}.toml", new.id.0), &settings)?;
         let [master, copy] = [&home, &self.folder].map(|it| it.join(TOKENS));
         if let (Ok(one), Ok(other)) = (fs::read(&master), fs::read(&copy))
@@ -80,7 +82,7 @@ impl Template {
                 copy.display()
             ));
         }
-        self.copy_files(&folder)?;
+        self.copy_files(&folder, true)?;
         self.certify(&home, new, &folder).map_err(|it| it.to_string())?;
         publish(draft.path(), dir)
     }
@@ -89,14 +91,19 @@ impl Template {
     pub(super) fn write_survivor(&self, dir: &Path, cluster: Uuid) -> Result {
         let (own, folder) = (&self.machine, dir.join(self.machine.folder()));
         let peers = format!("{}={}", own.id.0, own.addresses()[1]);
-        let settings = self.settings_for(own, [("peers", peers), ("cluster", cluster.to_string())]);
-        write(&folder, &format!("{}.toml", own.id.0), &settings)?;
-        self.copy_files(&folder)?;
+        let changed = [("peers", peers), ("cluster", cluster.to_string())];
+        write(
+            &folder,
+            &format!("{}.toml", own.id.0),
+            &self.settings_with(changed.into(), &OUTDATED),
+        )?;
+        self.copy_files(&folder, false)?;
         self.certify(&dir.join(AUTHORITY), own, &folder).map_err(|it| it.to_string())
     }
 
-    /// Copies the files beside the settings that those name, and warns of each other path.
-    fn copy_files(&self, to: &Path) -> Result {
+    /// Copies the files beside the settings that those name, and warns a server that `is_new`
+    /// of each other path.
+    fn copy_files(&self, to: &Path, is_new: bool) -> Result {
         for name in
             KEYS.iter().filter(|key| matches!(key.value, Some("FILE" | "DIR"))).map(|key| key.name)
         {
@@ -104,6 +111,7 @@ impl Template {
             let (from, id) = (self.folder.join(path), self.machine.id);
             let is_beside = !path.trim_start_matches("./").contains('/');
             match name {
+                _ if !is_new && (PERSONAL.contains(&name) || !is_beside) => {}
                 _ if PERSONAL.contains(&name) => print_error(&format!(
                     "warning: `{name}` of {id} is not taken over: set it for the new server if \
                      need be"
@@ -154,24 +162,28 @@ impl Template {
         Ok(write(folder, &format!("server{}.key", new.id.0), &key)?)
     }
 
-    fn settings_for(&self, new: &Machine, changed: [(&str, String); 2]) -> String {
+    fn settings_for(&self, new: &Machine, peers: String) -> String {
         let ([advertise_http, advertise], [http, listen]) =
             (new.addresses(), new.addresses_at(new.listening_host()));
         let mut own = BTreeMap::from([
             ("id", new.id.0.to_string()),
-            ("portable", "true".to_owned()),
             ("listen", listen),
             ("http", http),
             ("advertise", advertise),
             ("advertise-http", advertise_http),
+            ("peers", peers),
+            ("founders", self.founders()),
         ]);
-        own.extend(changed);
         if self.setting("s3").is_some_and(|it| it != "off") {
             own.insert("s3", new.address(new.listening_host(), S3_PORT_OFFSET));
         }
-        let lines = KEYS.iter().filter(|key| !PERSONAL.contains(&key.name)).filter_map(|key| {
-            let inherited = self.setting(key.name).filter(|_| key.name != "founders");
-            let value = own.get(key.name).map(String::as_str).or(inherited)?;
+        self.settings_with(own, &PERSONAL)
+    }
+
+    fn settings_with(&self, mut own: BTreeMap<&str, String>, left_out: &[&str]) -> String {
+        own.insert("portable", "true".to_owned());
+        let lines = KEYS.iter().filter(|key| !left_out.contains(&key.name)).filter_map(|key| {
+            let value = own.get(key.name).map(String::as_str).or_else(|| self.setting(key.name))?;
             let is_bare = key.name == "id" || value.parse::<bool>().is_ok();
             Some(format!(
                 "{} = {}\n",

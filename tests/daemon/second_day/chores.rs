@@ -146,6 +146,16 @@ fn a_salvaged_cluster_grows_like_any_other() {
     site.run("jangada transfer 3; echo kept | jangada put - a; mv prod old");
     site.servers.clear();
     site.expect_refusal("jangada cluster salvage 4 prod --dir old", "has no folder of S4");
+    site.expect_refusal(
+        "jangada cluster salvage 3 prod --dir old \
+         --cluster $(grep -oP '^cluster = .\\K[-\\w]+' old/3/3.toml)",
+        "that is the old cluster",
+    );
+    site.expect(
+        r#"echo 'data = "/srv/2"' >>old/2/2.toml; jangada cluster salvage 2 two --dir old
+        grep /srv/2 two/2/2.toml"#,
+        "jangada salvage /srv/2.old /srv/2 ",
+    );
     site.expect_refusal("jangada cluster salvage 3 old --dir old", "is never overwritten");
     site.run(
         "jangada cluster salvage 3 prod --dir old >steps; cd disk; rm -r 1 2; mv 3 3.old

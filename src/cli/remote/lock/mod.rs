@@ -101,7 +101,7 @@ pub(crate) struct Announce {
     life: Life,
 }
 
-#[derive(Args, Clone, Copy)]
+#[derive(Args)]
 struct Terms {
     #[command(flatten)]
     life: Life,
@@ -115,7 +115,7 @@ struct Terms {
     grace: Option<Duration>,
 }
 
-#[derive(Args, Clone, Copy)]
+#[derive(Args)]
 struct Life {
     /// How long it outlives this program, if that dies or is cut off; from 1s to 24h
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_ttl)]
@@ -125,6 +125,10 @@ struct Life {
 impl ClientCommand for Run {
     fn prepare(&mut self) -> Result<(), Failure> {
         self.terms.wait = self.terms.wait.or(self.min_hold.map(|_| Duration::ZERO));
+        // The lock must last that long even if this process is killed.
+        let Terms { life: Life { ttl }, grace, .. } = &mut self.terms;
+        grace.get_or_insert(*ttl / 10);
+        *ttl = self.min_hold.unwrap_or_default().max(*ttl);
         Ok(())
     }
 
@@ -245,12 +249,8 @@ impl Terms {
         let watchdog = (!command.is_empty()).then(Watchdog::start).transpose();
         let watchdog = watchdog
             .map_err(|error| fail(NOT_TAKEN, format!("the watchdog cannot be started: {error}")))?;
-        // The lock must last for `min_hold` even if this process is killed.
-        let life = Life { ttl: self.life.ttl.max(min_hold.unwrap_or_default()) };
-        let (lock, began) = (
-            Self { life, ..*self }.take(client, screen, (name, value), &mut signals).await?,
-            Instant::now(),
-        );
+        let (lock, began) =
+            (self.take(client, screen, (name, value), &mut signals).await?, Instant::now());
         let lost = |loss: Loss| fail(LOST, format!("the lock `{name}` is lost: {loss}"));
         let Some(watchdog) = watchdog else {
             print_token(screen, &lock, value)?;
