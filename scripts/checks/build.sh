@@ -28,8 +28,8 @@ seed_target_dir() {
 
 # The checks that compute for long use an optimized program. It contains the museum's bugs, all switched off.
 as_optimized=(--features museum --target-dir target/optimized)
-for crate in museum raft files storage net invariants engine script why lab; do
-    for option in opt-level=3 debug=false debug-assertions=false overflow-checks=false; do
+for crate in museum raft files storage net invariants engine script why lab exercise; do
+    for option in opt-level=2 codegen-units=1 debug=false debug-assertions=false overflow-checks=false; do
         as_optimized+=(--config "profile.dev.package.jangada-$crate.$option")
     done
 done
