@@ -23,8 +23,14 @@ test_program() {
     case $1 in
     client) needs curl && wants nginx rsync exfat ;;
     daemon) needs curl && wants promtool ip strace ;;
-    exercise) needs python ;;
+    # These tests start Python a thousand times, and a shim like pyenv's would take longer than they do.
+    exercise) needs python && PATH=$(dirname "$(python3 -c 'import sys; print(sys.executable)')"):$PATH ;;
     http) wants curl sse ;;
     esac
     cargo_test --test "$@"
+}
+
+check_solutions() {
+    needs python
+    build_optimized && JANGADA_THOROUGH=1 cargo test --locked --test exercise "${as_optimized[@]:?}" -- the_stages mistakes
 }

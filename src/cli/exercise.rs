@@ -11,9 +11,10 @@ use clap::{Args, Subcommand, value_parser};
 use jangada::script::Scenario;
 use jangada_daemon::internal::replace;
 use jangada_exercise::internal::{
-    Check, Failure, LANGUAGES, Node, Program, Stage, install, situation, trace, write_skeleton,
+    Check, Failure, LANGUAGES, Node, Program, Stage, install, read_scenario, situation, trace,
+    write_skeleton,
 };
-use jangada_script::internal::pluralize;
+use jangada_script::internal::{EXERCISE, pluralize};
 use jangada_web::internal::exercise_subject;
 
 use super::bootstrap::directory;
@@ -86,14 +87,18 @@ struct CheckArguments {
     #[arg(long, value_name = "NAME", ignore_case = true, value_parser = stage())]
     stage: Option<Stage>,
     /// The number of runs with random faults, in each stage
-    #[arg(long, value_name = "N", default_value_t = 50, value_parser = value_parser!(u64).range(..=1_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 50)]
+    #[arg(value_parser = value_parser!(u64).range(..=1_000_000))]
     seeds: u64,
+    /// Run this scenario of your own, in place of the situations and the seeds
+    #[arg(long, value_name = "FILE", value_parser = own_scenario, conflicts_with = "seeds")]
+    scenario: Option<(String, Scenario)>,
     /// Print CSV even for one folder
     #[arg(long)]
     csv: bool,
 }
 
-#[derive(Args)]
+#[derive(Args, Clone)]
 struct Show {
     /// The folder of the program
     #[arg(value_parser = directory())]
@@ -117,7 +122,8 @@ struct NodeArguments {
     id: u16,
     /// The number of servers
     // Under the name `servers`, clap would take it for the option of the prompt.
-    #[arg(long = "servers", value_name = "N", default_value_t = 5, value_parser = value_parser!(u16).range(3..=9))]
+    #[arg(long = "servers", value_name = "N", default_value_t = 5)]
+    #[arg(value_parser = value_parser!(u16).range(3..=9))]
     count: u16,
     /// Server N listens on PORT + N
     #[arg(long, default_value_t = 3000, value_parser = value_parser!(u16).range(1000..=65_000))]
@@ -127,6 +133,12 @@ struct NodeArguments {
 fn stage() -> impl TypedValueParser<Value = Stage> {
     let names = PossibleValuesParser::new(Stage::ALL.map(Stage::name));
     names.try_map(|name| Stage::named(&name).ok_or("there is no such stage"))
+}
+
+fn own_scenario(path: &str) -> Result<(String, Scenario), String> {
+    let text =
+        jangada_text::read(path.as_ref(), MAX_SCENARIO_BYTES).map_err(|it| it.to_string())?;
+    Ok((path.to_owned(), read_scenario(path, &text)?))
 }
 
 pub(crate) fn run(Arguments { verb }: &Arguments) -> Outcome {
@@ -158,7 +170,8 @@ impl New {
         let [readme, source] = ["README.md", files[0].0].map(|it| quote_path(&self.dir.join(it)));
         let dir = quote_path(&self.dir);
         print(format_args!(
-            "Read {readme}, and fill in the blanks of {source}. Then run\n  jangada exercise check {dir}\n"
+            "Read {readme}, and fill in the blanks of {source}. Then run\
+             \n  jangada exercise check {dir}\n"
         ));
         Ok(ExitCode::SUCCESS)
     }
@@ -166,7 +179,12 @@ impl New {
 
 impl CheckArguments {
     fn stages(&self) -> impl Iterator<Item = Stage> {
-        Stage::ALL.into_iter().filter(|stage| self.stage.is_none_or(|only| only == *stage))
+        let only = self.stage.or(self.scenario.as_ref().map(|_| Stage::Figure8));
+        Stage::ALL.into_iter().filter(move |stage| only.is_none_or(|only| only == *stage))
+    }
+
+    fn name_of(&self, stage: Stage) -> &str {
+        if self.scenario.is_some() { "scenario" } else { stage.name() }
     }
 
     /// Checks a folder up to its first failure, which it leaves there for `show`.
@@ -177,14 +195,28 @@ impl CheckArguments {
     ) -> Result<Option<(Stage, Failure)>, super::Failure> {
         let (program, path) = (build(dir)?, dir.join(FAILURE));
         let jobs = std::thread::available_parallelism().map_or(1, NonZero::get).min(MAX_JOBS);
-        // There may be none.
-        let _ = fs::remove_file(&path);
         for stage in self.stages() {
-            if let Some(failure) = Check::run(&program, stage, self.seeds, jobs).map_err(failed)? {
-                if let Err(why) = replace(&path, &failure.scenario.to_string()) {
+            let checked = match &self.scenario {
+                Some((name, scenario)) => Check::run_own(&program, stage, name, scenario),
+                None => Check::run(&program, stage, self.seeds, jobs),
+            };
+            let heading = format!("# This run has failed the check `{}`.\n", self.name_of(stage));
+            if let Some(failure) = checked.map_err(failed)? {
+                let mark = format!("machine {EXERCISE}\n");
+                let lines = failure.scenario.to_string().replace(&mark, "");
+                // A link in its place must not be followed.
+                let _ = fs::remove_file(&path);
+                if let Err(why) = replace(&path, &(heading + &mark + &lines)) {
                     print_error(&format!("warning: `show` will not find this failure: {why}"));
                 }
                 return Ok(Some((stage, failure)));
+            }
+            let is_outdated =
+                |text: String| text.starts_with(&heading) || self.stages().count() > 1;
+            if path.is_file()
+                && jangada_text::read(&path, MAX_SCENARIO_BYTES).is_ok_and(is_outdated)
+            {
+                let _ = fs::remove_file(&path);
             }
             passed(stage);
         }
@@ -195,17 +227,23 @@ impl CheckArguments {
         let failure = self.check(dir, |stage| {
             let situations = pluralize(stage.situations().len(), "situation");
             let seeds = pluralize(self.seeds as usize, "seed");
-            print(format_args!("{:12} passes {situations} and {seeds}\n", stage.name()));
+            let runs = self
+                .scenario
+                .as_ref()
+                .map_or(format!("{situations} and {seeds}"), |(name, _)| name.clone());
+            print(format_args!("{:12} passes {runs}\n", self.name_of(stage)));
         })?;
         if let Some((stage, Failure { origin, finding, scenario })) = &failure {
             let lines = scenario.to_string().trim_end().replace('\n', "\n  ");
             print(format_args!(
-                "{:12} FAILS in {origin}: {}\n\n{finding:#}\n\n",
-                stage.name(),
+                "{:12} FAILS in {origin}: {}\n\n{finding:#}\n",
+                self.name_of(*stage),
                 finding.name
             ));
-            print(format_args!("This run leads there:\n  {lines}\n\n"));
-            print(format_args!("To watch it: jangada exercise show {}\n", quote_path(dir)));
+            if finding.can_be_watched() {
+                print(format_args!("\nThis run leads there:\n  {lines}\n\n"));
+                print(format_args!("To watch it: jangada exercise show {}\n", quote_path(dir)));
+            }
         }
         Ok(exit_code(failure.is_none()))
     }
@@ -218,7 +256,12 @@ impl CheckArguments {
             let checked = self.check(dir, |_| passed += 1);
             let [result, stage, rule, detail] = match &checked {
                 Ok(None) => ["pass", "", "", ""],
-                Ok(Some((stage, it))) => ["fail", stage.name(), &it.finding.name, &it.finding.what],
+                Ok(Some((_, it))) if it.finding.is_of_setup() => {
+                    ["error", "", "", &it.finding.what]
+                }
+                Ok(Some((stage, it))) => {
+                    ["fail", self.name_of(*stage), &it.finding.name, &it.finding.what]
+                }
                 Err(error) => ["error", "", "", &error.why[..error.why.floor_char_boundary(300)]],
             };
             print_row([&dir.to_string_lossy(), result, &passed.to_string(), stage, rule, detail])?;
@@ -231,16 +274,20 @@ impl CheckArguments {
 impl Show {
     fn run(&self) -> Outcome {
         let (name, text) = self.scenario()?;
-        let scenario = Scenario::parse(text.as_bytes());
-        let scenario = scenario.map_err(|error| invalid(error.report(&name).trim_end()))?;
-        let (program, dir) = (build(&self.dir)?, self.dir.clone());
+        let (scenario, program) =
+            (read_scenario(&name, &text).map_err(invalid)?, build(&self.dir)?);
         if self.trace {
             let finding = trace(&program, &scenario, print).map_err(failed)?;
             finding.iter().for_each(|finding| print(format_args!("\n{finding:#}\n")));
             return Ok(exit_code(finding.is_none()));
         }
-        // Each tab builds the program again, so reloading the page shows the latest code.
-        serve(exercise_subject(name, text, move || install(Program::build(&dir))), &self.serving)
+        // Each tab begins anew, so reloading the page shows the latest code and the latest failure.
+        let show = self.clone();
+        let prepare = move || {
+            install(Program::build(&show.dir));
+            show.scenario().unwrap_or_else(|_| (name.clone(), text.clone()))
+        };
+        serve(exercise_subject(prepare), &self.serving)
     }
 
     /// Returns the name and the text of the run.

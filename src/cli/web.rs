@@ -46,7 +46,7 @@ pub(crate) struct Arguments {
 }
 
 /// How a page is served.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub(super) struct Serving {
     /// The port to listen on [default: 7238, or a free one]
     #[arg(long, value_name = "N")]

@@ -22,7 +22,8 @@ pub use crate::files::client::staged::ClientStagedExt;
 pub use crate::files::client::write::ClientWriteExt;
 pub use crate::files::{LockRequest, Renewal, Tenure, claim_disk, find_damage, recover_files};
 pub use crate::foreign::{
-    ForeignCore, ForeignInput, ForeignState, ForeignStep, has_foreign_servers, use_foreign_servers,
+    ForeignCore, ForeignInput, ForeignState, ForeignStep, check_kind_of_servers,
+    has_foreign_servers, use_foreign_servers,
 };
 pub use crate::order::{
     Intervention, LinkSet, MESSAGE_KINDS, MeantExt, MessageAction, MessageChoice, MessageFilter,

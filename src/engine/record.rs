@@ -17,6 +17,7 @@ use jangada_raft::{Entries, Index, Message, RequestVoteReply, RoleKind, ServerId
 
 use super::chronicle::Chronicle;
 use super::clock::Clock;
+use super::foreign::has_foreign_servers;
 use super::panic::last_panic_message;
 use super::{Event, EventKind, MetricsSink, TraceEvent, TraceKind};
 
@@ -175,7 +176,15 @@ impl Recorder {
         if let Some(monitor) = &self.monitor
             && let Err(violation) = monitor.borrow_mut().observe(fact)
         {
-            self.record.borrow_mut().add_violation(violation);
+            let record = &mut *self.record.borrow_mut();
+            // The monitor drops a fact that it rejects. A student must not be blamed for what
+            // follows from that, but two leaders of a term are real.
+            let is_sequel = has_foreign_servers()
+                && violation.property != Property::ElectionSafety
+                && record.violations.iter().any(|(_, it)| it.property != Property::Figure2);
+            if !is_sequel {
+                record.add_violation(violation);
+            }
         }
     }
 

@@ -3,39 +3,35 @@
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use jangada_lab::internal::{run_seeds, shrink_scenario};
-use jangada_lab::sim::Violation;
+use jangada_lab::internal::run_seeds;
+use jangada_net::internal::lock;
 use jangada_raft::ServerId;
 use jangada_script::Scenario;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::finding::Finding;
-use crate::process::Stopwatch;
 use crate::program::Program;
 use crate::referee::rules;
 use crate::sandbox;
 use crate::server::Exchange;
+use crate::shrink::shrink;
 use crate::stage::{Stage, Trial};
 
-/// The real time that a stage may take for each of its runs, and besides.
-const TIME_PER_RUN: Duration = Duration::from_secs(1);
+/// The real time that the answers of a stage may take for each of its runs, and besides.
+const TIME_PER_RUN: Duration = Duration::from_secs(2);
 const TIME_PER_STAGE: Duration = Duration::from_secs(60);
-const MAX_SHRINK_RUNS: u64 = 600;
 /// The most steps that are compared between two runs.
 const MAX_COMPARED_STEPS: usize = 20_000;
-/// Figure 2 takes it for granted that a majority needs messages, and tolerates a crash.
-const MIN_SERVERS: u64 = 3;
 
 /// The check of one stage.
 #[derive(Clone)]
 pub struct Check {
     program: Arc<Program>,
     stage: Stage,
-    runs: u64,
-    stopwatch: Stopwatch,
+    time_left: Arc<Mutex<Duration>>,
 }
 
 /// A mistake, and a run that shows it.
@@ -58,6 +54,28 @@ struct Step {
 }
 
 impl Check {
+    fn new(program: &Arc<Program>, stage: Stage, runs: u64) -> Self {
+        let time_left = Arc::new(Mutex::new(TIME_PER_STAGE + TIME_PER_RUN * runs as u32));
+        Self { program: program.clone(), stage, time_left }
+    }
+
+    /// Runs a teacher's own scenario, under the rules of a stage. A failure is not shrunk.
+    pub fn run_own(
+        program: &Arc<Program>,
+        stage: Stage,
+        origin: &str,
+        scenario: &Scenario,
+    ) -> io::Result<Option<Failure>> {
+        let (origin, scenario) = (origin.to_owned(), scenario.clone());
+        let trial = Trial { origin, scenario, closing: None, is_repeated: true };
+        let finding = Self::new(program, stage, 1).attempt(&trial)?;
+        Ok(finding.map(|finding| Failure {
+            origin: trial.origin,
+            finding,
+            scenario: trial.scenario,
+        }))
+    }
+
     /// Runs the situations of a stage and so many `seeds` on `jobs` threads. The failure is that of
     /// the earliest run, however many threads there are.
     pub fn run(
@@ -67,7 +85,7 @@ impl Check {
         jobs: usize,
     ) -> io::Result<Option<Failure>> {
         let runs = stage.situations().len() as u64 + seeds;
-        let check = Self { program: program.clone(), stage, runs, stopwatch: Stopwatch::start() };
+        let check = Self::new(program, stage, runs);
         let (shared, mut failed) = (check.clone(), Vec::new());
         let attempt = move |number| shared.attempt(&stage.trial(number));
         run_seeds(0..runs, jobs, Duration::MAX, attempt, |number, finding| {
@@ -91,14 +109,14 @@ impl Check {
             None => return Ok(None),
         }
         let program = if finding.is_some() { self.program.anew() } else { self.program.clone() };
-        let (again, second) = Self { program, ..*self }.run_once(&trial.scenario)?;
+        let (again, second) = Self { program, ..self.clone() }.run_once(&trial.scenario)?;
         Ok(again.filter(is_final).or_else(|| difference(&first, &second)).or(finding))
     }
 
     fn run_once(&self, scenario: &Scenario) -> io::Result<(Option<Finding>, Vec<Step>)> {
         let (steps, check) = (Rc::new(RefCell::new(Vec::new())), self.clone());
         let recorded = steps.clone();
-        let watch = move |at, server, Exchange { input, output, .. }: &Exchange| {
+        let watch = move |at, server, Exchange { input, output, took, .. }: &Exchange| {
             let steps = &mut *recorded.borrow_mut();
             if steps.len() < MAX_COMPARED_STEPS {
                 let hash = xxh3_64(output.as_bytes());
@@ -106,7 +124,9 @@ impl Check {
                     .map(|it| it[..it.floor_char_boundary(600)].trim_end().to_owned());
                 steps.push(Step { at, server, input, output, hash });
             }
-            check.is_out_of_time().then(|| Finding::new(rules::SLOW, at, "the program is too slow"))
+            let time_left = &mut *lock(&check.time_left);
+            *time_left = time_left.saturating_sub(*took);
+            time_left.is_zero().then(|| Finding::new(rules::SLOW, at, "the program is too slow"))
         };
         let finding = sandbox::run(&self.program, scenario, Box::new(watch))?;
         // Until the last stage, a run ends without a verdict where it comes to figure 8.
@@ -114,39 +134,20 @@ impl Check {
         Ok((finding.filter(counts), steps.take()))
     }
 
-    fn is_out_of_time(&self) -> bool {
-        self.stopwatch.elapsed() > TIME_PER_STAGE + TIME_PER_RUN * self.runs as u32
-    }
-
-    fn shrink(&self, trial: Trial, mut finding: Finding) -> io::Result<Failure> {
-        let Trial { origin, mut scenario, closing, .. } = trial;
-        // Without the orders that heal it, any cluster would fail to make progress.
-        let fixed = if finding.is(rules::PROGRESS) { closing } else { Some(0) };
-        if let Some(fixed) = fixed.filter(|_| !is_final(&finding)) {
-            let violation = |it: &Finding| Violation {
-                property: it.name.clone(),
-                text: it.what.clone(),
-                at: it.at,
-            };
-            let first = violation(&finding);
-            let mut fails_alike = |candidate: &Scenario| {
-                if candidate.servers < Some(MIN_SERVERS) || self.is_out_of_time() {
-                    return Ok(None);
-                }
-                let alike = self.run_once(candidate)?.0.filter(|it| it.name == finding.name);
-                Ok(alike.inspect(|it| finding.clone_from(it)).as_ref().map(violation))
-            };
-            scenario = shrink_scenario(&scenario, fixed, first, MAX_SHRINK_RUNS, &mut fails_alike)?
-                .scenario;
+    fn shrink(&self, trial: Trial, finding: Finding) -> io::Result<Failure> {
+        let mut failure = Failure { origin: trial.origin, finding, scenario: trial.scenario };
+        if !is_final(&failure.finding) {
+            let run =
+                |it: &Scenario| self.run_once(it).map(|(finding, steps)| (finding, steps.len()));
+            shrink(&mut failure, trial.closing, &run)?;
         }
-        Ok(Failure { origin, finding, scenario })
+        Ok(failure)
     }
 }
 
 /// Whether another run would take too long, or tell nothing.
 fn is_final(finding: &Finding) -> bool {
-    use rules::{FLOOD, HANG, MEMORY, OUTPUT, REPEATABLE, SLOW};
-    [FLOOD, HANG, MEMORY, OUTPUT, REPEATABLE, SLOW].into_iter().any(|rule| finding.is(rule))
+    finding.is_costly() || finding.is(rules::OUTPUT) || !finding.can_be_watched()
 }
 
 /// Finds the first answer in which two runs of one scenario differ.

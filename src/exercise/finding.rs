@@ -43,7 +43,25 @@ impl Finding {
         }
         let (_place, unmet) = first.split_once(": ").unwrap_or(("", first));
         let facts = lines.map(|line| ("", line.to_owned())).collect();
-        Self { facts, ..Self::new(rules::PROGRESS, at, format!("the run cannot go on: {unmet}")) }
+        let rule = if property == "scenario" { rules::SCENARIO } else { rules::PROGRESS };
+        Self { facts, ..Self::new(rule, at, format!("the run cannot go on: {unmet}")) }
+    }
+
+    /// Whether the program has not even started.
+    pub fn is_of_setup(&self) -> bool {
+        self.is(rules::SETUP)
+    }
+
+    /// Whether a single run shows it.
+    pub fn can_be_watched(&self) -> bool {
+        ![rules::REPEATABLE, rules::SLOW, rules::SETUP].into_iter().any(|rule| self.is(rule))
+    }
+
+    /// Whether each further step of the program would take long.
+    pub(crate) fn is_costly(&self) -> bool {
+        [rules::FLOOD, rules::HANG, rules::MEMORY, rules::STORM]
+            .into_iter()
+            .any(|rule| self.is(rule))
     }
 
     pub(crate) fn is(&self, rule: Rule) -> bool {
@@ -59,20 +77,31 @@ impl Finding {
 /// Says why a program that has `printed` this has given no answer.
 pub(crate) fn breach_of(trouble: Trouble, printed: &str) -> Breach {
     let lacks_memory = ["MemoryError", "memory allocation", "out of memory", "bad_alloc"];
+    let mut lines = printed.lines().map(str::trim).filter(|line| !line.is_empty());
+    let cause = lines
+        .clone()
+        .rfind(|it| it.contains("Error") || it.contains("panicked at"))
+        .or(lines.next_back());
+    let cause = cause.map(|line| format!(" ({line:.200})")).unwrap_or_default();
     match trouble {
         Trouble::Ended(_) if lacks_memory.iter().any(|words| printed.contains(words)) => {
             rules::MEMORY.broken(format!("wants more than {MAX_MEMORY_MIB} MiB of memory"))
         }
-        Trouble::Ended(status) => rules::CRASH.broken(match (status.code(), status.signal()) {
-            (Some(126 | 127), _) => "cannot be started: see `run` in exercise.toml".to_owned(),
-            (Some(code), _) => format!("crashes: its program ends with exit code {code}"),
-            (_, signal) => format!("crashes: its program gets signal {}", signal.unwrap_or(0)),
-        }),
+        Trouble::Ended(status) => match status.code().or(status.signal().map(|it| 128 + it)) {
+            Some(126 | 127) => rules::SETUP.broken(format!("cannot be started{cause}")),
+            // The shell reports a signal so.
+            Some(code @ 129..=192) => {
+                rules::CRASH.broken(format!("crashes with signal {}{cause}", code - 128))
+            }
+            code => {
+                rules::CRASH.broken(format!("crashes with exit code {}{cause}", code.unwrap_or(0)))
+            }
+        },
         Trouble::Silent => {
             rules::HANG.broken(format!("hangs: it has not answered for {PATIENCE:?}"))
         }
         Trouble::Floods => rules::FLOOD.broken("prints too much for one event"),
-        Trouble::Io(error) => rules::CRASH.broken(format!("cannot be run: {error}")),
+        Trouble::Io(error) => rules::SETUP.broken(format!("cannot be run: {error}")),
     }
 }
 

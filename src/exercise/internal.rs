@@ -5,6 +5,6 @@ pub use crate::check::{Check, Failure};
 pub use crate::finding::Finding;
 pub use crate::node::Node;
 pub use crate::program::Program;
-pub use crate::sandbox::{install, trace};
+pub use crate::sandbox::{install, read_scenario, trace};
 pub use crate::skeleton::{LANGUAGES, write_skeleton};
 pub use crate::stage::{Stage, situation};

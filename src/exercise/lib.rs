@@ -13,7 +13,7 @@
 //! | `server.rs`, `finding.rs` | one server with its referee, and what it has done wrong |
 //! | `sandbox.rs` | such servers in the laboratory |
 //! | `stage.rs`, `situations/` | the scenarios of each stage |
-//! | `check.rs` | runs those, and shrinks a failure |
+//! | `check.rs`, `shrink.rs` | run those, and shrink a failure |
 //! | `skeleton.rs`, `solutions/` | makes a student's folder from a solution |
 //! | `node.rs` | one server in real time, on a port |
 
@@ -30,5 +30,6 @@ mod protocol;
 mod referee;
 mod sandbox;
 mod server;
+mod shrink;
 mod skeleton;
 mod stage;

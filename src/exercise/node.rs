@@ -48,7 +48,10 @@ impl Node {
             (ServerId(self.id.into()), Vec::from_iter((1..=self.servers.into()).map(ServerId)));
         let address = self.address(id);
         let listener = TcpListener::bind(address).map_err(|error| {
-            io::Error::other(format!("cannot listen on {address}: {error}; is {id} running already? --port chooses others"))
+            io::Error::other(format!(
+                "cannot listen on {address}: {error}; is {id} running already? --port chooses \
+                 others"
+            ))
         })?;
         let mut server = Server::new(self.program.clone(), id, &all);
         server.saved = self.load()?;
@@ -125,7 +128,7 @@ impl Node {
     fn at_disk(&self, error: &io::Error) -> io::Error {
         let path = self.disk();
         io::Error::other(format!(
-            "{}: {error}; without its folder, the cluster begins anew",
+            "{}: {error}; to begin anew, end all nodes, and delete the folder `saved`",
             path.display()
         ))
     }

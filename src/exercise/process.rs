@@ -89,12 +89,12 @@ impl Process {
     }
 
     /// Writes `input`, and returns the standard output once that has a whole line. Standard error
-    /// is added to `printed`.
+    /// is added to `printed`, and the time is taken from `patience`.
     pub(crate) fn ask(
         &mut self,
         mut input: &[u8],
         printed: &mut Vec<u8>,
-        mut patience: Duration,
+        patience: &mut Duration,
     ) -> Result<Vec<u8>, Trouble> {
         let mut answer = Vec::new();
         while !patience.is_zero() {
@@ -105,6 +105,7 @@ impl Process {
                 Err(_) => {}
             }
             self.wait_for_pipes(!input.is_empty())?;
+            *patience = patience.saturating_sub(stopwatch.elapsed().min(STEP));
             let ended = self.child.try_wait()?;
             // What was printed before the answer is in its pipe by the time that the answer is
             // read.
@@ -116,7 +117,6 @@ impl Process {
             if let Some(status) = ended {
                 return Err(Trouble::Ended(status));
             }
-            patience = patience.saturating_sub(stopwatch.elapsed().min(STEP));
         }
         Err(Trouble::Silent)
     }

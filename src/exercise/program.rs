@@ -45,7 +45,8 @@ impl Program {
     pub fn build(folder: &Path) -> Result<Arc<Self>, String> {
         let Settings { run, build: build_command } = read_settings(folder)?;
         build_command.map(|command| build(folder, &command)).transpose()?;
-        let command = format!("ulimit -c 0; ulimit -d {} 2>/dev/null; {run}", MAX_MEMORY_MIB << 10);
+        let command =
+            format!("ulimit -c 0; ulimit -S -d {} 2>/dev/null; {run}", MAX_MEMORY_MIB << 10);
         Ok(Arc::new(Self { folder: folder.to_owned(), command, idle: Mutex::default() }))
     }
 
@@ -72,6 +73,9 @@ impl Program {
 
 fn read_settings(folder: &Path) -> Result<Settings, String> {
     let path = folder.join(SETTINGS);
+    if !folder.is_dir() {
+        return Err(format!("{} is not a folder", folder.display()));
+    }
     if !path.is_file() {
         let folder = folder.display();
         return Err(format!(
@@ -86,8 +90,9 @@ fn read_settings(folder: &Path) -> Result<Settings, String> {
 fn build(folder: &Path, command: &str) -> Result<(), String> {
     // The line after the command is the answer, and says that it has succeeded.
     let (script, mut printed) = (format!("({command}\n) </dev/null >&2 && echo"), Vec::new());
+    let mut patience = BUILD_PATIENCE;
     let process = Process::start(folder, &script).map_err(Trouble::Io);
-    let why = match process.and_then(|mut it| it.ask(&[], &mut printed, BUILD_PATIENCE)) {
+    let why = match process.and_then(|mut it| it.ask(&[], &mut printed, &mut patience)) {
         Ok(_) => return Ok(()),
         Err(Trouble::Ended(_)) => "fails".to_owned(),
         Err(Trouble::Silent) => format!("has not ended after {BUILD_PATIENCE:?}"),

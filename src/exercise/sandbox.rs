@@ -1,7 +1,8 @@
 //! Puts a student's servers into the laboratory, and translates their answers into its types.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use jangada_engine::internal::{
     ForeignCore, ForeignInput, ForeignState, ForeignStep, use_foreign_servers,
 };
 use jangada_invariants::{Property, Violation};
+use jangada_lab::internal::check_scenario;
 use jangada_lab::sim::run_scenario;
 use jangada_raft::{
     self as raft, AppendOutcome, Index, Payload, PeerStatus, Position, RoleKind, Round, ServerId,
@@ -22,6 +24,9 @@ use crate::program::Program;
 use crate::protocol::{Answer, Entry, Event, Message, Outgoing, Role, State};
 use crate::referee::Referee;
 use crate::server::{Exchange, Server};
+
+/// Figure 2 takes it for granted that a majority needs messages, and tolerates a crash.
+pub(crate) const SERVERS: RangeInclusive<u64> = 3..=9;
 
 /// Sees each exchange of a run, and may end the run with a finding.
 type Watch = dyn FnMut(Duration, ServerId, &Exchange) -> Option<Finding>;
@@ -36,6 +41,8 @@ struct Core {
     /// The server, or why its program does not build.
     server: Result<Server, String>,
     run: Option<Rc<RefCell<Run>>>,
+    /// Whether the servers of this sandbox take no further step.
+    is_over: Rc<Cell<bool>>,
 }
 
 /// Gives the sandboxes of this thread the servers of a program, which go on after a broken rule so
@@ -45,10 +52,32 @@ pub fn install(program: Result<Arc<Program>, String>) {
 }
 
 fn install_for(program: Result<Arc<Program>, String>, run: Option<Rc<RefCell<Run>>>) {
-    use_foreign_servers(move |id, all| Core {
-        server: program.clone().map(|program| Server::new(program, id, all)),
-        run: run.clone(),
+    let is_over = RefCell::<Rc<Cell<bool>>>::default();
+    use_foreign_servers(move |id, all| {
+        // A sandbox makes its servers in order.
+        if all.first() == Some(&id) {
+            is_over.take();
+        }
+        let server = program.clone().map(|program| Server::new(program, id, all));
+        Core { server, run: run.clone(), is_over: is_over.borrow().clone() }
     });
+}
+
+/// Reads a scenario for a student's servers, or says which of its lines they cannot run.
+pub fn read_scenario(name: &str, text: &str) -> Result<Scenario, String> {
+    let scenario = Scenario::parse(text.as_bytes());
+    let scenario = scenario.map_err(|error| error.report(name).trim_end().to_owned())?;
+    if scenario.servers.is_some_and(|count| !SERVERS.contains(&count)) {
+        return Err(format!(
+            "{name}: an exercise has {} to {} servers",
+            SERVERS.start(),
+            SERVERS.end()
+        ));
+    }
+    // The lines are checked for the kind of servers that this thread has.
+    install(Err(String::new()));
+    check_scenario(&scenario, name.as_ref(), None).map_err(|it| it.to_string())?;
+    Ok(scenario)
 }
 
 /// Runs a scenario up to its first finding.
@@ -90,7 +119,7 @@ impl ForeignCore for Core {
         let (server, now) =
             (self.server.as_mut().map_err(|why| why.clone())?, now.since(Time::default()));
         let mut run = self.run.as_ref().map(|run| run.borrow_mut());
-        if run.as_ref().is_some_and(|run| run.finding.is_some()) {
+        if self.is_over.get() {
             return Err("the run is over".to_owned());
         }
         let event = match input {
@@ -109,6 +138,8 @@ impl ForeignCore for Core {
             exchange.finding = exchange.finding.or(ended);
             run.finding.clone_from(&exchange.finding);
         }
+        self.is_over
+            .set(exchange.finding.as_ref().is_some_and(|it| run.is_some() || it.is_costly()));
         *printed = exchange.printed;
         let text = exchange.finding.map(|it| it.to_string());
         let Some(Answer { state, send, reset_timer, .. }) = exchange.answer else {

@@ -32,6 +32,8 @@ pub(crate) struct Exchange {
     pub(crate) input: String,
     pub(crate) output: String,
     pub(crate) printed: String,
+    /// The real time, without that for which jangada was suspended.
+    pub(crate) took: Duration,
     /// Without an answer, there is a finding, and the process has ended.
     pub(crate) answer: Option<Answer>,
     pub(crate) finding: Option<Finding>,
@@ -81,18 +83,20 @@ impl Server {
     }
 
     fn ask(&mut self, starts: bool, exchange: &mut Exchange) -> Result<Answer, Breach> {
-        let mut printed = Vec::new();
+        let (mut printed, mut patience) = (Vec::new(), PATIENCE);
         let output = self
             .process(starts)
-            .and_then(|it| it.ask(exchange.input.as_bytes(), &mut printed, PATIENCE));
+            .and_then(|it| it.ask(exchange.input.as_bytes(), &mut printed, &mut patience));
+        exchange.took = PATIENCE - patience;
         exchange.printed = String::from_utf8_lossy(&printed).into_owned();
         let output = output.map_err(|trouble| breach_of(trouble, &exchange.printed))?;
         let output = String::from_utf8_lossy(&output);
         let mut lines = output.trim_start_matches('\u{feff}').lines();
         let first = lines.next().unwrap_or_default();
         first.clone_into(&mut exchange.output);
-        if let Some(other) =
-            Some(first).filter(|it| !it.trim_start().starts_with('{')).or(lines.next())
+        if let Some(other) = Some(first)
+            .filter(|it| !it.trim_start().starts_with('{') || !it.contains("\":"))
+            .or(lines.next())
         {
             return Err(rules::OUTPUT.broken(format!("prints `{other:.200}` on standard output")));
         }

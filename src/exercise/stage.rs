@@ -68,7 +68,8 @@ impl Stage {
                     "catch-up",
                     "conflict",
                     "late-entries",
-                    "late-replies"
+                    "late-replies",
+                    "many-refusals"
                 ]
             }
             Self::Persistence => situations!["remembered-vote", "power-failure"],

@@ -10,6 +10,7 @@ pub use crate::fuzzing::check_line;
 pub use crate::help::{help, help_for, usage};
 pub use crate::json::Json;
 pub use crate::locks::{Claim, Manner, Take};
+pub use crate::machine::EXERCISE;
 pub use crate::machine::{Part, Schema};
 pub use crate::parse::parse;
 pub use crate::remark::{Remark, check_guess, remarks, with_remarks};

@@ -1,6 +1,7 @@
 //! This module describes a message between servers for the page, with the names that the Raft paper
 //! gives its fields.
 
+use jangada_engine::internal::has_foreign_servers;
 use jangada_raft::{AppendOutcome, Message, Position, ServerId, Time};
 
 use crate::protocol::{self, Moment};
@@ -23,6 +24,12 @@ impl Sent {
             Message::AppendEntries(it) => it.last - it.prev_log.index,
             _ => 0,
         };
+        let (mut text, mut fields) = (message.to_string(), fields(from, &message));
+        if has_foreign_servers() {
+            // Figure 2 has neither hints nor rounds.
+            text.truncate(text.find(" hint=").or(text.find(" round=")).unwrap_or(text.len()));
+            fields.retain(|(name, _)| *name != "hint");
+        }
         protocol::Message {
             number,
             from,
@@ -32,8 +39,8 @@ impl Sent {
             ok,
             term: message.term(),
             entries,
-            text: message.to_string(),
-            fields: fields(from, &message),
+            text,
+            fields,
             state,
             sent: Moment(at),
             due: due.map(Moment),

@@ -164,7 +164,7 @@ impl Display for Symptom {
                 write!(f, "No server leads that a majority follows, at {at} s.")?;
                 match last {
                     Some(last) => write!(f, " The last was {last}, until {since} s."),
-                    None => f.write_str(" There has not been one yet."),
+                    None => f.write_str(" A majority has never followed one."),
                 }
             }
             Self::LostLeadership { server, term, at, how, .. } => {

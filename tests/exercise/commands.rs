@@ -3,9 +3,9 @@
 use std::io::Write;
 use std::process::Stdio;
 
-use crate::Desk;
 use crate::process::{reserve_port, shell, until};
 use crate::terminal::Terminal;
+use crate::{Desk, is_thorough};
 
 const MANUAL: &str = include_str!("../../docs/exercise.md");
 const PROTOCOL: &str = include_str!("../../docs/exercise-protocol.md");
@@ -18,6 +18,7 @@ fn after<'a>(page: &'a str, beginning: &str, end: &str) -> &'a str {
 /// Checks that each stage fails as long as it has blanks, and that all pass without any.
 fn work_through(language: &str, seeds: &str) {
     let (desk, mut solved) = (Desk::new(), String::new());
+    let seeds = if is_thorough() { "--seeds 500" } else { seeds };
     // Copying keeps what has been built.
     let write = format!("rm -rf new; mkdir -p mine; jangada exercise new {language} new");
     let check = "cp -R new/. mine; jangada exercise check mine";
@@ -52,6 +53,13 @@ fn the_manual_shows_what_the_commands_print() {
     assert_eq!(desk.read("my-raft/PROTOCOL.md"), PROTOCOL);
     let said = desk.expect("cp raft/raft.py my-raft; jangada exercise check my-raft", 1, "");
     assert_eq!(said, after(MANUAL, "```text\n", "```"));
+    desk.expect("jangada run my-raft/failure.jangada", 2, "`jangada exercise show DIR FILE`");
+    desk.expect("jangada exercise check --scenario my-raft/failure.jangada raft", 1, "only 2 of 4");
+    desk.expect(
+        "jangada exercise check --stage figure-8 --seeds 0 my-raft; ls my-raft",
+        0,
+        "failure",
+    );
 }
 
 #[test]
@@ -83,6 +91,7 @@ fn a_class_gets_a_row_for_each_folder() {
 #[test]
 fn wrong_arguments_are_refused_and_change_nothing() {
     let desk = Desk::new();
+    desk.write("one", "servers 1");
     desk.write("members", "add 6");
     desk.write("files", "write a b");
     for (arguments, code, words) in [
@@ -90,8 +99,10 @@ fn wrong_arguments_are_refused_and_change_nothing() {
         ("check .", 2, "has no exercise.toml"),
         ("check raft --stage 1", 2, "election, replication"),
         ("show raft figure8", 2, "the situations are"),
-        ("show raft members --trace", 1, "only the Raft of figure 2"),
-        ("show raft files --trace", 1, "only the Raft of figure 2"),
+        ("show raft members --trace", 2, "only the Raft of figure 2"),
+        ("show raft files --trace", 2, "only the Raft of figure 2"),
+        ("show raft one", 2, "3 to 9 servers"),
+        ("check one", 2, "one is not a folder"),
         ("node raft 6", 2, "from 1 to 5"),
     ] {
         desk.expect(&format!("jangada exercise {arguments}"), code, words);

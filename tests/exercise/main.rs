@@ -21,6 +21,11 @@ use tempfile::TempDir;
 
 use crate::process::shell;
 
+/// Whether this is `scripts/check solutions`, which takes too long for every change.
+fn is_thorough() -> bool {
+    std::env::var_os("JANGADA_THOROUGH").is_some()
+}
+
 /// A folder in which commands are typed. `raft` in it has the solution in Python.
 struct Desk(TempDir);
 

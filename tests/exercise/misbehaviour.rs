@@ -14,8 +14,9 @@ fn with(line: &str) -> Desk {
 
 #[test]
 fn a_crash_comes_with_its_traceback() {
-    let said = with("self.log[3]").expect(CHECK, 1, "its program ends with exit code 1");
+    let said = with("self.log[3]").expect(CHECK, 1, "crashes with exit code 1 (IndexError");
     assert!(said.contains("in on_timeout") && said.contains("IndexError"), "{said}");
+    with("os.kill(os.getpid(), 11)").expect(CHECK, 1, "crashes with signal 11");
     with("(").expect(CHECK, 1, "SyntaxError");
 }
 
@@ -84,7 +85,7 @@ fn randomness_and_global_state_are_noticed() {
 fn wrong_settings_are_explained() {
     let desk = Desk::new();
     for (settings, code, words) in [
-        ("run = './absent'", 1, "cannot be started: see `run`"),
+        ("run = './absent'", 1, "cannot be started ("),
         ("run = 'true'\nbuild = 'echo oops; false'", 1, "fails\noops"),
         ("command = 'true'", 2, "unknown field `command`"),
         ("\u{feff}run = 'python3 raft.py'\r\n", 0, "passes"),

@@ -1,17 +1,23 @@
 //! Each of these tests plants one mistake in the solution. The check must catch it in the right
 //! stage, shrink it, and name the right rule. The numbers are those of docs/traps.md.
 
-use crate::Desk;
+use crate::{Desk, is_thorough};
 
 fn assert_is_caught(stage: &str, [method, old, new]: [&str; 3], rule: &str, words: &str) {
     let desk = Desk::new().edit(method, old, new);
-    let said = desk.expect(&format!("jangada exercise check raft --stage {stage}"), 1, words);
-    assert!(said.lines().next().unwrap().ends_with(&format!(": {rule}")), "{said}");
-    let is_order =
-        |line: &&str| !["servers ", "seed ", "wait "].iter().any(|it| line.starts_with(it));
+    let only = if is_thorough() { String::new() } else { format!("--stage {stage}") };
+    let said = desk.expect(&format!("jangada exercise check raft {only}"), 1, words);
+    let report: Vec<_> = said.lines().skip_while(|line| line.contains(" passes ")).collect();
+    assert!(report[0].starts_with(stage) && report[0].ends_with(&format!(": {rule}")), "{said}");
+    let is_order = |line: &&str| {
+        !["#", "machine ", "servers ", "seed ", "wait "].iter().any(|it| line.starts_with(it))
+    };
     let orders = desk.read("raft/failure.jangada").lines().filter(is_order).count();
     assert!(orders <= 10, "{said}");
-    desk.expect("jangada exercise show raft --trace", 1, said.lines().nth(2).unwrap());
+    desk.expect("jangada exercise show raft --trace", 1, report[2]);
+    let mended = "jangada exercise new python mended --solved figure-8
+        jangada exercise show mended raft/failure.jangada --trace";
+    desk.expect(mended, 0, "");
 }
 
 macro_rules! mistakes {
@@ -61,6 +67,9 @@ mistakes! {
     trap_86_a_repeated_vote_counts_twice:
         ["candidate_request_vote_reply", "add(sender)", "add(-len(self.votes))"]
         => "majority", "only 2 of 4";
+    votes_are_kept_for_the_next_election:
+        ["on_timeout", "self.votes = ", "self.votes |= "]
+        => "majority", "but only";
     a_refusal_counts_as_a_vote:
         ["candidate_request_vote_reply", "and reply.vote_granted", ""]
         => "majority", "but only";

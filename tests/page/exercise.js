@@ -26,10 +26,17 @@ test("the page of an exercise opens at the mistake, and is right once that is me
   await user.type("rewind 5ms");
   assert.equal(await user.count(".violated"), 0);
 
+  await user.type("play 5ms");
+  await user.press("Why?");
+  await user.reads("#prompt", "figure_2 is violated");
+
   writeFileSync(source, right);
   await user.page.reload();
   await user.page.waitForSelector("html[data-ready]", { state: "attached" });
   await user.type("play 3s");
+  await user.press(/^S., follower/, "#ring");
+  await user.reads("#card", /election in\s*\d\d+ ms/);
+  await user.key("Escape");
   await user.press("Send a command");
   await user.type("play 200ms");
   await user.press("Crash the leader");

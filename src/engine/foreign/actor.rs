@@ -117,8 +117,6 @@ impl ForeignServer {
         self.set_timer(ctx);
     }
 
-    /// The timer is a task of its own: actix can loop for ever if a future of the actor's context
-    /// is cancelled in the turn in which the actor ends.
     fn set_timer(&mut self, ctx: &mut Context<Self>) {
         let task = tick_at(self.recorder.clock(), self.deadline, ctx);
         if let Some(earlier) = self.timer.replace(task) {

@@ -17,6 +17,7 @@ use jangada_invariants::Violation;
 use jangada_raft::{Entry, Index, Message, PeerStatus, RoleKind, ServerId, Term, Time};
 
 pub(crate) use self::actor::{ForeignServer, Request};
+use crate::order::{Order, OrderError};
 
 /// The latency of all links, until an order changes it. It makes messages visible on the page.
 pub(crate) const LATENCY: Duration = Duration::from_millis(10);
@@ -101,4 +102,30 @@ pub fn has_foreign_servers() -> bool {
 
 pub(crate) fn new_core(id: ServerId, all: &[ServerId]) -> Option<SharedCore> {
     MAKE_CORE.with_borrow(|make| Some(make.as_ref()?(id, all)))
+}
+
+/// Refuses foreign servers an order about clocks, disks, state machines or members.
+pub fn check_kind_of_servers(order: &Order) -> Result<(), OrderError> {
+    match order {
+        Order::Speed { .. }
+        | Order::Crash(_)
+        | Order::Stop(_)
+        | Order::Recover(_)
+        | Order::Start(_)
+        | Order::Pause(_)
+        | Order::Resume(_)
+        | Order::Timeout(_)
+        | Order::ElectionTimeout { .. }
+        | Order::Heartbeat(_)
+        | Order::Partition(_)
+        | Order::Cut { .. }
+        | Order::Delay { .. }
+        | Order::Loss { .. }
+        | Order::Duplicate { .. }
+        | Order::Reorder { .. }
+        | Order::Heal
+        | Order::HealLinks { .. } => Ok(()),
+        _ if has_foreign_servers() => Err(OrderError::NotInExercise),
+        _ => Ok(()),
+    }
 }

@@ -27,7 +27,7 @@ pub(crate) use reports::{GetLog, GetStates, GetStatus};
 
 use super::clock::Clock;
 use super::event::EventKind;
-use super::foreign::has_foreign_servers;
+use super::foreign::check_kind_of_servers;
 use super::machine::{StateMachineFactory, restorable_snapshot};
 use super::messages::{Campaign, End, SetTiming, TakeSnapshot};
 use super::network::{AnyServer, Network};
@@ -241,31 +241,5 @@ impl Supervisor {
                 server.tell(SetTiming(timing));
             }
         }
-    }
-}
-
-/// Refuses foreign servers an order about clocks, disks, state machines or members.
-fn check_kind_of_servers(order: &Order) -> Result<(), OrderError> {
-    match order {
-        Order::Speed { .. }
-        | Order::Crash(_)
-        | Order::Stop(_)
-        | Order::Recover(_)
-        | Order::Start(_)
-        | Order::Pause(_)
-        | Order::Resume(_)
-        | Order::Timeout(_)
-        | Order::ElectionTimeout { .. }
-        | Order::Heartbeat(_)
-        | Order::Partition(_)
-        | Order::Cut { .. }
-        | Order::Delay { .. }
-        | Order::Loss { .. }
-        | Order::Duplicate { .. }
-        | Order::Reorder { .. }
-        | Order::Heal
-        | Order::HealLinks { .. } => Ok(()),
-        _ if has_foreign_servers() => Err(OrderError::NotInExercise),
-        _ => Ok(()),
     }
 }

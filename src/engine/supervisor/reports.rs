@@ -8,6 +8,7 @@ use jangada_raft::{Entry, Index, Payload, ServerId};
 use super::Supervisor;
 use super::hosts::Host;
 use crate::messages::{Inspect, Observe};
+use crate::network::AnyServer;
 use crate::order::OrderError;
 use crate::status::{
     ClusterStatus, ClusterStatusExt, Condition, LogLine, ServerStatus, ServerStatusExt,
@@ -35,7 +36,10 @@ impl Handler<GetStatus> for Supervisor {
                 if let Some(running) = running
                     && let Ok(seen) = running.ask(Observe).await
                 {
-                    let deadline = local.when(seen.raft.deadline);
+                    let deadline = match running {
+                        AnyServer::Own(_) => local.when(seen.raft.deadline),
+                        AnyServer::Foreign(..) => seen.raft.deadline,
+                    };
                     let timer = deadline.since(clock.now());
                     let timer = (!running.shared().is_timer_held()).then_some(timer);
                     status.update(seen.raft, seen.applied, timer);

@@ -66,8 +66,10 @@ impl Referee {
                 );
             }
             _ if old == Role::Candidate && new == Role::Leader => {
-                return Err(rules::MAJORITY.broken(format!("becomes the leader, but only {votes} of {servers} servers have voted for it in \
-                     term {term}")));
+                return Err(rules::MAJORITY.broken(format!(
+                    "becomes the leader, but only {votes} of {servers} servers have voted for it \
+                     in term {term}"
+                )));
             }
             _ => require!(new == old, ROLE, "becomes a {new} without a reason"),
         }

@@ -109,6 +109,12 @@ impl Referee {
             );
             let own = after.term_at(new).unwrap_or_default();
             require!(
+                own == term || known < servers,
+                OLD_TERM,
+                "commits entry {new}, of term {own}, in term {term}. All servers have it this \
+                 time, which is safe, but figure 2 makes no exception for that"
+            );
+            require!(
                 own == term,
                 OLD_TERM,
                 "commits entry {new}, of term {own}, by counting its copies in term {term}"

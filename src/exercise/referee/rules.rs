@@ -148,8 +148,9 @@ rules! {
         "Section 2: a majority of servers that reach each other elects a leader, keeps it, and \
          brings its entries to all.";
     STORM "storm":
-        "A request in answer to every reply never ends. Send one only if the follower lacks \
-         entries, and otherwise wait for the next heartbeat.";
+        "Requests that answer replies can multiply. After a reply, send at most one request, only \
+         to the server that has replied, and only if its next_index has moved. All else can wait \
+         for the next heartbeat.";
     CRASH "crash":
         "A program must answer each event, until its input ends.";
     HANG "hang":
@@ -160,14 +161,19 @@ rules! {
     MEMORY "memory":
         "Look for a loop that adds to a list without end.";
     SLOW "slow":
-        "A stage may take a minute, and a second for each run. A program never needs to sleep.";
+        "In a stage, the answers may take a minute, and two seconds for each run. A program never \
+         needs to sleep.";
     OUTPUT "output":
         "Standard output is for the one line that answers an event. Print all else on standard \
-         error, as `eprintln!` does.";
+         error.";
     PROTOCOL "protocol":
-        "PROTOCOL.md says what an answer has. No index or term is ever negative.";
+        "PROTOCOL.md lists the fields of an answer and of each message.";
     REPEATABLE "repeatable":
         "The same events must lead to the same answers. Use no clock, random number, thread, file \
          or order of a hash map. Keep nothing in global or class variables: `start` must forget \
          all that came before.";
+    SETUP "setup":
+        "The command `run` of exercise.toml must work in its folder.";
+    SCENARIO "scenario":
+        "Each order must be possible when its turn comes; `try` before it allows a refusal.";
 }

@@ -42,7 +42,11 @@ fn check_replies(step: &Step<'_>) -> Verdict {
     Ok(())
 }
 
-fn check_higher(Step { after, .. }: &Step<'_>, from: ServerId, message: &Message) -> Verdict {
+fn check_higher(
+    Step { before, after, .. }: &Step<'_>,
+    from: ServerId,
+    message: &Message,
+) -> Verdict {
     let (name, term, role, own) = (message.name(), message.term(), after.role, after.current_term);
     require!(
         (role, own) == (Role::Follower, term),
@@ -51,7 +55,11 @@ fn check_higher(Step { after, .. }: &Step<'_>, from: ServerId, message: &Message
     );
     // A vote for the leader of the new term does no harm.
     let is_new = after.voted_for.is_none_or(|vote| vote == from && message.agrees().is_none());
-    require!(is_new, NEW_VOTE, "enters term {term}, and keeps its vote of the earlier term");
+    require!(
+        is_new || after.voted_for != before.voted_for,
+        NEW_VOTE,
+        "enters term {term}, and keeps its vote of the earlier term"
+    );
     Ok(())
 }
 

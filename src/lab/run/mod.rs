@@ -70,7 +70,7 @@ use self::record::{CommandOutcome, Recording};
 use self::references::for_each_reference;
 use self::shown_calls::ShownCalls;
 use crate::run::saving::RunnerSavingExt;
-use jangada_engine::internal::{OrderExt, RecorderExt, has_foreign_servers};
+use jangada_engine::internal::{OrderExt, RecorderExt};
 use jangada_engine::{
     Client, ClockKind, Consistency, Event, EventKind, Membership, Order, OrderError, Sandbox,
     ServerStatus, Servers,
@@ -79,8 +79,8 @@ use jangada_invariants::History;
 use jangada_machine::internal::Blueprint;
 use jangada_raft::{Index, ServerId, Time};
 use jangada_script::internal::{
-    Binding, Expectation, FileCall, FileCommand, OneServer, Reference, ScenarioExt, Statement,
-    StepExt, Value, Variables, Wait, help, help_for, parse, with_remarks,
+    Binding, FileCall, FileCommand, OneServer, Reference, ScenarioExt, Statement, StepExt, Value,
+    Variables, Wait, help, help_for, parse, with_remarks,
 };
 use jangada_script::{LineError, Scenario};
 
@@ -430,14 +430,6 @@ impl<C: Cluster> Runner<C> {
         outcome: &Rc<Cell<CommandOutcome>>,
     ) -> Result<Flow, Failure> {
         match statement {
-            Statement::Clients(_)
-            | Statement::Level(_)
-            | Statement::WatchFiles(_)
-            | Statement::Expect(Expectation::Progress { .. } | Expectation::Linearizable)
-                if has_foreign_servers() =>
-            {
-                return Err(OrderError::NotInExercise.into());
-            }
             Statement::Order(_) | Statement::BothWays { .. } | Statement::Intervene(_) => {
                 self.give(statement).await?;
             }
@@ -642,9 +634,6 @@ impl<C: Cluster> Runner<C> {
 
     /// Returns a caller that asks any server, or only this one.
     fn caller(&self, at: Option<OneServer>) -> Result<Caller, Failure> {
-        if has_foreign_servers() {
-            return Err(OrderError::NotInExercise.into());
-        }
         let server = self.resolve_one(at)?;
         Ok(Caller {
             client: server.map_or_else(|| self.client.clone(), |server| self.client.at(server)),

@@ -5,7 +5,8 @@
 #[cfg(test)]
 mod tests;
 
-use jangada_engine::Servers;
+use jangada_engine::internal::{Intervention, check_kind_of_servers, has_foreign_servers};
+use jangada_engine::{OrderError, Servers};
 
 use super::cursor::{Cursor, Result};
 use super::error::quoted;
@@ -136,7 +137,27 @@ enum Need<'a> {
     Call(&'a FileCommand, Option<&'a Json>),
 }
 
+/// The line `machine exercise` marks a scenario for the servers of a student.
+pub const EXERCISE: &str = "exercise";
+
 impl Statement {
+    /// Checks this statement, if it or the servers are those of an exercise.
+    fn check_for_exercise(&self) -> Option<std::result::Result<(), String>> {
+        let is_mark = matches!(self, Self::Machine(name) if name == EXERCISE);
+        if !has_foreign_servers() {
+            let advice = "this is a run of a student's program: open it with \
+                          `jangada exercise show DIR FILE`";
+            return is_mark.then(|| Err(advice.to_owned()));
+        }
+        let fits = match self {
+            Self::Order(order) => check_kind_of_servers(order).is_ok(),
+            Self::Intervene(Intervention::Bug(_) | Intervention::EntriesPerMessage(_))
+            | Self::Expect(Expectation::Progress { .. } | Expectation::Linearizable) => false,
+            _ => is_mark || matches!(self.need(), Need::Nothing),
+        };
+        Some(if fits { Ok(()) } else { Err(OrderError::NotInExercise.to_string()) })
+    }
+
     /// Checks that this statement, which was parsed from `line`, can run on a user's own state
     /// machine or, without one, on the file store.
     ///
@@ -145,6 +166,11 @@ impl Statement {
     pub fn check_for(&self, machine: Option<&dyn Schema>, line: &str) -> Result<()> {
         let whole = 0..line.trim_end().len();
         let refuse = |message: String| Err(ParseError::new(whole.clone(), message));
+        if machine.is_none()
+            && let Some(checked) = self.check_for_exercise()
+        {
+            return checked.or_else(refuse);
+        }
         let check = |machine: &dyn Schema, part, json: &Json| {
             machine.check(part, json.as_str()).map_err(|error| {
                 let (why, place) = json.locate(&error);

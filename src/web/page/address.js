@@ -2,7 +2,7 @@
 
 import { fragment, openLink } from "./runs.js";
 import { ask } from "./session.js";
-import { onChange, state } from "./state.js";
+import { isExercise, onChange, state } from "./state.js";
 
 /** Browsers limit how often the address may change. */
 const SETTLE_MS = 400;
@@ -13,8 +13,9 @@ export function followAddress() {
   addEventListener("hashchange", () => void openLink(location.hash));
   onChange(() => {
     const { tape, frame, playing, stop, tour } = state;
-    // Until a newcomer has done something, reloading begins anew.
-    if (tour === "crash" && !tape.orders.some(({ typed }) => typed)) return;
+    // Until a newcomer has done something, reloading begins anew. In an exercise, it then shows the
+    // latest failure.
+    if ((tour === "crash" || isExercise()) && !tape.orders.some(({ typed }) => typed)) return;
     const moment = playing || [frame?.now, frame?.fingerprint];
     const mark = [
       tape.title,

@@ -12,7 +12,7 @@ import { recall } from "./preferences.js";
 import { openFile, openFresh, openLink } from "./runs.js";
 import { deselect, placeCard } from "./selection.js";
 import { demand } from "./session.js";
-import { changed, isExercise, isLive, isSandbox, onChange, state } from "./state.js";
+import { changed, isExercise, isLive, isSandbox, notify, onChange, state } from "./state.js";
 import { caption } from "./views/caption.js";
 import { card } from "./views/card.js";
 import { header, notice } from "./views/header.js";
@@ -120,6 +120,9 @@ async function start() {
       notice: notice ?? state.notice,
       tour: isSandbox() && !hello.subject ? "crash" : null,
     });
+  }
+  if (isExercise() && location.hash && !state.notice) {
+    notify("This run has your own orders. For the latest failure, delete the address from # on.");
   }
   if (isSandbox()) followAddress();
   if (isLive()) void followCluster();

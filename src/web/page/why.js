@@ -4,8 +4,8 @@
 /** @import { Time } from "./protocol.js" */
 import { pause, play, seek } from "./player.js";
 import { open } from "./runs.js";
-import { demand, say } from "./session.js";
-import { changed, reducedMotion, state, toured } from "./state.js";
+import { demand, run, say } from "./session.js";
+import { changed, isExercise, reducedMotion, state, toured } from "./state.js";
 
 /**
  * @param {string} question
@@ -26,6 +26,12 @@ export async function askWhy(question, at) {
 
 /** Asks the first question that is on offer now, or else at the last moment that had any. */
 export async function askAnything() {
+  if (isExercise() && state.frame?.lamps.some(({ violation }) => violation)) {
+    pause();
+    changed({ transcriptOpen: true });
+    await run("why");
+    return;
+  }
   const questions = state.doubts?.questions ?? [];
   // On the tour, one has just crashed the leader.
   const question = questions.find(({ about }) => state.tour && about === "server") ?? questions[0];

@@ -10,6 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
 use jangada_engine::Clock;
+use jangada_engine::internal::has_foreign_servers;
 use jangada_invariants::Property;
 use serde::{Deserialize, Serialize};
 
@@ -71,6 +72,10 @@ fn now() -> RealTime {
     RealTime::now()
 }
 
+fn unlimited_command() -> &'static str {
+    if has_foreign_servers() { "jangada exercise show --trace" } else { "jangada run" }
+}
+
 impl Budget {
     pub(super) fn new(limits: Limits) -> Self {
         Self { limits, deadline: Cell::new(now()) }
@@ -87,8 +92,9 @@ impl Budget {
         let Limits { time, lines, .. } = self.limits;
         format!(
             "a run on the page lasts at most {} s, and has at most {lines} messages and events; \
-             `jangada run` has no such limits",
-            time / 1000
+             `{}` has no such limits",
+            time / 1000,
+            unlimited_command()
         )
     }
 
@@ -100,7 +106,10 @@ impl Budget {
         } else {
             (now() > self.deadline.get()).then(|| {
                 let seconds = self.limits.patience.as_secs();
-                format!("the page gives up what takes more than {seconds} s; `jangada run` goes on")
+                format!(
+                    "the page gives up what takes more than {seconds} s; `{}` goes on",
+                    unlimited_command()
+                )
             })
         };
         let spent = note(|it| {

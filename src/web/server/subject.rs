@@ -25,7 +25,7 @@ enum Kind {
     Scenario(Given),
     Cluster(Options),
     Recordings(Arc<Incident>),
-    Exercise(Given, Arc<dyn Fn() + Send + Sync + RefUnwindSafe>),
+    Exercise(Arc<dyn Fn() -> (String, String) + Send + Sync + RefUnwindSafe>),
 }
 
 impl Subject {
@@ -96,8 +96,9 @@ impl Subject {
             Some(Kind::Scenario(given)) => {
                 Box::new(SandboxEngine::new(Some(given), Limits::DEFAULT))
             }
-            Some(Kind::Exercise(given, prepare)) => {
-                prepare();
+            Some(Kind::Exercise(prepare)) => {
+                let (name, text) = prepare();
+                let given = Given { name, text, ..Given::default() };
                 Box::new(SandboxEngine::new(Some(given), Limits::DEFAULT))
             }
             Some(Kind::Cluster(options)) => Box::new(ClusterEngine::new(options)),
@@ -106,12 +107,10 @@ impl Subject {
     }
 }
 
-/// Returns a sandbox that begins with this scenario. `prepare` runs on the thread of each tab, and
-/// gives it foreign servers.
+/// Returns the sandbox of an exercise. `prepare` runs on the thread of each tab: it gives that
+/// foreign servers, and returns the name and the text of the scenario.
 pub fn exercise_subject(
-    name: String,
-    text: String,
-    prepare: impl Fn() + Send + Sync + RefUnwindSafe + 'static,
+    prepare: impl Fn() -> (String, String) + Send + Sync + RefUnwindSafe + 'static,
 ) -> Subject {
-    Subject(Some(Kind::Exercise(Given { name, text, ..Given::default() }, Arc::new(prepare))))
+    Subject(Some(Kind::Exercise(Arc::new(prepare))))
 }

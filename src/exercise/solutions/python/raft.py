@@ -123,7 +123,8 @@ class Server:
         """Blank 1: a candidate asks a follower for its vote.
 
         Figure 2, RequestVote: refuse a candidate of an earlier term. Grant the vote if you have voted for nobody else
-        in this term, and the candidate `is_up_to_date`. Remember the vote. Granting it resets the election timer.
+        in this term, and the candidate `is_up_to_date`. Remember the vote. Granting it resets the election timer. A
+        higher term alone does not.
         """
         # >>> election
         if request.term > self.current_term:
@@ -274,7 +275,7 @@ class Server:
 
         Figure 2, leaders: after a success, raise `match_index` and `next_index`, and call `advance_commit`. After a
         refusal, lower `next_index`, and try again. Replies may be late or come twice: `match_index` never falls, and
-        `next_index` stays above it.
+        `next_index` stays above it. Send nothing to the other peers here.
         """
         # >>> replication
         if reply.success:

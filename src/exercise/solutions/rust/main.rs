@@ -173,7 +173,7 @@ impl Server {
     ///
     /// Figure 2, RequestVote: refuse a candidate of an earlier term. Grant the vote if you have
     /// voted for nobody else in this term, and the candidate `is_up_to_date`. Remember the vote.
-    /// Granting it resets the election timer.
+    /// Granting it resets the election timer. A higher term alone does not.
     fn follower_request_vote(&mut self, sender: ServerId, request: &RequestVote) {
         // >>> election
         if request.term > self.current_term {
@@ -343,7 +343,8 @@ impl Server {
     ///
     /// Figure 2, leaders: after a success, raise `match_index` and `next_index`, and call
     /// `advance_commit`. After a refusal, lower `next_index`, and try again. Replies may be late or
-    /// come twice: `match_index` never falls, and `next_index` stays above it.
+    /// come twice: `match_index` never falls, and `next_index` stays above it. Send nothing to the
+    /// other peers here.
     fn track_follower(&mut self, peer: ServerId, reply: &AppendEntriesReply) {
         // >>> replication
         let (next, matched) = (self.next_index[&peer], self.match_index[&peer]);

@@ -7,8 +7,9 @@ import { seconds } from "../words.js";
 
 /** @param {Frame} frame */
 export function headline({ headline, lamps, leader }) {
-  // In an exercise, the last lamp has the mistake from which the other violations follow.
-  const violation = lamps.filter((lamp) => lamp.violation).at(isExercise() ? -1 : 0)?.violation;
+  const all = lamps.flatMap((lamp) => lamp.violation ?? []);
+  // An exercise goes on after a mistake. Its last lamp has the cause of the others.
+  const violation = isExercise() ? all.findLast(({ at }) => at >= (headline?.at ?? 0)) : all[0];
   // At the end of a stop, its caption says what matters, and the last event may be beside the point.
   const isTold = state.stop !== null && !state.playing && !state.tape.orders.some((it) => it.typed);
   if (isTold && !violation) return h("p", { "aria-live": "polite" }, "\u00a0");
@@ -18,6 +19,11 @@ export function headline({ headline, lamps, leader }) {
     "p",
     { "aria-live": "polite", class: classes({ violated: violation }) },
     shown && !isLive() && h("time", {}, seconds(shown.at)),
-    h("span", {}, shown?.text.split("\n")[0] ?? quiet),
+    h(
+      "span",
+      {},
+      shown?.text.split("\n")[0]?.replace(/^At [\d.]+ s, (.)/, (_, it) => it.toUpperCase()) ??
+        quiet,
+    ),
   );
 }

@@ -4,7 +4,7 @@
 /** @import { Entry, Frame, Log, Server } from "../protocol.js" */
 import { classes, h } from "../dom.js";
 import { selects } from "../selection.js";
-import { isLive, state } from "../state.js";
+import { isExercise, isLive, state } from "../state.js";
 import { names, standing, termClass } from "../words.js";
 
 import { SHAPES } from "./ring-server.js";
@@ -178,7 +178,9 @@ function cell(log, index, peer) {
 }
 
 function legend() {
-  const boxes = ["in memory", "on disk", "committed", "in a snapshot"];
+  const boxes = isExercise()
+    ? ["on disk", "committed"]
+    : ["in memory", "on disk", "committed", "in a snapshot"];
   return h(
     "ul.legend",
     {},

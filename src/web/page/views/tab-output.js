@@ -11,9 +11,11 @@ import { button } from "./controls.js";
 export function output({ printed, lamps }) {
   const mistake = lamps.find(({ id }) => id === "other")?.violation;
   const chosen = state.selection?.kind === "server" ? state.selection.id : null;
-  const lines = printed.filter(({ server }) => chosen === null || server === chosen).reverse();
+  const lines = steps(printed)
+    .filter(({ server }) => chosen === null || server === chosen)
+    .reverse();
   return [
-    mistake && h("p.mistake", {}, mistake.text),
+    mistake && report(mistake.text),
     lines.length === 0 && h("p.quiet", {}, "What your program prints appears here."),
     h(
       "div.list.printed",
@@ -25,4 +27,34 @@ export function output({ printed, lamps }) {
       ),
     ),
   ];
+}
+
+/**
+ * Joins the lines that a server has printed at one moment, so that they keep their order.
+ * @param {Frame["printed"]} printed
+ */
+function steps(printed) {
+  /** @type {Frame["printed"]} */
+  const all = [];
+  for (const line of printed) {
+    const last = all.at(-1);
+    if (last?.at === line.at && last.server === line.server) last.text += `\n${line.text}`;
+    else all.push({ ...line });
+  }
+  return all;
+}
+
+/**
+ * Shows the sentences of a mistake, and folds away the table of its step.
+ * @param {string} text
+ */
+function report(text) {
+  const [sentences, ...table] = text.split("\n\n");
+  return h(
+    "div.mistake",
+    {},
+    h("p", {}, sentences),
+    table.length > 0 &&
+      h("details", {}, h("summary", {}, "The step"), h("pre", { tabindex: 0 }, table.join("\n\n"))),
+  );
 }

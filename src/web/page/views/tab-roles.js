@@ -3,7 +3,7 @@
 
 /** @import { Frame, Role } from "../protocol.js" */
 import { classes, h } from "../dom.js";
-import { state } from "../state.js";
+import { isExercise, state } from "../state.js";
 import { names } from "../words.js";
 import { SHAPES } from "./ring-server.js";
 import { termsSoFar } from "./terms.js";
@@ -62,7 +62,7 @@ export function roles(frame, low = 102) {
   const { from, to } = last?.transition ?? {};
   const said = last ? `; last, S${last.server} went from ${from} to ${to}` : "";
   const preVote =
-    !state.tape.orders.some(({ line }) => line === "raft paper") ||
+    (!isExercise() && !state.tape.orders.some(({ line }) => line === "raft paper")) ||
     [from, ...frame.servers.map(({ role }) => role)].includes("pre-candidate");
   const exists = (/** @type {unknown[]} */ row) => preVote || !row.includes("pre-candidate");
   const top = preVote ? -83 : -56;

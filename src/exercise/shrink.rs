@@ -1,0 +1,85 @@
+//! Shrinks a failure with the laboratory's shrinker. A student runs the result again after mending
+//! the mistake, so it must be a scenario that a correct Raft passes.
+
+use std::io;
+
+use jangada_lab::internal::shrink_scenario;
+use jangada_lab::sim::Violation;
+use jangada_script::Scenario;
+
+use crate::check::Failure;
+use crate::finding::Finding;
+use crate::referee::rules;
+use crate::sandbox::SERVERS;
+
+/// The most runs, and the most steps of the program in all of them.
+const MAX_RUNS: u64 = 600;
+const MAX_STEPS: usize = 60_000;
+/// These orders are refused if a server is in the wrong condition, or if none leads.
+const REFUSABLE: [&str; 5] = ["crash ", "recover ", "pause ", "timeout ", "request "];
+
+/// Runs a scenario, and returns its finding and the number of its steps.
+type Run<'a> = &'a dyn Fn(&Scenario) -> io::Result<(Option<Finding>, usize)>;
+
+/// `closing` is the number of last lines that heal the cluster, if no others expect anything.
+pub(crate) fn shrink(
+    failure: &mut Failure,
+    closing: Option<usize>,
+    run: Run<'_>,
+) -> io::Result<()> {
+    let (original, first) = (failure.scenario.clone(), violation(&failure.finding));
+    let (lacks_progress, mut steps) = (failure.finding.is(rules::PROGRESS), 0);
+    let mut fails_alike = |candidate: &Scenario| {
+        let is_fair = lacks_progress || !may_be_refused(candidate);
+        if !is_fair || steps > MAX_STEPS || candidate.servers < Some(*SERVERS.start()) {
+            return Ok(None);
+        }
+        let (finding, taken) = run(candidate)?;
+        steps += taken;
+        Ok(finding.filter(|it| it.name == failure.finding.name).map(|finding| {
+            (failure.finding, failure.scenario) = (finding, candidate.clone());
+            violation(&failure.finding)
+        }))
+    };
+    if lacks_progress {
+        // Without the orders that heal it, any cluster would fail.
+        let shrunk = closing
+            .map(|fixed| shrink_scenario(&original, fixed, first, MAX_RUNS, &mut fails_alike));
+        return shrunk.transpose().map(drop);
+    }
+    for wait in ["wait 1s", "wait 500ms", "wait 5s"] {
+        let lenient = rewritten(&original, |line| match line {
+            _ if line.starts_with("expect ") => wait.to_owned(),
+            _ if is_refusable(line) => format!("try {line}"),
+            _ => line.to_owned(),
+        });
+        if let Some(violation) = fails_alike(&lenient)? {
+            let shrunk = shrink_scenario(&lenient, 0, violation, MAX_RUNS, &mut fails_alike)?;
+            let plain =
+                rewritten(&shrunk.scenario, |line| line.trim_start_matches("try ").to_owned());
+            return fails_alike(&plain).map(drop);
+        }
+    }
+    Ok(())
+}
+
+fn violation(finding: &Finding) -> Violation {
+    Violation { property: finding.name.clone(), text: finding.what.clone(), at: finding.at }
+}
+
+fn is_refusable(line: &str) -> bool {
+    REFUSABLE.iter().any(|order| line.starts_with(order))
+        || line.contains("leader") && !line.starts_with("try ")
+}
+
+/// Whether an order could be refused because another program has other leaders.
+fn may_be_refused(scenario: &Scenario) -> bool {
+    let mut lines = scenario.steps.iter().map(|step| &*step.text);
+    lines.clone().any(|line| line.contains("leader")) && lines.any(is_refusable)
+}
+
+fn rewritten(scenario: &Scenario, change: impl Fn(&str) -> String) -> Scenario {
+    let mut scenario = scenario.clone();
+    scenario.steps.iter_mut().for_each(|step| step.text = change(&step.text));
+    scenario
+}
