@@ -13,7 +13,7 @@ warnings_are_errors() {
 
 check_format() {
     needs rustfmt
-    cargo fmt --all --check && rustfmt --edition 2021 --check src/exercise/solutions/rust/main.rs
+    cargo fmt --all --check -- src/exercise/solutions/rust/main.rs
 }
 
 check_lints() {

@@ -24,13 +24,13 @@ test_program() {
     client) needs curl && wants nginx rsync exfat ;;
     daemon) needs curl && wants promtool ip strace ;;
     # These tests start Python a thousand times, and a shim like pyenv's would take longer than they do.
-    exercise) needs python && PATH=$(dirname "$(python3 -c 'import sys; print(sys.executable)')"):$PATH ;;
+    exercise) needs python clippy && PATH=$(dirname "$(python3 -c 'import sys; print(sys.executable)')"):$PATH ;;
     http) wants curl sse ;;
     esac
     cargo_test --test "$@"
 }
 
 check_solutions() {
-    needs python
+    needs python clippy
     build_optimized && JANGADA_THOROUGH=1 cargo test --locked --test exercise "${as_optimized[@]:?}" -- the_stages mistakes
 }

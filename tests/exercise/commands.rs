@@ -16,7 +16,7 @@ fn after<'a>(page: &'a str, beginning: &str, end: &str) -> &'a str {
 }
 
 /// Checks that each stage fails as long as it has blanks, and that all pass without any.
-fn work_through(language: &str, seeds: &str) {
+fn work_through(language: &str, seeds: &str) -> Desk {
     let (desk, mut solved) = (Desk::new(), String::new());
     let seeds = if is_thorough() { "--seeds 500" } else { seeds };
     // Copying keeps what has been built.
@@ -32,6 +32,7 @@ fn work_through(language: &str, seeds: &str) {
     }
     desk.expect(&format!("{write} {solved}; {check} {seeds}"), 0, "figure-8     passes");
     desk.expect("ls mine/failure.jangada || echo gone", 0, "gone");
+    desk
 }
 
 #[test]
@@ -41,7 +42,8 @@ fn the_stages_pass_one_by_one_in_python() {
 
 #[test]
 fn the_stages_pass_one_by_one_in_rust() {
-    work_through("rust", "--seeds 10");
+    let desk = work_through("rust", "--seeds 10");
+    desk.expect("cd mine; cargo clippy --quiet --target-dir target -- -D warnings", 0, "");
 }
 
 #[test]

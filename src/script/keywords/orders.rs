@@ -113,6 +113,14 @@ pub(super) const SERVERS: &[Keyword] = &[
         arguments: "",
         grammar: Grammar::Order(orders::heartbeat),
     },
+    Keyword {
+        names: &["request"],
+        usage: "request SERVERS [commands NUMBER]",
+        help: "Hands a client's command to the servers of `jangada exercise`",
+        example: "request leader",
+        arguments: "SERVERS commands",
+        grammar: Grammar::Order(interventions::request),
+    },
 ];
 
 pub(super) const MEMBERS: &[Keyword] = &[
@@ -432,13 +440,5 @@ pub(super) const BY_HAND: &[Keyword] = &[
         example: "entries-per-message 1",
         arguments: "",
         grammar: Grammar::Order(interventions::entries_per_message),
-    },
-    Keyword {
-        names: &["request"],
-        usage: "request SERVERS [commands NUMBER]",
-        help: "Hands a client's command to the servers of `jangada exercise`",
-        example: "request leader",
-        arguments: "SERVERS commands",
-        grammar: Grammar::Order(interventions::request),
     },
 ];
