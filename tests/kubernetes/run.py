@@ -375,7 +375,7 @@ def clients_see_the_certificates_of_other_authorities(node: Node) -> None:
     curl = f"nsenter --net={node.network.path} curl -sS https://{release.name}"
     assert "AccessDenied" in shell(f"{curl}:3500 --cacert s3.pem")
     metrics = f"{curl}:3000/metrics --cacert public.pem --oauth2-bearer $(cat public.token)"
-    assert "\njangada_setup_warnings 0\n" in shell(metrics)
+    until("no warning", lambda: "\njangada_setup_warnings 0\n" in shell(metrics))
 
 
 def volumes_grow_and_no_pod_restarts(node: Node) -> None:

@@ -171,7 +171,9 @@ impl Reloader {
         let warnings = Arc::clone(&current);
         let look = move |asked| {
             let is_news = watched.poll(&*files, &credentials, &peers, asked);
-            if is_news || looks.is_multiple_of(LOOKS_PER_REVIEW) {
+            // The name of a new pod may not resolve for some seconds.
+            let is_settling = looks < LOOKS_PER_REVIEW && !logged.is_empty();
+            if is_news || is_settling || looks.is_multiple_of(LOOKS_PER_REVIEW) {
                 let warnings = credentials.warnings(&*network, &settings, &advertised, &*services);
                 // A warning of an expiry names the days that are left, and so is logged daily.
                 for warning in warnings.iter().filter(|it| asked || !logged.contains(*it)) {
