@@ -28,6 +28,12 @@ pub struct PageQuery {
 }
 
 impl PageQuery {
+    /// Returns the query that reads nothing, and tells the store that the reader which it expects
+    /// at this offset has gone.
+    pub fn release(uuid: Uuid, offset: u64) -> Self {
+        Self { uuid, offset, end: offset, limit: 0, is_first: false }
+    }
+
     /// Encodes the query.
     pub fn encode(&self) -> Bytes {
         postcard::to_stdvec(&(PAGE, self)).expect("invariant: numbers serialize").into()

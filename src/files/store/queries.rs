@@ -37,6 +37,10 @@ impl FileStore {
         &self,
         &PageQuery { uuid, offset, end, limit, is_first }: &PageQuery,
     ) -> Option<Bytes> {
+        if limit == 0 {
+            self.active_reads.borrow_mut().arrive(uuid, offset);
+            return None;
+        }
         let best = self.readable(uuid, offset, 1)?.content().page_length(offset);
         let limit = limit.min(best).min(end.checked_sub(offset)?);
         let bytes = self.read(self.readable(uuid, offset, limit)?.content(), offset, limit).ok()?;

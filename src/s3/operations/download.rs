@@ -8,7 +8,9 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_core::Stream;
+use jangada_engine::Client;
 use jangada_engine::internal::{ContentSource, Download};
+use jangada_files::Excerpt;
 use uuid::Uuid;
 
 use super::Call;
@@ -26,6 +28,10 @@ pub(super) struct Paged {
     _memory: Option<Reservation>,
 }
 
+/// The offset from which the store expects an excerpt to be read on. An S3 client cannot ask for a
+/// deleted object, so the store is told when this is dropped.
+pub(super) struct Bookmark(Option<(Client, Uuid, u64)>);
+
 /// A body that is complete in memory.
 struct Held {
     rest: Bytes,
@@ -42,7 +48,13 @@ impl Call<'_> {
     ) -> S3Result<Paged> {
         let _memory = self.reserve(Direction::Response, Download::MEMORY).await?;
         let source = ContentSource { local: self.host.local(), cluster: self.host.reader(), uuid };
-        Ok(Paged { pages: Download::new(source, range, loaded), _memory })
+        Ok(Paged { pages: Download::new(source, range, loaded).without_resumption(), _memory })
+    }
+
+    pub(super) fn bookmark(&self, Excerpt { file, span, bytes, .. }: &Excerpt) -> Bookmark {
+        let next = span.start + bytes.len() as u64;
+        let is_expected = !bytes.is_empty() && next < span.end;
+        Bookmark(is_expected.then(|| (self.host.local(), file.info.uuid, next)))
     }
 
     /// Reserves memory for a large document, for as long as the client takes to read it.
@@ -56,6 +68,21 @@ impl Call<'_> {
                 Body::Stream(rest.len() as u64, Box::pin(Held { rest, _memory }));
         }
         Ok(response)
+    }
+}
+
+impl Bookmark {
+    /// Leaves the rest to a download that has begun.
+    pub(super) fn hand_over(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Bookmark {
+    fn drop(&mut self) {
+        if let Some((local, uuid, offset)) = self.0.take() {
+            Download::release(local, uuid, offset);
+        }
     }
 }
 

@@ -34,9 +34,11 @@ impl Call<'_> {
         let mut wanted = Wanted::of(head)?;
         let mut excerpt = self.excerpt(wanted).await?;
         if matches!(wanted, Wanted::Range(_)) && !if_range_holds(head, &excerpt.file) {
+            drop(self.bookmark(&excerpt));
             wanted = Wanted::Whole;
             excerpt = self.excerpt(wanted).await?;
         }
+        let bookmark = self.bookmark(&excerpt);
         let Excerpt { file, span, bytes, .. } = excerpt;
         let (etag, modified) = (file.etag(), seconds(file.attributes.modified));
         if !Conditions::of(head, "")?.wants(&etag, modified)? {
@@ -78,7 +80,9 @@ impl Call<'_> {
         } else if bytes.len() as u64 == length {
             Body::Full(bytes)
         } else {
-            Body::Stream(length, Box::pin(self.download(file.info.uuid, range, bytes).await?))
+            let rest = self.download(file.info.uuid, range, bytes).await?;
+            bookmark.hand_over();
+            Body::Stream(length, Box::pin(rest))
         };
         Ok(response)
     }

@@ -1,5 +1,7 @@
 //! Tests how single objects are written, read and deleted.
 
+use jangada_engine::{Order, SandboxOptions, Servers};
+
 use super::*;
 use crate::text::parse_date;
 
@@ -143,6 +145,30 @@ fn a_download_ends_with_the_version_that_it_began() {
         }
         assert!(read == content);
     });
+}
+
+#[test]
+fn only_an_open_download_keeps_a_deleted_object() {
+    for (header, value, stays_open) in [
+        ("range", "bytes=5-9", false),
+        ("if-none-match", "*", false),
+        ("range", "bytes=5-", false),
+        ("range", "bytes=5-", true),
+    ] {
+        super::with_options(SandboxOptions { servers: 1, ..Default::default() }, async |rig| {
+            rig.put("a", noise(4_000_000)).await;
+            let uuid = rig.native.stat("box/a").await.unwrap().uuid;
+            let request = Request::new("GET /box/a").header(header, value).build();
+            let _open = Some(rig.service.answer(request).await).filter(|_| stays_open);
+            rig.ok("DELETE /box/a").await;
+            for _ in 0..3 {
+                rig.put("b", "").await;
+                rig.sandbox.order(Order::Snapshot(Servers::All)).await.unwrap();
+                rig.sandbox.clock().sleep(std::time::Duration::from_secs(1)).await;
+            }
+            assert_eq!(rig.native.read_page(uuid, 0..1).await.is_ok(), stays_open, "{value}");
+        });
+    }
 }
 
 #[test]

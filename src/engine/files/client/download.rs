@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use super::Client;
+use crate::caller::has_local_set;
 
 /// At most this many downloads of a client are *direct*: their pages are the stored chunks
 /// themselves, which take up to 768 KiB more than was reserved. The others get copies of small
@@ -47,6 +48,8 @@ pub struct Download {
     pending: Option<JoinHandle<io::Result<Bytes>>>,
     /// Counts this download among the direct ones, if it is one.
     direct: Option<Rc<()>>,
+    /// Whether the store is told if the download is dropped before its end.
+    releases: bool,
 }
 
 impl Download {
@@ -56,9 +59,18 @@ impl Download {
     /// Begins to read a range. `loaded` is its beginning, or empty.
     pub fn new(source: ContentSource, range: Range<u64>, loaded: Bytes) -> Self {
         let (source, remaining) = (Rc::new(source), range.start + loaded.len() as u64..range.end);
-        let mut download = Self { source, loaded, remaining, pending: None, direct: None };
+        let mut download =
+            Self { source, loaded, remaining, pending: None, direct: None, releases: false };
         download.fetch_next(download.loaded.is_empty());
         download
+    }
+
+    /// Declares that the reader cannot come back for the rest of a deleted file, so that its space
+    /// is freed when the download is dropped.
+    #[must_use]
+    pub fn without_resumption(mut self) -> Self {
+        self.releases = true;
+        self
     }
 
     /// Returns the next bytes, at most [`CHUNK_BYTES`], because a web server copies all that it is
@@ -90,6 +102,15 @@ impl Download {
         Ok(())
     }
 
+    /// Tells the server of this process that nobody will read a content on from this offset.
+    pub fn release(local: Client, uuid: Uuid, offset: u64) {
+        if has_local_set() {
+            let request =
+                Request::Read(PageQuery::release(uuid, offset).encode(), local.consistency);
+            actix_rt::spawn(async move { drop(local.call(request, None).await) });
+        }
+    }
+
     fn fetch_next(&mut self, is_first: bool) {
         if self.remaining.is_empty() {
             return;
@@ -108,7 +129,20 @@ impl Download {
 
 impl Drop for Download {
     fn drop(&mut self) {
-        if let Some(pending) = &self.pending {
+        if self.releases && !self.remaining.is_empty() && has_local_set() {
+            let (source, pending) = (Rc::clone(&self.source), self.pending.take());
+            let Range { mut start, end } = self.remaining;
+            actix_rt::spawn(async move {
+                if let Some(pending) = pending
+                    && let Ok(Ok(page)) = pending.await
+                {
+                    start += page.len() as u64;
+                }
+                if start < end {
+                    Self::release(source.local.clone(), source.uuid, start);
+                }
+            });
+        } else if let Some(pending) = &self.pending {
             pending.abort();
         }
     }
