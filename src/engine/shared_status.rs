@@ -5,7 +5,7 @@
 //! suffice.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -33,8 +33,8 @@ struct StatusCells {
     removals: Cell<Removals>,
     feature_level: KnownLevel,
     agreed_date: Cell<Option<AgreedDate>>,
-    /// The term of the last applied entry, if nothing in the state expires by its date.
-    term_without_expiry: Cell<Option<Term>>,
+    /// The term of the last applied entry, and the buckets in which things expire by their dates.
+    expiring: RefCell<(Term, BTreeSet<String>)>,
     machine_home: OnceCell<MachineHome>,
     gate: OnceCell<Arc<dyn Gate>>,
     snapshot_pace: Cell<SnapshotPace>,
@@ -149,13 +149,15 @@ impl SharedStatus {
         self.0.agreed_date.set(date);
     }
 
-    /// Whether a change may expire by its date. A new leader may not have applied such a rule yet.
-    pub(crate) fn may_expire(&self) -> bool {
-        self.0.term_without_expiry.get() != self.role().map(|(_, term)| term)
+    /// Whether a change may expire by its date, given a test of whether it `concerns` some buckets.
+    /// A new leader may not have applied all rules yet.
+    pub(crate) fn may_expire(&self, concerns: impl Fn(&BTreeSet<String>) -> bool) -> bool {
+        let (known_in, buckets) = &*self.0.expiring.borrow();
+        self.role().is_none_or(|(_, term)| term != *known_in) || concerns(buckets)
     }
 
-    pub(crate) fn set_term_without_expiry(&self, term: Option<Term>) {
-        self.0.term_without_expiry.set(term);
+    pub(crate) fn set_expiring(&self, term: Term, buckets: BTreeSet<String>) {
+        self.0.expiring.replace((term, buckets));
     }
 
     pub(crate) fn is_paused(&self) -> bool {

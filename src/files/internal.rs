@@ -14,8 +14,8 @@ pub use crate::protocol::logged::{
     LoggedRequest, Sample, expiry_by_rules_of, expiry_of, request_of, sample_of,
 };
 pub use crate::protocol::operation::{
-    command_of, expire_by_rules, expire_locks, expire_multiparts, keeps_time, open_session_at,
-    raise_level, raised_level, renews, report_ages, reports_ages, with_cluster,
+    command_of, expire_by_rules, expire_locks, expire_multiparts, keeps_time, may_date_in,
+    open_session_at, raise_level, raised_level, renews, report_ages, reports_ages, with_cluster,
 };
 pub use crate::protocol::page::PageQuery;
 pub use crate::protocol::query::{awaited_turn, reads_tokens};

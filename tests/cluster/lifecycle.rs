@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada::actors::{Client, Order, Sandbox, Servers};
+use jangada::actors::{Client, Order, Sandbox, SandboxOptions, Servers};
 use jangada::files::{Attributes, BucketChange, ExpiryRule};
 use jangada::raft::ServerId;
 
@@ -66,5 +66,20 @@ fn a_leader_whose_clock_is_behind_does_not_make_new_files_old() {
         client.stat("box/a").await.unwrap();
         jump(sandbox, Servers::Followers, 2, first).await;
         client.stat("box/a").await.unwrap_err();
+    });
+}
+
+#[test]
+fn the_later_of_two_clocks_counts_only_in_a_bucket_with_a_rule() {
+    let options = SandboxOptions { servers: 2, ..SandboxOptions::default() };
+    cluster_of(options, async |sandbox| {
+        let (client, first) = (client_with_rule(sandbox).await, leader(sandbox).await);
+        jump(sandbox, Servers::Followers, 1000, first).await;
+        let time_of = async |name| {
+            client.put_bytes(name, "", Attributes::default()).await.unwrap();
+            client.details(name).await.unwrap().attributes.modified.unwrap().seconds()
+        };
+        let ahead = time_of("box/a").await - time_of("other/a").await;
+        assert_eq!((ahead + 60) / (24 * 60 * 60), 1000);
     });
 }

@@ -8,7 +8,9 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_files::internal::{keeps_time, renews, timed, with_cluster, without_author};
+use jangada_files::internal::{
+    keeps_time, may_date_in, renews, timed, with_cluster, without_author,
+};
 use jangada_files::{FeatureLevel, Timestamp, close_session, open_session};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -33,7 +35,7 @@ pub(crate) struct FileAdmission {
     adds_time: bool,
     /// Whether they understood commands with an author.
     keeps_authors: bool,
-    /// Whether the last command has got its time from the clocks of other servers.
+    /// Whether the clocks of other servers were far ahead at the last command.
     is_clock_behind: Cell<bool>,
 }
 
@@ -51,19 +53,18 @@ impl FileAdmission {
     }
 
     /// Returns the time for a command when this server's clock shows `own`.
-    fn corrected(&self, own: Timestamp) -> Timestamp {
+    fn corrected(&self, command: &Bytes, own: Timestamp) -> Timestamp {
         if is_on(Bug::DatesByOwnClock) {
             return own;
         }
-        let time = self
-            .shared
-            .agreed_date()
-            .map_or(own, |it| it.for_change(own, self.shared.may_expire()));
-        if !self.is_clock_behind.replace(time != own) && time != own {
-            let seconds = time.seconds() - own.seconds();
-            log::warn!(seconds; "other servers' clocks are ahead, and give files their times: set all clocks");
+        let Some(agreed) = self.shared.agreed_date() else { return own };
+        let latest = agreed.for_change(own, true);
+        if !self.is_clock_behind.replace(latest != own) && latest != own {
+            let seconds = latest.seconds() - own.seconds();
+            log::warn!(seconds; "other servers' clocks are ahead, and may give files their times: set all clocks");
         }
-        time
+        let may_expire = latest != own && self.shared.may_expire(|it| may_date_in(command, it));
+        agreed.for_change(own, may_expire)
     }
 }
 
@@ -85,7 +86,8 @@ impl Admission for FileAdmission {
         let command = if self.keeps_authors { command } else { without_author(command) };
         // The level comes first, because the envelope with the time would count as raising it.
         let command = self.shared.feature_level().impose_on(command);
-        let command = if self.adds_time { timed(command, self.corrected(date())) } else { command };
+        let time = self.adds_time.then(|| self.corrected(&command, date()));
+        let command = if let Some(time) = time { timed(command, time) } else { command };
         if is_on(Bug::TokensIgnoreFounding) {
             return with_cluster(command, self.cluster);
         }

@@ -46,6 +46,8 @@ pub(crate) struct FileUpkeep {
     /// When a leader next looks for abandoned uploads in parts, by the sandbox's clock.
     next_sweep: Time,
     sweeper: Sweeper,
+    /// The term and the checksum of the rules when the server was last told of their buckets.
+    published_rules: (Term, Option<u64>),
 }
 
 impl Upkeep for FileUpkeep {
@@ -164,6 +166,7 @@ impl FileUpkeep {
             seen: Index(0),
             next_sweep: Time::default(),
             sweeper: Sweeper::default(),
+            published_rules: Default::default(),
         }
     }
 
@@ -225,9 +228,11 @@ impl FileUpkeep {
 
     /// Proposes to delete what the rules of buckets select, if this server leads. Returns when to go on.
     fn expire_by_rules(&mut self, store: &FileStore) -> Option<Time> {
-        let has_rules = store.rules_checksum().is_some();
-        self.shared.set_term_without_expiry((!has_rules).then_some(self.applied_term));
-        if !has_rules {
+        let rules = (self.applied_term, store.rules_checksum());
+        if std::mem::replace(&mut self.published_rules, rules) != rules {
+            self.shared.set_expiring(self.applied_term, store.buckets_with_rules());
+        }
+        if rules.1.is_none() {
             self.sweeper = Sweeper::default();
             return None;
         }

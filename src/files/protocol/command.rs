@@ -4,6 +4,7 @@
 //! needs, whether it has data, whether it may be part of a batch, and how it is shown to people.
 //! `store/execute.rs` carries it out.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -570,6 +571,32 @@ impl Command {
                 | Self::AddToken { .. }
                 | Self::RevokeToken { .. }
         )
+    }
+
+    /// Returns whether this command may give its time to a file or an upload in one of these buckets.
+    pub(crate) fn may_date_in(&self, buckets: &BTreeSet<String>) -> bool {
+        let is_in = |name: &str| {
+            name.trim_start_matches('/').split_once('/').is_some_and(|it| buckets.contains(it.0))
+        };
+        match self.innermost() {
+            Self::Batch { parts } => parts.iter().any(|it| it.command.may_date_in(buckets)),
+            Self::Create { name, .. }
+            | Self::Acquire { name, .. }
+            | Self::Put { name, .. }
+            | Self::Copy { name, .. }
+            | Self::CopyObject { name, .. } => is_in(name),
+            Self::BeginMultipart { upload, .. }
+            | Self::PutPart { upload, .. }
+            | Self::CopyPart { upload, .. }
+            | Self::CompleteMultipart { upload, .. } => is_in(&upload.name),
+            // A reference without a `/` may be the uuid of any file.
+            Self::Append { file }
+            | Self::AppendStaged { file, .. }
+            | Self::SetAttributes { file, .. } => {
+                is_in(file) || !file.contains('/') && !buckets.is_empty()
+            }
+            _ => false,
+        }
     }
 
     /// Returns whether executing this command may take long unless the store has prepared it.

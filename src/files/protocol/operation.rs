@@ -5,6 +5,8 @@
 //! feature level. The store can look nothing up outside the log, so the leader writes its time and
 //! the uuid of its cluster into a payload before it logs it.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -119,6 +121,11 @@ pub(super) fn is_request(bytes: &[u8]) -> bool {
 pub(super) fn is_chunk(payload: &Bytes) -> bool {
     let command = (payload.len() > 2 * MAX_HEADER).then(|| command_of(payload)).flatten();
     matches!(command, Some(Command::Stage { .. } | Command::StagePart { .. }))
+}
+
+/// Returns whether a payload may give its time to something in one of these buckets.
+pub fn may_date_in(payload: &Bytes, buckets: &BTreeSet<String>) -> bool {
+    command_of(payload).is_some_and(|it| it.may_date_in(buckets))
 }
 
 /// Returns the command of a payload, if it is a request.

@@ -3,6 +3,7 @@
 //! the file or the rules may have changed in between.
 
 use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use easy_ext::ext;
@@ -41,6 +42,12 @@ pub impl FileStore {
     /// Returns a checksum of the settings of all buckets, if any has an expiry rule.
     fn rules_checksum(&self) -> Option<u64> {
         self.files.buckets.has_expiry_rules().then(|| self.files.buckets.checksum())
+    }
+
+    /// Returns the buckets that have an expiry rule.
+    fn buckets_with_rules(&self) -> BTreeSet<String> {
+        let all = self.files.buckets.from(Bound::Unbounded);
+        all.filter(|(_, it)| !it.expiry.is_empty()).map(|(name, _)| name.clone()).collect()
     }
 
     /// Takes one short step of a sweep. Returns what has expired at this time, which fits into one
