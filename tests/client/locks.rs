@@ -275,14 +275,19 @@ fn a_lock_can_outlast_its_command() {
     let exits = |arguments: &str, code, message| {
         Holder::start(&endpoints, arguments).assert_exits(code, message);
     };
-    exits("lock cron --min-hold 1h --grace 30s -- false", 1, "");
+    exits("lock cron --min-hold 1h -- false", 1, "");
     exits("lock cron --min-hold 1h -- true", 124, "which has finished");
     assert!(jangada(&endpoints, "stat cron").text().contains("ttl       35"));
-    let killed =
-        Holder::start(&endpoints, "lock b --min-hold 1h -- sh -c 'echo; tail -f /dev/null'");
+    let killed = Holder::start(
+        &endpoints,
+        "lock b --min-hold 1h --ttl 5s -- sh -c 'echo; tail -f /dev/null'",
+    );
     killed.line(0);
     drop(killed);
-    assert!(jangada(&endpoints, "stat b").text().contains("ttl       3600"));
+    assert!(jangada(&endpoints, "stat b.min-hold").text().contains("ttl       3600"));
+    exits("lock b --wait 1m -- true", 0, "");
+    exits("lock b --min-hold 1h -- true", 124, "b.min-hold");
+    exits("stat cron.min-hold", 3, "");
     exits("lock a --detach", 2, "--ttl");
     let token = jangada(&endpoints, "lock a --detach --ttl 1h").text().to_owned();
     exits("lock a --wait 0s -- true", 124, "");

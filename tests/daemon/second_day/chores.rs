@@ -107,7 +107,7 @@ fn a_mistake_is_refused_and_changes_nothing() {
         ("cert renew --host 'a b'", "neither the name of a host"),
         ("cert rotate switch", "no new authority is waiting"),
     ] {
-        site.expect_refusal(&format!("jangada {command} --dir prod"), refusal);
+        site.expect_refusal(&format!("timeout 60 jangada {command} --dir prod"), refusal);
         site.run("diff -r prod before");
     }
     site.expect_refusal(
@@ -164,6 +164,7 @@ fn a_salvaged_cluster_grows_like_any_other() {
     site.start(3, 3, "");
     site.expect("jangada cat a", "kept");
     site.bring_in("jangada cluster add 10.0.0.1 --id 1 --dir prod", 1);
+    site.expect("grep ^founders prod/1/1.toml", "3");
     site.bring_in("jangada cluster add 10.0.0.4 --dir prod", 4);
     site.expect_findings(&[]);
     site.expect("jangada cert show disk/4/server4.pem", "10.0.0.4, all.example");

@@ -125,10 +125,6 @@ struct Life {
 impl ClientCommand for Run {
     fn prepare(&mut self) -> Result<(), Failure> {
         self.terms.wait = self.terms.wait.or(self.min_hold.map(|_| Duration::ZERO));
-        // The lock must last that long even if this process is killed.
-        let Terms { life: Life { ttl }, grace, .. } = &mut self.terms;
-        grace.get_or_insert(*ttl / 10);
-        *ttl = self.min_hold.unwrap_or_default().max(*ttl);
         Ok(())
     }
 
@@ -249,8 +245,26 @@ impl Terms {
         let watchdog = (!command.is_empty()).then(Watchdog::start).transpose();
         let watchdog = watchdog
             .map_err(|error| fail(NOT_TAKEN, format!("the watchdog cannot be started: {error}")))?;
-        let (lock, began) =
-            (self.take(client, screen, (name, value), &mut signals).await?, Instant::now());
+        let asked = Instant::now();
+        let lock = self.take(client, screen, (name, value), &mut signals).await?;
+        let mut marker = None;
+        if let Some(ttl) = min_hold {
+            // Nothing renews this second lock, so it ends at `min_hold` if this process is killed.
+            let wait = self.wait.map(|it| it.saturating_sub(asked.elapsed()));
+            let (terms, name) =
+                (Self { life: Life { ttl }, wait, grace: None }, format!("{name}.min-hold"));
+            match terms.take(client, screen, (&name, value), &mut signals).await {
+                Ok(taken) => {
+                    marker = Some(taken.token());
+                    taken.abandon();
+                }
+                Err(failure) => {
+                    release(lock, screen, &mut signals).await;
+                    return Err(failure);
+                }
+            }
+        }
+        let began = Instant::now();
         let lost = |loss: Loss| fail(LOST, format!("the lock `{name}` is lost: {loss}"));
         let Some(watchdog) = watchdog else {
             print_token(screen, &lock, value)?;
@@ -275,11 +289,20 @@ impl Terms {
                 Err(fail(code, format!("`{}` cannot be run: {reason}", command[0].display())))
             }
         };
+        let mut marker = marker.filter(|_| lock.is_held());
         match min_hold.and_then(|it| it.checked_sub(began.elapsed())).filter(|_| outcome.is_ok()) {
             Some(rest) => {
-                unless_signalled(&mut signals, leave_held(client, screen, lock, value, rest)).await;
+                let is_held =
+                    unless_signalled(&mut signals, leave_held(client, screen, lock, value, rest))
+                        .await;
+                marker = marker.filter(|_| is_held);
             }
             None => release(lock, screen, &mut signals).await,
+        }
+        if let Some(marker) = marker {
+            // It may have expired, and otherwise it will.
+            let _ =
+                unless_signalled(&mut signals, timeout(self.life.ttl, client.unlock(marker))).await;
         }
         exit_like(outcome?)
     }
@@ -383,15 +406,22 @@ async fn release(lock: Lock, screen: &Screen, signals: &mut Signals) {
     }
 }
 
-/// Replaces a lock, in one step, with one that expires after this time.
-async fn leave_held(client: &Client, screen: &Screen, lock: Lock, value: &str, time: Duration) {
+/// Replaces a lock, in one step, with one that expires after this time. Returns whether it has.
+async fn leave_held(
+    client: &Client,
+    screen: &Screen,
+    lock: Lock,
+    value: &str,
+    time: Duration,
+) -> bool {
     let value = format!("{value}, which has finished");
-    match client.if_lock(lock.token()).announce(lock.name(), &value, time.max(MIN_TTL)).await {
-        Ok(successor) => successor.abandon(),
-        Err(error) => screen
-            .say(format_args!("jangada: warning: the lock may end before --min-hold: {error}")),
-    }
+    let successor =
+        client.if_lock(lock.token()).announce(lock.name(), &value, time.max(MIN_TTL)).await;
     lock.abandon();
+    if let Err(error) = &successor {
+        screen.say(format_args!("jangada: warning: the lock may end before --min-hold: {error}"));
+    }
+    successor.map(Lock::abandon).is_ok()
 }
 
 fn parse_token(text: &str) -> Result<LockToken, String> {
