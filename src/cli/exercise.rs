@@ -187,18 +187,26 @@ impl CheckArguments {
         if self.scenario.is_some() { "scenario" } else { stage.name() }
     }
 
-    /// Checks a folder up to its first failure, which it leaves there for `show`.
+    /// Checks a folder up to its first failure, which it leaves there for `show`. `found` gets
+    /// the run and the rule of that at once, because shrinking takes a while.
     fn check(
         &self,
         dir: &Path,
         mut passed: impl FnMut(Stage),
+        found: impl Fn(Stage, &str, &str),
     ) -> Result<Option<(Stage, Failure)>, super::Failure> {
         let (program, path) = (build(dir)?, dir.join(FAILURE));
         let jobs = std::thread::available_parallelism().map_or(1, NonZero::get).min(MAX_JOBS);
         for stage in self.stages() {
             let checked = match &self.scenario {
-                Some((name, scenario)) => Check::run_own(&program, stage, name, scenario),
-                None => Check::run(&program, stage, self.seeds, jobs),
+                Some((name, scenario)) => {
+                    Check::run_own(&program, stage, name, scenario).inspect(|failure| {
+                        failure.iter().for_each(|it| found(stage, name, &it.finding.name));
+                    })
+                }
+                None => Check::run(&program, stage, self.seeds, jobs, |origin, it| {
+                    found(stage, origin, &it.name);
+                }),
             };
             let heading = format!("# This run has failed the check `{}`.\n", self.name_of(stage));
             if let Some(failure) = checked.map_err(failed)? {
@@ -224,7 +232,7 @@ impl CheckArguments {
     }
 
     fn for_student(&self, dir: &Path) -> Outcome {
-        let failure = self.check(dir, |stage| {
+        let passed = |stage: Stage| {
             let situations = pluralize(stage.situations().len(), "situation");
             let seeds = pluralize(self.seeds as usize, "seed");
             let runs = self
@@ -232,14 +240,13 @@ impl CheckArguments {
                 .as_ref()
                 .map_or(format!("{situations} and {seeds}"), |(name, _)| name.clone());
             print(format_args!("{:12} passes {runs}\n", self.name_of(stage)));
+        };
+        let failure = self.check(dir, passed, |stage, origin, rule| {
+            print(format_args!("{:12} FAILS in {origin}: {rule}\n", self.name_of(stage)));
         })?;
-        if let Some((stage, Failure { origin, finding, scenario })) = &failure {
+        if let Some((_, Failure { finding, scenario, .. })) = &failure {
             let lines = scenario.to_string().trim_end().replace('\n', "\n  ");
-            print(format_args!(
-                "{:12} FAILS in {origin}: {}\n\n{finding:#}\n",
-                self.name_of(*stage),
-                finding.name
-            ));
+            print(format_args!("\n{finding:#}\n"));
             if finding.can_be_watched() {
                 print(format_args!("\nThis run leads there:\n  {lines}\n\n"));
                 print(format_args!("To watch it: jangada exercise show {}\n", quote_path(dir)));
@@ -253,7 +260,7 @@ impl CheckArguments {
         let mut all_pass = true;
         for dir in &self.dirs {
             let mut passed = 0;
-            let checked = self.check(dir, |_| passed += 1);
+            let checked = self.check(dir, |_| passed += 1, |_, _, _| {});
             let [result, stage, rule, detail] = match &checked {
                 Ok(None) => ["pass", "", "", ""],
                 Ok(Some((_, it))) if it.finding.is_of_setup() => {

@@ -77,12 +77,13 @@ impl Check {
     }
 
     /// Runs the situations of a stage and so many `seeds` on `jobs` threads. The failure is that of
-    /// the earliest run, however many threads there are.
+    /// the earliest run, however many threads there are. `found` is told of it before it is shrunk.
     pub fn run(
         program: &Arc<Program>,
         stage: Stage,
         seeds: u64,
         jobs: usize,
+        found: impl FnOnce(&str, &Finding),
     ) -> io::Result<Option<Failure>> {
         let runs = stage.situations().len() as u64 + seeds;
         let check = Self::new(program, stage, runs);
@@ -93,7 +94,13 @@ impl Check {
             failed.is_empty()
         })?;
         let first = failed.into_iter().min_by_key(|(number, _)| *number);
-        let failure = first.map(|(number, it)| check.shrink(stage.trial(number), it)).transpose();
+        let failure = first
+            .map(|(number, it)| {
+                let trial = stage.trial(number);
+                found(&trial.origin, &it);
+                check.shrink(trial, it)
+            })
+            .transpose();
         program.end_idle_processes();
         failure
     }

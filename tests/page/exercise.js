@@ -54,3 +54,36 @@ test("after the mistake of an exercise, the monitor shows what it does to figure
   await user.reads("#headline", "by counting its copies");
   await user.reads(".lamp.violated", "Leader Completeness");
 });
+
+/** Replaces the first `right` after the beginning of a method of a solution, and checks that. */
+function spoil(dir, method, right, wrong) {
+  const source = readFileSync(join(exercise("figure-8"), "raft.py"), "utf8");
+  const start = source.indexOf(`def ${method}(`);
+  const spoilt = source.slice(0, start) + source.slice(start).replace(right, wrong);
+  writeFileSync(join(dir, "raft.py"), spoilt);
+  assert.equal(spawnSync(PROGRAM, ["exercise", "check", dir]).status, 1);
+}
+
+test("the page of an exercise outlasts a storm, and a reload shows the latest failure", async (t) => {
+  const dir = exercise("figure-8");
+  spoil(dir, "track_follower", "self.advance_commit()", "self.on_heartbeat()");
+  const user = await visit(t, await serveWith("exercise", "show", dir));
+  await user.reads("#headline", "floods the network");
+
+  spoil(dir, "accept_entries", "self.persist()", "pass");
+  await user.page.reload();
+  await user.reads("#headline", "save");
+  await user.type("rewind 1ms", "add 6");
+  await user.reads("#prompt", "exercise");
+  await user.type("play 5s");
+  await user.reads(".mistake", "save");
+  assert.ok((await user.count(".lamp.violated")) <= 2, "only the cause and its first effect");
+});
+
+test("the page of an exercise goes on after a hang", async (t) => {
+  const dir = exercise("figure-8");
+  spoil(dir, "on_timeout", "self.role =", "__import__('time').sleep(600); self.role =");
+  const user = await visit(t, await serveWith("exercise", "show", dir));
+  await user.type("play 30s");
+  await user.reads(".mistake", "answer");
+});
