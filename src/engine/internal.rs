@@ -25,12 +25,15 @@ pub use crate::foreign::{
     ForeignCore, ForeignInput, ForeignState, ForeignStep, check_kind_of_servers,
     has_foreign_servers, use_foreign_servers,
 };
+pub use crate::messages::StateSummary;
 pub use crate::order::{
     Intervention, LinkSet, MESSAGE_KINDS, MeantExt, MessageAction, MessageChoice, MessageFilter,
     OrderExt, Rate, ServersExt, TimerAction, text,
 };
 pub use crate::panic::{Panic, catch_panics, panic_text};
 pub use crate::record::RecorderExt;
+#[cfg(feature = "tcp")]
+pub use crate::replica::archive::ReplicaHandleArchiveExt;
 #[cfg(feature = "tcp")]
 pub use crate::replica::beside::ReplicaHandleBesideExt;
 #[cfg(feature = "tcp")]

@@ -223,6 +223,24 @@ pub struct Observation {
 #[rtype(result = "()")]
 pub(crate) struct CheckState;
 
+/// Asks for a summary of the state as it is now, if the machine has one.
+#[derive(Message)]
+#[rtype(result = "Option<StateSummary>")]
+pub(crate) struct Summarize;
+
+/// What an archive needs to know of a state.
+#[derive(Clone, Copy, Debug)]
+pub struct StateSummary {
+    /// The last entry that it includes.
+    pub index: Index,
+    /// The number of its items.
+    pub items: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// A checksum of all that a restore brings back.
+    pub checksum: u64,
+}
+
 /// Whether a command would remove anything from the state as it is now.
 #[derive(Message)]
 #[rtype(result = "bool")]

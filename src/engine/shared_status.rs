@@ -13,6 +13,7 @@ use jangada_raft::{Index, RoleKind, ServerId, Term};
 
 use super::clock::AgreedDate;
 use super::files::KnownLevel;
+use super::messages::StateSummary;
 use super::server::SnapshotPace;
 use super::state_machine::{Gate, MachineHome};
 
@@ -38,6 +39,8 @@ struct StatusCells {
     machine_home: OnceCell<MachineHome>,
     gate: OnceCell<Arc<dyn Gate>>,
     snapshot_pace: Cell<SnapshotPace>,
+    /// The states of which the last two snapshots were begun.
+    snapshot_summaries: Cell<[Option<StateSummary>; 2]>,
 }
 
 /// How much was removed from the state.
@@ -158,6 +161,14 @@ impl SharedStatus {
 
     pub(crate) fn set_expiring(&self, term: Term, buckets: BTreeSet<String>) {
         self.0.expiring.replace((term, buckets));
+    }
+
+    pub(crate) fn note_snapshot_of(&self, state: Option<StateSummary>) {
+        self.0.snapshot_summaries.update(|[_, last]| [last, state]);
+    }
+
+    pub(crate) fn summary_of_snapshot(&self, index: Index) -> Option<StateSummary> {
+        self.0.snapshot_summaries.get().into_iter().flatten().find(|it| it.index == index)
     }
 
     pub(crate) fn is_paused(&self) -> bool {

@@ -28,6 +28,7 @@ pub use crate::snapshot::restore::RestoreExt;
 pub use crate::snapshot::snapshot;
 pub use crate::snapshot::{Damage, FileStoreSnapshotExt, begins_snapshot};
 pub use crate::store::FileStoreExt;
+pub use crate::store::archived::{ArchivedFile, FileStoreArchiveExt};
 pub use crate::store::cleanup::FileStoreCleanupExt;
 pub use crate::store::expiry::{FileStoreExpiryExt, Sweep};
 pub use crate::tables::session;

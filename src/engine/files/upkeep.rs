@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_files::internal::{
-    FileStoreCleanupExt, FileStoreExpiryExt, FileStoreExt, LoggedRequest, awaited_turn,
-    expire_multiparts, reports_ages, request_of, timed,
+    FileStoreArchiveExt, FileStoreCleanupExt, FileStoreExpiryExt, FileStoreExt, LoggedRequest,
+    awaited_turn, expire_multiparts, reports_ages, request_of, timed,
 };
 use jangada_files::{Answer, ChangeKind, Command, FeatureLevel, FileStore};
 use jangada_invariants::internal::LockFact;
@@ -22,7 +22,7 @@ use super::locks::{Countdown, Moment, Waiters, lock_events};
 use crate::call::Reply;
 use crate::clock::AgreedDate;
 use crate::machine::StateMachine;
-use crate::messages::Query;
+use crate::messages::{Query, StateSummary};
 use crate::record::{Recorder, RecorderExt};
 use crate::seam::{Treatment, Upkeep};
 use crate::shared_status::SharedStatus;
@@ -106,6 +106,11 @@ impl Upkeep for FileUpkeep {
             metrics.record_capacity(store.usage().capacity);
         }
         Some(store.freed_bytes())
+    }
+
+    fn summary(&self, machine: &dyn StateMachine) -> Option<StateSummary> {
+        let (items, bytes, checksum) = machine.file_store()?.restorable();
+        Some(StateSummary { index: self.shared.applied(), items, bytes, checksum })
     }
 
     /// Holds the queries of clients that wait for their turn to take a lock.

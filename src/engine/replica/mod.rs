@@ -6,6 +6,7 @@
 //! one thread are handed over together, because waking a thread costs more than the rest of a small
 //! call.
 
+pub(crate) mod archive;
 mod batching;
 pub(crate) mod beside;
 mod disturb;

@@ -6,7 +6,7 @@ use jangada_raft::{Entry, Index, Time};
 
 use crate::call::Reply;
 use crate::machine::StateMachine;
-use crate::messages::Query;
+use crate::messages::{Query, StateSummary};
 
 /// Does the work for a machine in memory that cannot be part of its replicated state, because it
 /// depends on one server's clock, disk or clients.
@@ -31,6 +31,9 @@ pub(crate) trait Upkeep {
     /// Tells the server and its metrics about the state, after a batch of entries or a restore.
     /// Returns how many bytes the machine has freed since it was built, if it counts them.
     fn publish_state(&self, machine: &dyn StateMachine) -> Option<u64>;
+
+    /// Sums up the state for an archive.
+    fn summary(&self, machine: &dyn StateMachine) -> Option<StateSummary>;
 
     /// Keeps a query in order to answer it later, or returns the reply that gets `answer` now.
     fn hold_query(

@@ -62,6 +62,8 @@ use scrub::Scrub;
 pub(crate) use snapshots::SnapshotPace;
 pub use snapshots::SnapshotPolicy;
 use snapshots::Snapshots;
+#[cfg(feature = "tcp")]
+pub(crate) use snapshots::lend;
 pub(crate) use timer::tick_at;
 
 use super::call::{Call, Reply};

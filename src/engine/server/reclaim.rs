@@ -1,10 +1,12 @@
 //! Gives the space of deleted contents back, whether anybody writes or not.
 //!
-//! The disk keeps a chunk while one of the last two snapshots refers to it, or a download reads it.
+//! The disk keeps a chunk while one of the last two snapshots refers to it, or a download or the
+//! archive reads it.
 //! A busy server soon takes two more snapshots. An idle one takes them here, a while after much was
 //! removed from its state, and then no more: only another removal causes further ones.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use jangada_raft::{ChunkId, Index, Time};
@@ -25,11 +27,21 @@ pub(super) struct Reclaim {
     pinned_at: Option<Time>,
     /// When the server started, until the chunks are dropped that it found without a snapshot.
     started_at: Option<Time>,
+    /// The chunks that downloads need.
+    in_use: BTreeSet<ChunkId>,
+    /// The snapshot that the archive reads.
+    lent: Option<Weak<[ChunkId]>>,
 }
 
 impl Reclaim {
     pub(super) fn new(now: Time) -> Self {
-        Self { removed_since: None, pinned_at: None, started_at: Some(now) }
+        Self {
+            removed_since: None,
+            pinned_at: None,
+            started_at: Some(now),
+            in_use: BTreeSet::new(),
+            lent: None,
+        }
     }
 }
 
@@ -43,6 +55,12 @@ impl Server {
             if self.reclaim.removed_since.take_if(is_due).is_some() {
                 self.disk_space.clear_up_to(removal);
             }
+        }
+        if let Some(lent) = &self.reclaim.lent
+            && (lent.strong_count() == 0 || self.room.is_little() || self.is_out_of_space())
+        {
+            self.reclaim.lent = None;
+            self.update_pins();
         }
         if let Some(pinned_at) = &mut self.reclaim.pinned_at
             && is_due(pinned_at)
@@ -65,7 +83,19 @@ impl Server {
             in_use.clear();
         }
         self.reclaim.pinned_at = (!in_use.is_empty()).then(|| self.clock.now());
-        self.storage.pin_chunks(in_use);
+        self.reclaim.in_use = in_use;
+        self.update_pins();
+    }
+
+    /// Keeps the chunks of a snapshot for as long as the list has an owner.
+    pub(super) fn pin_lent(&mut self, chunks: &Arc<[ChunkId]>) {
+        self.reclaim.lent = Some(Arc::downgrade(chunks));
+        self.update_pins();
+    }
+
+    fn update_pins(&mut self) {
+        let lent = self.reclaim.lent.as_ref().and_then(Weak::upgrade).unwrap_or_default();
+        self.storage.pin_chunks(self.reclaim.in_use.iter().chain(&*lent).copied().collect());
     }
 
     /// Records that another server's snapshot, which ends at `index`, follows one of this server.

@@ -66,6 +66,10 @@ impl OwnRoom {
         self.measured.map_or(u64::MAX, |room| room.max(MIN_UNSAVED_BYTES))
     }
 
+    pub(super) fn is_little(&self) -> bool {
+        self.measured.is_some_and(|room| room < LITTLE_ROOM)
+    }
+
     pub(super) fn note_appended(&mut self, bytes: u64) {
         self.bytes_until_due = self.bytes_until_due.saturating_sub(bytes);
         self.has_grown |= bytes >= LARGE_COMMAND as u64;

@@ -374,6 +374,17 @@ impl Content {
         }
     }
 
+    /// Returns the ranges of chunks that make up a content whose tail is not in memory.
+    pub(crate) fn extents(&self) -> Vec<(ContentHash, Range<usize>)> {
+        let tail = match &self.tail {
+            Tail::OnDisk(StoredTail { block, start, length: length @ 1.., .. }) => {
+                Some((block.id, *start as usize..(start + length) as usize))
+            }
+            _ => None,
+        };
+        self.pieces_from(0).map(|piece| (piece.hash(), 0..piece.len())).chain(tail).collect()
+    }
+
     /// Returns the size of the tail, if it is in memory.
     pub(crate) fn tail_in_memory(&self) -> u64 {
         if self.block().is_none() { self.tail_len() as u64 } else { 0 }

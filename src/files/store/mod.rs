@@ -5,6 +5,7 @@
 //! answer is stored. [`queries`] answers reads. Each of the other modules has the rules of one
 //! family of commands.
 
+pub(crate) mod archived;
 mod authors;
 mod batch;
 mod buckets;

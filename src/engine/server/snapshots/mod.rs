@@ -15,6 +15,8 @@
 //! disk and lacks more than 8 MiB. Meanwhile it takes no other, until its log has four times the
 //! usual size.
 
+#[cfg(feature = "tcp")]
+pub(crate) mod lend;
 mod policy;
 mod replacement;
 mod restore;

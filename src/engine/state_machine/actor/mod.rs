@@ -26,7 +26,8 @@ use polls::Polls;
 
 use crate::machine::StateMachine;
 use crate::messages::{
-    Apply, End, Inspect, Peek, Query, SetApplyDelay, SnapshotRequest, Wake, WouldRemove,
+    Apply, End, Inspect, Peek, Query, SetApplyDelay, SnapshotRequest, StateSummary, Summarize,
+    Wake, WouldRemove,
 };
 use crate::record::{PanicGuard, Recorder};
 use crate::seam::Upkeep;
@@ -176,6 +177,17 @@ impl Handler<WouldRemove> for StateMachineActor {
         match &self.driver {
             Driver::InMemory(memory) => memory.would_remove(&command),
             Driver::OnDisk(_) => false,
+        }
+    }
+}
+
+impl Handler<Summarize> for StateMachineActor {
+    type Result = Option<StateSummary>;
+
+    fn handle(&mut self, _: Summarize, _: &mut Context) -> Self::Result {
+        match &self.driver {
+            Driver::InMemory(memory) => memory.summary(),
+            Driver::OnDisk(_) => None,
         }
     }
 }

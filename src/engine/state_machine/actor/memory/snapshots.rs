@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Context, InMemory, TIME_SLICE, YIELD_DELAY};
 use crate::machine::{StateMachine, restorable_snapshot};
-use crate::messages::{SnapshotReply, SnapshotRequest};
+use crate::messages::{SnapshotReply, SnapshotRequest, StateSummary};
 use crate::record::RecorderExt;
 
 /// One message has this many chunks at most, and no further one after this many bytes. Each message
@@ -50,6 +50,10 @@ impl InMemory {
             SnapshotRequest::Feed(chunk) => self.feed(chunk, ctx),
             SnapshotRequest::Discard(chunk) => self.discard_state(chunk),
         }
+    }
+
+    pub(crate) fn summary(&self) -> Option<StateSummary> {
+        self.upkeep.as_ref().filter(|_| self.restoring.is_none())?.summary(&*self.base.machine)
     }
 
     fn send_next_chunks(&mut self, ctx: &mut Context) {
@@ -209,6 +213,7 @@ impl InMemory {
         if let Some(now) = self.snapshot_requested.take() {
             self.snapshot =
                 restorable_snapshot(&*self.base.machine, self.lists.as_ref().map(|it| it.0));
+            self.base.shared.note_snapshot_of(self.summary());
             let index = self.snapshot.as_ref().map(|_| self.base.shared.applied());
             let in_use = self.base.machine.chunks_in_use(now);
             self.base.server.snapshots.do_send(SnapshotReply::Began { index, in_use });

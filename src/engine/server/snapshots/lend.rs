@@ -1,0 +1,88 @@
+//! Lends a snapshot to an archive, which reads its chunks from another thread.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::prelude::{Context, Handler, Message};
+use bytes::Bytes;
+use jangada_raft::{ChunkId, Index};
+use jangada_storage::{MAX_CHUNK_BYTES, Snapshot};
+
+use crate::messages::StateSummary;
+use crate::server::Server;
+
+/// For how long the server reads chunks before other work gets its turn.
+const READ_SLICE: Duration = Duration::from_millis(2);
+
+/// A durable snapshot. The disk keeps its chunks until this is dropped, or space gets short.
+pub struct LentSnapshot {
+    /// Its state.
+    pub summary: StateSummary,
+    /// The top of its tree of chunks.
+    pub chunks: Arc<[ChunkId]>,
+}
+
+/// Asks for a snapshot that includes this entry. If there is none, the server begins one.
+#[derive(Message)]
+#[rtype(result = "Result<Option<LentSnapshot>, &'static str>")]
+pub(crate) struct BorrowSnapshot(pub(crate) Index);
+
+/// Asks for the first of these chunks, and as many more as are quickly read.
+#[derive(Message)]
+#[rtype(result = "Result<Vec<Bytes>, &'static str>")]
+pub(crate) struct ReadChunks(pub(crate) Vec<ChunkId>);
+
+impl Handler<BorrowSnapshot> for Server {
+    type Result = Result<Option<LentSnapshot>, &'static str>;
+
+    fn handle(
+        &mut self,
+        BorrowSnapshot(index): BorrowSnapshot,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        if self.shared.has_ended() {
+            return Ok(None);
+        }
+        if let Some(Snapshot { meta, chunks }) = &self.snapshots.latest
+            && meta.last_included.index >= index
+            && let Some(summary) = self.shared.summary_of_snapshot(meta.last_included.index)
+        {
+            // The copy has an owner of its own, whose end the server can notice.
+            let chunks = chunks.iter().copied().collect();
+            self.pin_lent(&chunks);
+            return Ok(Some(LentSnapshot { summary, chunks }));
+        }
+        if self.is_out_of_space() {
+            return Err("the leader's disk is too full for a snapshot");
+        }
+        self.take_snapshot_now();
+        Ok(None)
+    }
+}
+
+impl Handler<ReadChunks> for Server {
+    type Result = Result<Vec<Bytes>, &'static str>;
+
+    fn handle(&mut self, ReadChunks(ids): ReadChunks, ctx: &mut Context<Self>) -> Self::Result {
+        if self.shared.has_ended() {
+            return Err("the server has ended");
+        }
+        let (began, mut chunks, mut bytes) = (self.clock.now(), Vec::new(), 0);
+        for id in ids {
+            let Some(chunk) = self.storage.chunk(&id) else {
+                if !self.snapshots.needs(&id, &*self.storage) {
+                    return Err("the leader's disk has not kept the snapshot");
+                }
+                self.repair(id);
+                self.finish_turn(ctx);
+                return Err("the leader's disk has lost a chunk, which it must repair first");
+            };
+            bytes += chunk.len();
+            chunks.push(chunk);
+            if bytes >= MAX_CHUNK_BYTES || self.clock.now().since(began) >= READ_SLICE {
+                break;
+            }
+        }
+        Ok(chunks)
+    }
+}

@@ -1,0 +1,57 @@
+//! Describes a store to an archive: whether it has changed, and in which chunks of a snapshot the
+//! content of each file lies.
+
+use std::ops::{Bound, Range};
+
+use easy_ext::ext;
+
+use super::FileStore;
+use crate::content::checksum;
+use crate::protocol::attributes::FileDetails;
+use crate::protocol::capacity::Capacity;
+use crate::protocol::metadata::ContentHash;
+use crate::protocol::multipart::JoinedPart;
+
+/// A file of a restored snapshot, whose content has not been read.
+#[derive(Clone, Debug)]
+pub struct ArchivedFile {
+    /// Its name, size and attributes.
+    pub details: FileDetails,
+    /// The parts that it was joined from.
+    pub layout: Vec<JoinedPart>,
+    /// Its content is these ranges of these chunks, in order.
+    pub extents: Vec<(ContentHash, Range<usize>)>,
+}
+
+/// The methods of [`FileStore`] that are for the other crates, and not for programs.
+#[ext(FileStoreArchiveExt)]
+pub impl FileStore {
+    /// Returns the number of files, their size, and a checksum of all that a restore brings back.
+    /// Locks, sessions and unfinished uploads do not count.
+    fn restorable(&self) -> (u64, u64, u64) {
+        let (all, catalogue) = (&self.files, &self.files.catalogue);
+        let (mut count, mut bytes, mut sum) =
+            (catalogue.len() as u64, catalogue.bytes(), catalogue.checksum());
+        for lock in all.locks.iter().filter_map(|lock| catalogue.get(lock.info.uuid)) {
+            (count, bytes, sum) =
+                (count - 1, bytes - lock.size(), sum.wrapping_sub(lock.checksum()));
+        }
+        let Capacity { file_bytes, store_bytes, files } = all.limits.capacity();
+        let tables = [all.access_keys.checksum(), all.buckets.checksum(), all.tokens.checksum()];
+        let sum = checksum::with_words(sum, &tables);
+        (count, bytes, checksum::with_words(sum, &[file_bytes, store_bytes, files]))
+    }
+
+    /// Returns the files with this prefix, by name. The store must have a chunk store, and must
+    /// not have changed since it was restored.
+    fn archived_files(&self, prefix: &str) -> impl Iterator<Item = ArchivedFile> {
+        let files = self.files.catalogue.from(Bound::Included(prefix));
+        files.take_while(move |(_, file)| file.name.as_str().starts_with(prefix)).map(
+            |(uuid, file)| ArchivedFile {
+                details: self.files.details(uuid, file),
+                layout: file.attributes.layout(),
+                extents: file.content().extents(),
+            },
+        )
+    }
+}
