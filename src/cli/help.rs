@@ -20,7 +20,7 @@ fn groups() -> Vec<(&'static str, Vec<String>)> {
             "Operate a cluster",
             named("status doctor member transfer snapshot bucket key limits upgrade"),
         ),
-        ("Back up and recover", named("backup restore log salvage adopt")),
+        ("Back up and recover", named("archive backup restore log salvage adopt")),
         ("Look for bugs", named("sim explore check-history museum")),
         ("Get help", named("help man completions")),
     ]

@@ -51,6 +51,7 @@
 
 mod answer;
 mod api;
+mod archive;
 mod backup;
 pub mod blocking;
 mod body;
@@ -66,6 +67,7 @@ mod download;
 mod endpoint;
 mod environment;
 mod error;
+mod exchange;
 mod files;
 mod forward;
 mod guard;
@@ -108,7 +110,7 @@ pub use put::PutOptions;
 pub use watch::Watch;
 
 #[doc(inline)]
-pub use api::{AccessKey, Author, KeyRequest, TokenInfo};
+pub use api::{AccessKey, ArchivePoint, Author, KeyRequest, TokenInfo};
 #[doc(inline)]
 pub use api::{
     Appended, ChangeEvent as Change, ChangeMembers, ClusterLevel, Deleted, File as FileInfo,

@@ -73,6 +73,18 @@ impl Client {
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientMembersExt)]
 pub impl Client {
+    /// Returns the checkup of the leader, even if that is not among the endpoints.
+    async fn checkup_of_leader(&self) -> Result<Option<Checkup>, Error> {
+        let Roster { status, endpoints, .. } = self.roster().await?;
+        let Some((_, leader)) = endpoints.iter().find(|(id, _)| Some(*id) == status.leader) else {
+            return Ok(None);
+        };
+        match self.call_once(leader, Request::get(CHECKUP)).await {
+            Err(error) if error.code() == "no_such_route" => Ok(None),
+            answer => answer?.json().map(Some),
+        }
+    }
+
     /// Returns the checkup of the server that answers first.
     async fn checkup(&self) -> Result<Checkup, Error> {
         self.call_recent_route(Request::get(CHECKUP)).await?.json()

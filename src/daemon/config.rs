@@ -17,7 +17,8 @@ use jangada_raft::ServerId;
 
 #[doc(inline)]
 pub use jangada_host::internal::{
-    ConfigError, HttpSettings, KEYS, Key, LogFormat, S3Settings, Settings, log_filter,
+    ArchiveSettings, ConfigError, HttpSettings, KEYS, Key, LogFormat, S3Settings, Settings,
+    log_filter,
 };
 
 /// All settings of a server: [`Settings`], and those that are newer than that type.
@@ -36,6 +37,8 @@ pub struct Config {
     pub s3: Option<S3Settings>,
     /// The audit log, if there is to be one.
     pub audit_log: Option<PathBuf>,
+    /// The archive, if there is to be one. It needs the feature `archive`, which `jangada` turns on.
+    pub archive: Option<ArchiveSettings>,
 }
 
 /// The effective value of every setting that has one, with its origin.
@@ -51,13 +54,14 @@ impl Config {
             replicas_file,
             s3,
             audit_log,
+            archive,
             joins: _,
         } = config;
-        Self { settings, https, founders, replicas_file, s3, audit_log }
+        Self { settings, https, founders, replicas_file, s3, audit_log, archive }
     }
 
     pub(crate) fn into_host(self) -> jangada_host::internal::Config {
-        let Self { settings, https, founders, replicas_file, s3, audit_log } = self;
+        let Self { settings, https, founders, replicas_file, s3, audit_log, archive } = self;
         jangada_host::internal::Config {
             settings,
             https,
@@ -65,6 +69,7 @@ impl Config {
             replicas_file,
             s3,
             audit_log,
+            archive,
             joins: false,
         }
     }

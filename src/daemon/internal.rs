@@ -8,6 +8,7 @@ pub use crate::hosting::file_store_from;
 pub use crate::renewal::Holdings;
 pub use crate::salvage::{damage_remedy, damage_report, inspect_damage, salvage_damaged};
 pub use crate::server::ServerExt;
+pub use jangada_host::internal::{ArchiveSettingsExt, Environment, OpenArchive};
 pub use jangada_host::internal::{
     Layers as AllLayers, TokensExt, bootstrap_if_missing, cluster_uuid, is_stream, toml_string,
 };

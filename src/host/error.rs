@@ -78,6 +78,15 @@ pub enum ServerError {
         /// The system's error.
         error: io::Error,
     },
+    /// The store of its archive does not answer, and never has with these settings.
+    #[error(
+        "the archive cannot be used: {reason}. Correct `archive`, or turn it `off` until the store is back"
+    )]
+    #[non_exhaustive]
+    Archive {
+        /// What has failed.
+        reason: String,
+    },
 }
 
 impl From<DataDirError> for ServerError {
@@ -95,7 +104,7 @@ impl ServerError {
     /// | 1 | an assertion failed, or the system denies a basic resource | may help |
     /// | 2 | the settings or the certificates are invalid | does not help |
     /// | 3 | the data directory cannot be used, or its state is wrong | does not help |
-    /// | 4 | an address cannot be listened on | may help |
+    /// | 4 | an address cannot be listened on, or a new archive reached | may help |
     /// | 5 | the disk failed while the server ran | may help |
     /// | 128 + n | signal n ended it at once | |
     pub fn exit_code(&self) -> u8 {
@@ -104,7 +113,11 @@ impl ServerError {
             Self::Config(_) | Self::Tls(_) => 2,
             Self::Directory(_) => 3,
             Self::Storage { error, .. } if error.needs_operator() => 3,
-            Self::Peers(_) | Self::Http { .. } | Self::S3 { .. } | Self::Name { .. } => 4,
+            Self::Peers(_)
+            | Self::Http { .. }
+            | Self::S3 { .. }
+            | Self::Name { .. }
+            | Self::Archive { .. } => 4,
             Self::Storage { .. } => 5,
         }
     }

@@ -350,4 +350,19 @@ catalogue! {
     PlusInSourceStays: "s3", "jangada 0661fc24";
     /// A bucket that another API has made vanishes when S3 deletes its last object.
     BucketEndsWithObject: "s3", "jangada 0661fc24";
+
+    // The archive.
+
+    /// The name of a pack is only its number, so the next leader overwrites it.
+    PackNamesRepeat: "archive", "redpanda-data/redpanda#3272";
+    /// A new point uses a chunk in a pack that only retired points have, and that is being deleted.
+    ReusesDyingPack: "archive", "restic/restic#1141";
+    /// A new leader takes the last catalogue of a stale listing for the latest, and drops points.
+    TrustsStaleListing: "archive", "apache/kafka#22738";
+    /// A point is reported although the upload of a pack has failed.
+    PointBeforePacks: "archive", "tikv/tikv#19897";
+    /// The packs of a retired point are deleted at once, while a restore still reads them.
+    RetentionOvertakesRestore: "archive", "benbjohnson/litestream#1270";
+    /// A restored cluster goes on with the series of the lost one, and retires its points.
+    RestoredClusterKeepsSeries: "archive", "benbjohnson/litestream#781";
 }

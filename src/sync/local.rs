@@ -33,7 +33,7 @@ pub struct LocalFolder<'a> {
 /// The permissions of the owner of a folder.
 const OWNER: u32 = 0o700;
 /// The longest target of a link, in bytes: that of Linux.
-const MAX_TARGET: u64 = 4095;
+pub(crate) const MAX_TARGET: u64 = 4095;
 
 impl<'a> LocalFolder<'a> {
     /// Refers to the folder `dir`, which need not exist.
@@ -297,7 +297,7 @@ fn collision() -> Error {
 }
 
 /// Whether a file system has no such attribute, or does not let this user set it.
-fn is_refusal(error: &io::Error) -> bool {
+pub(crate) fn is_refusal(error: &io::Error) -> bool {
     let refusals = [libc::EPERM, libc::ENOSYS, libc::ENOTSUP, libc::EOPNOTSUPP];
     error.raw_os_error().is_some_and(|code| refusals.contains(&code))
 }

@@ -162,27 +162,30 @@ impl<'a> StoredFolder<'a> {
 }
 
 /// The `st_mode` that s3fs keeps in the metadata, with the bits of the file's type.
-fn s3fs_mode(details: &FileDetails) -> Option<u16> {
-    details.attributes.metadata.get(MODE_METADATA)?.parse().ok()
+fn s3fs_mode(attributes: &Attributes) -> Option<u16> {
+    attributes.metadata.get(MODE_METADATA)?.parse().ok()
 }
 
 fn kind_of(details: &FileDetails) -> Kind {
-    match s3fs_mode(details) {
-        _ if is_folder(&details.file.name) => Kind::Folder,
-        Some(mode) if mode | 0o777 == LINK_MODE => Kind::Link,
-        _ => Kind::File,
+    local_form(&details.file.name, &details.attributes).0
+}
+
+/// Returns what a stored file becomes on a local disk.
+pub(crate) fn local_form(name: &str, attributes: &Attributes) -> (Kind, TimeAndMode) {
+    let Attributes { modified, mode, .. } = *attributes;
+    // Without the bits of its type, the number is some other program's.
+    let of_s3fs = |bits| s3fs_mode(attributes).filter(|it| it & TYPE_BITS == bits).map(u32::from);
+    match s3fs_mode(attributes) {
+        _ if is_folder(name) => {
+            (Kind::Folder, TimeAndMode::of_folder(modified, mode.or(of_s3fs(FOLDER_BITS))))
+        }
+        Some(mode) if mode | 0o777 == LINK_MODE => (Kind::Link, TimeAndMode::new(modified, None)),
+        _ => (Kind::File, TimeAndMode::new(modified, mode.or(of_s3fs(FILE_BITS)))),
     }
 }
 
 fn entry_of(details: FileDetails) -> Entry {
-    let (kind, Attributes { modified, mode, .. }) = (kind_of(&details), &details.attributes);
-    // Without the bits of its type, the number is some other program's.
-    let of_s3fs = |bits| s3fs_mode(&details).filter(|it| it & TYPE_BITS == bits).map(u32::from);
-    let time_and_mode = match kind {
-        Kind::File => TimeAndMode::new(*modified, mode.or(of_s3fs(FILE_BITS))),
-        Kind::Folder => TimeAndMode::of_folder(*modified, mode.or(of_s3fs(FOLDER_BITS))),
-        Kind::Link => TimeAndMode::new(*modified, None),
-    };
+    let (kind, time_and_mode) = local_form(&details.file.name, &details.attributes);
     Entry {
         kind,
         size: details.file.size,

@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::operator::{certificates, chores, disasters, members, oversight, salvage};
 use crate::random::Rng;
 use crate::violation::Check;
-use crate::{faults, nodes, tools, users};
+use crate::{archive, faults, nodes, tools, users};
 
 pub(crate) struct Activity<T = ()> {
     pub(crate) name: &'static str,
@@ -26,6 +26,7 @@ macro_rules! table {
 pub(crate) const USES: &[Activity] = table! {
     "backup", 3, tools::backup;
     "restore", 3, tools::restore;
+    "archive-now", 5, archive::take_points;
     "sync", 6, tools::sync;
     "http-client", 8, users::http::client_user;
     "curl", 8, users::http::curl_user;
@@ -59,6 +60,7 @@ pub(crate) const DISTURBANCES: &[Activity] = table! {
     "fill-disk", 2, faults::disk::fill_disk;
     "damage-disk", 2, faults::disk::damage_disk;
     "damage-snapshot", 2, faults::disk::damage_snapshot;
+    "disturb-store", 5, archive::disturb_store;
     "restart", 2, chores::restart;
     "transfer", 2, chores::transfer;
     "snapshot", 2, chores::snapshot;

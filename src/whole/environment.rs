@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actix_service::{Service, ServiceFactory};
+use jangada_archive::internal::Bucket;
 use jangada_client::internal::{self as client, HttpConnection};
 use jangada_host::internal::{
     Acceptor, ClientSocket, Environment, FileSystem, Network, StopSignal, Threads, Trigger, Workers,
@@ -57,10 +58,18 @@ impl Computer {
         self: Arc<Self>,
         files: Arc<dyn FileSystem>,
         clock: WallClock,
+        bucket: Arc<dyn Bucket>,
     ) -> Environment {
         let (network, threads) = (Arc::new(self.interface.clone()), self.clone());
         let random = Arc::new(move || lock(&self.rng).uuid());
-        Environment { network, files, clock, random, threads }
+        Environment {
+            network,
+            files,
+            clock,
+            random,
+            threads,
+            buckets: Arc::new(move |_, _| Ok(bucket.clone())),
+        }
     }
 }
 

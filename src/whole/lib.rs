@@ -22,6 +22,7 @@
 #![forbid(unsafe_code)]
 
 mod activities;
+mod archive;
 mod cluster;
 mod drive;
 mod environment;

@@ -173,7 +173,9 @@ impl Machine {
                 && let Some(error) = self.run_process(cluster, &mut rng).await?
             {
                 cluster.note(format_args!("{self} fails: {error}"));
-                let is_explained = self.is_damaged.get() || self.is_full.get();
+                let is_explained = self.is_damaged.get()
+                    || self.is_full.get()
+                    || matches!(error, ServerError::Archive { .. });
                 let is_bug = matches!(error, ServerError::Assertion(_) | ServerError::Config(_));
                 ensure!(is_explained && !is_bug, "server_runs", "{self} has failed: {error}");
                 if self.is_damaged.get() && error.exit_code() == 3 {
@@ -203,7 +205,8 @@ impl Machine {
         let interface = cluster.network.interface(self.id.0);
         let clock = skewed_clock(cluster.wall_clock(), self.skew.clone());
         let computer = Computer::new(interface.clone(), rng.fork());
-        let environment = computer.for_server(self.drive.files(), clock);
+        let environment =
+            computer.for_server(self.drive.files(), clock, crate::archive::bucket(cluster, rng));
         let (tasks, (stop, stopped)) = (LocalSet::new(), oneshot::channel::<()>());
         let mut main = tasks.spawn_local(self.clone().serve(cluster.clone(), environment, stopped));
         let mut stop = Some(stop);

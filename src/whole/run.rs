@@ -16,7 +16,7 @@ use crate::plan::{Action, Plan, Step};
 use crate::random::Rng;
 use crate::setup::Setup;
 use crate::violation::{Check, Violation};
-use crate::{faults, idle, operator, users};
+use crate::{archive, faults, idle, operator, users};
 
 /// How long an activity may take, in virtual time.
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -62,6 +62,7 @@ impl Plan {
         let clean_up = async {
             users::delete_everything(&cluster, rng).await?;
             faults::disk::check_space(&cluster, rng).await?;
+            archive::check_garbage(&cluster, rng).await?;
             faults::disk::check_scrub(&cluster, rng).await?;
             idle::check(&cluster, rng).await
         };
@@ -86,6 +87,7 @@ impl Plan {
         disturbances.join_all().await;
         operator::heal(cluster, rng).await?;
         uses.join_all().await;
+        archive::catch_up(cluster, rng).await?;
         in_time("reading everything", users::read_everything(cluster, rng)).await
     }
 }

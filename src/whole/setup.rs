@@ -9,6 +9,7 @@ use jangada_raft::ServerId;
 use jangada_raft::internal::NEWEST_LEVEL;
 use uuid::Uuid;
 
+use crate::archive;
 use crate::drive::Drive;
 use crate::network::ip_of;
 use crate::random::Rng;
@@ -36,6 +37,7 @@ pub(crate) struct Setup {
     pub(crate) init_level: Option<u32>,
     /// Whether the members follow the setting `replicas-file`, as they do on Kubernetes.
     pub(crate) has_replicas_file: bool,
+    pub(crate) has_archive: bool,
     /// The lines of the settings that are the same on all servers.
     tuning: Vec<String>,
 }
@@ -57,7 +59,14 @@ impl Setup {
         ];
         let tuning = choices.map(|(key, values)| format!("{key} = {:?}", rng.pick(values))).into();
         let has_replicas_file = init_level.is_none() && rng.chance(0.2);
-        Self { uuid: rng.uuid(), founders, init_level, has_replicas_file, tuning }
+        Self {
+            uuid: rng.uuid(),
+            founders,
+            init_level,
+            has_replicas_file,
+            has_archive: rng.chance(0.4),
+            tuning,
+        }
     }
 
     pub(crate) fn scrubs_often(&self) -> bool {
@@ -91,6 +100,13 @@ impl Setup {
             settings += &format!("audit-log = {AUDIT_LOG:?}\n");
         }
         drive.write_text(AUDIT_LOG, "");
+        if self.has_archive {
+            let all = [("archive", archive::URL), ("archive-key", archive::KEY_FILE)]
+                .into_iter()
+                .chain(archive::SETTINGS);
+            settings.extend(all.map(|(name, value)| format!("{name} = {value:?}\n")));
+            drive.write_text(archive::KEY_FILE, archive::KEY);
+        }
         if self.has_replicas_file {
             settings += &format!("replicas-file = {REPLICAS:?}\n");
         }
@@ -118,6 +134,9 @@ impl fmt::Display for Setup {
         }
         if self.has_replicas_file {
             f.write_str("with a replicas-file, ")?;
+        }
+        if self.has_archive {
+            f.write_str("with an archive, ")?;
         }
         f.write_str(&self.tuning.join(", "))
     }

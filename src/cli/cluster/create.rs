@@ -24,7 +24,9 @@ use uuid::Uuid;
 
 use super::folder::Shape;
 use super::machine::Machine;
-use super::{DEFAULT_PORT, Result, S3_PORT_OFFSET, at, joined, own_name, quote_path, s3, say};
+use super::{
+    DEFAULT_PORT, Result, S3_PORT_OFFSET, archive, at, joined, own_name, quote_path, s3, say,
+};
 use crate::cli::{print_error, token};
 
 pub(super) const AUTHORITY: &str = "authority";
@@ -76,9 +78,15 @@ struct Plan<'a> {
     machines: Vec<Machine>,
     insecure: bool,
     s3: bool,
+    archive: Option<archive::Setup>,
 }
 
-pub(super) fn run(arguments: &Arguments, dir: &Path, shape: Shape) -> Result {
+pub(super) fn run(
+    arguments: &Arguments,
+    dir: &Path,
+    shape: Shape,
+    archive: Option<archive::Setup>,
+) -> Result {
     if shape.servers.is_some() {
         return Err("there is one server for each host: leave out --servers".to_owned());
     }
@@ -89,6 +97,7 @@ pub(super) fn run(arguments: &Arguments, dir: &Path, shape: Shape) -> Result {
         machines,
         insecure: shape.insecure,
         s3: shape.s3,
+        archive,
     };
     // A failure leaves nothing that would be in the way of the next attempt.
     fs::create_dir_all(dir).map_err(at(dir))?;
@@ -135,6 +144,14 @@ impl Plan<'_> {
             write(&dir.join(CLIENT), name, &(joined(self.machines.iter().map(url), ",") + "\n"))
         };
         endpoints(ENDPOINTS, 0)?;
+        if let Some(archive) = &self.archive {
+            write(&dir.join(CLIENT), archive::URL, &format!("{}\n", archive.url))?;
+            for folder in
+                self.machines.iter().map(|it| dir.join(it.folder())).chain([dir.join(CLIENT)])
+            {
+                archive.files.iter().try_for_each(|(name, text)| write(&folder, name, text))?;
+            }
+        }
         if self.s3 {
             endpoints(S3_ENDPOINTS, S3_PORT_OFFSET)?;
             let secret = s3::generate_secret();
@@ -193,6 +210,7 @@ impl Plan<'_> {
             format!("s3 = \"{address}\"\ns3-secret = \"{}\"\n", s3::SECRET)
         });
         let s3 = s3.unwrap_or_default();
+        let archive = self.archive.as_ref().map(archive::Setup::settings).unwrap_or_default();
         format!(
             "# `jangada serve --help` describes every setting.\n\
              id = {id}\n\
@@ -205,7 +223,7 @@ impl Plan<'_> {
              advertise-http = \"{advertise_http}\"\n\
              peers = [{peers}]\n\
              {security}\n\
-             {s3}"
+             {s3}{archive}"
         )
     }
 
@@ -217,6 +235,9 @@ impl Plan<'_> {
             }
             false => format!("Keep the folder `{AUTHORITY}` secret, and off the servers."),
         });
+        lines.extend(
+            self.archive.as_ref().map(|_| archive::advice(&dir.join(CLIENT).join(archive::KEY))),
+        );
         if let [alone] = &self.machines[..] {
             let (folder, cluster) = (alone.folder(), self.cluster);
             lines.extend([
@@ -272,6 +293,13 @@ pub(super) fn client_variables(dir: &Path) -> Result<Option<Vec<(&'static str, S
     if folder.join(S3_ENDPOINTS).is_file() {
         variables.extend(s3::addresses(&urls(S3_ENDPOINTS)?));
         files.push(("AWS_CA_BUNDLE", CA));
+    }
+    if folder.join(archive::URL).is_file() {
+        variables.push((
+            "JANGADA_ARCHIVE",
+            archive::read(&folder.join(archive::URL))?.trim_end().to_owned(),
+        ));
+        files.push(("JANGADA_ARCHIVE_KEY", archive::KEY));
     }
     for (variable, name) in files {
         let path = Some(folder.join(name)).filter(|path| path.is_file());

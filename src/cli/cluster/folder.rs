@@ -9,6 +9,7 @@
 //! | `up` | the process ID of `jangada cluster up`, which has locked it |
 //! | `.lock` | locked by the process that founds the cluster, or sets up S3 |
 //! | `s3-secret`, `s3-key.json` | with S3: the secret of the servers, and the key of `env` |
+//! | `archive-key`, `archive-credentials` | with an archive: its key, and the access to its store |
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -16,7 +17,7 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
-use jangada::daemon::config::{Config, Layers, Settings};
+use jangada::daemon::config::{ArchiveSettings, Config, Layers, Settings};
 use jangada::daemon::server_ids;
 use jangada::net::Role;
 use jangada::net::tls::{Authority, CertError, Validity};
@@ -25,7 +26,7 @@ use jangada_console::internal::{ServerFolder, init_server};
 use jangada_daemon::internal::toml_string;
 use uuid::Uuid;
 
-use super::{DEFAULT_PORT, PEER_PORT_OFFSET, Result, S3_PORT_OFFSET, at, joined, s3, say};
+use super::{DEFAULT_PORT, PEER_PORT_OFFSET, Result, S3_PORT_OFFSET, archive, at, joined, s3, say};
 
 const FOUNDED: &str = "cluster";
 const FOUNDING: &str = "founding";
@@ -148,7 +149,17 @@ impl Folder {
     /// was founded, but the folder may have been moved or copied since.
     pub(super) fn flags(&self, server: &ServerFolder) -> BTreeMap<&'static str, String> {
         let mut paths = vec![("data", server.data())];
-        let (tls, s3) = read_settings(server).map_or((None, None), |it| (it.settings.tls, it.s3));
+        let (tls, s3, archive) = read_settings(server)
+            .map(|it| (it.settings.tls, it.s3, it.archive))
+            .unwrap_or_default();
+        // The shell may have the variables of another cluster's archive, which would win over the file.
+        if let Some(ArchiveSettings { url, key, .. }) = archive {
+            let own = Some(self.path.join(archive::KEY))
+                .filter(|it| key.ends_with(archive::KEY) && it.exists());
+            paths.extend([("archive", url.into()), (archive::KEY, own.unwrap_or(key))]);
+        } else if std::env::var_os("JANGADA_ARCHIVE").is_some() {
+            paths.push(("archive", "off".into()));
+        }
         let secret = self.path.join(s3::SECRET);
         if s3.is_some_and(|s3| s3.secret.ends_with(s3::SECRET)) && secret.exists() {
             paths.push(("s3-secret", secret));

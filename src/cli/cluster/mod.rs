@@ -2,6 +2,7 @@
 //! one on several machines. This module has its arguments, and the helpers that its subcommands
 //! share.
 
+mod archive;
 mod create;
 mod folder;
 mod grow;
@@ -75,6 +76,8 @@ pub(crate) struct Arguments {
     /// Serve S3, too, 500 above the port for HTTP; the cluster keeps that for later starts
     #[arg(long, global = true, help_heading = NEW)]
     s3: bool,
+    #[command(flatten)]
+    archiving: archive::Arguments,
     /// The name of the script that wraps this command, for messages
     #[arg(long, global = true, hide = true)]
     script: Option<String>,
@@ -146,6 +149,15 @@ impl Arguments {
         let shape =
             Shape { servers: self.count, port: self.port, insecure: self.insecure, s3: self.s3 };
         let open = || Folder::open(&dir, shape);
+        match self.verb {
+            Verb::Up | Verb::Node(_) => self.archiving.turn_on(&dir, shape, &self.program()?)?,
+            Verb::Add(_) | Verb::Replace { .. } | Verb::Salvage(_) | Verb::Start(_)
+                if self.archiving.archive.is_some() =>
+            {
+                return Err("--archive is for `up`, `node` and `create`: leave it out".to_owned());
+            }
+            _ => {}
+        }
         match &self.verb {
             Verb::Up => processes::up(&dir, shape, &self.program()?, &self.next_steps(&dir)),
             Verb::Down => open().map(|folder| processes::down(&folder)),
@@ -162,11 +174,14 @@ impl Arguments {
                     // commands that mend that need them.
                     let folder = open()?;
                     print_exports(&[("JANGADA_ENDPOINTS", folder.endpoints()?)])?;
+                    print_exports(&archive::variables(&folder))?;
                     print_exports(&jangada::client::run(s3::variables(&folder))?)
                 }
             },
             Verb::Node(server) => node::run(&dir, shape, &self.program()?, &server.number),
-            Verb::Create(arguments) => create::run(arguments, &dir, shape),
+            Verb::Create(arguments) => {
+                create::run(arguments, &dir, shape, self.archiving.for_machines()?)
+            }
             Verb::Salvage(arguments) => arguments.run(&dir),
             Verb::Add(new) => jangada::client::run(new.run(&dir, shape, None)),
             Verb::Replace { old, new } => jangada::client::run(new.run(&dir, shape, Some(old.0))),

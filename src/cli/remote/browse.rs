@@ -7,6 +7,7 @@ use clap::Args;
 use jangada::client::{Client, Error};
 use jangada_web::internal::StorePage;
 
+use super::archive::choice::Source;
 use super::{ClientCommand, Failure, Screen, print_result};
 use crate::cli::web::open_browser;
 
@@ -23,6 +24,8 @@ pub(crate) struct Browse {
     /// Only print the address, and open no browser
     #[arg(long)]
     no_open: bool,
+    #[command(flatten)]
+    source: Source,
 }
 
 impl ClientCommand for Browse {
@@ -32,7 +35,8 @@ impl ClientCommand for Browse {
         let port = self.port.unwrap_or(0);
         let failed = |error| Error::Local { what: format!("port {port}"), error };
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(failed)?;
-        let page = StorePage::new(client.clone(), listener).map_err(failed)?;
+        let archive = self.source.is_given().then(|| self.source.open()).transpose()?;
+        let page = StorePage::new(client.clone(), archive, listener).map_err(failed)?;
         print_result(format!("{}\n", page.url()).as_bytes())?;
         if !self.no_open {
             open_browser(page.url_for_one_visit());

@@ -9,6 +9,7 @@ use jangada::actors::Consistency;
 use jangada::client::{ChangeMembers, Client, Error, Member, Membership, NewMember};
 use jangada::files::{ByteSize, FeatureLevel, escape_control};
 use jangada_client::internal::ClientMembersExt;
+use jangada_client::internal::api::Checkup;
 use serde_json::json;
 
 use super::failure::{Failure, UNAVAILABLE, code_of};
@@ -77,7 +78,20 @@ impl ClientCommand for Status {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let (all, levels, checkups) =
             tokio::join!(client.statuses(), client.levels(), client.checkups());
-        let checkups = checkups.into_iter().filter_map(|(_, checkup)| checkup.ok());
+        let checkups = checkups.iter().filter_map(|(_, checkup)| checkup.as_ref().ok());
+        let has_archive =
+            |it: &Checkup| it.shared_settings.get("archive").is_some_and(|it| it != "off");
+        let leader = match checkups.clone().any(has_archive)
+            && checkups.clone().all(|it| it.archive.is_none())
+        {
+            true => client.checkup_of_leader().await.unwrap_or_default(),
+            false => None,
+        };
+        let archive = checkups
+            .clone()
+            .chain(&leader)
+            .filter_map(|it| Some((it, it.archive.as_ref()?)))
+            .max_by_key(|(it, _)| it.status.term);
         let free: BTreeMap<_, _> =
             checkups.filter_map(|it| Some((it.status.id, it.disk.free_bytes?))).collect();
         let answers: Vec<_> = all.iter().filter_map(|(_, status)| status.as_ref().ok()).collect();
@@ -124,6 +138,9 @@ impl ClientCommand for Status {
                     }
                     let free = free.get(&status.id).copied();
                     entry["free_bytes"] = free.into();
+                    if let Some((_, archive)) = archive {
+                        entry["archive"] = json!(archive);
+                    }
                     rows.push(status_row(status, current, runs, free, address));
                     entries.push(entry);
                 }
@@ -156,6 +173,9 @@ impl ClientCommand for Status {
             let runs = if has_machines { "MACHINE" } else { "LEVEL" };
             let titles = [&titles[..], &[runs, "UP", "FREE", "ADDRESS"]].concat();
             screen.print_table(&titles, rows)?;
+            if let Some((leader, archive)) = archive {
+                print_result(super::archive::status_line(archive, leader.clock_ms).as_bytes())?;
+            }
             let public = public.inspect_err(|error| {
                 screen.say(format!("it is not known what is public: {error}"));
             });

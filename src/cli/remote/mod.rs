@@ -2,6 +2,7 @@
 //! a struct of arguments that implements [`ClientCommand`]. This module connects the HTTP client,
 //! runs the command, and turns its result into an exit code.
 
+mod archive;
 mod attributes;
 mod backup;
 mod browse;
@@ -112,6 +113,11 @@ pub(crate) enum Remote {
     Upgrade(WithOptions<upgrade::Upgrade>),
     /// Show the limits of the store and what is used of them, or change them.
     Limits(WithOptions<limits::Limits>),
+    /// List, check or restore the past states that the cluster has kept in an object store.
+    Archive {
+        #[command(subcommand)]
+        command: archive::ArchiveCommand,
+    },
     /// Save all files, or the state of a node's machine, as they were at one moment.
     Backup(WithOptions<backup::Backup>),
     /// Restore all files of a backup, or the state of a node's machine.
@@ -145,6 +151,11 @@ pub(crate) trait ClientCommand: Args {
     /// program even while it is blocked on standard output.
     fn only_prints(&self) -> bool {
         false
+    }
+
+    /// Whether the command asks a cluster. If not, that and its files may be lost.
+    fn uses_cluster(&self) -> bool {
+        true
     }
 
     /// Whether signals are left to the command.
@@ -182,6 +193,7 @@ pub(crate) fn run(remote: Remote) -> ExitCode {
         Remote::Transfer(with) => with.run(),
         Remote::Snapshot(with) => with.run(),
         Remote::Upgrade(with) => with.run(),
+        Remote::Archive { command } => command.run(),
         Remote::Backup(with) => with.run(),
         Remote::Restore(with) => with.run(),
     }
@@ -217,7 +229,8 @@ impl<T: ClientCommand> WithOptions<T> {
             let reason = "`-` is given more than once, but standard input can be only one file";
             return Err(Failure::Usage(reason.to_owned()));
         }
-        let options = self.options.client()?;
+        let options =
+            if self.command.uses_cluster() { self.options.client()? } else { Default::default() };
         self.command.prepare()?;
         jangada::client::run(async {
             let client = Client::new(options)?;

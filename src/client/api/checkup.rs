@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Status;
+use super::{ArchiveStatus, Status};
 
 /// The path of a server's checkup.
 pub const CHECKUP: &str = "/v1/cluster/checkup";
@@ -43,6 +43,8 @@ pub struct Checkup {
     pub shared_settings: BTreeMap<String, String>,
     /// The servers to which it has connections, including those that are not members.
     pub connected: Vec<u64>,
+    /// The state of the archive, if this server leads and has one.
+    pub archive: Option<ArchiveStatus>,
 }
 
 /// The state of a server's disk, as far as it is known.

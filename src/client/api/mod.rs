@@ -1,6 +1,7 @@
 //! The JSON types, paths and ETags of the HTTP API. The client and the server both use these
 //! definitions, so they cannot disagree, and the OpenAPI document is generated from them.
 
+mod archive;
 pub mod attributes;
 mod author;
 pub mod blocks;
@@ -16,6 +17,7 @@ pub(crate) mod machine;
 mod tokens;
 pub(crate) mod uploads;
 
+pub use archive::{ARCHIVE, ArchivePoint, ArchiveStatus, PointProgress, PointRequest};
 pub use author::{AttributedChange, Author};
 pub use buckets::{BucketPage, NewTags};
 pub use checkup::{CHECKUP, Checkup, DiskHealth, SERVERS};

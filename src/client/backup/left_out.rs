@@ -41,7 +41,7 @@ impl Client {
         let (uploads, keys, limits) = tokio::join!(self.uploads(""), self.keys(), self.limits());
         let uploads = uploads.map(|all| all.into_iter().map(|upload| upload.name).collect());
         let keys = keys.map(|all| all.into_iter().map(|key| key.name).collect());
-        let limits = limits.map(changed_limits);
+        let limits = limits.map(|it| changed_limits(it.file_bytes, it.store_bytes, it.files));
         LeftOut { locks, uploads: known(uploads), keys: known(keys), limits: known(limits) }
     }
 }
@@ -67,12 +67,12 @@ fn known<T: Default>(answer: Result<T, Error>) -> Option<T> {
 }
 
 /// The limits that are neither the defaults of feature level 3, nor those below it.
-fn changed_limits(found: StoreLimits) -> NewLimits {
+pub(super) fn changed_limits(file_bytes: u64, store_bytes: u64, files: u64) -> NewLimits {
     let (new, old) = (Capacity::default(), Limits::default());
     let changed = |limit, defaults: [u64; 2]| (!defaults.contains(&limit)).then_some(limit);
     NewLimits {
-        file_bytes: changed(found.file_bytes, [new.file_bytes, old.file_bytes]),
-        store_bytes: changed(found.store_bytes, [new.store_bytes, old.store_bytes]),
-        files: changed(found.files, [new.files, old.files as u64]),
+        file_bytes: changed(file_bytes, [new.file_bytes, old.file_bytes]),
+        store_bytes: changed(store_bytes, [new.store_bytes, old.store_bytes]),
+        files: changed(files, [new.files, old.files as u64]),
     }
 }

@@ -23,6 +23,7 @@ pub(crate) mod machine_file;
 mod manifest;
 mod mirror;
 mod one_piece;
+pub(crate) mod remote;
 mod restore;
 mod source;
 

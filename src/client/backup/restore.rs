@@ -14,6 +14,7 @@ use jangada_museum::internal::is_on;
 use serde::Serialize;
 use tokio::sync::Mutex as AsyncMutex;
 
+use super::source::Place;
 use super::{Archive, BackupEntry, BackupSource, FailedFile, LeftOut, Manifest, one_piece};
 use crate::api::FilePart;
 use crate::api::attributes::for_older_server;
@@ -100,7 +101,11 @@ struct Restoring<'a> {
     originals: BTreeMap<&'a str, AsyncMutex<Option<&'a BackupEntry>>>,
     /// Whether the cluster has turned out to be below feature level 3.
     keeps_only_contents: AtomicBool,
+    /// Lets only one large content at a time be fetched into a temporary file.
+    large_turn: AsyncMutex<()>,
 }
+
+const LARGE_BYTES: u64 = 128 << 20;
 
 /// A restore ends after this many failures in a row that are not about the file: twice as many as
 /// there are files under way.
@@ -166,6 +171,7 @@ impl Client {
             source,
             originals,
             keeps_only_contents: AtomicBool::new(false),
+            large_turn: AsyncMutex::default(),
         };
         let (count, in_a_row) = (manifest.backup.files.len(), AtomicUsize::new(0));
         report.not_tried = missing.len();
@@ -212,7 +218,11 @@ impl Client {
         for entry in manifest.sound_files() {
             missing.insert(entry.name.as_str(), (entry, Precondition::Absent));
         }
-        let (mut list, mut steps) = (self.list("", Consistency::Linearizable), Vec::new());
+        let [first, last] = [missing.keys().next(), missing.keys().next_back()]
+            .map(|it| it.copied().unwrap_or_default());
+        let mut folders = first.rmatch_indices('/').map(|(slash, _)| &first[..=slash]);
+        let folder = folders.find(|it| last.starts_with(it)).unwrap_or_default();
+        let (mut list, mut steps) = (self.list(folder, Consistency::Linearizable), Vec::new());
         while let Some(page) = list.next_page().await? {
             for FileDetails { file, attributes, parts, ttl_ms, .. } in page.files {
                 let Some((entry, _)) = missing.remove(file.name.as_str()) else { continue };
@@ -377,8 +387,10 @@ impl<'a> Restoring<'a> {
         entry: &BackupEntry,
         precondition: Precondition,
     ) -> Result<Option<Vec<&'static str>>, Error> {
+        let is_large = matches!(self.source.place, Place::Remote(_)) && entry.size > LARGE_BYTES;
+        let _turn = if is_large { Some(self.large_turn.lock().await) } else { None };
         let (saved, content) =
-            (Shape::of(&self.source.manifest, entry), self.source.content(entry)?);
+            (Shape::of(&self.source.manifest, entry), self.source.content(entry).await?);
         let (store, bare) =
             (|shape| self.store(entry, &content, shape, precondition), Shape::default());
         if is_on(Bug::RestoreNeedsAttributes) {

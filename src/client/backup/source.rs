@@ -8,6 +8,7 @@ use std::sync::Arc;
 use jangada_files::Timestamp;
 use serde::{Serialize, Serializer};
 
+use super::remote::RemoteContents;
 use super::{Backup, BackupEntry, Manifest, ReadFolder};
 use crate::content::Content;
 use crate::error::Error;
@@ -24,6 +25,7 @@ pub struct BackupSource {
 #[derive(Debug)]
 pub(super) enum Place {
     Folder(Arc<dyn ReadFolder>),
+    Remote(Arc<dyn RemoteContents>),
     Archive { file: Arc<File>, what: String, contents: Offsets },
 }
 
@@ -72,8 +74,9 @@ impl BackupSource {
     }
 
     /// Opens the content of a file that is not damaged.
-    pub(super) fn content(&self, entry: &BackupEntry) -> Result<Content, Error> {
+    pub(super) async fn content(&self, entry: &BackupEntry) -> Result<Content, Error> {
         match &self.place {
+            Place::Remote(contents) => contents.fetch(&entry.name).await,
             Place::Folder(folder) => folder.content(&entry.hash),
             Place::Archive { file, what, contents } => {
                 let (at, size) = find(contents, &entry.hash).expect("invariant: it was checked");

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use jangada_files::ByteSize;
 
 use super::{Finding, Report};
-use crate::api::{Checkup, DiskHealth, Member, Membership, Status, StoreLimits};
+use crate::api::{ArchiveStatus, Checkup, DiskHealth, Member, Membership, Status, StoreLimits};
 use crate::error::Error;
 use crate::members::{Roster, host_of};
 
@@ -102,6 +102,7 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
     let checkups: Vec<_> = reports.iter().map(|report| &report.checkup).collect();
     for checkup in &checkups {
         findings.extend(of_server(checkup, status.leader.is_some()));
+        findings.extend(checkup.archive.iter().flat_map(|it| of_archive(checkup, it)));
         findings.extend(of_disk(checkup.status.id, checkup.disk, checkup.status.disk_full));
     }
     findings.extend(of_links(&checkups));
@@ -199,6 +200,24 @@ fn of_server(checkup: &Checkup, is_led: bool) -> Vec<Finding> {
         findings.push(Finding::new("setup", &[id], format!("S{id} warns: {warning}"), remedy));
     }
     findings
+}
+
+fn of_archive(leader: &Checkup, archive: &ArchiveStatus) -> impl Iterator<Item = Finding> {
+    let last = archive.last_point.as_ref().map_or("no point is known".to_owned(), |it| {
+        format!("its last point is {} min old", (leader.clock_ms - it.time_ms).max(0) / 60_000)
+    });
+    let behind = (archive.error.is_some() || archive.is_late()).then(|| {
+        let problem =
+            format!("the archive is behind, and {last}{}", reason(archive.error.as_deref()));
+        ("archive_behind", problem, "check the object store, and run `jangada archive now`")
+    });
+    let remedy = "check the rules and rights of the bucket, and run `jangada archive verify`";
+    let warning = archive.warning.clone().map(|it| ("archive_warning", it, remedy));
+    let id = leader.status.id;
+    behind
+        .into_iter()
+        .chain(warning)
+        .map(move |(code, problem, remedy)| Finding::new(code, &[id], problem, remedy))
 }
 
 fn of_disk(id: u64, disk: DiskHealth, is_full: bool) -> impl Iterator<Item = Finding> {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use jangada_archive::internal::Progress as ArchiveProgress;
 use jangada_client::internal::api::{
     ChangeMembers, Checkup, ClusterLevel, Member, Membership, Progress, Status,
 };
@@ -55,6 +56,7 @@ pub(crate) struct AdminService {
     pub(crate) health: HealthMonitor,
     pub(crate) registry: Registry,
     pub(crate) audit_log: Option<AuditLog>,
+    pub(crate) archive: Option<ArchiveProgress>,
     /// Whether the last attempt to write the copy of the tokens has failed.
     pub(crate) has_unsaved_tokens: AtomicBool,
     /// Returns a checkup with only what the settings, the credentials and the clock tell.
@@ -238,6 +240,7 @@ impl Admin for AdminService {
                 room: self.free_bytes(),
                 level: self.machine.is_none().then(|| peers.levels().current()),
                 understands: NEWEST_LEVEL,
+                archive: self.archive.as_ref().and_then(ArchiveProgress::status),
                 connected: peers
                     .known()
                     .into_iter()
@@ -259,6 +262,10 @@ impl Admin for AdminService {
 
     fn audit_log(&self) -> Option<&AuditLog> {
         self.audit_log.as_ref()
+    }
+
+    fn archive(&self) -> Option<&ArchiveProgress> {
+        self.archive.as_ref()
     }
 
     fn snapshot(&self) {

@@ -5,6 +5,7 @@
 //! name in capitals) and its key in the file. A value has its origin, for errors and for
 //! `jangada config show`.
 
+pub(crate) mod archive;
 pub(crate) mod limits;
 pub(crate) mod peers;
 pub(crate) mod pod;
@@ -18,6 +19,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use archive::ArchiveSettings;
 use easy_ext::ext;
 use jangada_engine::SnapshotPolicy;
 use jangada_net::Role;
@@ -225,6 +227,40 @@ pub const KEYS: &[Key] = &[
     ),
     key("s3-key", "FILE", "The private key of that certificate", None),
     key(
+        "archive",
+        "URL",
+        "Where to keep past states: `s3://BUCKET/PREFIX`, `https://HOST/BUCKET/PREFIX` or \
+         `file:///FOLDER`; needs `archive-key`",
+        Some("off"),
+    ),
+    key(
+        "archive-key",
+        "FILE",
+        "A file with 32 or more random characters, which encrypt the archive; must be the same on \
+         all servers",
+        None,
+    ),
+    key(
+        "archive-credentials",
+        "FILE",
+        "A file with AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=... for its bucket [default: \
+         `archive-credentials` beside the key, or else these variables]",
+        None,
+    ),
+    key("archive-interval", "TIME", "The time between two points of the archive", Some("1m")),
+    key(
+        "archive-keep",
+        "RULE,...",
+        "Which points are kept: `1h for 7d` is the state of each hour, for a week",
+        Some(archive::DEFAULT_KEEP),
+    ),
+    key(
+        "archive-grace",
+        "TIME",
+        "How long a point that is no longer kept stays readable for a restore that has begun",
+        Some("1d"),
+    ),
+    key(
         "election-timeout",
         "MIN..MAX",
         "How long to wait for a leader before starting an election; drawn from this range each \
@@ -324,6 +360,8 @@ pub struct Config {
     pub s3: Option<S3Settings>,
     /// The audit log, if there is to be one.
     pub audit_log: Option<PathBuf>,
+    /// The archive, if there is to be one. It needs the feature `archive`, which `jangada` turns on.
+    pub archive: Option<ArchiveSettings>,
     /// Whether a missing data directory is created without `founders`, too, to join the cluster.
     pub joins: bool,
 }
@@ -338,6 +376,7 @@ impl From<Settings> for Config {
             replicas_file: None,
             s3: None,
             audit_log: None,
+            archive: None,
             joins: false,
         }
     }
@@ -559,7 +598,7 @@ impl Layers {
         let settings = self.basic_settings()?;
         let replicas_file = self.get("replicas-file", path)?;
         let founders = self.get("founders", server_ids)?.unwrap_or_default();
-        let audit_log = self.get("audit-log", path)?;
+        let (audit_log, archive) = (self.get("audit-log", path)?, self.archive()?);
         self.required("portable", boolean)?;
         let (secure, s3) = (settings.http_settings.secure, self.s3()?);
         let why = match (self.get("https-cert", path)?, self.get("https-key", path)?) {
@@ -567,7 +606,14 @@ impl Layers {
                 return Err(ConfigError::https_without_certificate());
             }
             (None, None) => {
-                return Ok(Config { founders, replicas_file, s3, audit_log, ..settings.into() });
+                return Ok(Config {
+                    founders,
+                    replicas_file,
+                    s3,
+                    audit_log,
+                    archive,
+                    ..settings.into()
+                });
             }
             (Some(certificate), Some(key)) if secure => {
                 let https = Some(IdentityFiles { certificate, key });
@@ -577,6 +623,7 @@ impl Layers {
                     replicas_file,
                     s3,
                     audit_log,
+                    archive,
                     ..settings.into()
                 });
             }
@@ -598,6 +645,7 @@ impl Layers {
         }
         let unsupported = match (config.https, config.s3) {
             (None, None) if config.audit_log.is_some() => "audit-log",
+            (None, None) if config.archive.is_some() => "archive",
             (None, None) => return Ok(config.settings),
             (Some(_), _) => "https-cert",
             (_, Some(_)) => "s3",

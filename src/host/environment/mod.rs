@@ -14,6 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use jangada_archive::internal::{Bucket, Credentials, Location};
 use jangada_engine::internal::{Spawner, TemporaryFile};
 use jangada_invariants::blackbox::BlackBox;
 use jangada_net::BoxFuture;
@@ -34,7 +35,12 @@ pub struct Environment {
     pub random: Arc<dyn Fn() -> Uuid + Send + Sync>,
     /// Runs work that may block.
     pub threads: Arc<dyn Threads>,
+    /// Leads to the store of an archive.
+    pub buckets: Arc<OpenBucket>,
 }
+
+type OpenBucket =
+    dyn Fn(&Location, &Credentials) -> Result<Arc<dyn Bucket>, jangada_client::Error> + Send + Sync;
 
 impl Environment {
     /// Returns the time of the wall clock, counted from the Unix epoch.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 
 use bytes::Bytes;
+use jangada_archive::internal::Progress;
 use jangada_client::internal::api::{
     ChangeMembers, Checkup, ClusterLevel, MachineVersions, Restored, Status,
 };
@@ -62,6 +63,11 @@ pub trait Admin: Send + Sync + 'static {
 
     /// The audit log, if there is one.
     fn audit_log(&self) -> Option<&AuditLog> {
+        None
+    }
+
+    /// The state of the archive, if there is one.
+    fn archive(&self) -> Option<&Progress> {
         None
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use jangada_archive::internal::Progress;
 use jangada_engine::{EventKind, MetricsSink, Recorder};
 use jangada_files::Capacity;
 use jangada_invariants::blackbox::RecordingMetrics;
@@ -23,6 +24,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 
 use super::health::{HealthMonitor, HealthSample};
+use crate::environment::Environment;
 
 /// The metrics that a server updates while it works. Clones share their values.
 #[derive(Clone, Debug)]
@@ -198,6 +200,38 @@ impl Collector for StateCollector {
             encode_gauge(&mut encoder, "certificate_valid_until_seconds", help, until)?;
         }
         encode_peers(&mut encoder, &self.peers, others)
+    }
+}
+
+/// Reports the state of the archive, and gets the date from the environment.
+pub(crate) struct ArchiveCollector(pub(crate) Progress, pub(crate) Environment);
+
+jangada_engine::impl_debug!(ArchiveCollector);
+
+impl Collector for ArchiveCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut gauge = |name, help, value: u64| encode_gauge(&mut encoder, name, help, value);
+        gauge("archive_enabled", "1 if the server has the setting `archive`", 1)?;
+        let Some(status) = self.0.status() else { return Ok(()) };
+        gauge(
+            "archive_lag_seconds",
+            "How long ago the archive had all changes",
+            status.lag_seconds,
+        )?;
+        gauge("archive_interval_seconds", "The time between two points", status.interval_seconds)?;
+        let is_failing = status.error.is_some() || status.warning.is_some();
+        gauge(
+            "archive_failing",
+            "1 if a point or a deletion fails, or a pack is lost",
+            is_failing.into(),
+        )?;
+        let Some(last) = status.last_point else { return Ok(()) };
+        let age = self.1.now().as_secs().saturating_sub(last.time_ms as u64 / 1000);
+        gauge(
+            "archive_last_point_age_seconds",
+            "The age of the last point, which grows while nothing changes",
+            age,
+        )
     }
 }
 

@@ -4,6 +4,7 @@
 use jangada_net::internal::TlsFilesExt;
 use jangada_storage::{DataDirError, ExpectedIdentity};
 
+use super::archive::Archiving;
 use super::credentials::Credentials;
 use super::listeners::check_listeners;
 use super::replica::warn_if_shared;
@@ -66,6 +67,8 @@ impl Config {
         };
         let credentials = Credentials::load(files, self, cluster.unwrap_or_default())?;
         let services = (machine.load_services)(environment, self, credentials.s3.clone())?;
-        check_listeners(&*environment.network, self, &credentials, &*services)
+        check_listeners(&*environment.network, self, &credentials, &*services)?;
+        Archiving::load(environment, self, machine)?
+            .map_or(Ok(()), |it| it.check_blocking(environment))
     }
 }

@@ -3,6 +3,7 @@
 //! them.
 
 mod addresses;
+mod archive;
 pub(crate) mod check;
 pub(crate) mod credentials;
 mod listeners;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use addresses::to_listen_at;
+use archive::Archiving;
 use credentials::Credentials;
 use jangada_engine::{Recorder, Replica};
 use jangada_net::internal::PeersExt;
@@ -49,7 +51,7 @@ use crate::members::{replicas, stale_peers};
 use crate::monitoring::audit::AuditLog;
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::logging;
-use crate::monitoring::metrics::StateCollector;
+use crate::monitoring::metrics::{ArchiveCollector, StateCollector};
 
 /// A running server, with everything that belongs to it.
 pub(crate) struct Process {
@@ -76,6 +78,8 @@ pub(crate) struct Receivers {
     /// Receives the error with which the server fails.
     failed: oneshot::Receiver<ServerError>,
     jobs: mpsc::Receiver<Job>,
+    /// Completes if the archiver ends, and ends it when it is dropped.
+    archiver: Option<oneshot::Receiver<()>>,
 }
 
 /// The part of the shutdown timeout that is reserved for the steps after the leadership transfer.
@@ -106,6 +110,7 @@ impl Process {
         {
             config.founders.clear();
         }
+        let archiving = Archiving::load(&environment, &config, &machine)?;
         founding::create_if_missing(files, &config)?;
         let directory = open_directory(files, &settings, machine.name(), seed)?;
         let cluster = directory.identity().cluster;
@@ -120,6 +125,9 @@ impl Process {
             .as_ref()
             .map(|path| AuditLog::open(&environment, path, directory.path()))
             .transpose()?;
+        if let Some(archiving) = &archiving {
+            archiving.check_once(&environment, directory.path()).await?;
+        }
         to_listen_at(network, &settings.listen).await?;
         let api = to_listen_at(network, &settings.http).await?;
         let s3 = match &config.s3 {
@@ -148,7 +156,8 @@ impl Process {
         let inbound =
             native_clients::guard(own_machine.is_none(), credentials.tokens.clone(), inbound);
         let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
-        let peers = Peers::start_with(Some(name), of_peers, levels, own_founding, inbound).await?;
+        let peers =
+            Peers::start_with(Some(name), of_peers, levels, own_founding.clone(), inbound).await?;
         // A node writes down all addresses, because its program may name fewer at the next start.
         let configured =
             settings.peers.0.keys().copied().filter(|_| own_machine.is_none()).collect();
@@ -184,6 +193,13 @@ impl Process {
         )?;
         services.register_metrics(&mut registry);
         let health = HealthMonitor::default();
+        let archive = archiving.as_ref().map(|it| it.progress.clone());
+        if let Some(progress) = archive.clone() {
+            registry.register_collector(Box::new(ArchiveCollector(progress, environment.clone())));
+        }
+        let mut shared_settings = services.shared_settings();
+        shared_settings
+            .push(("archive", archiving.as_ref().map_or("off", |it| &it.shared).to_owned()));
         registry.register_collector(Box::new(StateCollector {
             health: health.clone(),
             peers: links.peers.clone(),
@@ -202,12 +218,13 @@ impl Process {
             relay,
             registry,
             audit_log,
+            archive,
             has_unsaved_tokens: false.into(),
             examine_setup: setup_report::examiner(
                 environment.clone(),
                 &settings,
                 credentials.clone(),
-                &*services,
+                shared_settings,
                 reloader.warnings.clone(),
             ),
             links,
@@ -218,6 +235,8 @@ impl Process {
             initial_members: initial.map(|seen| initial_members(&seen.raft)),
             stopping: stops,
         });
+        let archiver =
+            archiving.map(|it| it.start(&environment, &admin, own_founding)).transpose()?;
         let stop_http = start_http(
             &environment,
             &settings,
@@ -243,7 +262,7 @@ impl Process {
             health,
             stopping,
         };
-        Ok((process, Receivers { failed, jobs }))
+        Ok((process, Receivers { failed, jobs, archiver }))
     }
 
     /// Announces that the server is ready, with a line of JSON on standard output.
@@ -274,7 +293,7 @@ impl Process {
         receivers: Receivers,
         on_sample: impl Fn(),
     ) -> ServerError {
-        let Receivers { failed, jobs } = receivers;
+        let Receivers { failed, jobs, archiver } = receivers;
         let (handle, peers) = (self.server.handle(), &self.admin.links.peers);
         let (files, replicas_file) =
             (&*self.environment.files, self.config.replicas_file.as_deref());
@@ -290,6 +309,7 @@ impl Process {
             () = sampling => None,
             () = if_any(self.tokens.as_ref().map(|tokens| tokens.follow(&self.admin))) => None,
             () = auditing => None,
+            () = if_any(archiver.map(|ended| async { _ = ended.await })) => None,
             () = run_jobs(&self.server, jobs) => None,
             () = self.services.run(handle.clone()) => None,
             () = replicas::follow(files, replicas_file, handle.clone(), peers) => None,

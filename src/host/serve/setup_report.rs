@@ -10,7 +10,7 @@ use jangada_net::internal::{TlsSuccessionExt, lock};
 use super::credentials::Credentials;
 use crate::config::Settings;
 use crate::environment::Environment;
-use crate::hosted::Services;
+
 use crate::http::access::tokens::{Tokens, TokensExt};
 
 /// Returns the function that begins each checkup.
@@ -18,7 +18,7 @@ pub(super) fn examiner(
     environment: Environment,
     settings: &Settings,
     credentials: Credentials,
-    services: &dyn Services,
+    shared: Vec<(&'static str, String)>,
     warnings: Arc<Mutex<Vec<String>>>,
 ) -> Box<dyn Fn() -> Checkup + Send + Sync> {
     let (shortest, longest) =
@@ -28,7 +28,7 @@ pub(super) fn examiner(
         ("heartbeat", format!("{:?}", settings.timing.heartbeat)),
         ("leases", settings.leases.to_string()),
     ];
-    fixed.extend(services.shared_settings());
+    fixed.extend(shared);
     Box::new(move || {
         let tokens = (
             "tokens",

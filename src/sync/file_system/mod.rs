@@ -2,6 +2,7 @@
 //! simulation one in memory.
 
 mod destination;
+pub(crate) mod extract;
 mod real;
 
 use std::ffi::OsString;

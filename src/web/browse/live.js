@@ -52,7 +52,7 @@ let shown = "";
  * @param {AbortSignal} signal
  */
 async function load(place, signal) {
-  const subject = `${place.tab} ${place.folder}`;
+  const subject = `${place.tab} ${place.point} ${place.folder}`;
   const report = (/** @type {string} */ trouble) => {
     if (signal.aborted) return;
     // An old picture of this place is of use, but one of another place would mislead.
@@ -61,7 +61,9 @@ async function load(place, signal) {
     redraw();
   };
   const late =
-    "The cluster does not answer. What you see may be out of date; the page keeps trying.";
+    place.tab === "archive"
+      ? "The archive is being read. A large one takes a while."
+      : "The cluster does not answer. What you see may be out of date; the page keeps trying.";
   const timer = setTimeout(() => report(state.trouble || late), PATIENCE_MS);
   try {
     state.overview = await get("v1/overview", {}, signal);

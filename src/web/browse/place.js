@@ -14,6 +14,7 @@ export function here() {
     search: query.get("search") ?? "",
     after: query.get("after") ?? "",
     file: query.get("file") ?? "",
+    point: query.get("point") ?? "",
   };
 }
 

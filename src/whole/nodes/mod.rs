@@ -7,10 +7,12 @@ mod program;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::Request;
+use jangada_client::internal::api::{ARCHIVE, PointProgress};
 use jangada_node::{ChangeKind, Consistency, Node};
 use tokio::time::{sleep, timeout};
 use tokio::try_join;
@@ -39,11 +41,13 @@ struct Service<'a> {
 }
 
 pub(crate) async fn service(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let founders = *rng.pick(&[1, 3, 3]);
+    let (founders, bucket) = (*rng.pick(&[1, 3, 3]), Arc::default());
     let service = Service {
         cluster,
         network: Network::new(rng.fork()),
-        programs: (1..=founders + 1).map(|id| Program::new(id, founders, rng)).collect(),
+        programs: (1..=founders + 1)
+            .map(|id| Program::new(id, founders, Arc::clone(&bucket), rng))
+            .collect(),
         answers: RefCell::default(),
         is_in_use: Cell::new(true),
     };
@@ -199,7 +203,11 @@ impl Service<'_> {
     /// Takes a backup, changes the ledger, and restores the backup over it.
     async fn save_and_restore(&self, saved: &[u64], rng: &mut Rng) -> Check {
         let [from, to] = [(); 2].map(|()| self.running_founder(rng));
-        let save = async || self.ask(from.id().0, "GET", "/v1/machine/backup", Bytes::new()).await;
+        let is_archived = rng.chance(0.5);
+        let save = async || match is_archived {
+            true => self.archived(from.id().0).await,
+            false => self.ask(from.id().0, "GET", "/v1/machine/backup", Bytes::new()).await,
+        };
         let (backup, later) = (eventually("tool_ends", save).await?, rng.seed());
         let appended = to.client().propose(later).await;
         appended.map_err(|error| Violation::new("heals", format!("a command fails: {error}")))?;
@@ -214,6 +222,27 @@ impl Service<'_> {
         let is_restored = found.starts_with(saved) && !found.contains(&later);
         ensure!(is_restored, "backup_is_one_moment", "{saved:?} was restored as {found:?}");
         Ok(())
+    }
+
+    /// Asks a node for a point, and returns that as a backup.
+    async fn archived(&self, id: u64) -> Result<Bytes, String> {
+        let answer = self.ask(id, "POST", ARCHIVE, Bytes::new()).await?;
+        if !serde_json::from_slice(&answer)
+            .is_ok_and(|it: PointProgress| it.ticket.or(it.status.error).is_none())
+        {
+            return Err(format!("there is no point: {answer:?}"));
+        }
+        let points = crate::archive::points_in(self.programs[0].bucket.clone())
+            .await
+            .map_err(|it| it.text)?;
+        let (last, mut backup) =
+            (points.iter().next_back().ok_or("the archive is empty")?, Vec::new());
+        let mut write = |bytes: &[u8]| {
+            backup.extend(bytes);
+            Ok(())
+        };
+        last.write_backup(&mut write).await.map_err(|it| it.to_string())?;
+        Ok(backup.into())
     }
 
     /// Sends a request to the admin port of a node, and returns the body of a success.

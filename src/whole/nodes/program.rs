@@ -6,12 +6,14 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use jangada_archive::internal::MemoryBucket;
 use jangada_node::internal::start_in;
 use jangada_node::{Builder, Node, NodeError};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
 use super::ledger::Ledger;
+use crate::archive;
 use crate::cluster::Cluster;
 use crate::drive::Drive;
 use crate::environment::{Computer, skewed_clock};
@@ -25,6 +27,7 @@ pub(super) struct Program {
     pub(super) id: u64,
     pub(super) drive: Drive,
     builder: Builder<Ledger>,
+    pub(super) bucket: Arc<MemoryBucket>,
     process: RefCell<Option<Process>>,
 }
 
@@ -44,9 +47,10 @@ pub(super) fn admin_address(id: u64) -> SocketAddr {
 
 impl Program {
     /// Installs the program for a cluster that the nodes from 1 to `founders` found.
-    pub(super) fn new(id: u64, founders: u64, rng: &mut Rng) -> Self {
+    pub(super) fn new(id: u64, founders: u64, bucket: Arc<MemoryBucket>, rng: &mut Rng) -> Self {
         let drive = Drive::new(rng.fork(), CAPACITY);
         drive.write_text(TOKENS, &tokens());
+        drive.write_text(archive::KEY_FILE, archive::KEY);
         let builder = Node::builder(id, DATA)
             .cluster("ledger")
             .listen(peer_address(id))
@@ -54,11 +58,13 @@ impl Program {
             .tokens(TOKENS)
             .insecure()
             .black_box(None)
+            .archive(archive::URL, archive::KEY_FILE)
+            .setting("archive-interval", "1s")
             .snapshot_after(*rng.pick(&[8, 1000]), 1 << 20)
             .setting("snapshot-keep", 1);
         let others = (1..=founders).map(|id| (id, peer_address(id)));
         let builder = if id <= founders { builder.members(others) } else { builder.join(others) };
-        Self { id, drive, builder, process: RefCell::default() }
+        Self { id, drive, builder, bucket, process: RefCell::default() }
     }
 
     pub(super) fn node(&self) -> Option<Rc<Node<Ledger>>> {
@@ -69,8 +75,10 @@ impl Program {
         let interface = network.interface(self.id);
         let clock = skewed_clock(cluster.wall_clock(), Arc::default());
         let computer = Computer::new(interface.clone(), rng.fork());
-        let starting =
-            start_in(computer.for_server(self.drive.files(), clock), self.builder.clone());
+        let starting = start_in(
+            computer.for_server(self.drive.files(), clock, self.bucket.clone()),
+            self.builder.clone(),
+        );
         let (tasks, (done, started)) = (LocalSet::new(), oneshot::channel());
         tasks.spawn_local(async { drop(done.send(starting.await)) });
         let tasks = spawn_local(tasks);

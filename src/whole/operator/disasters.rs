@@ -22,6 +22,7 @@ pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster>
     let backup = tools::take_backup(old, rng).await?;
     switch_off(old).await;
     let mut setup = Setup::draw(rng);
+    setup.has_archive |= old.setup.has_archive;
     // Only a founding id keeps two clusters with one uuid apart.
     if has_founding_id(&setup) && rng.chance(0.5) {
         setup.uuid = old.setup.uuid;

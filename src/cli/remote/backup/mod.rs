@@ -59,10 +59,17 @@ pub(crate) struct Restore {
     archive: Option<BackupSource>,
     #[arg(skip)]
     machine: Option<MachineSource>,
+    #[command(flatten)]
+    rules: RestoreRules,
+}
+
+/// What a restore into a cluster brings back, and what it may replace.
+#[derive(Args)]
+pub(super) struct RestoreRules {
     /// Replace existing files that have other contents or attributes, and the settings of buckets;
     /// or the state of a node's machine, although it has been given commands
     #[arg(long)]
-    replace: bool,
+    pub(super) replace: bool,
     /// Also bring back the access keys, tokens and limits; needs the role `admin`
     #[arg(long)]
     credentials: bool,
@@ -82,9 +89,9 @@ enum Expired {
     Delete,
 }
 
-impl Restore {
+impl RestoreRules {
     /// Leaves out of a backup the settings that are not wanted.
-    fn select(&self, mut source: BackupSource) -> Result<BackupSource, Failure> {
+    pub(super) fn select(&self, mut source: BackupSource) -> Result<BackupSource, Failure> {
         if self.no_settings {
             return Ok(source.without_settings());
         }
@@ -100,6 +107,53 @@ impl Restore {
             }
         }
         Ok(source)
+    }
+
+    pub(super) async fn restore_machine(
+        &self,
+        client: &Client,
+        screen: &Screen,
+        source: &MachineSource,
+    ) -> Result<(), Failure> {
+        if self.credentials {
+            return Err(Failure::Usage(
+                "the backup of a state machine has no credentials".to_owned(),
+            ));
+        }
+        machine::restore(client, screen, source, self.replace).await
+    }
+
+    /// Restores a backup whose settings have been [selected](Self::select), and reports on that.
+    pub(super) async fn restore_files(
+        &self,
+        client: &Client,
+        screen: &Screen,
+        source: &BackupSource,
+        what: &str,
+    ) -> Result<(), Failure> {
+        // The limits come before the files, which may need them.
+        let credentials = match self.credentials {
+            true => report::credentials(screen, &client.restore_credentials(source).await?),
+            false => Ok(()),
+        };
+        buckets::warn_before_restore(client, source.backup()).await;
+        let bar = screen.files("restore");
+        let done = client.restore_from(source, self.replace, progress_on(&bar)).await;
+        bar.finish_and_clear();
+        match done {
+            Err(Error::Refused(mut refusal)) if refusal.code == OTHER_MACHINE => {
+                refusal.detail =
+                    format!("{what} is a backup of the file store, but {}", refusal.detail);
+                Err(Error::Refused(refusal).into())
+            }
+            done => {
+                let mut done = done?;
+                if self.credentials {
+                    done.left_out.keys = Some(Vec::new());
+                }
+                report::restore(screen, &done).and(credentials)
+            }
+        }
     }
 }
 
@@ -259,7 +313,7 @@ impl ClientCommand for Restore {
             None => {}
             Some(Input { is_of_machine: false, consumed, file, what }) => {
                 self.archive =
-                    Some(self.select(BackupSource::archive_after(&consumed, file, &what)?)?);
+                    Some(self.rules.select(BackupSource::archive_after(&consumed, file, &what)?)?);
             }
             Some(pipe) if !pipe.consumed.is_empty() || self.reads_standard_input() => {
                 let (all, what) = pipe.into_reader();
@@ -272,41 +326,13 @@ impl ClientCommand for Restore {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         if let Some(source) = &self.machine {
-            if self.credentials {
-                return Err(Failure::Usage(
-                    "the backup of a state machine has no credentials".to_owned(),
-                ));
-            }
-            return machine::restore(client, screen, source, self.replace).await;
+            return self.rules.restore_machine(client, screen, source).await;
         }
         let source = match &self.archive {
             Some(archive) => archive,
-            None => &self.select(BackupSource::folder(&self.dir).await?)?,
+            None => &self.rules.select(BackupSource::folder(&self.dir).await?)?,
         };
-        // The limits come before the files, which may need them.
-        let credentials = match self.credentials {
-            true => report::credentials(screen, &client.restore_credentials(source).await?),
-            false => Ok(()),
-        };
-        buckets::warn_before_restore(client, source.backup()).await;
-        let bar = screen.files("restore");
-        let done = client.restore_from(source, self.replace, progress_on(&bar)).await;
-        bar.finish_and_clear();
-        match done {
-            Err(Error::Refused(mut refusal)) if refusal.code == OTHER_MACHINE => {
-                let what = jangada_text::name(&self.dir);
-                refusal.detail =
-                    format!("{what} is a backup of the file store, but {}", refusal.detail);
-                Err(Error::Refused(refusal).into())
-            }
-            done => {
-                let mut done = done?;
-                if self.credentials {
-                    done.left_out.keys = Some(Vec::new());
-                }
-                report::restore(screen, &done).and(credentials)
-            }
-        }
+        self.rules.restore_files(client, screen, source, &jangada_text::name(&self.dir)).await
     }
 }
 
@@ -333,7 +359,7 @@ fn no_terminal(file: io::Result<File>, what: &str) -> Result<File, Failure> {
 }
 
 /// Shows on this bar how many files are done, of how many.
-fn progress_on(bar: &ProgressBar) -> impl Fn(usize, usize) {
+pub(super) fn progress_on(bar: &ProgressBar) -> impl Fn(usize, usize) {
     move |done, of| {
         bar.set_length(of as u64);
         bar.set_position(done as u64);

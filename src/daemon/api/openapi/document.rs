@@ -9,7 +9,8 @@ use jangada_client::internal::api::{
     AccessKey, AccessKeys, Appended, Author, BucketPage, ChangeEvent, ChangeMembers, Checkup,
     ClusterLevel, Credentials, Deleted, File, FilePart, Holder, HolderPage, KeyRequest, Link,
     LinkRequest, MachineVersions, Names, NewLevel, NewLimits, NewTags, NewToken, NewVersion,
-    Overview, Page, Parts, Renamed, Restored, Status, StoreLimits, TokenList, UploadPage,
+    Overview, Page, Parts, PointProgress, PointRequest, Renamed, Restored, Status, StoreLimits,
+    TokenList, UploadPage,
 };
 use jangada_files::{BucketChange, FolderSize};
 use jangada_host::internal::{
@@ -120,6 +121,8 @@ pub(super) fn document() -> String {
     add::<Overview>(&mut schemas);
     add::<Author>(&mut schemas);
     add::<Checkup>(&mut schemas);
+    add::<PointProgress>(&mut schemas);
+    add::<PointRequest>(&mut schemas);
     add::<Credentials>(&mut schemas);
     add::<NewToken>(&mut schemas);
     add::<TokenList>(&mut schemas);

@@ -31,6 +31,7 @@ impl Environment {
             clock: Arc::new(|| SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()),
             random: Arc::new(Uuid::new_v4),
             threads: Arc::new(OperatingSystem),
+            buckets: Arc::new(jangada_archive::internal::open_bucket),
         }
     }
 }

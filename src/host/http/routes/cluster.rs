@@ -10,7 +10,7 @@ use actix_web::http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use actix_web::{HttpMessage, HttpRequest, HttpResponse};
 use bytes::Bytes;
 use jangada_client::internal::HttpConnection;
-use jangada_client::internal::api::NewLevel;
+use jangada_client::internal::api::{NewLevel, PointRequest};
 use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -121,6 +121,30 @@ impl Worker {
     pub(super) async fn snapshot(&self) -> Result<HttpResponse, Problem> {
         self.shared.admin.snapshot();
         Ok(HttpResponse::Accepted().finish())
+    }
+
+    pub(super) async fn archive(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<HttpResponse, Problem> {
+        let (body, admin) = (self.small_body(request, payload).await?, &self.shared.admin);
+        let PointRequest { ticket } =
+            if body.is_empty() { PointRequest::default() } else { parse_json(&body)? };
+        let leader = admin.leader();
+        if leader.as_ref().is_none_or(|it| it.id != self.shared.config.server.0) {
+            return self
+                .accepted_or_forwarded(request, body, Err(Problem::not_leader(leader)))
+                .await;
+        }
+        let off = || {
+            Problem::new(
+                Code::Refused,
+                "the leader has no archive: give all servers the setting `archive`",
+            )
+        };
+        let progress = admin.archive().ok_or_else(off)?.ask(ticket.as_deref()).await;
+        Ok(json(HttpResponse::Ok(), &progress.ok_or_else(|| Problem::not_leader(None))?))
     }
 
     pub(super) async fn why(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {

@@ -86,6 +86,21 @@ pub static CLUSTER_ROUTES: &[Route<Handler>] = &[
     },
     Route {
         operation: Operation {
+            name: "archive",
+            method: "POST",
+            path: "/v1/cluster/archive",
+            role: Some(Role::Admin),
+            summary: "Has the leader archive the present state, and waits two seconds for that",
+            body: Some(Media::Json("PointRequest")),
+            is_body_optional: true,
+            answers: &[("200", "How far it has got", Some(Media::Json("PointProgress")))],
+            codes: LEADING,
+            ..Operation::DEFAULT
+        },
+        handler: |worker, call| Box::pin(worker.archive(call.request, call.payload)),
+    },
+    Route {
+        operation: Operation {
             name: "level",
             method: "GET",
             path: "/v1/cluster/level",

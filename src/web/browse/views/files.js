@@ -58,13 +58,16 @@ export async function loadFiles(place, signal) {
   };
 }
 
-/** @param {string} folder */
-function path(folder) {
+/**
+ * @param {string} folder
+ * @param {Partial<import("../place.js").Place>} [top]
+ */
+export function path(folder, top = {}) {
   const steps = [...folder.matchAll(/([^/]*)\//g)].map(({ 0: step, 1: name = "", index }) => [
     h("span.quiet", {}, " / "),
-    h("a", { href: href({ folder: folder.slice(0, index) + step }) }, stored(name)),
+    h("a", { href: href({ ...top, folder: folder.slice(0, index) + step }) }, stored(name)),
   ]);
-  return h("h2", {}, h("a", { href: href({}) }, "All files"), steps);
+  return h("h2", {}, h("a", { href: href(top) }, "All files"), steps);
 }
 
 /**

@@ -1,5 +1,6 @@
 // Lists the tabs of the page, each with the role that it needs and the function that loads it.
 
+import { loadArchive } from "./archive.js";
 import { loadBuckets } from "./buckets.js";
 import { loadFiles } from "./files.js";
 import { loadKeys } from "./keys.js";
@@ -14,6 +15,7 @@ export const TABS = /** @type {const} */ ([
   { tab: "buckets", title: "Buckets", role: "read", load: loadBuckets },
   { tab: "keys", title: "Keys", role: "admin", load: loadKeys },
   { tab: "locks", title: "Locks", role: "read", load: loadLocks },
+  { tab: "archive", title: "Archive", role: "read", load: loadArchive },
   { tab: "servers", title: "Servers", role: "read", load: loadServers },
 ]);
 

@@ -8,7 +8,9 @@
 //! | `servers` | the status of each endpoint |
 //! | `content?name=` | a file to download; with `picture=SUBTYPE` to show; with `first=N` its beginning |
 //! | `changes?prefix=` | a server-sent event whenever such files may have changed |
+//! | `archive/...` | the `points`; and with `point=` and `name=`: `files`, `content` and `restore` |
 
+mod past;
 mod streams;
 
 use std::io;
@@ -18,12 +20,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use actix_web::http::{Method, StatusCode, header};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
+use jangada_archive::internal::Archive;
 use jangada_client::internal::{ClientForwardExt, Forwarded};
 use jangada_client::{Client, Error};
 use serde_json::json;
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
+use self::past::Past;
 use super::{PAGE, guard, refuse, respond_with_file, serve};
 
 const BROWSE: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/browse.rs"));
@@ -47,6 +51,7 @@ pub struct StorePage {
 
 struct Site {
     client: Client,
+    past: Option<Past>,
     /// The first segment of every path.
     secret: String,
     /// Stands in for the secret once.
@@ -57,10 +62,15 @@ struct Site {
 
 impl StorePage {
     /// Takes a listener on the loopback interface.
-    pub fn new(client: Client, listener: TcpListener) -> io::Result<Self> {
+    pub fn new(
+        client: Client,
+        archive: Option<Archive>,
+        listener: TcpListener,
+    ) -> io::Result<Self> {
         let [secret, ticket] = [(); 2].map(|()| Uuid::new_v4().simple().to_string());
         let site = Site {
             client,
+            past: archive.map(Past::new),
             secret,
             ticket,
             is_ticket_used: false.into(),
@@ -101,6 +111,14 @@ async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpR
         ["v1", route] if route.split('/').next().is_some_and(|it| ROUTES.contains(&it)) => {
             forward(&site, &request, path, body).await
         }
+        ["archive", route] => match &site.past {
+            // The page words its own message for a cluster that is `unavailable`.
+            Some(past) => past
+                .respond(client, request.method(), route, query)
+                .await
+                .map_err(|it| Error::InvalidRequest(it.to_string())),
+            None => Ok(HttpResponse::NoContent().finish()),
+        },
         _ if request.method() != Method::GET => {
             Ok(refuse(StatusCode::METHOD_NOT_ALLOWED, "only GET is allowed here"))
         }

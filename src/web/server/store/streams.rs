@@ -14,6 +14,7 @@ use bytes::Bytes;
 use jangada_client::internal::api::encode;
 use jangada_client::{Client, Error, ReadOptions};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
 /// The pictures that are shown. The stored type of a file is never sent, since it may be a page.
@@ -34,7 +35,7 @@ struct Parameters {
 }
 
 /// A body that a task produces, one piece ahead. An error breaks the connection.
-struct Pieces(BodySize, mpsc::Receiver<Result<Bytes, Error>>);
+pub(super) struct Pieces(pub(super) BodySize, pub(super) mpsc::Receiver<Result<Bytes, Error>>);
 
 pub(super) async fn content(client: &Client, query: &str) -> Result<HttpResponse, Error> {
     let Parameters { name, picture, first, .. } = parse(query)?;
@@ -57,19 +58,24 @@ pub(super) async fn content(client: &Client, query: &str) -> Result<HttpResponse
         };
         drop(sender.send(last).await);
     });
+    Ok(attachment(&name, &picture, Pieces(size, pieces)))
+}
+
+/// Returns a file to download, which the page may also show if it is a `picture` of that subtype.
+pub(super) fn attachment(name: &str, picture: &str, content: Pieces) -> HttpResponse {
     let mut response = HttpResponse::Ok();
-    match PICTURES.contains(&picture.as_str()) {
+    match PICTURES.contains(&picture) {
         true => response.content_type(format!("image/{picture}")),
         false => response.content_type("application/octet-stream"),
     };
     let file = encode(name.rsplit('/').next().unwrap_or_default());
     response.insert_header((CONTENT_DISPOSITION, format!("attachment; filename*=UTF-8''{file}")));
-    Ok(response.insert_header((CONTENT_SECURITY_POLICY, SANDBOX)).body(Pieces(size, pieces)))
+    response.insert_header((CONTENT_SECURITY_POLICY, SANDBOX)).body(content)
 }
 
 /// Sends an event at once, and then after changes. The stream ends if changes were missed.
 pub(super) async fn changes(client: &Client, query: &str) -> Result<HttpResponse, Error> {
-    let mut watch = client.watch(None, &parse(query)?.prefix).await?;
+    let mut watch = client.watch(None, &parse::<Parameters>(query)?.prefix).await?;
     let (sender, pieces) = mpsc::channel(1);
     actix_rt::spawn(async move {
         let has_news = Cell::new(true);
@@ -94,7 +100,7 @@ pub(super) async fn changes(client: &Client, query: &str) -> Result<HttpResponse
     Ok(HttpResponse::Ok().content_type("text/event-stream").body(Pieces(BodySize::Stream, pieces)))
 }
 
-fn parse(query: &str) -> Result<Parameters, Error> {
+pub(super) fn parse<T: DeserializeOwned>(query: &str) -> Result<T, Error> {
     Query::from_query(query)
         .map(Query::into_inner)
         .map_err(|error| Error::InvalidRequest(error.to_string()))

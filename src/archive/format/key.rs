@@ -1,0 +1,77 @@
+//! Encrypts objects with AES-256-GCM. Each object has a key of its own, which HKDF-SHA256 derives
+//! from the archive's key, a random salt and the object's name. The nonce of each part is its
+//! number, so no part can be moved to another place or object.
+
+use std::str::FromStr;
+
+use bytes::Bytes;
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
+use ring::hkdf::{HKDF_SHA256, Prk, Salt};
+use ring::hmac;
+
+pub(crate) const SALT_BYTES: usize = 16;
+pub(crate) const TAG_BYTES: usize = 16;
+const MIN_CHARACTERS: usize = 32;
+
+/// The secret of an archive.
+#[derive(Clone)]
+pub struct Key(Prk);
+
+/// The key of one object.
+pub(crate) struct Cipher(LessSafeKey);
+
+/// Reads the text of a key's file. Blanks and line breaks make no difference.
+impl FromStr for Key {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.replace(|it: char| it.is_whitespace() || jangada_text::is_blank(it), "");
+        if text.chars().count() < MIN_CHARACTERS {
+            return Err(format!(
+                "the key of an archive needs at least {MIN_CHARACTERS} characters that nobody can \
+                 guess: make it with `openssl rand -hex 32`"
+            ));
+        }
+        Ok(Self(Salt::new(HKDF_SHA256, b"jangada-archive-1").extract(text.as_bytes())))
+    }
+}
+
+impl Key {
+    /// Returns 16 hexadecimal digits that follow from this key and a text, and reveal neither.
+    pub fn mark(&self, text: &str) -> String {
+        let key = self.0.expand(&[b"marks"], hmac::HMAC_SHA256).expect("invariant: it is short");
+        let tag = hmac::sign(&key.into(), text.as_bytes());
+        tag.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    pub(crate) fn cipher(&self, salt: &[u8], name: &str) -> Cipher {
+        let info = [salt, name.as_bytes()];
+        let key = self.0.expand(&info, &AES_256_GCM).expect("invariant: it is short");
+        Cipher(LessSafeKey::new(key.into()))
+    }
+}
+
+impl Cipher {
+    /// Appends the part with this number to an object.
+    pub(crate) fn seal(&self, number: u32, plain: &[u8], object: &mut Vec<u8>) {
+        let start = object.len();
+        object.extend_from_slice(plain);
+        let tag =
+            self.0.seal_in_place_separate_tag(nonce(number), Aad::empty(), &mut object[start..]);
+        object.extend_from_slice(tag.expect("invariant: a part is below 64 GiB").as_ref());
+    }
+
+    /// Decrypts the part with this number, unless it has been altered.
+    pub(crate) fn open(&self, number: u32, sealed: &[u8]) -> Option<Bytes> {
+        let mut part = sealed.to_vec();
+        let length = self.0.open_in_place(nonce(number), Aad::empty(), &mut part).ok()?.len();
+        part.truncate(length);
+        Some(part.into())
+    }
+}
+
+fn nonce(number: u32) -> Nonce {
+    let mut nonce = [0; 12];
+    nonce[..4].copy_from_slice(&number.to_le_bytes());
+    Nonce::assume_unique_for_key(nonce)
+}

@@ -1,0 +1,64 @@
+use futures_util::FutureExt;
+
+use super::catalogue::Lifetime;
+use super::pack::PackId;
+use super::*;
+use crate::store::MemoryBucket;
+
+fn archive() -> (Archive, Arc<MemoryBucket>) {
+    let bucket = Arc::new(MemoryBucket::default());
+    (Archive::new(bucket.clone(), "k".repeat(32).parse().unwrap()), bucket)
+}
+
+fn now<T>(work: impl Future<Output = T>) -> T {
+    work.now_or_never().unwrap()
+}
+
+#[test]
+fn the_latest_catalogue_is_found_without_a_listing_among_few_that_are_kept() {
+    let ((archive, bucket), mut kept) = (archive(), Vec::new());
+    for sequence in 1..600 {
+        kept.push(Version { term: 3, sequence });
+        kept.retain(|it| it.leads_to(sequence));
+        assert!(kept.len() <= 17);
+        *bucket.objects() = kept.iter().map(|it| (it.name_in("s"), "x".into())).collect();
+        let stale = [Version { term: 4, sequence: 9 }, kept[0]].into();
+        assert_eq!(now(archive.latest("s", 7, &stale)).unwrap(), kept.last().copied());
+    }
+}
+
+#[test]
+fn a_catalogue_is_small_and_opens_only_as_it_was_written() {
+    let ((archive, bucket), mut catalogue) = (archive(), Catalogue::default());
+    for number in (0..10_000).filter(|it| *it != 77) {
+        let life = Lifetime { first: 1, end: (number == 5).then_some(2), unneeded_since: None };
+        catalogue.packs.insert(PackId { term: 1, writer: 9, number }, life);
+    }
+    let sealed = archive.seal_catalogue("a", Uuid::max(), &catalogue);
+    assert!(sealed.len() < 100);
+    let read_as = |name: &str, bytes: Bytes| {
+        bucket.objects().insert(name.to_owned(), bytes);
+        now(archive.catalogue(name))
+    };
+    assert_eq!(read_as("a", sealed.clone()).unwrap(), Some(catalogue));
+    assert!(read_as("b", sealed.clone()).is_err());
+    for place in 0..sealed.len() {
+        let mut flipped = sealed.to_vec();
+        flipped[place] ^= 1;
+        assert!(
+            read_as("a", flipped.into()).is_err() && read_as("a", sealed.slice(..place)).is_err()
+        );
+    }
+}
+
+#[test]
+fn another_key_and_a_later_format_are_refused() {
+    let (archive, bucket) = archive();
+    bucket.objects().insert(Version::FIRST.name_in(&archive.series_name("ours")), "x".into());
+    let check =
+        |key: &str| now(Archive::new(bucket.clone(), key.repeat(32).parse().unwrap()).check());
+    check("k\r\n").unwrap();
+    assert!(check("q").unwrap_err().to_string().contains("another key"));
+    bucket.objects().insert(FORMAT_NAME.into(), "jangada-archive-2\n".into());
+    assert!(check("k").unwrap_err().to_string().contains("upgrade"));
+}

@@ -1,0 +1,7 @@
+//! The other crates of the workspace need these items of `jangada-archive`. They are not promised to
+//! programs, and may change in any release.
+
+pub use crate::format::{Archive, Key};
+pub use crate::read::{Chunks, Files, Point, Points, Verdict, batches};
+pub use crate::store::{Bucket, Credentials, Location, MemoryBucket, Pending, open_bucket};
+pub use crate::write::{Archiver, Export, Plan, Progress, Retention};

@@ -1,0 +1,25 @@
+//! Keeps the states of a cluster in an object store, and reads them back without a cluster.
+//!
+//! A *point* is a whole snapshot: a tree of chunks, most of which it shares with the point before.
+//! New chunks are stored in encrypted *packs*. A *catalogue* lists the points that are kept, and the
+//! packs that each needs. The catalogues of one cluster form its *series*.
+//!
+//! | module | what it is |
+//! |---|---|
+//! | `store` | the four operations of a bucket, and the settings that lead to a real one |
+//! | `format` | the objects, as `docs/archive-format.md` describes them |
+//! | `read` | finds points, and reads their files |
+//! | `write` | what a leader does, and why a deposed one can spoil nothing |
+//!
+//! This crate serves the servers, the command and the simulation, and promises nothing to programs.
+
+#![forbid(unsafe_code)]
+
+mod format;
+#[doc(hidden)]
+pub mod internal;
+mod read;
+mod store;
+mod write;
+
+type Result<T = ()> = std::result::Result<T, jangada_client::Error>;

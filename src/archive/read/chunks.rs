@@ -1,0 +1,214 @@
+//! Reads the chunks of a point. Chunks that lie close together in a pack take one request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use jangada_client::Error;
+use jangada_files::ContentHash;
+use jangada_raft::ChunkId;
+use jangada_storage::internal::{ChunkWalk, is_list, listed, matches_id};
+
+use super::Point;
+use crate::Result;
+use crate::format::key::{SALT_BYTES, TAG_BYTES};
+use crate::format::pack::first_offset;
+use crate::format::{Archive, altered};
+use crate::store::PARALLEL;
+
+/// About so many bytes are fetched in one step, and at most so many with one request.
+pub(super) const BATCH_BYTES: usize = 8 << 20;
+/// It is cheaper to read so many unwanted bytes than to make another request.
+const MAX_GAP: u32 = 128 << 10;
+/// So many bytes of the chunks with small files are kept after their names have been read.
+const MAX_CACHED: usize = 256 << 20;
+
+/// Says where each chunk of some packs is.
+pub struct Chunks {
+    archive: Archive,
+    /// The name and the salt of each pack.
+    packs: Vec<(String, [u8; SALT_BYTES])>,
+    places: BTreeMap<ChunkId, Place>,
+    /// Why packs could not be opened.
+    pub(super) faults: Vec<String>,
+    cache: (BTreeMap<ChunkId, Bytes>, usize),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    pack: u32,
+    /// Its number in the pack, from 1.
+    number: u32,
+    start: u32,
+    end: u32,
+}
+
+/// The sound ones of some chunks that were asked for.
+pub struct Fetched<'a> {
+    chunks: &'a Chunks,
+    pub(super) found: BTreeMap<ChunkId, Bytes>,
+}
+
+impl Point {
+    /// Reads the indexes of its packs.
+    pub(super) async fn chunks(&self) -> Result<Chunks> {
+        let (archive, _, catalogue) = &*self.series;
+        let (mut chunks, own) = (Chunks::new(archive.clone()), self.packs());
+        chunks.add_packs(&own).await?;
+        if !chunks.faults.is_empty() {
+            // A leader may have sent the lost chunks again.
+            let (own, mut later) =
+                (BTreeSet::from_iter(own), self.packs_of(catalogue.next_number()));
+            later.retain(|it| !own.contains(it));
+            chunks.add_packs(&later).await?;
+        }
+        Ok(chunks)
+    }
+}
+
+impl Chunks {
+    pub(super) fn new(archive: Archive) -> Self {
+        let (packs, places, faults, cache) = Default::default();
+        Self { archive, packs, places, faults, cache }
+    }
+
+    pub(super) async fn add_packs(&mut self, names: &[String]) -> Result {
+        let archive = &self.archive;
+        let read =
+            |name: String| async move { archive.pack_index(&name).await.map(|it| (name, it)) };
+        let mut indexes = stream::iter(names.to_vec()).map(read).buffered(PARALLEL);
+        while let Some(read) = indexes.next().await {
+            let (name, index) = match read {
+                Err(Error::Damaged(fault)) => {
+                    self.faults.push(fault);
+                    continue;
+                }
+                read => read?,
+            };
+            let (pack, mut start) =
+                (self.packs.len() as u32, first_offset(index.chunks.len()) as u32);
+            for (number, (id, length)) in (1..).zip(index.chunks) {
+                let end = start + length + TAG_BYTES as u32;
+                self.places.insert(id, Place { pack, number, start, end });
+                start = end;
+            }
+            self.packs.push((name, index.salt));
+        }
+        Ok(())
+    }
+
+    pub(super) fn ids(&self) -> Vec<ChunkId> {
+        self.places.keys().copied().collect()
+    }
+
+    /// Returns the length of a chunk, if a pack has it.
+    pub(super) fn length(&self, id: &ChunkId) -> Option<usize> {
+        self.places.get(id).map(|it| (it.end - it.start) as usize - TAG_BYTES)
+    }
+
+    /// Keeps a chunk for later fetches, if there is room.
+    pub(super) fn remember(&mut self, id: ChunkId, bytes: Bytes) {
+        if self.cache.1 + bytes.len() <= MAX_CACHED {
+            self.cache.1 += bytes.len();
+            self.cache.0.insert(id, bytes);
+        }
+    }
+
+    /// Says why a chunk could not be fetched.
+    pub(super) fn fault(&self, id: &ChunkId) -> Error {
+        match (self.places.get(id), &self.faults[..]) {
+            (Some(place), _) => altered(&self.packs[place.pack as usize].0),
+            (None, []) => Error::Damaged("no pack of the point has one of its chunks".to_owned()),
+            (None, [only]) => Error::Damaged(only.clone()),
+            (None, [first, more @ ..]) => {
+                Error::Damaged(format!("{first}, and {} more cannot be read", more.len()))
+            }
+        }
+    }
+
+    /// Fetches the chunks of some extents of files.
+    pub async fn fetch_extents(
+        &self,
+        extents: &[(ContentHash, Range<usize>)],
+    ) -> Result<Fetched<'_>> {
+        self.fetch(extents.iter().map(|(id, _)| ChunkId(id.0)).collect()).await
+    }
+
+    /// Fetches and verifies chunks. It fails only if the store does.
+    pub(super) async fn fetch(&self, ids: Vec<ChunkId>) -> Result<Fetched<'_>> {
+        let (mut found, mut wanted) = (BTreeMap::new(), BTreeMap::new());
+        for id in ids {
+            match self.cache.0.get(&id) {
+                Some(bytes) => drop(found.insert(id, bytes.clone())),
+                None => wanted.extend(self.places.get(&id).map(|place| (*place, id))),
+            }
+        }
+        let mut runs: Vec<Vec<(Place, ChunkId)>> = Vec::new();
+        for (place, id) in wanted {
+            let fits = |(first, _): (Place, _), (last, _): (Place, _)| {
+                last.pack == place.pack
+                    && place.start - last.end <= MAX_GAP
+                    && (place.start - first.start) as usize <= BATCH_BYTES
+            };
+            match runs.last_mut() {
+                Some(run) if fits(run[0], run[run.len() - 1]) => run.push((place, id)),
+                _ => runs.push(vec![(place, id)]),
+            }
+        }
+        let mut reads = stream::iter(runs).map(|run| self.read(run)).buffer_unordered(PARALLEL);
+        while let Some(read) = reads.next().await {
+            found.extend(read?);
+        }
+        Ok(Fetched { chunks: self, found })
+    }
+
+    /// Reads some chunks of one pack with one request, and returns the sound ones.
+    async fn read(&self, run: Vec<(Place, ChunkId)>) -> Result<Vec<(ChunkId, Bytes)>> {
+        let ((first, _), (last, _)) = (run[0], run[run.len() - 1]);
+        let (name, salt) = &self.packs[first.pack as usize];
+        let bytes = self.archive.bucket.get(name, first.start.into()..last.end.into()).await?;
+        let (bytes, cipher) = (bytes.unwrap_or_default(), self.archive.key.cipher(salt, name));
+        let open = |(place, id): (Place, _)| {
+            let sealed = bytes
+                .get((place.start - first.start) as usize..(place.end - first.start) as usize)?;
+            Some((id, cipher.open(place.number, sealed).filter(|it| matches_id(&id, it))?))
+        };
+        Ok(run.into_iter().filter_map(open).collect())
+    }
+
+    /// Returns the chunks below a list, in order. A list that cannot be read stands for its own.
+    pub(super) async fn leaves(
+        &self,
+        root: ChunkId,
+    ) -> Result<impl Iterator<Item = ChunkId> + use<>> {
+        let (mut lists, mut level) = (BTreeMap::new(), vec![root]);
+        while !level.is_empty() {
+            let found = self.fetch(level).await?.found;
+            level = found.values().flat_map(|it| listed(it)).filter(is_list).collect();
+            lists.extend(found);
+        }
+        let mut walk = ChunkWalk::new([root].into());
+        Ok(std::iter::from_fn(move || {
+            loop {
+                let id = walk.advance()?;
+                let Some(list) = lists.get(&id) else { return Some(id) };
+                walk.enter(list, 0);
+            }
+        }))
+    }
+}
+
+impl Fetched<'_> {
+    pub(super) fn chunk(&self, id: &ChunkId) -> Result<&Bytes> {
+        self.found.get(id).ok_or_else(|| self.chunks.fault(id))
+    }
+
+    /// Returns the bytes of these extents, or why one is lost.
+    pub fn pieces(&self, extents: &[(ContentHash, Range<usize>)]) -> Result<Vec<Bytes>> {
+        extents
+            .iter()
+            .map(|(id, range)| Ok(self.chunk(&ChunkId(id.0))?.slice(range.clone())))
+            .collect()
+    }
+}

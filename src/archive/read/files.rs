@@ -1,0 +1,225 @@
+//! Opens a point as a file store without contents, which verifies the checksum of its state, and
+//! then reads the contents that are wanted.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream};
+use jangada_client::Error;
+use jangada_client::internal::StoreSettings;
+use jangada_client::internal::api::Credentials;
+use jangada_files::internal::{ArchivedFile, FileStoreArchiveExt, RestoreExt};
+use jangada_files::{Answer, ChunkStore, ContentHash, FileStore, Query, RestoreError, Selection};
+use jangada_raft::ChunkId;
+use jangada_storage::internal::is_list;
+
+use super::Point;
+use super::chunks::{BATCH_BYTES, Chunks};
+use crate::Result;
+
+/// Only a restore tells which chunks describe files. So among the next this many, those up to this
+/// size are fetched in advance, which most such chunks are.
+const LOOKAHEAD: usize = 4096;
+const SMALL_CHUNK: usize = 48 << 10;
+/// How many batches of one content are fetched at a time.
+const BATCHES_AHEAD: usize = 4;
+
+/// Some files of a point.
+pub struct Files {
+    /// The files, by name. Locks are left out.
+    pub files: Vec<ArchivedFile>,
+    /// Where their contents are.
+    pub chunks: Arc<Chunks>,
+    /// What else the store had, if all files were asked for.
+    pub settings: Option<StoreSettings>,
+    /// Says how many files are lost with their names, and why, if any are.
+    pub loss: Option<String>,
+    pub(super) index: u64,
+}
+
+/// Lets a restore skip all contents.
+struct Elsewhere;
+
+impl ChunkStore for Elsewhere {
+    fn chunk(&self, _: &ContentHash) -> Option<Bytes> {
+        None
+    }
+
+    fn has_chunk(&self, _: &ContentHash) -> bool {
+        true
+    }
+}
+
+impl Point {
+    /// Reads the names and attributes of the file or the folder with this name, or with `""` of all
+    /// files. `progress` is called with the bytes that have been passed.
+    pub async fn files(&self, name: &str, progress: &dyn Fn(u64)) -> Result<Files> {
+        if let Some(machine) = self.machine() {
+            let why =
+                format!("the point is a state of `{}`, which has no files", machine.escape_debug());
+            return Err(Error::InvalidRequest(why));
+        }
+        let mut chunks = self.chunks().await?;
+        let (store, loss) = self.store(&mut chunks, progress).await?;
+        let (locks, files): (Vec<_>, _) = store
+            .archived_files(name)
+            .filter(|it| is_in(it, name))
+            .partition(|it| it.details.lock.is_some());
+        let settings = name.is_empty().then(|| settings_of(&store, &locks));
+        Ok(Files { files, chunks: Arc::new(chunks), settings, loss, index: self.record.index })
+    }
+
+    async fn store(
+        &self,
+        chunks: &mut Chunks,
+        progress: &dyn Fn(u64),
+    ) -> Result<(FileStore, Option<String>)> {
+        let mut empty = FileStore::default();
+        empty.set_chunk_store(Box::new(Elsewhere));
+        let (mut restore, mut leaves) =
+            (empty.restore(), chunks.leaves(ChunkId(self.record.root)).await?);
+        let (mut next, mut fetched) =
+            (VecDeque::from_iter(leaves.by_ref().take(LOOKAHEAD)), BTreeMap::new());
+        let (mut passed, mut fault) = (0, None);
+        let unusable = |why: &dyn ToString| {
+            Error::Damaged(format!(
+                "the point {} cannot be opened: {}",
+                self.summary.id,
+                why.to_string()
+            ))
+        };
+        let invalid = |error: RestoreError| unusable(&error);
+        // So many of the next chunks were considered by the last fetch.
+        let mut considered = 0_usize;
+        while let Some(id) = next.pop_front() {
+            next.extend(leaves.next());
+            (passed, considered) =
+                (passed + chunks.length(&id).unwrap_or(0) as u64, considered.saturating_sub(1));
+            if !is_list(&id) && restore.skip(ContentHash(id.0)).map_err(invalid)? {
+                continue;
+            }
+            if !fetched.contains_key(&id) {
+                let mut wanted = vec![id];
+                if considered == 0 {
+                    let small = |id: &ChunkId| chunks.length(id).filter(|it| *it <= SMALL_CHUNK);
+                    let batch = batches(next.make_contiguous(), |id| small(id).unwrap_or(0))
+                        .next()
+                        .unwrap_or_default();
+                    wanted.extend(batch.iter().filter(|id| small(id).is_some()));
+                    (considered, fetched) = (batch.len() + 1, BTreeMap::new());
+                }
+                fetched.extend(chunks.fetch(wanted).await?.found);
+                progress(passed);
+            }
+            match fetched.remove(&id) {
+                Some(bytes) => {
+                    restore.feed(ContentHash(id.0), &bytes).map_err(invalid)?;
+                    chunks.remember(id, bytes);
+                }
+                None => {
+                    restore.skip_lost();
+                    fault.get_or_insert_with(|| chunks.fault(&id));
+                }
+            }
+        }
+        let loss = fault.map(|fault| match restore.accept_losses() {
+            Some(damage) => Ok(format!(
+                "{} files are lost with their names, because {fault}",
+                damage.missing_files
+            )),
+            None => Err(unusable(&fault)),
+        });
+        let loss = loss.transpose()?;
+        Ok((restore.finish(self.record.index).map_err(invalid)?, loss))
+    }
+}
+
+/// Whether a file has this name, or is in the folder with it.
+fn is_in(file: &ArchivedFile, name: &str) -> bool {
+    let is_folder = name.is_empty() || name.ends_with('/');
+    file.details
+        .info
+        .name
+        .as_str()
+        .strip_prefix(name)
+        .is_some_and(|rest| is_folder || rest.is_empty() || rest.starts_with('/'))
+}
+
+fn settings_of(store: &FileStore, locks: &[ArchivedFile]) -> StoreSettings {
+    let mut settings = StoreSettings {
+        buckets: BTreeMap::new(),
+        credentials: Credentials { keys: Vec::new(), tokens: Vec::new() },
+        capacity: store.usage().capacity,
+        locks: locks.iter().map(|it| it.details.info.name.to_string()).collect(),
+        uploads: Vec::new(),
+    };
+    let mut queries = vec![
+        Query::AccessKeys { id: None },
+        Query::Tokens { known: None },
+        Query::Multiparts { selection: Selection::new(""), after_id: None },
+        Query::Buckets { after: None },
+    ];
+    while let Some(query) = queries.pop() {
+        match Answer::decode(&store.query(&query.encode())) {
+            Ok(Answer::AccessKeys(keys)) => settings.credentials.keys = keys,
+            Ok(Answer::Tokens { tokens, .. }) => settings.credentials.tokens = tokens,
+            Ok(Answer::Multiparts(page)) => {
+                settings.uploads.extend(page.uploads.into_iter().map(|it| it.upload.name));
+            }
+            Ok(Answer::Buckets { buckets, more }) => {
+                queries.extend(
+                    more.then(|| Query::Buckets {
+                        after: buckets.last().map(|it| it.name.clone()),
+                    }),
+                );
+                settings.buckets.extend(buckets.into_iter().map(|it| (it.name, it.settings)));
+            }
+            other => unreachable!("invariant: a store describes what it has, not {other:?}"),
+        }
+    }
+    settings
+}
+
+/// Cuts items into batches that are worth one fetch each. A larger item is a batch by itself.
+pub fn batches<T>(mut items: &[T], bytes: impl Fn(&T) -> usize) -> impl Iterator<Item = &[T]> {
+    std::iter::from_fn(move || {
+        let mut sum = 0;
+        let fitting = items.iter().take_while(|item| {
+            sum += bytes(item);
+            sum <= BATCH_BYTES
+        });
+        items.split_off(..fitting.count().max(1))
+    })
+}
+
+impl Files {
+    /// Returns those of the files whose names are `wanted`, without the settings.
+    #[must_use]
+    pub fn only(&self, wanted: &dyn Fn(&str) -> bool) -> Self {
+        let files =
+            self.files.iter().filter(|it| wanted(it.details.info.name.as_str())).cloned().collect();
+        Self { files, chunks: self.chunks.clone(), settings: None, loss: None, index: self.index }
+    }
+
+    /// Returns the file with this name.
+    pub fn named(&self, name: &str) -> Option<&ArchivedFile> {
+        let place = self.files.binary_search_by_key(&name, |it| it.details.info.name.as_str());
+        self.files.get(place.ok()?)
+    }
+}
+
+impl Chunks {
+    /// Reads the extents of a content, in order, some at a time.
+    pub fn stream<'a>(
+        &'a self,
+        extents: &'a [(ContentHash, Range<usize>)],
+    ) -> impl Stream<Item = Result<Vec<Bytes>>> + Send + Unpin + 'a {
+        let read = move |batch| async move { self.fetch_extents(batch).await?.pieces(batch) };
+        stream::iter(batches(extents, |(_, range)| range.len()))
+            .map(read)
+            .buffered(BATCHES_AHEAD)
+            .boxed()
+    }
+}

@@ -1,0 +1,84 @@
+//! Finds the points of an archive. Reading needs only the bucket and the key, and writes nothing.
+
+mod chunks;
+mod files;
+mod restore;
+mod verify;
+
+use std::sync::Arc;
+
+pub use chunks::Chunks;
+pub use files::{Files, batches};
+use jangada_client::ArchivePoint;
+pub use verify::Verdict;
+
+use crate::Result;
+use crate::format::Archive;
+use crate::format::catalogue::{Catalogue, PointRecord};
+
+/// A state that an archive has.
+#[derive(Clone)]
+pub struct Point {
+    /// Its name, time and size.
+    pub summary: ArchivePoint,
+    record: PointRecord,
+    series: Arc<(Archive, String, Catalogue)>,
+}
+
+/// The points of each series, from the oldest to the latest. No series is empty.
+pub struct Points(pub Vec<Vec<Point>>);
+
+impl Archive {
+    /// Reads the latest catalogue of each series.
+    pub async fn points(&self) -> Result<Points> {
+        let mut all = Vec::new();
+        for (name, listed) in self.all_series().await? {
+            let term = listed.last().map_or(0, |it| it.term);
+            let catalogue = self.latest_catalogue(&name, term, &listed).await?;
+            let series = Arc::new((self.clone(), name, catalogue));
+            let point = |&record: &PointRecord| Point {
+                summary: record.describe(&series.1),
+                record,
+                series: series.clone(),
+            };
+            all.push(Vec::from_iter(series.2.points.iter().map(point)));
+        }
+        all.retain(|points| !points.is_empty());
+        all.sort_by_key(|points| points.last().map(|it| it.record.time));
+        Ok(Points(all))
+    }
+}
+
+impl Points {
+    /// Returns all points, one series after the other.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Point> {
+        self.0.iter().flatten()
+    }
+
+    /// Returns the point with this name.
+    pub fn named(&self, id: &str) -> Option<&Point> {
+        self.iter().find(|it| it.summary.id.eq_ignore_ascii_case(id))
+    }
+}
+
+impl Point {
+    /// Returns the short name of its series.
+    pub fn series(&self) -> &str {
+        self.summary.id.split('.').next().unwrap_or_default()
+    }
+
+    /// Returns the name of its state machine, unless that is the file store.
+    pub fn machine(&self) -> Option<&str> {
+        self.series.2.machine.as_deref()
+    }
+
+    /// Returns the names of the objects that it needs.
+    pub fn packs(&self) -> Vec<String> {
+        self.packs_of(self.record.number)
+    }
+
+    fn packs_of(&self, number: u64) -> Vec<String> {
+        let (_, series, catalogue) = &*self.series;
+        catalogue.packs_of(number).into_iter().map(|it| it.name_in(series)).collect()
+    }
+}

@@ -1,0 +1,194 @@
+//! Parses the URL of an archive, and the credentials for its store.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use jangada_client::Endpoint;
+use jangada_text::trim;
+use percent_encoding::percent_decode_str;
+
+const FORMS: &str = "write `s3://BUCKET/PREFIX`, `https://HOST/BUCKET/PREFIX` or `file:///FOLDER`";
+
+/// Where an archive is.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Location {
+    /// A folder of this machine.
+    Folder(PathBuf),
+    /// A bucket of an S3 store.
+    S3 {
+        /// The store, unless the credentials name it, or it is Amazon's.
+        endpoint: Option<Endpoint>,
+        /// Its region, unless the credentials name it, or it is `us-east-1`.
+        region: Option<String>,
+        /// The bucket.
+        bucket: String,
+        /// The folder in it, without a `/` at either end.
+        prefix: String,
+    },
+}
+
+/// The variables of S3 clients, from a file or from the environment.
+#[derive(Default)]
+pub struct Credentials(BTreeMap<&'static str, String>);
+
+impl FromStr for Location {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let decoded = |it| percent_decode_str(it).decode_utf8_lossy().into_owned();
+        let parse_endpoint = |url: String| url.parse::<Endpoint>().map_err(|it| it.to_string());
+        let (scheme, rest) = trim(text).split_once("://").ok_or(FORMS)?;
+        let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (first, after) = path.split_once('/').unwrap_or((path, ""));
+        let (mut endpoint, path) = match &*scheme.to_ascii_lowercase() {
+            "file" if first.is_empty() && !after.is_empty() => {
+                return Ok(Self::Folder(decoded(rest).into()));
+            }
+            "file" => {
+                return Err("a folder needs its whole path, as in `file:///mnt/archive`".into());
+            }
+            _ if first.contains('@') => {
+                return Err("credentials belong in the file `archive-credentials`".into());
+            }
+            "s3" => (None, path),
+            "http" | "https" => (Some(parse_endpoint(format!("{scheme}://{first}"))?), after),
+            _ => return Err(FORMS.into()),
+        };
+        let is_word = |it: &str| {
+            !it.is_empty()
+                && it.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it))
+        };
+        let mut region = None;
+        for parameter in query.split_terminator('&') {
+            match parameter.split_once('=') {
+                Some(("region", value)) if is_word(value) => region = Some(value.to_owned()),
+                Some(("endpoint", value)) if endpoint.is_none() => {
+                    endpoint = Some(parse_endpoint(decoded(value))?);
+                }
+                _ => {
+                    return Err(
+                        "only `region=NAME` and, for `s3://`, `endpoint=URL` may follow the `?`"
+                            .into(),
+                    );
+                }
+            }
+        }
+        let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+        if !is_word(bucket) {
+            return Err(format!("it names no bucket: {FORMS}"));
+        }
+        Ok(Self::S3 {
+            endpoint,
+            region,
+            bucket: bucket.to_owned(),
+            prefix: decoded(prefix.trim_matches('/')),
+        })
+    }
+}
+
+impl Credentials {
+    /// The name of their file, if that is beside the key.
+    pub const FILE: &str = "archive-credentials";
+
+    const NAMES: [&str; 7] = [
+        "AWS_ACCESS_KEY_ID",
+        "AWS_SECRET_ACCESS_KEY",
+        "AWS_SESSION_TOKEN",
+        "AWS_REGION",
+        "AWS_DEFAULT_REGION",
+        "AWS_ENDPOINT_URL",
+        "AWS_CA_BUNDLE",
+    ];
+
+    /// Takes them from the variables of an environment.
+    pub fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Self {
+        let value = |name| Some((name, trim(&variable(name)?).to_owned()));
+        Self(Self::NAMES.into_iter().filter_map(value).filter(|it| !it.1.is_empty()).collect())
+    }
+
+    /// Returns the value of a variable.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+}
+
+/// Reads assignments as a shell has them, or one profile of `~/.aws/credentials`. An error never
+/// quotes the text.
+impl FromStr for Credentials {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut values = BTreeMap::new();
+        for (number, line) in (1..).zip(text.lines().map(trim)) {
+            if line.is_empty() || line.starts_with(['#', ';', '[']) {
+                continue;
+            }
+            let (name, value) = line
+                .split_once('=')
+                .ok_or_else(|| format!("line {number} is not like `AWS_ACCESS_KEY_ID=...`"))?;
+            let name = trim(name.trim_start_matches("export")).to_ascii_uppercase();
+            let name = format!("AWS_{}", name.trim_start_matches("AWS_"));
+            let value = trim(value).trim_matches(['"', '\'', '“', '”', '‘', '’']);
+            if values.insert(name, value.to_owned()).is_some() {
+                return Err(format!("line {number} repeats a name: keep only one profile"));
+            }
+        }
+        Ok(Self::from_variables(|name| values.get(name).cloned()))
+    }
+}
+
+/// Writes the text of their file, with the secret.
+impl fmt::Display for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|(name, value)| writeln!(f, "{name}={value}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_two_forms_of_a_bucket_agree() {
+        let expected = Location::S3 {
+            endpoint: "http://store:3900".parse().ok(),
+            region: Some("garage".into()),
+            bucket: "box".into(),
+            prefix: "a b/c".into(),
+        };
+        for url in [
+            "http://store:3900/box/a%20b/c/?region=garage",
+            " S3://box/a b/c?endpoint=http://store:3900&region=garage\n",
+        ] {
+            assert_eq!(url.parse().as_ref(), Ok(&expected));
+        }
+    }
+
+    #[test]
+    fn a_wrong_url_is_explained() {
+        for (url, words) in [
+            ("/mnt/archive", "file:///FOLDER"),
+            ("file://archive", "whole path"),
+            ("https://store", "names no bucket"),
+            ("s3://store:9000/box", "names no bucket"),
+            ("https://id:secret@store/box", "archive-credentials"),
+            ("s3://box?regoin=a", "`region=NAME`"),
+        ] {
+            assert!(url.parse::<Location>().unwrap_err().contains(words), "{url}");
+        }
+    }
+
+    #[test]
+    fn credentials_are_read_from_a_script_or_a_profile() {
+        let clean = "AWS_ACCESS_KEY_ID=id\nAWS_REGION=eu\nAWS_SECRET_ACCESS_KEY=a/b=\n";
+        for text in [
+            "export AWS_ACCESS_KEY_ID='id'\r\nexport AWS_SECRET_ACCESS_KEY=\"a/b=\"\nAWS_REGION=eu",
+            "[default]\n# old\naws_access_key_id = id\naws_secret_access_key = a/b=\nregion = eu\n",
+        ] {
+            assert_eq!(text.parse::<Credentials>().unwrap().to_string(), clean);
+        }
+        assert!(clean.repeat(2).parse::<Credentials>().is_err_and(|it| it.contains("line 4")));
+    }
+}

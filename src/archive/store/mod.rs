@@ -1,0 +1,84 @@
+//! An archive needs four operations of its store, so that a simulation can stand in for it.
+
+mod location;
+#[cfg(feature = "stores")]
+mod real;
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+pub use location::{Credentials, Location};
+#[cfg(feature = "stores")]
+pub use real::open_bucket;
+
+use crate::Result;
+
+/// How many requests of one kind are under way at a time.
+pub(crate) const PARALLEL: usize = 8;
+
+/// An operation of a [`Bucket`].
+pub type Pending<'a, T> = BoxFuture<'a, Result<T>>;
+
+/// The objects below the prefix of an archive.
+///
+/// A `get` must find an object whose `put` has succeeded. Nothing else is relied on: a listing may
+/// be stale, and a change that has failed or was dropped may take effect at any later time.
+pub trait Bucket: Send + Sync {
+    /// Stores all of an object, or nothing.
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()>;
+
+    /// Reads what an object has of a range; `None` if there is no such object.
+    fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>>;
+
+    /// Returns the names of all objects below a folder, without the folder and its `/`.
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>>;
+
+    /// Deletes an object, if there is one.
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
+}
+
+/// Fails, because this program has no client for a store.
+#[cfg(not(feature = "stores"))]
+pub fn open_bucket(_: &Location, _: &Credentials) -> Result<std::sync::Arc<dyn Bucket>> {
+    let why = "this program was built without the feature `archive`";
+    Err(jangada_client::Error::InvalidRequest(why.to_owned()))
+}
+
+/// A bucket that never fails, for tests and the simulation.
+#[derive(Default)]
+pub struct MemoryBucket(Mutex<BTreeMap<String, Bytes>>);
+
+impl MemoryBucket {
+    /// Returns its objects.
+    pub fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Bucket for MemoryBucket {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()> {
+        self.objects().insert(name.to_owned(), bytes);
+        Box::pin(ready(Ok(())))
+    }
+
+    fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>> {
+        let part = |all: &Bytes| {
+            all.slice(all.len().min(range.start as usize)..all.len().min(range.end as usize))
+        };
+        Box::pin(ready(Ok(self.objects().get(name).map(part))))
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+        let below = |name: &String| Some(name.strip_prefix(folder)?.strip_prefix('/')?.to_owned());
+        Box::pin(ready(Ok(self.objects().keys().filter_map(below).collect())))
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        self.objects().remove(name);
+        Box::pin(ready(Ok(())))
+    }
+}

@@ -1,0 +1,213 @@
+//! Reaches a real bucket or folder through the crate `object_store`.
+
+use std::future::poll_fn;
+use std::iter::successors;
+use std::ops::Range;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use futures_util::future::BoxFuture;
+use http_body::Body;
+use jangada_client::internal::OtherServer;
+use jangada_client::{Endpoint, Error};
+use object_store::aws::AmazonS3Builder;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{ClientOptions, ObjectStore, ObjectStoreExt, RetryConfig};
+
+use super::{Bucket, Credentials, Location, Pending};
+use crate::Result;
+
+/// The codes of S3 that waiting does not mend, each with what does.
+const MISTAKES: [(&str, &str); 7] = [
+    ("AccessDenied", "check the credentials and their rights"),
+    ("InvalidAccessKeyId", "check the credentials"),
+    ("SignatureDoesNotMatch", "check the secret in the credentials"),
+    ("NoSuchBucket", "create the bucket, or correct the URL"),
+    ("InvalidBucketName", "correct the URL"),
+    ("AuthorizationHeaderMalformed", "add `?region=NAME` to the URL"),
+    ("PermanentRedirect", "add `?region=NAME` to the URL"),
+];
+
+struct Real {
+    store: Box<dyn ObjectStore>,
+    prefix: Path,
+    /// Its name in messages.
+    what: String,
+}
+
+/// Carries the requests of `object_store` to the one server of the archive.
+#[derive(Clone, Debug)]
+struct Transport(OtherServer);
+
+/// Prepares the client of a store, without contacting it.
+pub fn open_bucket(location: &Location, credentials: &Credentials) -> Result<Arc<dyn Bucket>> {
+    Ok(Arc::new(match location {
+        Location::Folder(folder) => Real {
+            store: Box::new(LocalFileSystem::new().with_fsync(true)),
+            prefix: Path::from_absolute_path(folder).map_err(invalid)?,
+            what: format!("the folder {}", folder.display()),
+        },
+        Location::S3 { endpoint, region, bucket, prefix } => {
+            let get = |name| credentials.get(name);
+            // Without these two, `object_store` would ask a metadata service.
+            let (id, secret) = get("AWS_ACCESS_KEY_ID").zip(get("AWS_SECRET_ACCESS_KEY")).ok_or_else(|| {
+                invalid("a bucket needs credentials: put AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=... \
+                 into the file `archive-credentials` beside the key")
+            })?;
+            let region = region
+                .as_deref()
+                .or(get("AWS_REGION"))
+                .or(get("AWS_DEFAULT_REGION"))
+                .unwrap_or("us-east-1");
+            let token = get("AWS_SESSION_TOKEN");
+            if ![id, region, token.unwrap_or_default()]
+                .concat()
+                .bytes()
+                .all(|it| it.is_ascii_graphic())
+            {
+                return Err(invalid("the credentials must have only visible ASCII characters"));
+            }
+            let amazon = format!("https://s3.{region}.amazonaws.com");
+            let endpoint: Endpoint = match endpoint {
+                Some(endpoint) => endpoint.clone(),
+                None => get("AWS_ENDPOINT_URL").unwrap_or(&amazon).parse().map_err(invalid)?,
+            };
+            let server =
+                OtherServer::new(endpoint.clone(), get("AWS_CA_BUNDLE").map(AsRef::as_ref))?;
+            let retry = RetryConfig {
+                max_retries: 3,
+                retry_timeout: Duration::from_secs(20),
+                ..RetryConfig::default()
+            };
+            let builder = AmazonS3Builder::new()
+                .with_access_key_id(id)
+                .with_secret_access_key(secret)
+                .with_region(region)
+                .with_bucket_name(bucket)
+                .with_endpoint(endpoint.to_string())
+                .with_allow_http(true)
+                // TLS protects a body on its way. Otherwise the store must check its SHA-256.
+                .with_unsigned_payload(endpoint.is_secure())
+                .with_disable_bulk_delete(true)
+                .with_retry(retry)
+                .with_http_connector(Transport(server));
+            let builder = token.into_iter().fold(builder, AmazonS3Builder::with_token);
+            Real {
+                store: Box::new(builder.build().map_err(invalid)?),
+                prefix: Path::parse(prefix).map_err(invalid)?,
+                what: format!("the bucket `{bucket}` at {endpoint}"),
+            }
+        }
+    }))
+}
+
+fn invalid(why: impl std::fmt::Display) -> Error {
+    Error::InvalidRequest(why.to_string())
+}
+
+impl Real {
+    fn path(&self, name: &str) -> Path {
+        self.prefix.parts().chain(name.split('/').map(Into::into)).collect()
+    }
+
+    /// Says in one line why the store could not be read, written or listed.
+    fn explain(&self, done: &str, error: &object_store::Error) -> Error {
+        let causes = successors(Some(error as &dyn std::error::Error), |it| it.source());
+        let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+        let element = |name| Some(cause.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+        let code = element("Code");
+        let cause = match code {
+            Some(code) => {
+                format!("{code}: {}", element("Message").unwrap_or_default().trim_end_matches('.'))
+            }
+            None => {
+                cause.replace("such as the cluster's ca.pem, with --cacert", "as AWS_CA_BUNDLE")
+            }
+        };
+        let why = format!(
+            "{} cannot be {done}: {:.300}",
+            self.what,
+            cause.replace(char::is_control, " ")
+        );
+        match MISTAKES.iter().find(|(mistake, _)| Some(*mistake) == code) {
+            Some((_, remedy)) => invalid(format!("{why}; {remedy}")),
+            None => Error::Unavailable(why),
+        }
+    }
+}
+
+impl Bucket for Real {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()> {
+        Box::pin(async move {
+            let stored = self.store.put(&self.path(name), bytes.into()).await;
+            stored.map(drop).map_err(|error| self.explain("written", &error))
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>> {
+        Box::pin(async move {
+            let (path, start) = (self.path(name), range.start);
+            let error = match self.store.get_range(&path, range).await {
+                Ok(bytes) => return Ok(Some(bytes)),
+                Err(object_store::Error::NotFound { .. }) => return Ok(None),
+                Err(error) => error,
+            };
+            let is_truncated = error.to_string().to_lowercase().contains("range")
+                && self.store.head(&path).await.is_ok_and(|it| it.size <= start);
+            if is_truncated { Ok(Some(Bytes::new())) } else { Err(self.explain("read", &error)) }
+        })
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+        Box::pin(async move {
+            let folder = self.path(folder);
+            let below =
+                |path: &str| path.get(folder.as_ref().len() + 1..).unwrap_or_default().to_owned();
+            let names = self.store.list(Some(&folder)).map_ok(|it| below(it.location.as_ref()));
+            names.try_collect().await.map_err(|error| self.explain("listed", &error))
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move {
+            match self.store.delete(&self.path(name)).await {
+                Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+                Err(error) => Err(self.explain("cleared of old objects", &error)),
+            }
+        })
+    }
+}
+
+impl HttpConnector for Transport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+impl HttpService for Transport {
+    fn call<'a: 'b, 'b>(
+        &'a self,
+        request: HttpRequest,
+    ) -> BoxFuture<'b, std::result::Result<HttpResponse, HttpError>> {
+        Box::pin(async move {
+            let ((head, mut body), mut pieces) = (request.into_parts(), Vec::new());
+            while let Some(frame) = poll_fn(|it| Pin::new(&mut body).poll_frame(it)).await {
+                pieces.extend(frame?.into_data().ok());
+            }
+            let body =
+                if let [whole] = &pieces[..] { whole.clone() } else { pieces.concat().into() };
+            match self.0.exchange(http::Request::from_parts(head, body)).await {
+                Ok(response) => Ok(response.map(Into::into)),
+                // This kind is retried, which is safe for each request of an archive.
+                Err(why) => Err(HttpError::new(HttpErrorKind::Request, std::io::Error::other(why))),
+            }
+        })
+    }
+}

@@ -1,0 +1,190 @@
+//! The leader of a cluster adds points to its series, and deletes what no kept point needs.
+//!
+//! Nothing about the archive is in the Raft log. So it works with any state machine and at any
+//! feature level, and no write can wait for it. Raft's terms make that safe:
+//!
+//! 1. Only the leader of a term writes objects with that term in their names, and it never writes
+//!    two different ones under one name. A request that arrives late overwrites nothing.
+//! 2. After it has stored a catalogue, a leader has a majority confirm that it still leads. Only then
+//!    does it report the catalogue's points, or act on what the catalogue has dropped.
+//! 3. A new leader goes on from the latest catalogue, which it finds without trusting a listing. It was
+//!    elected after each confirmation in an earlier term, so it builds on every confirmed catalogue.
+//! 4. A point uses only packs of the point before it, and new ones. So a pack that a confirmed
+//!    catalogue does not need is never needed again, and may be deleted however late.
+
+mod inventory;
+mod point;
+mod progress;
+mod retention;
+mod series;
+mod sweep;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_client::Error;
+use jangada_client::internal::api::ArchiveStatus;
+use jangada_engine::{Consistency, ReplicaHandle};
+use jangada_raft::{Index, RoleKind};
+pub use progress::Progress;
+pub use retention::Retention;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use uuid::Uuid;
+
+use self::series::Series;
+use crate::Result;
+use crate::format::Archive;
+
+/// How often the archiver looks whether its server leads.
+const ROLE_INTERVAL: Duration = Duration::from_millis(200);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause after a first failure. It doubles up to the interval.
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+
+/// Begins a backup of a program's own machine, and returns its pieces.
+pub type Export = Box<dyn Fn() -> mpsc::Receiver<std::result::Result<Bytes, String>> + Send>;
+
+/// When points are taken and deleted.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Plan {
+    /// The time between two points.
+    pub interval: Duration,
+    /// Which points are kept.
+    pub retention: Retention,
+    /// How long a retired point stays readable for a restore that has begun.
+    pub grace: Duration,
+}
+
+/// Keeps the archive whenever its server leads.
+pub struct Archiver {
+    /// The archive.
+    pub archive: Archive,
+    /// Its settings.
+    pub plan: Plan,
+    /// The server.
+    pub server: ReplicaHandle,
+    /// The name of the state machine and how it is saved, unless it is the file store.
+    pub machine: Option<(String, Export)>,
+    /// Returns what tells this cluster from all others, also from a later one with its uuid.
+    pub identity: Box<dyn Fn() -> String + Send>,
+    /// Returns the time of the wall clock, counted from the Unix epoch.
+    pub clock: Arc<dyn Fn() -> Duration + Send + Sync>,
+    /// Returns a random uuid.
+    pub random: Arc<dyn Fn() -> Uuid + Send + Sync>,
+    /// Where it reports.
+    pub progress: Progress,
+}
+
+impl Archiver {
+    /// Runs until it is dropped. It needs a `LocalSet`.
+    pub async fn run(self) {
+        loop {
+            if let Some(term) = self.term().await {
+                let deposed = async {
+                    while self.term().await == Some(term) {
+                        sleep(ROLE_INTERVAL).await;
+                    }
+                };
+                tokio::select! {
+                    biased;
+                    () = deposed => {}
+                    () = self.lead(term) => {}
+                }
+                self.progress.0.send_modify(|state| state.leads = None);
+            }
+            sleep(ROLE_INTERVAL).await;
+        }
+    }
+
+    /// Returns the term in which the server leads, as far as it knows.
+    async fn term(&self) -> Option<u64> {
+        self.server.cluster_view().leader.filter(|it| *it == self.server.id())?;
+        let raft = self.server.observe().await?.raft;
+        (raft.role == RoleKind::Leader).then_some(raft.term.0)
+    }
+
+    /// Has a majority confirm that the server leads in this term. Returns an index that includes
+    /// all acknowledged changes.
+    async fn confirm(&self, term: u64) -> Result<Index> {
+        let own = self.server.proposer(self.server.id());
+        match timeout(CONFIRMATION_TIMEOUT, own.query(Bytes::new(), Consistency::Linearizable))
+            .await
+        {
+            Ok(Ok(read)) if self.term().await == Some(term) => Ok(read.index),
+            _ => Err(unavailable("no majority has confirmed the leader")),
+        }
+    }
+
+    /// Makes a round in each interval, and whenever it is asked to, until the server is deposed.
+    async fn lead(&self, term: u64) {
+        let (Plan { interval, .. }, state) = (self.plan.clone(), &self.progress.0);
+        state.send_modify(|state| {
+            state.leads = Some((term, Instant::now()));
+            state.status =
+                ArchiveStatus { interval_seconds: interval.as_secs(), ..Default::default() };
+        });
+        let (mut series, mut retry) = (None, FIRST_RETRY);
+        loop {
+            let (began, mut is_asked) = (Instant::now(), false);
+            state.send_modify(|state| {
+                (is_asked, state.begun) = (state.asked > state.begun, state.begun + 1);
+            });
+            let error =
+                self.round(term, &mut series, is_asked).await.err().map(|it| it.to_string());
+            if error.is_some() && self.term().await != Some(term) {
+                return;
+            }
+            let due = if error.is_some() {
+                Instant::now() + retry.min(interval)
+            } else {
+                began + interval
+            };
+            retry = if error.is_some() { retry.saturating_mul(2) } else { FIRST_RETRY };
+            match (&error, &state.borrow().status.error) {
+                (Some(new), old) if Some(new) != old.as_ref() => {
+                    log::warn!("the archive is behind: {new}");
+                }
+                (None, Some(_)) => log::info!("the archive has caught up"),
+                _ => {}
+            }
+            state.send_modify(|state| {
+                if error.is_none() {
+                    state.leads = Some((term, began));
+                }
+                (state.status.error, state.ended) = (error, state.begun);
+                (state.status.sent_chunks, state.status.total_chunks) = (0, 0);
+            });
+            if let Some(series) = &mut series {
+                series.sweep().await;
+            }
+            let _ = timeout_at(due, state.subscribe().wait_for(|it| it.asked > it.begun)).await;
+        }
+    }
+
+    /// Makes sure that the archive has the present state.
+    async fn round<'a>(
+        &'a self,
+        term: u64,
+        kept: &mut Option<Series<'a>>,
+        is_asked: bool,
+    ) -> Result {
+        kept.take_if(|it| it.has_rival);
+        let series = match kept {
+            Some(series) => series,
+            None => kept.insert(Series::open(self, term).await?),
+        };
+        series.resume().await?;
+        series.survey(is_asked).await?;
+        // Old points are retired even if the store is too full for a new one.
+        let added = series.add_point().await;
+        series.thin();
+        let published = series.publish().await;
+        added.and(published)
+    }
+}
+
+fn unavailable(why: impl Into<String>) -> Error {
+    Error::Unavailable(why.into())
+}

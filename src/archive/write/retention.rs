@@ -1,0 +1,97 @@
+//! Decides which points are kept, by a rule such as `all for 1d, 1h for 7d`.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use jangada_text::{duration, trim};
+
+use crate::format::catalogue::PointRecord;
+
+/// How far back states can be restored, and in which steps.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Retention(Vec<Tier>);
+
+/// Keeps the state at each multiple of `step` for `span`. Both are in milliseconds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Tier {
+    step: u64,
+    span: u64,
+}
+
+impl FromStr for Retention {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let millis =
+            |text| duration(text).map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+        let (text, mut tiers) = (jangada_text::plain_blanks(text).to_lowercase(), Vec::new());
+        for tier in text.split(',').map(trim) {
+            let (step, span) = tier
+                .split_once(" for ")
+                .ok_or("expected a rule such as `all for 1d, 1h for 7d`")?;
+            let (step, span) =
+                (if trim(step) == "all" { 1 } else { millis(step)?.max(1) }, millis(span)?);
+            if step > span {
+                return Err(format!(
+                    "`{tier}` keeps nothing for certain: the shorter time comes first"
+                ));
+            }
+            tiers.push(Tier { step, span });
+        }
+        Ok(Self(tiers))
+    }
+}
+
+impl Retention {
+    /// Returns about how many points are kept if there is one in each `interval`.
+    pub fn most_points(&self, interval: Duration) -> u64 {
+        let points = self.0.iter().map(|it| it.span / it.step.max(interval.as_millis() as u64));
+        points.fold(1, u64::saturating_add)
+    }
+
+    /// Removes the points that are no longer wanted. A point stands for all the time until the next
+    /// one, so the state before a mistake is kept however long nothing had changed.
+    pub(crate) fn thin(&self, points: &mut Vec<PointRecord>, now: u64) {
+        let mut ends = Vec::from_iter(points.iter().skip(1).map(|it| it.elapsed)).into_iter();
+        points.retain(|point| {
+            let Some(end) = ends.next() else { return true };
+            self.0.iter().any(|&Tier { step, span }| {
+                let moment = end - end % step;
+                moment >= point.elapsed && now.saturating_sub(moment) <= span
+            })
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: u64 = 60_000;
+
+    /// Takes a point just after each of these minutes, and returns the minutes of those that stay.
+    fn kept(rule: &str, minutes: impl IntoIterator<Item = u64>) -> Vec<u64> {
+        let (rule, mut points): (Retention, _) = (rule.parse().unwrap(), Vec::new());
+        for elapsed in minutes.into_iter().map(|it| it * MINUTE + 1) {
+            points.push(PointRecord { elapsed, ..PointRecord::default() });
+            rule.thin(&mut points, elapsed);
+        }
+        points.iter().map(|it| it.elapsed / MINUTE).collect()
+    }
+
+    #[test]
+    fn older_points_get_rarer() {
+        let expected = [1439, 2879, 2939, 2999, 3027, 3028, 3029, 3030];
+        assert_eq!(kept("All for 2m, 1h for 2h, 1 day for 2 days", 0..=3030), expected);
+    }
+
+    #[test]
+    fn the_state_before_a_change_is_kept_however_old_its_point_is() {
+        assert_eq!(kept("all for 1h", [0, 1, 100_000, 100_060]), [1, 100_000, 100_060]);
+    }
+
+    #[test]
+    fn a_rule_that_is_the_wrong_way_round_is_refused() {
+        assert!("7d for 1h".parse::<Retention>().unwrap_err().contains("shorter time comes first"));
+    }
+}

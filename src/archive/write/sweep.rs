@@ -1,0 +1,115 @@
+//! Retires old points, and deletes the objects that nothing needs any more.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+use tokio::time::Instant;
+
+use super::series::Series;
+use crate::Result;
+use crate::format::Version;
+use crate::format::catalogue::{Catalogue, Lifetime};
+use crate::format::pack::PackId;
+use crate::store::PARALLEL;
+
+/// How often the packs are listed, and an idle leader records the time that has passed.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(3600);
+/// So many catalogues stay before the latest, for readers that are looking for it.
+const SPARE_CATALOGUES: u64 = 4;
+/// The most packs that one round deletes, so that the next point is not late.
+const MAX_DELETED: usize = 1000;
+
+impl Series<'_> {
+    /// Compares the stored packs with the catalogue, if that is due or `is_asked` for.
+    pub(super) async fn survey(&mut self, is_asked: bool) -> Result {
+        let is_due = self.surveyed.is_none_or(|it| it.elapsed() >= SURVEY_INTERVAL);
+        if !is_due && !is_asked {
+            return Ok(());
+        }
+        let archive = &self.archiver.archive;
+        let listed = archive.bucket.list(&format!("packs/{}", self.name)).await?;
+        let listed: BTreeSet<_> = listed.iter().filter_map(|it| PackId::parse(it)).collect();
+        let mut lost = Vec::new();
+        for pack in self.catalogue.packs_of(self.catalogue.next_number()) {
+            if !listed.contains(&pack) && !archive.has(&pack.name_in(&self.name)).await? {
+                lost.push(pack);
+            }
+        }
+        if !lost.is_empty() {
+            self.inventory.forget_references();
+            lost.into_iter().for_each(|pack| self.note_lost(pack));
+        }
+        // Unknown packs are left from failed uploads, unless a successor has written them.
+        for pack in listed.into_iter().filter(|it| it.term <= self.version.term) {
+            let orphan = Lifetime { first: 0, end: Some(0), unneeded_since: None };
+            self.catalogue.packs.entry(pack).or_insert(orphan);
+        }
+        if is_due {
+            (self.surveyed, self.is_dirty) = (Some(Instant::now()), true);
+        }
+        Ok(())
+    }
+
+    /// Removes the points that are no longer wanted from the next catalogue.
+    pub(super) fn thin(&mut self) {
+        let (now, before) = (self.elapsed(), self.catalogue.points.len());
+        self.archiver.plan.retention.thin(&mut self.catalogue.points, now);
+        self.is_dirty |= self.catalogue.points.len() < before;
+    }
+
+    /// Deletes what confirmed catalogues have not needed for long enough, and reports any trouble.
+    pub(super) async fn sweep(&mut self) {
+        if self.has_rival {
+            return;
+        }
+        let (packs, catalogues) = (self.delete_packs().await, self.delete_catalogues().await);
+        let oldest = self.catalogue.points.first().map_or(u64::MAX, |it| it.number);
+        self.loss.take_if(|(last, _)| *last < oldest);
+        let failure = packs.and(catalogues).err().map(|it| it.to_string());
+        let warning = failure.or_else(|| Some(self.loss.clone()?.1));
+        self.archiver.progress.report(|status| status.warning = warning);
+    }
+
+    async fn delete_packs(&mut self) -> Result {
+        let (now, mut grace) = (self.elapsed(), self.archiver.plan.grace.as_millis());
+        if is_on(Bug::RetentionOvertakesRestore) {
+            grace = 0;
+        }
+        let Catalogue { points, packs, .. } = &mut self.catalogue;
+        let mut due = Vec::new();
+        for (pack, life) in packs.iter_mut().filter(|(_, life)| life.end.is_some()) {
+            let first_kept = points.get(points.partition_point(|it| it.number < life.first));
+            if !self.is_dirty && !first_kept.is_some_and(|it| life.includes(it.number)) {
+                life.unneeded_since.get_or_insert(now);
+            }
+            if life.unneeded_since.is_some_and(|since| u128::from(now - since) >= grace) {
+                due.push(*pack);
+            }
+        }
+        let (bucket, name) = (&self.archiver.archive.bucket, &self.name);
+        let delete =
+            |pack: PackId| async move { bucket.delete(&pack.name_in(name)).await.map(|()| pack) };
+        let mut deleted = stream::iter(due).take(MAX_DELETED).map(delete).buffered(PARALLEL);
+        while let Some(pack) = deleted.next().await {
+            packs.remove(&pack?);
+        }
+        Ok(())
+    }
+
+    async fn delete_catalogues(&mut self) -> Result {
+        let Version { term, sequence } = self.version;
+        let Some(oldest) = sequence.checked_sub(SPARE_CATALOGUES).filter(|_| !self.is_dirty) else {
+            return Ok(());
+        };
+        while let Some(&version) = self.listed.first() {
+            if version != Version::FIRST && (version.term < term || !version.leads_to(oldest)) {
+                self.archiver.archive.bucket.delete(&version.name_in(&self.name)).await?;
+            }
+            self.listed.pop_first();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,164 @@
+//! Sets up the archive for `jangada cluster`: finds or makes its key, tries its store, and keeps the
+//! credentials beside the key.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use jangada::client::Error;
+use jangada::daemon::config::ArchiveSettings;
+use jangada_archive::internal::{Credentials, Location};
+use jangada_daemon::internal::{
+    ArchiveSettingsExt, Environment, OpenArchive, replace, toml_string,
+};
+
+use super::folder::{Folder, Shape, lock, read_settings};
+use super::{NEW, Result, at, create, s3, say};
+use crate::cli::bootstrap::file;
+use crate::cli::print_error;
+
+pub(super) const KEY: &str = "archive-key";
+/// The file in the folder for clients that has the URL.
+pub(super) const URL: &str = "archive-url";
+const MAX_FILE_BYTES: u64 = 16 << 10;
+
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct Arguments {
+    /// Keep past states in `s3://BUCKET/PREFIX`, `https://HOST/BUCKET/PREFIX` or `file:///FOLDER`, with
+    /// AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; the cluster keeps that for later starts
+    #[arg(long, global = true, help_heading = NEW, value_name = "URL")]
+    pub(super) archive: Option<String>,
+    /// The key of an archive that exists [default: that of JANGADA_ARCHIVE_KEY, or a new one]
+    #[arg(long, global = true, help_heading = NEW, value_name = "FILE", value_parser = file())]
+    #[arg(requires = "archive")]
+    archive_key: Option<PathBuf>,
+}
+
+/// An archive, and the files with which servers use it.
+pub(super) struct Setup {
+    pub(super) url: String,
+    /// The text of each file, by its name, which is also that of its setting.
+    pub(super) files: Vec<(&'static str, String)>,
+}
+
+impl Arguments {
+    /// Prepares the archive of a cluster on other machines, which may reach a store that this one
+    /// does not.
+    pub(super) fn for_machines(&self) -> Result<Option<Setup>> {
+        let Some(url) = self.archive.as_ref().filter(|it| *it != "off") else { return Ok(None) };
+        let (setup, opened) = Setup::prepare(url, self.given_key())?;
+        if let Ok(Location::Folder(folder)) = url.parse() {
+            print_error(&format!(
+                "warning: all machines must mount the same folder at {}",
+                folder.display()
+            ));
+            return Ok(Some(setup));
+        }
+        match jangada::client::run(opened.archive.check()) {
+            Err(Error::Unavailable(why)) => {
+                print_error(&format!("warning: {why}; the servers will not start without it"))
+            }
+            checked => checked.map_err(|it| it.to_string())?,
+        }
+        Ok(Some(setup))
+    }
+
+    /// Gives the cluster on this machine its archive, from the next start of each server on. It is
+    /// founded only if the archive works.
+    pub(super) fn turn_on(&self, dir: &Path, shape: Shape, program: &Path) -> Result {
+        let Some(url) = self.archive.as_deref().map(jangada_text::trim) else { return Ok(()) };
+        let own = Some(dir.join(KEY)).filter(|it| it.exists());
+        if let Some((own, given)) = own.as_ref().zip(self.archive_key.as_ref())
+            && read(own)? != read(given)?
+        {
+            return Err(format!(
+                "the cluster has another key, {}: move that away first",
+                own.display()
+            ));
+        }
+        let has_it = |server| {
+            read_settings(server).is_ok_and(|it| it.archive.is_some_and(|it| it.url == url))
+        };
+        let existing = Folder::open(dir, shape);
+        if own.is_some() && existing.as_ref().is_ok_and(|it| it.servers.iter().all(has_it)) {
+            return Ok(());
+        }
+        let mut files = Vec::new();
+        if url != "off" {
+            let (setup, opened) = Setup::prepare(url, own.or_else(|| self.given_key()))?;
+            jangada::client::run(opened.archive.check()).map_err(|it| it.to_string())?;
+            files = setup.files;
+        }
+        let (folder, _alone) = (Folder::open_or_found(dir, shape, program)?, lock(dir)?);
+        for (name, text) in files.iter().filter(|(name, _)| !dir.join(name).exists()) {
+            replace(&dir.join(name), text)?;
+            if *name == KEY {
+                say(advice(&dir.join(KEY)));
+            }
+        }
+        let [url, key] = [url, &dir.join(KEY).to_string_lossy()].map(toml_string);
+        folder.servers.iter().try_for_each(|server| {
+            let (path, is_ours) =
+                (server.config(), |name: &str| ["archive", KEY].contains(&name.trim()));
+            let before = fs::read_to_string(&path).map_err(at(&path))?;
+            let others = before
+                .split_inclusive('\n')
+                .filter(|line| !line.split('=').next().is_some_and(is_ours));
+            replace(
+                &path,
+                &format!("archive = {url}\n{KEY} = {key}\n{}", String::from_iter(others)),
+            )
+        })
+    }
+
+    fn given_key(&self) -> Option<PathBuf> {
+        let of_variable = std::env::var_os("JANGADA_ARCHIVE_KEY").filter(|it| !it.is_empty());
+        self.archive_key.clone().or(of_variable.map(PathBuf::from))
+    }
+}
+
+impl Setup {
+    /// Reads the key and the credentials as a server would. Without a key, it makes one.
+    fn prepare(url: &str, key: Option<PathBuf>) -> Result<(Self, OpenArchive)> {
+        let draft = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
+        let text = key.as_deref().map_or_else(|| Ok(s3::generate_secret()), read)?;
+        if key.is_none() {
+            create::write(draft.path(), KEY, &text)?;
+        }
+        let mut settings = ArchiveSettings::new(url, key.unwrap_or_else(|| draft.path().join(KEY)));
+        settings.credentials = std::env::var_os("JANGADA_ARCHIVE_CREDENTIALS").map(PathBuf::from);
+        let opened = settings.open(&Environment::system(), true).map_err(|it| it.to_string())?;
+        let mut files = vec![(KEY, text), (Credentials::FILE, opened.credentials.to_string())];
+        files.retain(|(_, text)| !text.is_empty());
+        Ok((Self { url: url.to_owned(), files }, opened))
+    }
+
+    /// Returns the lines for a settings file that has the files beside it.
+    pub(super) fn settings(&self) -> String {
+        let files = self.files.iter().map(|(name, _)| format!("{name} = \"{name}\"\n"));
+        format!("archive = {}\n{}", toml_string(&self.url), String::from_iter(files))
+    }
+}
+
+pub(super) fn advice(key: &Path) -> String {
+    format!(
+        "Keep a copy of {} in another place: nothing can be restored without it.",
+        key.display()
+    )
+}
+
+/// Reads a file that has one value, and returns that as a line.
+pub(super) fn read(path: &Path) -> Result<String> {
+    let text = jangada_text::read(path, MAX_FILE_BYTES)
+        .map_err(|it| format!("{}: {it}", path.display()))?;
+    Ok(format!("{}\n", jangada_text::trim(&text)))
+}
+
+/// Returns the variables that lead to the archive of a cluster on this machine, if it has one.
+pub(super) fn variables(folder: &Folder) -> Vec<(&'static str, String)> {
+    let mut flags = folder.servers.first().map(|it| folder.flags(it)).unwrap_or_default();
+    let both = flags.remove("archive").zip(flags.remove(KEY));
+    both.map(|(url, key)| vec![("JANGADA_ARCHIVE", url), ("JANGADA_ARCHIVE_KEY", key)])
+        .unwrap_or_default()
+}

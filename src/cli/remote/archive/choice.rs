@@ -1,0 +1,157 @@
+//! The arguments that name an archive, and one of its points.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use jangada::client::Error;
+use jangada::daemon::config::ArchiveSettings;
+use jangada_archive::internal::{Archive, Point, Points};
+use jangada_daemon::internal::{ArchiveSettingsExt, Environment};
+
+use super::{Failure, Screen, moment, not_found};
+use crate::cli::bootstrap::file;
+
+#[derive(Args)]
+#[command(next_help_heading = "The archive")]
+pub(in crate::cli) struct Source {
+    /// Where the archive is, as the servers' setting says
+    #[arg(long, value_name = "URL", env = "JANGADA_ARCHIVE")]
+    archive: Option<String>,
+    /// The file with its key
+    #[arg(long, value_name = "FILE", env = "JANGADA_ARCHIVE_KEY", value_parser = file())]
+    archive_key: Option<PathBuf>,
+    /// The file with the credentials for its bucket [default: `archive-credentials` beside the key,
+    /// or else AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
+    #[arg(long, value_name = "FILE", env = "JANGADA_ARCHIVE_CREDENTIALS", value_parser = file())]
+    archive_credentials: Option<PathBuf>,
+}
+
+#[derive(Args)]
+pub(super) struct Choice {
+    /// The last point up to this time, as in `10 minutes ago`, `yesterday 14:30` or
+    /// `2026-03-31 14:30`; or a point of `archive list` [default: the latest]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    pub(super) at: Option<String>,
+    /// Only the points of one cluster, whose names begin with this
+    #[arg(long, value_name = "ID")]
+    series: Option<String>,
+    #[command(flatten)]
+    pub(super) source: Source,
+}
+
+impl Source {
+    pub(in crate::cli) fn is_given(&self) -> bool {
+        self.archive.as_ref().is_some_and(|url| !url.is_empty() && url != "off")
+    }
+
+    pub(in crate::cli) fn open(&self) -> Result<Archive, Failure> {
+        let Some((url, key)) = self.archive.as_ref().zip(self.archive_key.as_ref()) else {
+            let why = "name the archive with JANGADA_ARCHIVE and JANGADA_ARCHIVE_KEY, which `jangada \
+                       cluster env` prints, or with --archive and --archive-key";
+            return Err(Failure::Usage(why.to_owned()));
+        };
+        let mut settings = ArchiveSettings::new(url, key);
+        settings.credentials.clone_from(&self.archive_credentials);
+        let opened = settings.open(&Environment::system(), true);
+        Ok(opened.map_err(|it| Failure::Usage(it.to_string()))?.archive)
+    }
+
+    pub(super) fn no_point(&self) -> Failure {
+        not_found(format!("there is no point in {}", self.archive.as_deref().unwrap_or_default()))
+    }
+}
+
+impl Choice {
+    /// Returns the points of the series that is asked for, or of all. There is at least one.
+    pub(super) async fn points(&self, archive: &Archive) -> Result<Points, Failure> {
+        let Points(mut all) = archive.points().await?;
+        if all.is_empty() {
+            return Err(self.source.no_point());
+        }
+        let wanted = self.series.as_deref().unwrap_or_default().to_lowercase();
+        all.retain(|points| points[0].series().starts_with(&wanted));
+        match all.is_empty() {
+            true => {
+                Err(not_found(format!("there is no series `{wanted}`; see `jangada archive list`")))
+            }
+            false => Ok(Points(all)),
+        }
+    }
+
+    /// Chooses a point, and says which. `own` is the series of the cluster that is to get it.
+    pub(super) fn choose(
+        &self,
+        points: &Points,
+        own: Option<&str>,
+        screen: &Screen,
+    ) -> Result<Point, Failure> {
+        let at =
+            self.at.as_deref().map(jangada_text::trim).filter(|it| !["now", "latest"].contains(it));
+        let is_name = |it: &&str| {
+            it.split_once('.')
+                .is_some_and(|(it, _)| it.len() == 8 && u32::from_str_radix(it, 16).is_ok())
+        };
+        let point = match at.filter(is_name) {
+            Some(name) => points.named(name).ok_or_else(|| {
+                not_found(format!("the point {name} is not kept; see `jangada archive list`"))
+            })?,
+            None => {
+                let time = at.map(|it| moment::parse(it, &jiff::Zoned::now())).transpose();
+                by_time(points, time.map_err(Failure::Usage)?, own)?
+            }
+        };
+        if !screen.is_json() {
+            let others =
+                if points.0.len() > 1 { "; the archive has other series, too" } else { "" };
+            screen.say(format_args!("point {}{others}", describe(point)));
+        }
+        Ok(point.clone())
+    }
+}
+
+/// Returns the last point up to a time, unless it is open which cluster is meant.
+fn by_time<'a>(
+    points: &'a Points,
+    time: Option<i64>,
+    own: Option<&str>,
+) -> Result<&'a Point, Failure> {
+    let time_of = |point: &Point| point.summary.time_ms;
+    let last_in = |series: &'a Vec<Point>| {
+        Some((series, series.iter().rfind(|it| time.is_none_or(|time| time_of(it) <= time))?))
+    };
+    let candidates = Vec::from_iter(points.0.iter().filter_map(last_in));
+    let Some((&(latest, point), earlier)) = candidates.split_last() else {
+        let first = points.iter().min_by_key(|it| time_of(it)).map(describe).unwrap_or_default();
+        return Err(not_found(format!("no point is that old: the first is {first}")));
+    };
+    let have_ended =
+        earlier.iter().all(|(it, _)| it.last().map(time_of) < latest.first().map(time_of));
+    match candidates.iter().find(|(_, it)| Some(it.series()) == own) {
+        Some((_, own)) if time.is_some() || earlier.is_empty() => Ok(own),
+        None if have_ended => Ok(point),
+        // The cluster's own latest point may be what an interrupted restore has left.
+        _ => {
+            let each = Vec::from_iter(candidates.iter().map(|(_, it)| describe(it))).join("; ");
+            Err(Error::Conflict(format!(
+                "several clusters have used this archive: give --at one of the points {each}"
+            ))
+            .into())
+        }
+    }
+}
+
+fn describe(point: &Point) -> String {
+    format!(
+        "{} of {} ({})",
+        point.summary.id,
+        moment::format(point.summary.time_ms),
+        contents(point)
+    )
+}
+
+pub(super) fn contents(point: &Point) -> String {
+    point.machine().map_or_else(
+        || super::files(point.summary.files as usize),
+        |it| format!("the state of `{it}`"),
+    )
+}

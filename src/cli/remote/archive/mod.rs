@@ -1,0 +1,244 @@
+//! `jangada archive` lists, checks and restores the points of an archive. Only `now`, and a restore
+//! into a cluster, need a server.
+
+pub(super) mod choice;
+mod moment;
+mod restore;
+
+use std::io::Write;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use indicatif::HumanDuration;
+use jangada::client::{Client, Error};
+use jangada::files::{ByteSize, FileDetails, escape_control};
+use jangada_archive::internal::{Files, Point};
+use jangada_client::internal::api::{ArchiveStatus, attributes};
+use serde_json::json;
+
+use self::choice::{Choice, Source};
+use super::backup::{files, progress_on};
+use super::failure::{FAILED, NOT_FOUND};
+use super::{ClientCommand, Failure, Fenced, Screen, WithOptions, print_error};
+
+#[derive(Subcommand)]
+pub(crate) enum ArchiveCommand {
+    /// List the points that are kept.
+    List(WithOptions<List>),
+    /// Wait until the archive has all changes so far; needs the role `admin`.
+    Now(WithOptions<Now>),
+    /// List the files of a point.
+    Ls(WithOptions<Ls>),
+    /// Read all that the points need, or with --at one point, and report any damage.
+    Verify(WithOptions<Verify>),
+    /// Bring back a file, a folder or everything, into the cluster or a local folder.
+    Restore(Fenced<restore::Restore>),
+}
+
+#[derive(Args)]
+pub(crate) struct List {
+    #[command(flatten)]
+    source: Source,
+}
+
+#[derive(Args)]
+pub(crate) struct Now {}
+
+#[derive(Args)]
+pub(crate) struct Ls {
+    /// A file or a folder [default: all files]
+    prefix: Option<String>,
+    #[command(flatten)]
+    choice: Choice,
+}
+
+#[derive(Args)]
+pub(crate) struct Verify {
+    #[command(flatten)]
+    choice: Choice,
+}
+
+impl ArchiveCommand {
+    pub(super) fn run(self) -> ExitCode {
+        match self {
+            Self::List(with) => with.run(),
+            Self::Now(with) => with.run(),
+            Self::Ls(with) => with.run(),
+            Self::Verify(with) => with.run(),
+            Self::Restore(with) => with.run(),
+        }
+    }
+}
+
+impl ClientCommand for List {
+    fn uses_cluster(&self) -> bool {
+        false
+    }
+
+    async fn run(&self, _: &Client, screen: &Screen) -> Result<(), Failure> {
+        let points = self.source.open()?.points().await?;
+        if points.0.is_empty() {
+            return Err(self.source.no_point());
+        }
+        if screen.is_json() {
+            return Ok(screen.print_json(&Vec::from_iter(points.iter().map(|it| &it.summary)))?);
+        }
+        let row = |point @ Point { summary, .. }: &Point| {
+            let (time, size) =
+                (moment::format(summary.time_ms), ByteSize(summary.bytes).to_string());
+            vec![summary.id.clone(), time, summary.index.to_string(), choice::contents(point), size]
+        };
+        Ok(screen.print_table(
+            &["POINT", "TIME", "INDEX", "CONTENTS", "SIZE"],
+            points.iter().map(row).collect(),
+        )?)
+    }
+}
+
+impl ClientCommand for Now {
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let bar = screen.files("chunks");
+        let point =
+            client.archive_now(|sent, all| progress_on(&bar)(sent as usize, all as usize)).await;
+        bar.finish_and_clear();
+        let point = point?;
+        let message =
+            point.as_ref().map_or("the store has no file to archive yet".to_owned(), |it| {
+                format!("point {} of {} has all changes", it.id, moment::format(it.time_ms))
+            });
+        Ok(screen.show(&point, message)?)
+    }
+}
+
+impl ClientCommand for Ls {
+    fn uses_cluster(&self) -> bool {
+        false
+    }
+
+    fn only_prints(&self) -> bool {
+        true
+    }
+
+    async fn run(&self, _: &Client, screen: &Screen) -> Result<(), Failure> {
+        let points = self.choice.points(&self.choice.source.open()?).await?;
+        let point = self.choice.choose(&points, None, screen)?;
+        let (found, mut out) =
+            (files_of(&point, self.prefix.as_deref(), screen).await?, screen.out());
+        for FileDetails { info, attributes, .. } in found.files.iter().map(|it| &it.details) {
+            let modified = attributes.modified.map(attributes::format_time);
+            if screen.is_json() {
+                let hash = info.hash.is_known().then(|| info.hash.to_string());
+                writeln!(
+                    out,
+                    "{}",
+                    json!({ "name": info.name, "size": info.size, "hash": hash, "modified": modified })
+                )?;
+            } else {
+                let modified = modified.map_or("-".to_owned(), |it| format!("{it:.19}Z"));
+                writeln!(
+                    out,
+                    "{:>13}  {modified:20}  {}",
+                    info.size,
+                    escape_control(info.name.as_str())
+                )?;
+            }
+        }
+        out.flush()?;
+        fail_for(found.loss)
+    }
+}
+
+impl ClientCommand for Verify {
+    fn uses_cluster(&self) -> bool {
+        false
+    }
+
+    async fn run(&self, _: &Client, screen: &Screen) -> Result<(), Failure> {
+        let archive = self.choice.source.open()?;
+        let points = self.choice.points(&archive).await?;
+        let one = self
+            .choice
+            .at
+            .as_ref()
+            .map(|_| self.choice.choose(&points, None, screen))
+            .transpose()?;
+        let points = one.as_ref().map_or_else(|| points.iter().collect(), |it| vec![it]);
+        let bar = screen.files("packs");
+        let verdict = archive.verify(&points, &progress_on(&bar)).await;
+        bar.finish_and_clear();
+        let verdict = verdict?;
+        verdict.faults.iter().for_each(|fault| print_error(&format!("jangada: {fault}")));
+        for name in &verdict.damaged_files {
+            print_error(&format!("jangada: `{name}` cannot be restored"));
+        }
+        let (is_sound, count) =
+            (verdict.faults.is_empty(), jangada_script::internal::pluralize(points.len(), "point"));
+        let message = match is_sound {
+            true => format!(
+                "the archive is sound: {count}, {} in {} objects",
+                ByteSize(verdict.bytes),
+                verdict.objects
+            ),
+            false => format!(
+                "the archive is not sound: {} of {count} are affected. Move the damaged objects away, and \
+                 run `jangada archive now`: the cluster sends again what it still has",
+                verdict.damaged_points.len()
+            ),
+        };
+        let mut summary = json!(verdict);
+        (summary["sound"], summary["points"]) = (is_sound.into(), points.len().into());
+        screen.show(&summary, message)?;
+        if is_sound { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
+    }
+}
+
+/// Reads what a point knows of a file, a folder or all files.
+async fn files_of(point: &Point, prefix: Option<&str>, screen: &Screen) -> Result<Files, Failure> {
+    let (name, bar) = (
+        prefix.unwrap_or_default().trim_start_matches('/'),
+        screen.bytes("names", point.summary.bytes),
+    );
+    let found = point.files(name, &|passed| bar.set_position(passed)).await;
+    bar.finish_and_clear();
+    match found? {
+        found if found.files.is_empty() && found.loss.is_none() && !name.is_empty() => {
+            Err(not_found(format!(
+                "the point {} has no file or folder `{name}`: if that was deleted, give an earlier time with --at",
+                point.summary.id
+            )))
+        }
+        found => Ok(found),
+    }
+}
+
+fn fail_for(loss: Option<String>) -> Result<(), Failure> {
+    loss.map_or(Ok(()), |why| Err(Error::Damaged(why).into()))
+}
+
+fn not_found(why: impl std::fmt::Display) -> Failure {
+    print_error(&format!("jangada: {why}"));
+    Failure::AlreadyReported(NOT_FOUND)
+}
+
+/// Describes the archive of a leader whose clock shows this time, for `jangada status`.
+pub(super) fn status_line(status: &ArchiveStatus, clock_ms: i64) -> String {
+    let span = |seconds| HumanDuration(Duration::from_secs(seconds));
+    let last = status.last_point.as_ref().map_or("no point yet".to_owned(), |it| {
+        format!(
+            "the last point, {}, is {} old",
+            it.id,
+            span((clock_ms - it.time_ms).max(0) as u64 / 1000)
+        )
+    });
+    let state = match (&status.error, &status.warning) {
+        (Some(why), _) => format!("; behind for {}: {why}", span(status.lag_seconds)),
+        _ if status.total_chunks > 0 => {
+            format!("; the next has sent {} of {} chunks", status.sent_chunks, status.total_chunks)
+        }
+        _ if status.is_late() => format!("; behind for {}", span(status.lag_seconds)),
+        (_, Some(warning)) => format!("; {warning}"),
+        _ => String::new(),
+    };
+    format!("archive: {last}{}\n", escape_control(&state))
+}

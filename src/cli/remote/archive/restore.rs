@@ -1,0 +1,133 @@
+//! `jangada archive restore` brings a point back into a cluster, or into a local folder.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use jangada::client::{Client, Error, MachineBackup, MachineSource};
+use jangada_archive::internal::{Files, Point};
+use jangada_client::internal::{ClientMembersExt, MachineBackupExt};
+use jangada_sync::internal::{Extracted, extract, local_error};
+use serde_json::json;
+use tempfile::NamedTempFile;
+
+use super::super::backup::RestoreRules;
+use super::super::failure::code_of;
+use super::{
+    Choice, ClientCommand, FAILED, Failure, Screen, fail_for, files, files_of, print_error,
+};
+use crate::cli::bootstrap::directory;
+
+#[derive(Args)]
+pub(crate) struct Restore {
+    /// A file or a folder [default: all files, and the settings of buckets]
+    #[arg(conflicts_with = "credentials")]
+    prefix: Option<String>,
+    /// Write to this local folder, under the files' whole names; no server is asked
+    #[arg(long, value_name = "DIR", value_parser = directory())]
+    #[arg(conflicts_with_all = ["credentials", "no_settings", "expired", "if_lock"])]
+    to: Option<PathBuf>,
+    #[command(flatten)]
+    rules: RestoreRules,
+    #[command(flatten)]
+    choice: Choice,
+}
+
+impl ClientCommand for Restore {
+    fn uses_cluster(&self) -> bool {
+        self.to.is_none()
+    }
+
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let points = self.choice.points(&self.choice.source.open()?).await?;
+        let own =
+            if self.uses_cluster() && points.0.len() > 1 { series_of(client).await? } else { None };
+        let point = self.choice.choose(&points, own.as_deref(), screen)?;
+        if point.machine().is_some() && self.prefix.is_none() {
+            return self.restore_machine(&point, client, screen).await;
+        }
+        let mut found = files_of(&point, self.prefix.as_deref(), screen).await?;
+        let loss = found.loss.take();
+        let restored = match &self.to {
+            Some(dir) => self.extract(&found, dir, screen).await,
+            None => {
+                let source = self.rules.select(found.into_backup().await?)?;
+                self.rules.restore_files(client, screen, &source, "the point").await
+            }
+        };
+        match restored {
+            Ok(()) | Err(Failure::AlreadyReported(_)) => fail_for(loss).and(restored),
+            failed => failed,
+        }
+    }
+}
+
+impl Restore {
+    async fn extract(&self, found: &Files, dir: &Path, screen: &Screen) -> Result<(), Failure> {
+        let bar = screen.bytes("restore", found.files.iter().map(|it| it.details.info.size).sum());
+        let done = extract(found, dir, self.rules.replace, &|bytes| bar.inc(bytes)).await;
+        bar.finish_and_clear();
+        let Extracted { stored, present, failed } = done?;
+        let mut message = format!("{} restored, {present} already there", files(stored));
+        for (name, error) in &failed {
+            print_error(&format!("jangada: `{name}` is not restored: {error}"));
+        }
+        if !failed.is_empty() {
+            message += &format!(", {} failed", failed.len());
+        }
+        let errors =
+            failed.iter().map(|(name, error)| json!({ "name": name, "error": error.to_string() }));
+        screen.show(
+            &json!({ "stored": stored, "present": present, "failed": Vec::from_iter(errors) }),
+            message,
+        )?;
+        let code = failed
+            .values()
+            .map(code_of)
+            .reduce(|one, other| if one == other { one } else { FAILED });
+        code.map_or(Ok(()), |code| Err(Failure::AlreadyReported(code)))
+    }
+
+    /// Makes a backup of the point, and keeps that in the folder, or sends it to the cluster.
+    async fn restore_machine(
+        &self,
+        point: &Point,
+        client: &Client,
+        screen: &Screen,
+    ) -> Result<(), Failure> {
+        let dir = self.to.clone().unwrap_or_else(std::env::temp_dir);
+        let failed = |error| local_error(&dir, error);
+        let mut file = std::fs::create_dir_all(&dir)
+            .and_then(|()| NamedTempFile::new_in(&dir))
+            .map_err(failed)?;
+        let path = MachineBackup::file_at(&dir);
+        if self.to.is_some() && path.exists() && !self.rules.replace {
+            return Err(Error::Conflict(format!(
+                "{} exists; --replace overwrites it",
+                path.display()
+            ))
+            .into());
+        }
+        let bar = screen.bytes("fetch", point.summary.bytes);
+        let written = point
+            .write_backup(&mut |bytes| bar.wrap_write(&mut file).write_all(bytes).map_err(failed))
+            .await;
+        bar.finish_and_clear();
+        written?;
+        let source = MachineSource::open(file.path())?;
+        if self.to.is_none() {
+            return self.rules.restore_machine(client, screen, &source).await;
+        }
+        file.as_file().sync_all().and_then(|()| Ok(file.persist(&path)?)).map_err(failed)?;
+        Ok(screen.show(
+            source.backup(),
+            format!("{} is a backup for `jangada restore`", path.display()),
+        )?)
+    }
+}
+
+/// Returns the series in which a cluster has points, if its leader tells.
+async fn series_of(client: &Client) -> Result<Option<String>, Error> {
+    let last = client.checkup_of_leader().await?.and_then(|it| it.archive?.last_point);
+    Ok(last.and_then(|point| Some(point.id.split_once('.')?.0.to_owned())))
+}

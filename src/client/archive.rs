@@ -1,0 +1,33 @@
+//! Asks a cluster to put its present state into its archive.
+
+use crate::api::{ARCHIVE, ArchivePoint, PointProgress, PointRequest};
+use crate::call::{Client, Request};
+use crate::error::Error;
+
+impl Client {
+    /// Waits until the archive has every change that was acknowledged before this call, and returns
+    /// the point that has them. A store that has never had a file has no point. `progress` is called
+    /// with the number of chunks sent and their total.
+    ///
+    /// # Errors
+    /// See [`Error`]. Refused if the leader has no archive, and [`Error::Unavailable`] if it cannot
+    /// write to it.
+    pub async fn archive_now(
+        &self,
+        progress: impl Fn(u64, u64),
+    ) -> Result<Option<ArchivePoint>, Error> {
+        let mut request = PointRequest::default();
+        loop {
+            let answer =
+                self.call_recent_route(Request::idempotent(ARCHIVE).json(&request)).await?;
+            let PointProgress { ticket, status } = answer.json()?;
+            if ticket.is_none() {
+                return status
+                    .error
+                    .map_or(Ok(status.last_point), |why| Err(Error::Unavailable(why)));
+            }
+            progress(status.sent_chunks, status.total_chunks);
+            request.ticket = ticket;
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Makes a backup of files whose contents are elsewhere, as in an archive, and are fetched only when
+//! a restore needs them.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+
+use std::panic::RefUnwindSafe;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use jangada_files::internal::ArchivedFile;
+use jangada_files::{BucketSettings, Capacity, FileDetails};
+
+use super::left_out::changed_limits;
+use super::manifest::Saved;
+use super::source::Place;
+use super::{BackupSource, LeftOut, Manifest};
+use crate::api::{Credentials, FilePart};
+use crate::{Content, Error};
+
+/// Fetches the contents of a backup.
+pub trait RemoteContents: std::fmt::Debug + Send + Sync + RefUnwindSafe {
+    /// Fetches and verifies the content of the file with this name.
+    fn fetch<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> Pin<Box<dyn Future<Output = Result<Content, Error>> + Send + 'a>>;
+}
+
+/// What a store has besides its files.
+pub struct StoreSettings {
+    /// The settings of its buckets, by name.
+    pub buckets: BTreeMap<String, BucketSettings>,
+    /// Its keys and tokens.
+    pub credentials: Credentials,
+    /// Its limits.
+    pub capacity: Capacity,
+    /// The names of its locks.
+    pub locks: Vec<String>,
+    /// The names of its unfinished uploads.
+    pub uploads: Vec<String>,
+}
+
+/// Returns the backup of these files, which are sorted by name, and have known hashes.
+pub fn remote_backup(
+    index: u64,
+    files: &[ArchivedFile],
+    settings: Option<StoreSettings>,
+    contents: Arc<dyn RemoteContents>,
+) -> BackupSource {
+    let saved = files.iter().map(|ArchivedFile { details, layout, .. }| {
+        let FileDetails { info, attributes, .. } = details.clone();
+        let layout =
+            layout.iter().map(|it| FilePart { size: it.size, s3_checksum: it.checksum.clone() });
+        let saved = Saved {
+            size: info.size,
+            hash: info.hash.to_string(),
+            attributes,
+            layout: layout.collect(),
+        };
+        (info.name.to_string(), (info.uuid, info.revision), saved)
+    });
+    let source = |buckets, credentials, left_out| BackupSource {
+        manifest: Manifest::new(index, saved.collect(), buckets, credentials, left_out, None),
+        place: Place::Remote(contents),
+    };
+    let Some(StoreSettings { buckets, credentials, capacity, locks, uploads }) = settings else {
+        let [locks, uploads, keys] = [(); 3].map(|()| Some(Vec::new()));
+        let nothing = LeftOut { locks, uploads, keys, limits: Some(Default::default()) };
+        return source(BTreeMap::new(), None, nothing).without_settings();
+    };
+    let keys = Some(credentials.keys.iter().map(|key| key.label.clone()).collect());
+    let limits = Some(changed_limits(capacity.file_bytes, capacity.store_bytes, capacity.files));
+    source(
+        buckets,
+        Some(credentials),
+        LeftOut { locks: Some(locks), uploads: Some(uploads), keys, limits },
+    )
+}
+
+/// Returns the content in a temporary file, which has this size.
+pub fn spooled_content(file: File, size: u64, what: &str) -> Content {
+    Content::from_part(Arc::new(file), 0, size, what.to_owned())
+}

@@ -1,0 +1,151 @@
+//! Writes one file of an archive. It has a draft's name until it is whole, and that name follows from
+//! the file, so the next run finds what an interrupted one has written.
+
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use jangada_client::Error;
+use jangada_files::ContentHash;
+use jangada_files::internal::ArchivedFile;
+
+use super::{form_of, name_of};
+use crate::attributes::TimeAndMode;
+use crate::error::local_error;
+use crate::file_system::destination::TEMPORARY_PREFIX;
+use crate::file_system::real::timestamps;
+use crate::file_system::{FileSystem, Kind, RealFileSystem};
+use crate::local::{MAX_TARGET, is_refusal};
+
+/// A file or a link that is to be restored. All methods block.
+pub(super) struct Target {
+    path: PathBuf,
+    draft: PathBuf,
+    kind: Kind,
+    time_and_mode: TimeAndMode,
+    size: u64,
+    hash: ContentHash,
+    extents: Vec<(ContentHash, Range<usize>)>,
+    replace: bool,
+}
+
+impl Target {
+    pub(super) fn new(dir: &Path, file: &ArchivedFile, replace: bool) -> Self {
+        let (path, (kind, time_and_mode), info) =
+            (dir.join(name_of(file)), form_of(file), &file.details.info);
+        let draft = path.with_file_name(format!("{TEMPORARY_PREFIX}{}", info.uuid));
+        Self {
+            path,
+            draft,
+            kind,
+            time_and_mode,
+            size: info.size,
+            hash: info.hash,
+            extents: file.extents.clone(),
+            replace,
+        }
+    }
+
+    pub(super) fn error(&self, error: io::Error) -> Error {
+        local_error(&self.path, error)
+    }
+
+    /// Returns whether it has to be written, or why it must not be.
+    pub(super) fn is_needed(&self) -> Result<bool, Error> {
+        let conflict = |why: &str| Err(Error::Conflict(why.to_owned()));
+        if self.kind == Kind::Link && self.size > MAX_TARGET {
+            return conflict("it is marked as a link, but is too long for one");
+        }
+        let found = match RealFileSystem.symlink_metadata(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
+            found => found.map_err(|it| self.error(it))?,
+        };
+        if (found.kind, found.size) == (Some(self.kind), self.size)
+            && self.has_content().unwrap_or(false)
+        {
+            let set =
+                self.replace.then(|| self.time_and_mode.apply_to(&RealFileSystem, &self.path));
+            return if_supported(set.unwrap_or(Ok(())))
+                .map(|()| false)
+                .map_err(|it| self.error(it));
+        }
+        match (found.is_dir(), self.replace) {
+            (true, _) => conflict("a folder has its name; restore it alone to another place"),
+            (false, true) => Ok(true),
+            (false, false) => conflict("it exists with another content; --replace overwrites it"),
+        }
+    }
+
+    fn has_content(&self) -> io::Result<bool> {
+        if self.kind == Kind::Link {
+            return Ok(self.hash == blake3::hash(&RealFileSystem.read_link(&self.path)?).into());
+        }
+        let mut file = File::open(&self.path)?;
+        match self.hash.is_known() {
+            true => Ok(self.hash == blake3::Hasher::new().update_reader(file)?.finalize().into()),
+            false => Ok(self.sound_extents(&mut file) == self.extents.len()),
+        }
+    }
+
+    /// Counts the whole chunks with which a file rightly begins.
+    fn sound_extents(&self, file: &mut File) -> usize {
+        let is_there = |(id, range): &&(ContentHash, Range<usize>)| {
+            let mut bytes = vec![0; range.len()];
+            file.read_exact(&mut bytes).is_ok() && *id == blake3::hash(&bytes).into()
+        };
+        self.extents.iter().take_while(is_there).count()
+    }
+
+    fn open_draft(&self, truncate: bool) -> io::Result<File> {
+        let mode = if self.time_and_mode.mode().is_some() { 0o600 } else { 0o666 };
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).truncate(truncate);
+        options.mode(mode).custom_flags(libc::O_NOFOLLOW).open(&self.draft)
+    }
+
+    /// Opens the draft at the end of what is right in it, and returns how many extents that is.
+    pub(super) fn resume(&self) -> io::Result<(File, usize)> {
+        let mut draft = self.open_draft(false)?;
+        let kept = self.sound_extents(&mut draft);
+        let end = self.extents[..kept].iter().map(|(_, range)| range.len() as u64).sum();
+        draft.set_len(end)?;
+        draft.seek(SeekFrom::Start(end))?;
+        Ok((draft, kept))
+    }
+
+    pub(super) fn write(&self, pieces: &[Bytes]) -> Result<(), Error> {
+        let write = || {
+            if self.kind == Kind::Link {
+                RealFileSystem.create_link(&self.path, &pieces.concat(), self.replace)?;
+                return if_supported(self.time_and_mode.apply_to(&RealFileSystem, &self.path));
+            }
+            let mut draft = self.open_draft(true)?;
+            pieces.iter().try_for_each(|piece| draft.write_all(piece))?;
+            self.finish(&draft)
+        };
+        write().inspect_err(|_| _ = fs::remove_file(&self.draft)).map_err(|it| self.error(it))
+    }
+
+    /// Gives a whole draft its attributes and its name.
+    pub(super) fn finish(&self, draft: &File) -> io::Result<()> {
+        // Where case is ignored, another file of the point may have taken the name meanwhile.
+        if !self.replace && fs::symlink_metadata(&self.path).is_ok() {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        if let Some(mode) = self.time_and_mode.mode() {
+            if_supported(draft.set_permissions(Permissions::from_mode(mode)))?;
+        }
+        if let Some(time) = self.time_and_mode.modified {
+            if_supported(rustix::fs::futimens(draft, &timestamps(time)).map_err(Into::into))?;
+        }
+        fs::rename(&self.draft, &self.path)
+    }
+}
+
+/// A file system without modes or times still gets the contents.
+fn if_supported(set: io::Result<()>) -> io::Result<()> {
+    set.or_else(|error| if is_refusal(&error) { Ok(()) } else { Err(error) })
+}

@@ -1,0 +1,161 @@
+//! Shows the points of an archive to the page of `jangada browse`, and restores from them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_web::HttpResponse;
+use actix_web::body::BodySize;
+use actix_web::http::Method;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use jangada_archive::internal::{Archive, Files, Points};
+use jangada_client::internal::api::attributes::format_time;
+use jangada_client::{Client, Error};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, mpsc};
+use tokio::time::Instant;
+
+use super::streams::{Pieces, attachment, parse};
+
+/// The page asks every two seconds, but each request to an object store may cost money.
+const POINTS_LIFETIME: Duration = Duration::from_secs(10);
+const PAGE: usize = 100;
+
+/// An archive, and what was last read of it.
+pub(super) struct Past {
+    archive: Archive,
+    points: Mutex<Option<(Instant, Arc<Points>)>>,
+    /// Only one point is in memory.
+    open: Mutex<Option<(String, Arc<Files>)>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Parameters {
+    point: String,
+    name: String,
+    after: String,
+    replace: bool,
+}
+
+impl Past {
+    pub(super) fn new(archive: Archive) -> Self {
+        Self { archive, points: Mutex::default(), open: Mutex::default() }
+    }
+
+    pub(super) async fn respond(
+        &self,
+        client: &Client,
+        method: &Method,
+        route: &str,
+        query: &str,
+    ) -> Result<HttpResponse, Error> {
+        let Parameters { point, name, after, replace } = parse(query)?;
+        match (method, route) {
+            (&Method::GET, "points") => {
+                let points = self.points().await?;
+                let of_files = points.iter().filter(|it| it.machine().is_none());
+                Ok(HttpResponse::Ok().json(Vec::from_iter(of_files.map(|it| &it.summary))))
+            }
+            (&Method::GET, "files") => {
+                Ok(HttpResponse::Ok().json(listing(&*self.files(point).await?, &name, &after)))
+            }
+            (&Method::GET, "content") => content(&*self.files(point).await?, &name),
+            (&Method::POST, "restore") => {
+                let is_folder = name.is_empty() || name.ends_with('/');
+                let files = self
+                    .files(point)
+                    .await?
+                    .only(&|it| it == name || is_folder && it.starts_with(&name));
+                Ok(restore(client.clone(), files, replace))
+            }
+            _ => Err(Error::InvalidRequest("the archive has no such route".to_owned())),
+        }
+    }
+
+    async fn points(&self) -> Result<Arc<Points>, Error> {
+        let mut known = self.points.lock().await;
+        if let Some((_, points)) = known.as_ref().filter(|it| it.0.elapsed() < POINTS_LIFETIME) {
+            return Ok(points.clone());
+        }
+        let points = Arc::new(self.archive.points().await?);
+        Ok(known.insert((Instant::now(), points)).1.clone())
+    }
+
+    async fn files(&self, id: String) -> Result<Arc<Files>, Error> {
+        let mut open = self.open.lock().await;
+        open.take_if(|(other, _)| *other != id);
+        if let Some((_, files)) = &*open {
+            return Ok(files.clone());
+        }
+        let points = self.points().await?;
+        let point = points
+            .named(&id)
+            .ok_or_else(|| Error::InvalidRequest(format!("the point `{id}` is not kept")))?;
+        let files = Arc::new(point.files("", &|_| {}).await?);
+        Ok(open.insert((id, files)).1.clone())
+    }
+}
+
+/// Returns a page of what is directly in a folder.
+fn listing(Files { files, loss, .. }: &Files, folder: &str, after: &str) -> Value {
+    let mut rest =
+        &files[files.partition_point(|it| it.details.info.name.as_str() <= folder.max(after))..];
+    let mut entries: Vec<Value> = Vec::new();
+    while let Some(first) = rest.first().map(|it| &it.details)
+        && let Some(inner) = first.info.name.as_str().strip_prefix(folder)
+    {
+        if entries.len() == PAGE {
+            return json!({ "entries": entries, "next": entries[PAGE - 1]["name"], "loss": loss });
+        }
+        let name = format!("{folder}{}", inner.split_inclusive('/').next().unwrap_or_default());
+        let is_folder = name.ends_with('/');
+        let count = if is_folder {
+            rest.partition_point(|it| it.details.info.name.as_str().starts_with(&name))
+        } else {
+            1
+        };
+        let size: u64 = rest[..count].iter().map(|it| it.details.info.size).sum();
+        let modified = first.attributes.modified.filter(|_| !is_folder).map(format_time);
+        entries.extend(
+            (name != after).then(|| json!({ "name": name, "size": size, "modified": modified })),
+        );
+        rest = &rest[count..];
+    }
+    json!({ "entries": entries, "loss": loss })
+}
+
+fn content(files: &Files, name: &str) -> Result<HttpResponse, Error> {
+    let file = files
+        .named(name)
+        .ok_or_else(|| Error::InvalidRequest("the point has no such file".to_owned()))?;
+    let ((sender, pieces), chunks, extents) =
+        (mpsc::channel(1), files.chunks.clone(), file.extents.clone());
+    actix_rt::spawn(async move {
+        let mut stream = chunks.stream(&extents);
+        while let Some(batch) = stream.next().await
+            && sender.send(batch.map(|it| it.concat().into())).await.is_ok()
+        {}
+    });
+    Ok(attachment(name, "", Pieces(BodySize::Sized(file.details.info.size), pieces)))
+}
+
+/// Answers with lines of JSON: the progress, and then the report. It stops if the page goes away.
+fn restore(client: Client, files: Files, replace: bool) -> HttpResponse {
+    let (sender, pieces) = mpsc::channel(1);
+    actix_rt::spawn(async move {
+        let line = |value: Value| Ok(Bytes::from(format!("{value}\n")));
+        let progress =
+            |done, total| drop(sender.try_send(line(json!({ "done": done, "total": total }))));
+        let work =
+            async { client.restore_from(&files.into_backup().await?, replace, progress).await };
+        let last = tokio::select! {
+            biased;
+            () = sender.closed() => return,
+            done = work => done.map_or_else(|it| json!({ "error": it.to_string() }), |it| json!(it)),
+        };
+        drop(sender.send(line(last)).await);
+    });
+    HttpResponse::Ok().content_type("application/jsonl").body(Pieces(BodySize::Stream, pieces))
+}

@@ -1,0 +1,234 @@
+//! Checks the archive. Each point that is kept must restore to the state at its index. A point that
+//! was reported stays for as long as the rule says, and its packs for the grace period after that.
+
+mod store;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::TryStreamExt;
+use jangada_archive::internal::{Archive, Bucket, Point, Points};
+use jangada_client::{ArchivePoint, Error};
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use self::store::{MOST_DELAY, ObjectStore};
+use crate::cluster::Cluster;
+use crate::faults::duration;
+use crate::history::{History, State};
+use crate::operator::eventually;
+use crate::random::Rng;
+use crate::violation::{Check, Violation, ensure};
+
+pub(crate) const URL: &str = "file:///archive";
+pub(crate) const KEY_FILE: &str = "/etc/jangada/archive-key";
+pub(crate) const KEY: &str = "the-same-key-for-every-cluster-of-a-run";
+pub(crate) const SETTINGS: [(&str, &str); 3] = [
+    ("archive-interval", "400ms"),
+    ("archive-keep", "all for 2s, 3s for 6s"),
+    ("archive-grace", "1s"),
+];
+const KEPT: Duration = Duration::from_secs(2);
+const GRACE: Duration = Duration::from_secs(1);
+const AUDIT_INTERVAL: Duration = Duration::from_millis(250);
+
+const RESTORES: &str = "kept_point_restores";
+const STAYS: &str = "reported_point_stays";
+
+/// What is known of the archive, through all eras.
+#[derive(Default)]
+struct Audit {
+    store: ObjectStore,
+    /// The history of each cluster that writes to it.
+    histories: RefCell<Vec<History>>,
+    changes: Cell<u64>,
+    /// The points that were restored, by their names and times, with their packs.
+    restored: RefCell<BTreeMap<(String, i64), Vec<String>>>,
+    /// The points that `archive now` has reported, each with a time at which it was not yet replaced.
+    reported: RefCell<Vec<(ArchivePoint, Duration)>>,
+}
+
+/// The place of an era's history in the [`Audit`].
+#[derive(Default)]
+struct Number(std::cell::OnceCell<usize>);
+
+/// Returns the bucket for a process of this cluster. The first call begins the audit.
+pub(crate) fn bucket(cluster: &Cluster, rng: &mut Rng) -> Arc<dyn Bucket> {
+    let audit = cluster.lasting::<Audit>();
+    let number = *cluster.shared::<Number>().0.get_or_init(|| {
+        let histories = &mut *audit.histories.borrow_mut();
+        if histories.is_empty() {
+            spawn_local(keep_auditing(cluster.clone()));
+        }
+        histories.push(cluster.history.clone());
+        histories.len() - 1
+    });
+    audit.store.connect(number, rng.fork())
+}
+
+async fn keep_auditing(cluster: Cluster) {
+    loop {
+        sleep(AUDIT_INTERVAL).await;
+        cluster.report(cluster.lasting::<Audit>().check(&cluster).await);
+    }
+}
+
+/// Makes the store slow, and lets some or all of its requests fail, for a while.
+pub(crate) async fn disturb_store(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let (failures, time) = (*rng.pick(&[0.0, 0.1, 0.1, 0.3, 1.0]), duration(rng) + KEPT);
+    cluster.note(format_args!("{failures} of the requests to the store fail for {time:?}"));
+    cluster.lasting::<Audit>().store.disturb(failures, time);
+    sleep(time).await;
+    Ok(())
+}
+
+/// Runs `jangada archive now` from time to time.
+pub(crate) async fn take_points(cluster: &Cluster, rng: &mut Rng) -> Check {
+    for _ in (0..20).filter(|_| cluster.setup.has_archive) {
+        sleep(rng.millis(0..800)).await;
+        let taken = take_point(cluster, rng).await;
+        cluster.note(format_args!("archive now: {taken:?}"));
+    }
+    Ok(())
+}
+
+/// Asks for a point, which must have a state from the time of the call.
+async fn take_point(cluster: &Cluster, rng: &mut Rng) -> Result<Option<ArchivePoint>, Error> {
+    let (history, began) = (&cluster.history, (cluster.history.committed(), cluster.now()));
+    let point = cluster.client(rng).archive_now(|_, _| {}).await?;
+    let versions = |state: &State| {
+        Vec::from_iter(state.files.values().filter(|it| it.lock.is_none()).map(|it| it.version()))
+    };
+    let archived = versions(&history.state_at(point.as_ref().map_or(0, |it| it.index)));
+    if !history.states_since(began.0).iter().any(|it| versions(it) == archived) {
+        let text = format!("{point:?} is reported, but lacks changes up to index {}", began.0);
+        cluster.report(Err(Violation::new("reported_point_is_current", text)));
+    }
+    cluster.lasting::<Audit>().reported.borrow_mut().extend(point.clone().map(|it| (it, began.1)));
+    Ok(point)
+}
+
+/// Checks that the archive of a healed cluster catches up.
+pub(crate) async fn catch_up(cluster: &Cluster, rng: &mut Rng) -> Check<Option<ArchivePoint>> {
+    if !cluster.setup.has_archive {
+        return Ok(None);
+    }
+    let attempt = async || take_point(cluster, rng).await.map_err(|it| it.to_string());
+    let point = eventually("archive_catches_up", attempt).await?;
+    cluster.lasting::<Audit>().check(cluster).await.map(|()| point)
+}
+
+/// Checks that an idle cluster ends up with one point, and only the packs of that.
+pub(crate) async fn check_garbage(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let Some(last) = catch_up(cluster, rng).await? else { return Ok(()) };
+    eventually("nothing_leaks", async || {
+        sleep(MOST_DELAY).await;
+        take_point(cluster, rng).await.map_err(|it| it.to_string())?;
+        let copy = cluster.lasting::<Audit>().store.copy();
+        let points = points_in(copy.clone()).await.map_err(|it| it.text)?;
+        let own = points
+            .iter()
+            .rfind(|it| last.id.starts_with(it.series()))
+            .ok_or("its series is gone")?;
+        let (needed, folder) = (own.packs(), format!("packs/{}", own.series()));
+        let spare = copy
+            .objects()
+            .keys()
+            .find(|it| it.starts_with(&folder) && !needed.contains(it))
+            .cloned();
+        spare.map_or(Ok(()), |name| Err(format!("the archive still has {name}")))
+    })
+    .await
+}
+
+pub(crate) async fn points_in(bucket: Arc<dyn Bucket>) -> Check<Points> {
+    let archive = Archive::new(bucket, KEY.parse().expect("invariant: it is long enough"));
+    archive.points().await.map_err(|it| Violation::new(RESTORES, it.to_string()))
+}
+
+impl Audit {
+    /// Checks what the store has now, if that has changed.
+    async fn check(&self, cluster: &Cluster) -> Check {
+        let (changes, overwritten) = self.store.changes();
+        ensure!(
+            overwritten.is_none(),
+            "nothing_is_overwritten",
+            "{overwritten:?} has got another content"
+        );
+        if self.changes.replace(changes) == changes {
+            return Ok(());
+        }
+        let copy = self.store.copy();
+        let points = points_in(copy.clone()).await?;
+        let missing =
+            |packs: &[String]| packs.iter().find(|it| !copy.objects().contains_key(*it)).cloned();
+        for point @ Point { summary, .. } in points.iter() {
+            let lost = missing(&point.packs());
+            ensure!(lost.is_none(), RESTORES, "{summary:?} lacks {lost:?}");
+            if self
+                .restored
+                .borrow_mut()
+                .insert((summary.id.clone(), summary.time_ms), point.packs())
+                .is_none()
+            {
+                cluster.count("points restored");
+                let state = self.histories.borrow()[self.store.owner_of(point.series())]
+                    .state_at(summary.index);
+                let difference =
+                    difference(point, &state).await.unwrap_or_else(|it| Some(it.to_string()));
+                difference.map_or(Ok(()), |it| {
+                    Err(Violation::new(RESTORES, format!("{summary:?}: {it}")))
+                })?;
+            }
+        }
+        for (reported, current_at) in &*self.reported.borrow() {
+            if points.named(&reported.id).is_some_and(|it| it.summary == *reported) {
+                continue;
+            }
+            let is_replaced = points.iter().any(|it| {
+                reported.id.starts_with(it.series()) && it.summary.index > reported.index
+            });
+            let age = cluster.now() - *current_at;
+            ensure!(is_replaced && age >= KEPT, STAYS, "{reported:?} is gone after {age:?}");
+            let lost = self
+                .restored
+                .borrow()
+                .get(&(reported.id.clone(), reported.time_ms))
+                .and_then(|it| missing(it));
+            ensure!(
+                lost.is_none() || age >= KEPT + GRACE,
+                STAYS,
+                "a restore of {reported:?} lacks {lost:?} after {age:?}"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Restores a point, and says how it differs from a state.
+async fn difference(point: &Point, state: &State) -> Result<Option<String>, Error> {
+    let found = point.files("", &|_| {}).await?;
+    let mut expected: BTreeSet<_> =
+        state.files_in("").filter(|it| it.1.lock.is_none()).map(|it| it.0).collect();
+    for file in &found.files {
+        let (name, content) = (
+            file.details.info.name.as_str(),
+            found.chunks.stream(&file.extents).try_concat().await?.concat(),
+        );
+        let is_same = state.file(name).is_some_and(|it| {
+            (&it.attributes, &it.parts, &it.content[..])
+                == (&file.details.attributes, &file.layout, &content[..])
+        });
+        if !is_same || !expected.remove(name) {
+            return Ok(Some(format!("it has another `{name}`")));
+        }
+    }
+    let is_whole = expected.is_empty()
+        && point.summary.files == found.files.len() as u64
+        && found.settings.is_some_and(|it| {
+            it.buckets == state.buckets && it.credentials.keys == state.access_keys
+        });
+    Ok(found.loss.or((!is_whole).then(|| format!("it lacks settings, or the files {expected:?}"))))
+}

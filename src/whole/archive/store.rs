@@ -1,0 +1,163 @@
+//! An object store that fails, delays and lists stale by the seed. A change that has failed, or whose
+//! sender has gone, may still take effect seconds later.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_archive::internal::{Bucket, MemoryBucket, Pending};
+use jangada_client::Error;
+use jangada_net::internal::lock;
+use tokio::time::{Instant, sleep_until};
+
+use crate::random::Rng;
+
+/// The longest time by which a change is late, or a listing behind.
+pub(super) const MOST_DELAY: Duration = Duration::from_secs(4);
+
+/// The one bucket that all clusters of a run share.
+#[derive(Default)]
+pub(crate) struct ObjectStore(Arc<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    objects: MemoryBucket,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The puts and deletes on their way, by the time at which they arrive.
+    pending: BTreeMap<Instant, Vec<(String, Option<Bytes>)>>,
+    /// When names have appeared or gone, within [`MOST_DELAY`].
+    recent: Vec<(Instant, String)>,
+    /// The number of changes that have arrived.
+    changes: u64,
+    /// The cluster that has first written to each series.
+    owners: BTreeMap<String, usize>,
+    /// How often requests fail, and until when.
+    trouble: Option<(f64, Instant)>,
+    overwritten: Option<String>,
+}
+
+/// The connection of one process, whose cluster has a number.
+struct Connection(Arc<Inner>, usize, Mutex<Rng>);
+
+impl ObjectStore {
+    pub(crate) fn connect(&self, cluster: usize, rng: Rng) -> Arc<dyn Bucket> {
+        Arc::new(Connection(self.0.clone(), cluster, Mutex::new(rng)))
+    }
+
+    pub(super) fn disturb(&self, failures: f64, time: Duration) {
+        lock(&self.0.state).trouble = Some((failures, Instant::now() + time));
+    }
+
+    /// Returns the number of changes so far, and an object that one of them has altered.
+    pub(super) fn changes(&self) -> (u64, Option<String>) {
+        let state = self.0.settled();
+        (state.changes, state.overwritten.clone())
+    }
+
+    /// Returns what the store has at this moment.
+    pub(super) fn copy(&self) -> Arc<MemoryBucket> {
+        let (_state, copy) = (self.0.settled(), MemoryBucket::default());
+        copy.objects().clone_from(&self.0.objects.objects());
+        Arc::new(copy)
+    }
+
+    pub(super) fn owner_of(&self, series: &str) -> usize {
+        let state = lock(&self.0.state);
+        *state
+            .owners
+            .iter()
+            .find(|it| it.0.starts_with(series))
+            .expect("invariant: it was written")
+            .1
+    }
+}
+
+impl Inner {
+    /// Carries out the changes that have arrived.
+    fn settled(&self) -> std::sync::MutexGuard<'_, State> {
+        let (mut state, mut objects) = (lock(&self.state), self.objects.objects());
+        while let Some(due) = state.pending.first_entry().filter(|it| *it.key() <= Instant::now()) {
+            let (at, changes) = due.remove_entry();
+            for (name, new) in changes {
+                let old = objects.remove(&name);
+                objects.extend(new.clone().map(|it| (name.clone(), it)));
+                state.changes += 1;
+                if old.is_some() != new.is_some() {
+                    state.recent.push((at, name));
+                } else if old != new && !name.ends_with("/0-1") {
+                    state.overwritten = Some(name);
+                }
+            }
+        }
+        state.recent.retain(|(at, _)| at.elapsed() <= MOST_DELAY);
+        state
+    }
+}
+
+impl Connection {
+    /// Sends a request, which may carry a change, and waits for its answer.
+    async fn request(&self, change: Option<(&str, Option<Bytes>)>) -> Result<(), Error> {
+        let (answered, fails) = {
+            let (mut state, mut rng, now) = (self.0.settled(), lock(&self.2), Instant::now());
+            let trouble = state.trouble.filter(|it| it.1 > now).map(|it| it.0);
+            let longest = if trouble.is_some() && rng.chance(0.1) { 1500 } else { 8 };
+            let (answered, fails) =
+                (now + rng.millis(1..longest), trouble.is_some_and(|it| rng.chance(it)));
+            if let Some((name, bytes)) = change.filter(|_| !fails || rng.chance(0.5)) {
+                let series = name.split('/').nth(1).unwrap_or_default();
+                state.owners.entry(series.to_owned()).or_insert(self.1);
+                let arrives = if fails {
+                    now + rng.millis(0..MOST_DELAY.as_millis() as u64)
+                } else {
+                    answered
+                };
+                state.pending.entry(arrives).or_default().push((name.to_owned(), bytes));
+            }
+            (answered, fails)
+        };
+        sleep_until(answered).await;
+        drop(self.0.settled());
+        if fails { Err(Error::Unavailable("the store fails".to_owned())) } else { Ok(()) }
+    }
+}
+
+impl Bucket for Connection {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()> {
+        Box::pin(self.request(Some((name, Some(bytes)))))
+    }
+
+    fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>> {
+        Box::pin(async {
+            self.request(None).await?;
+            self.0.objects.get(name, range).await
+        })
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+        Box::pin(async move {
+            self.request(None).await?;
+            let mut names = BTreeSet::from_iter(self.0.objects.list(folder).await?);
+            let missed = *lock(&self.2).pick(&[0.0, 0.5, 1.0]);
+            for (_, name) in
+                lock(&self.0.state).recent.iter().filter(|_| lock(&self.2).chance(missed))
+            {
+                if let Some(name) = name.strip_prefix(&format!("{folder}/"))
+                    && !names.remove(name)
+                {
+                    names.insert(name.to_owned());
+                }
+            }
+            Ok(names.into_iter().collect())
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        Box::pin(self.request(Some((name, None))))
+    }
+}
