@@ -6,6 +6,7 @@ use std::mem;
 use bytes::Bytes;
 use jangada_client::internal::FrameReader;
 use jangada_engine::internal::{ReplicaHandleArchiveExt, StateSummary};
+use jangada_files::internal::checksum;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_raft::{ChunkId, Index};
@@ -36,6 +37,9 @@ struct Draft<'a, 'b> {
 impl Series<'_> {
     /// Adds a point to the next catalogue, if the state has changed. After a failure, the packs that
     /// were stored serve the next attempt.
+    ///
+    /// A cluster that has always been empty gets no point. It may be waiting for a restore, and must
+    /// not offer its emptiness as the latest state.
     pub(super) async fn add_point(&mut self) -> Result {
         let archiver = self.archiver;
         let index = archiver.confirm(self.version.term).await?;
@@ -55,7 +59,7 @@ impl Draft<'_, '_> {
         let (archiver, catalogue) = (self.series.archiver, &self.series.catalogue);
         let state = archiver.server.summary().await.filter(|it| it.index >= index);
         let state = state.ok_or_else(|| unavailable("the leader is rebuilding its state"))?;
-        // A new cluster that waits for a restore must not offer its emptiness as the latest point.
+
         if Some(state.checksum) == catalogue.checksum
             || state.items == 0 && catalogue.points.is_empty()
         {
@@ -94,6 +98,9 @@ impl Draft<'_, '_> {
             point = point.or_else(|| Some(self.begin()));
             frames.feed(&piece.map_err(unavailable)?);
             while let Some(frame) = frames.next_frame().map_err(unavailable)? {
+                if ids.is_empty() && self.series.catalogue.points.is_empty() && is_unused(&frame) {
+                    return Ok(());
+                }
                 let id = ChunkId(blake3::hash(&frame).into());
                 ids.push(id);
                 if (self.series.inventory.pack_of(&id).is_none() || repacked.contains(&id))
@@ -106,7 +113,7 @@ impl Draft<'_, '_> {
         let backup =
             frames.finish().map_err(|why| unavailable(format!("the export has failed: {why}")))?;
         // The first frame describes the others, and differs at each index.
-        let checksum = jangada_files::internal::checksum::of(&list_of(&ids[1..]));
+        let checksum = checksum::of(&list_of(&ids[1..])) ^ u64::from(backup.version);
         let index = Index(backup.index);
         if let Some(point) = point.filter(|_| Some(checksum) != self.series.catalogue.checksum) {
             let (root, _) = self.walk(&ids).await?;
@@ -219,6 +226,11 @@ impl Draft<'_, '_> {
         (series.catalogue.checksum, series.is_dirty) = (Some(checksum), true);
         Ok(())
     }
+}
+
+/// Whether the description of a backup says that its machine has never been given a command.
+fn is_unused(description: &[u8]) -> bool {
+    serde_json::from_slice::<serde_json::Value>(description).is_ok_and(|it| it["unused"] == true)
 }
 
 fn list_of(ids: &[ChunkId]) -> Bytes {

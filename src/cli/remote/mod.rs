@@ -229,8 +229,11 @@ impl<T: ClientCommand> WithOptions<T> {
             let reason = "`-` is given more than once, but standard input can be only one file";
             return Err(Failure::Usage(reason.to_owned()));
         }
-        let options =
-            if self.command.uses_cluster() { self.options.client()? } else { Default::default() };
+        let options = if self.command.uses_cluster() {
+            self.options.client()?
+        } else {
+            options::default_client()
+        };
         self.command.prepare()?;
         jangada::client::run(async {
             let client = Client::new(options)?;

@@ -133,9 +133,8 @@ impl Options {
     }
 
     pub(super) fn client(&self) -> Result<client::Options, Failure> {
-        let defaults = || DEFAULT_ENDPOINTS.split(',').filter_map(|text| text.parse().ok());
         let endpoints = match self.uses_default_endpoints() {
-            true => defaults().collect(),
+            true => default_client().endpoints,
             false => List::join(&self.endpoints),
         };
         let token = client::read_token(self.token_file.as_deref())
@@ -143,6 +142,12 @@ impl Options {
         let (authority, timeout) = (self.cacert.clone(), self.timeout);
         Ok(client::Options { endpoints, authority, token, timeout })
     }
+}
+
+/// Returns the options of a client that was given none.
+pub(super) fn default_client() -> client::Options {
+    let endpoints = DEFAULT_ENDPOINTS.split(',').filter_map(|text| text.parse().ok()).collect();
+    client::Options { endpoints, ..Default::default() }
 }
 
 /// Waits for a signal that is to end the program, and returns its number. SIGHUP is not caught:

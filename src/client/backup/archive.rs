@@ -394,7 +394,7 @@ mod tests {
         let Archive(source) = read(&std::fs::read(golden(version)).unwrap()).unwrap();
         let [entry] = &source.backup().files[..] else { panic!("{source:?}") };
         assert_eq!((&*entry.name, entry.uuid.as_u128(), entry.revision), (name, 7, 2));
-        assert_eq!(source.content(entry).unwrap().read(0, 99).unwrap(), "set sail\n");
+        assert_eq!(crate::run(source.content(entry)).unwrap().read(0, 99).unwrap(), "set sail\n");
         assert_eq!(source.manifest.attributes(name).unwrap_or(&Attributes::default()), attributes);
         assert_eq!((source.backup().index, &source.manifest.doubt), (5, &None));
         source.manifest
@@ -499,7 +499,7 @@ mod tests {
                 [[damage; BLOCK as usize], [0; BLOCK as usize], [0; BLOCK as usize]].concat();
             let Archive(source) = read(&[format, &lost, rest].concat()).unwrap();
             assert_eq!(
-                source.content(&source.backup().files[0]).unwrap().read(0, 3).unwrap(),
+                crate::run(source.content(&source.backup().files[0])).unwrap().read(0, 3).unwrap(),
                 "set"
             );
             assert!(source.manifest.doubt.unwrap().ends_with("before its byte 1536"));

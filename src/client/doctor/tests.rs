@@ -1,7 +1,7 @@
 //! Plants one problem at a time in the reports of a healthy cluster.
 
 use super::{Report, rules};
-use crate::api::{Checkup, DiskHealth, Member, Membership, Status};
+use crate::api::{ArchiveStatus, Checkup, DiskHealth, Member, Membership, Status};
 
 const DAY: i64 = 24 * 3600;
 
@@ -35,16 +35,25 @@ fn healthy(id: u64) -> Report {
         level: Some(4),
         understands: 4,
         election_timeout_ms: 300,
+        archive: Some(ArchiveStatus {
+            interval_seconds: 60,
+            lag_seconds: 960,
+            ..Default::default()
+        }),
         shared_settings: [("leases".into(), "false".into())].into(),
         ..Checkup::default()
     };
     Report { checkup, clock: (2000 * id as i64, 2000 * id as i64) }
 }
 
+fn archive(reports: &mut [Report]) -> &mut ArchiveStatus {
+    reports[0].checkup.archive.as_mut().unwrap()
+}
+
 #[test]
 fn each_problem_is_named_alone() {
     type Plant = fn(&mut [Report; 3]);
-    let cases: [(&str, Plant); 18] = [
+    let cases: [(&str, Plant); 22] = [
         ("", |_| {}),
         ("", |it| it[2].clock = (0, 60_000)),
         ("two_voters [1, 2]", |it| {
@@ -68,6 +77,10 @@ fn each_problem_is_named_alone() {
         ("settings_differ [1]", |it| {
             _ = it[0].checkup.shared_settings.insert("leases".into(), "true".into());
         }),
+        ("", |it| it[0].checkup.archive = None),
+        ("archive_behind [1]", |it| archive(it).lag_seconds += 1),
+        ("archive_behind [1]", |it| archive(it).error = Some("the store is full".into())),
+        ("archive_warning [1]", |it| archive(it).warning = Some("a pack is lost".into())),
         ("level_low []", |it| it.iter_mut().for_each(|it| it.checkup.level = Some(3))),
     ];
     for (expected, plant) in cases {

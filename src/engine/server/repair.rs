@@ -124,7 +124,7 @@ impl Server {
     }
 
     /// Whether there is another server, and the disk does not lose too much.
-    fn can_repair(&self, chunk: &ChunkId) -> bool {
+    pub(super) fn can_repair(&self, chunk: &ChunkId) -> bool {
         let Repairs { lost, repaired, .. } = &self.repairs;
         let is_disk_failing = lost.len() == MAX_LOST_CHUNKS
             || repaired.len() == MAX_REPAIRED_CHUNKS

@@ -19,6 +19,9 @@ pub(super) struct Description {
     on_disk: bool,
     /// The last entry that the state includes.
     pub(super) index: u64,
+    /// Whether the machine has never been given a command or a backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) unused: bool,
     #[serde(flatten)]
     pub(super) setting: Setting,
     shapes: Shapes,
@@ -27,7 +30,7 @@ pub(super) struct Description {
 impl Description {
     pub(super) fn of<M: AnyMachine>(on_disk: bool, setting: Setting, examples: &Examples) -> Self {
         let shapes = Shapes::traced_with::<M>(setting.version, examples.all());
-        Self { machine: M::NAME.to_owned(), on_disk, index: 0, setting, shapes }
+        Self { machine: M::NAME.to_owned(), on_disk, index: 0, unused: false, setting, shapes }
     }
 
     pub(super) fn check_size(json: &[u8]) -> Result<(), String> {

@@ -309,7 +309,9 @@ impl<R: Replaceable> Portable<R> {
         self.backup.replace(Some(chunks?));
         let instance = machine.instance();
         let (setting, examples) = (instance.setting(), &instance.recipe.controls.examples);
-        Ok(Description::of::<R::Machine>(R::IS_ON_DISK, setting, examples).to_json().into())
+        let mut description = Description::of::<R::Machine>(R::IS_ON_DISK, setting, examples);
+        description.unused = instance.sessions.are_unused();
+        Ok(description.to_json().into())
     }
 }
 

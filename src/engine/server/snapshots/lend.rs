@@ -73,9 +73,10 @@ impl Handler<ReadChunks> for Server {
                 if !self.snapshots.needs(&id, &*self.storage) {
                     return Err("the leader's disk has not kept the snapshot");
                 }
-                self.repair(id);
+                // A server that cannot repair it must not exit for the sake of the archive.
+                self.start_repair(id, self.can_repair(&id));
                 self.finish_turn(ctx);
-                return Err("the leader's disk has lost a chunk, which it must repair first");
+                return Err("the leader's disk has lost a chunk: if this lasts, see its log");
             };
             bytes += chunk.len();
             chunks.push(chunk);
