@@ -103,6 +103,25 @@ groups:
           summary: "Others may refuse {{ $labels.instance }} or fail to reach it, or it did not load a changed file."
           description: Its log says why, and so does `jangada serve --check`.
 
+      # Only the leader reports the lag. The second case is a leader without the setting `archive`.
+      - alert: JangadaArchiveBehind
+        expr: >-
+          max by (job) (jangada_archive_lag_seconds - jangada_archive_interval_seconds) > 900
+          or max by (job) (jangada_archive_enabled) unless on (job) jangada_archive_lag_seconds
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The archive of {{ $labels.job }} lacks the latest changes."
+          description: Run `jangada doctor` for the age of the last point, and the cause.
+
+      - alert: JangadaArchiveFailing
+        expr: max by (job) (jangada_archive_failing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The store of the archive of {{ $labels.job }} fails requests, or has lost an object."
+          description: Run `jangada doctor` for the cause.
+
       - alert: JangadaS3SecretDiffers
         expr: jangada_s3_foreign_keys > 0
         labels: {severity: critical}

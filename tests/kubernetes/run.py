@@ -192,6 +192,8 @@ def wrong_values_are_refused(_: Node) -> None:
         ("s3: {httpsSecret: a}", "s3.enabled is off"),
         ("settings: {heartbeat: 151ms}", "over half the election-timeout"),
         ("settings: {audit-log: /var/log/audit}", "no volume that can be written"),
+        ("archive: {url: 's3://b'}", "needs archive.existingSecret"),
+        ("archive: {url: 'file:///var/lib/jangada/a', existingSecret: a}", "that all pods share"),
         ("salvage: {pod: 0}", "given together"),
         ("salvage: {pod: 7, cluster: 11111111-1111-4111-8111-111111111111}", "numbered from 0 to 2"),
     ]:
@@ -389,6 +391,19 @@ def volumes_grow_and_no_pod_restarts(node: Node) -> None:
     assert release.pods(1) == before
 
 
+def the_pods_keep_an_archive(node: Node) -> None:
+    release = Release(node, "public-jangada", "public.pem", "public.token")
+    shell("JANGADA_S3=0.0.0.0:3501 jangada cluster up --servers 1 --s3 --insecure &> offsite-jangada.log &")
+    until("the store", lambda: "AWS_SECRET_ACCESS_KEY" in attempt("jangada cluster env").stdout)
+    shell("""jangada bucket create offsite
+        openssl rand -hex 32 > archive-key
+        { jangada cluster env | grep ACCESS_KEY; echo AWS_ENDPOINT_URL=http://10.1.0.1:3501; } > archive-credentials""")
+    shell(release.client("put - notes.txt"), "first line\n")
+    shell(release.adapted(block("archive.url")))
+    ls = "jangada archive ls --archive s3://offsite/jangada --archive-key archive-key"
+    until("a point", lambda: "notes.txt" in attempt(ls).stdout)
+
+
 Test = Callable[[Node], None]
 # The sequences run side by side. In each, a test may go on from where the one before has ended.
 SEQUENCES: list[list[Test]] = [
@@ -406,6 +421,7 @@ SEQUENCES: list[list[Test]] = [
         one_server_from_a_template_grows_and_survives_the_loss_of_its_volume,
         clients_see_the_certificates_of_other_authorities,
         volumes_grow_and_no_pod_restarts,
+        the_pods_keep_an_archive,
     ],
     [
         founders_without_volumes_wait_for_a_slow_replica_that_has_data,

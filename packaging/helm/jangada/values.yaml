@@ -88,6 +88,13 @@ s3:
   # Domains below which a host name is a bucket. The chart's certificate covers them.
   domains: []
 
+archive:
+  # Where past states are kept, as in s3://BUCKET/PREFIX. See docs/archive.md.
+  url: ""
+  # A secret with the keys `archive-key` and, for a bucket, `archive-credentials`. The chart makes none,
+  # because a key that only this Kubernetes cluster has would be lost together with the servers.
+  existingSecret: ""
+
 persistence:
   # Twice the bytes of all files, plus 1 GiB. To change it, see "Growing the volumes" in the manual.
   size: 10Gi

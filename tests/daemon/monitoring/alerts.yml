@@ -96,6 +96,14 @@ tests:
       - {series: 'jangada_certificate_valid_until_seconds{job="well"}', values: 2592400x6}
       - {series: 'jangada_setup_warnings{job="ill"}', values: 1x6}
       - {series: 'jangada_setup_warnings{job="well"}', values: 0 0 1x4}
+      - {series: 'jangada_archive_enabled{job="unset"}', values: 1x6}
+      - {series: 'jangada_archive_enabled{job="well"}', values: 1x6}
+      - {series: 'jangada_archive_interval_seconds{job="ill"}', values: 60x6}
+      - {series: 'jangada_archive_interval_seconds{job="well"}', values: 60x6}
+      - {series: 'jangada_archive_lag_seconds{job="ill"}', values: 961x6}
+      - {series: 'jangada_archive_lag_seconds{job="well"}', values: 960x6}
+      - {series: 'jangada_archive_failing{job="ill"}', values: 1x6}
+      - {series: 'jangada_archive_failing{job="well"}', values: 0 0 1x4}
       - {series: 'jangada_s3_foreign_keys{job="ill"}', values: 1x6}
       - {series: 'jangada_s3_foreign_keys{job="well"}', values: 0x6}
       - {series: 'jangada_s3_requests_total{job="ill", status="5xx"}', values: 0+6x6}
@@ -115,5 +123,8 @@ tests:
           - {labels: '{alertname="JangadaStoreNearlyFull", job="crowded"}', value: 1}
           - {labels: '{alertname="JangadaCertificateExpires", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaSetupWarning", job="ill"}', value: 1}
+          - {labels: '{alertname="JangadaArchiveBehind", job="ill"}', value: 1}
+          - {labels: '{alertname="JangadaArchiveBehind", job="unset"}', value: 1}
+          - {labels: '{alertname="JangadaArchiveFailing", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaS3SecretDiffers", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaS3Errors", job="ill"}', value: 1}

@@ -1,6 +1,6 @@
 {{/* Refuses values that contradict each other or the running cluster. The schema checks each one alone. */}}
 {{- define "jangada.check" -}}
-{{- range list "Scale" "Shutdown" "Heartbeat" "AuditLog" "Ports" "Volumes" "Salvage" -}}
+{{- range list "Scale" "Shutdown" "Heartbeat" "AuditLog" "Archive" "Ports" "Volumes" "Salvage" -}}
   {{- include (print "jangada.check" .) $ -}}
 {{- end -}}
 {{- if and (or .Values.tls.httpsSecret (hasKey .Values.settings "https-cert")) (not .Values.tls.https) -}}
@@ -74,6 +74,22 @@
   {{- end -}}
   {{- if not $writable -}}
     {{- fail "settings.audit-log is on no volume that can be written: put it into /var/lib/jangada, or into one of extraVolumeMounts" -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{- define "jangada.checkArchive" -}}
+{{- with $url := (.Values.archive).url -}}
+  {{- if not $.Values.archive.existingSecret -}}
+    {{- fail "archive.url needs archive.existingSecret: make a secret with the key, as docs/kubernetes.md shows" -}}
+  {{- end -}}
+  {{- $writable := not (hasPrefix "file:" $url) -}}
+  {{- range $.Values.extraVolumeMounts -}}
+    {{- $within := hasPrefix (printf "file://%s/" (clean .mountPath)) (print $url "/") -}}
+    {{- $writable = or $writable (and $within (not .readOnly) (ne .name "data")) -}}
+  {{- end -}}
+  {{- if not $writable -}}
+    {{- fail "the folder of archive.url must be on a volume that all pods share: add it to extraVolumeMounts" -}}
   {{- end -}}
 {{- end -}}
 {{- end }}

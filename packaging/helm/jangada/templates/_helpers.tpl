@@ -47,6 +47,9 @@ labels:
 
 {{/* The secrets that only some installations mount, as YAML: each volume with the name of its secret. */}}
 {{- define "jangada.optionalSecrets" -}}
+{{- if (.Values.archive).url }}
+archive: {{ quote .Values.archive.existingSecret }}
+{{- end }}
 {{- with .Values.tls.httpsSecret }}
 https: {{ quote . }}
 {{- end }}
@@ -119,6 +122,9 @@ imagePullPolicy: {{ .pullPolicy }}
     {{- $_ := merge $own (dict "s3-cert" "/etc/jangada/s3-https/tls.crt" "s3-key" "/etc/jangada/s3-https/tls.key") -}}
   {{- end -}}
 {{- end -}}
+{{- with (.Values.archive).url -}}
+  {{- $_ := merge $own (dict "archive" . "archive-key" "/etc/jangada/archive/archive-key") -}}
+{{- end -}}
 {{- if .Values.tls.httpsSecret -}}
   {{- $_ := merge $own (dict "https-cert" "/etc/jangada/https/tls.crt" "https-key" "/etc/jangada/https/tls.key") -}}
 {{- end -}}
@@ -126,7 +132,7 @@ imagePullPolicy: {{ .pullPolicy }}
 {{- with include "jangada.publicAddress" . -}}
   {{- $_ := mergeOverwrite $own (dict "advertise-http" . "http-hosts" (join "," $.Values.tls.hosts)) -}}
 {{- end -}}
-{{- range concat (keys $own) (splitList " " "pod founders id cluster listen http advertise advertise-http peers tls insecure s3 s3-secret s3-domains") -}}
+{{- range concat (keys $own) (splitList " " "pod founders id cluster listen http advertise advertise-http peers tls insecure s3 s3-secret s3-domains archive archive-key") -}}
   {{- if hasKey $.Values.settings . -}}
     {{- fail (printf "settings.%s is decided by the chart: remove it, and see values.yaml for what can be set" .) -}}
   {{- end -}}
