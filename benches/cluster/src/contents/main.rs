@@ -1,6 +1,7 @@
-//! Measures how fast contents are stored and read: a large file beside `dd`, and jangada's S3 port
-//! beside SeaweedFS, Garage and MinIO.
+//! Measures how fast contents are stored and read: a large file beside `dd`, jangada's S3 port
+//! beside SeaweedFS, Garage and MinIO, and its archive beside restic.
 
+mod archive;
 mod content;
 mod large;
 mod objects;
@@ -23,7 +24,7 @@ use tokio::task::LocalSet;
 #[derive(Parser)]
 struct Arguments {
     /// What to measure.
-    #[arg(value_parser = ["load", "s3"], required = true)]
+    #[arg(value_parser = ["load", "s3", "archive"], required = true)]
     sections: Vec<String>,
     /// Fewer and shorter rounds, and a tenth of the keys.
     #[arg(long)]
@@ -49,6 +50,9 @@ struct Arguments {
     /// The number of keys that are listed.
     #[arg(long)]
     keys: Option<usize>,
+    /// The number of small files that are archived.
+    #[arg(long)]
+    files: Option<usize>,
     /// The size of the large file and of the large object, in MiB.
     #[arg(long, default_value_t = 1024)]
     mib: usize,
@@ -64,6 +68,7 @@ fn main() -> Result<()> {
         fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
         let table = match section.as_str() {
             "load" => runtime.block_on(large::measure(&arguments)),
+            "archive" => LocalSet::new().block_on(&runtime, archive::measure(&arguments)),
             _ => LocalSet::new().block_on(&runtime, objects::measure(&arguments)),
         };
         rows.extend(table?.json());

@@ -40,7 +40,12 @@ impl Processes {
 
     /// The program with these words as its arguments. It gets none of the user's settings.
     pub(crate) fn command(&self, words: &str) -> Command {
-        let mut command = Command::new(&self.program);
+        self.command_of(&self.program, words)
+    }
+
+    /// Like [`command`](Self::command), for another program.
+    pub(crate) fn command_of(&self, program: impl AsRef<OsStr>, words: &str) -> Command {
+        let mut command = Command::new(program);
         command.args(words.split_whitespace()).current_dir(&self.dir).stdin(Stdio::null());
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.env("HOME", &self.dir);

@@ -14,7 +14,7 @@ use crate::s3::{Endpoint, REGION, S3};
 pub(crate) const JANGADA: &str = "jangada";
 pub(crate) const SEAWEEDFS: &str = "SeaweedFS";
 const GARAGE: &str = "Garage";
-const MINIO: &str = "MinIO";
+pub(crate) const MINIO: &str = "MinIO";
 pub(crate) const SYSTEMS: [&str; 4] = [JANGADA, SEAWEEDFS, GARAGE, MINIO];
 
 /// The bucket whose writes are measured, and the one that is only listed.
@@ -101,7 +101,9 @@ impl Store {
 /// Starts three servers of jangada. Returns the number of the leader, too.
 pub(crate) async fn jangada(program: &Path, dir: &Path, flags: &str) -> Result<(Processes, u16)> {
     let mut processes = Processes::new(program, dir, Signal::TERM)?;
-    processes.spawn(&mut processes.command(&format!("cluster up --servers 3 {flags}")))?;
+    let mut up = processes.command(&format!("cluster up --servers 3 {flags}"));
+    // If there is an archive, the benchmark decides when it gets a point.
+    processes.spawn(up.env("JANGADA_ARCHIVE_INTERVAL", "1d"))?;
     let find_leader = async || {
         let mut leader = None;
         for server in SERVERS {
