@@ -51,6 +51,13 @@ check_s3() {
     build_program && PATH=$tools/python/bin:$tools/programs/bin:$PATH tests/s3/run.py target/debug/jangada
 }
 
+# Rebuilds clusters from their archives in other object stores.
+check_archive() {
+    local tools=$PWD/target/tools
+    needs namespaces archive
+    build_program && PATH=$tools/archive/bin:$tools/stores/bin:$PATH tests/archive/run.py target/debug/jangada
+}
+
 # Packages the last commit, and installs and uses each package.
 check_packages() {
     needs linux history debhelper systemd ip curl

@@ -108,7 +108,8 @@ fn dashboard_queries() -> Vec<String> {
 /// A cluster that has every metric, and whose leader stays if the machine pauses for a moment.
 fn with_s3(servers: u64) -> (Cluster, Key) {
     let flags = &["--election-timeout", "2s..3s"];
-    let options = ClusterOptions { servers, tls: true, s3: true, flags, ..Default::default() };
+    let options =
+        ClusterOptions { servers, tls: true, s3: true, archive: true, flags, ..Default::default() };
     let cluster = Cluster::with_options(options);
     let key = Key::create(&cluster, cluster.leader(), "all --read *");
     (cluster, key)
@@ -158,6 +159,15 @@ fn dashboard_and_alerts_have_their_data_from_a_cluster() {
     prometheus.await_value("jangada_s3_requests_total");
     list_buckets();
 
+    // The tests of the rules invent their series, so they would not notice a wrong name.
+    let words = ALERTS.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+    let (of_leader, metrics): (BTreeSet<_>, _) = words
+        .filter(|word| word.starts_with("jangada_"))
+        .partition(|name| name.contains("archive"));
+    for name in of_leader {
+        prometheus.await_value(name);
+    }
+
     // Some series begin with a failure.
     for id in cluster.running().into_iter().filter(|id| *id != leader) {
         cluster.kill(id);
@@ -170,9 +180,7 @@ fn dashboard_and_alerts_have_their_data_from_a_cluster() {
 
     let queries = dashboard_queries();
     assert_eq!(queries.len(), DASHBOARD.matches("\"expr\"").count() + 2);
-    // The tests of the rules invent their series, so they would not notice a wrong name.
-    let words = ALERTS.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
-    let metrics: BTreeSet<_> = words.filter(|word| word.starts_with("jangada_")).collect();
+
     for query in queries.iter().map(String::as_str).chain(metrics) {
         prometheus.await_value(query);
     }

@@ -238,3 +238,36 @@ fn the_directory_of_a_node_is_verified_salvaged_adopted_and_joined_again() {
     until("it leads", || block_on(again.transfer_leadership(3)).ok());
     assert_eq!(read(&again), (4, Some('a')));
 }
+
+#[test]
+fn a_lost_machine_is_rebuilt_from_any_point_of_its_archive() {
+    const LENGTH: usize = 3 << 20;
+    let folder = tempfile::tempdir().unwrap();
+    let (folder, archive) = (folder.path(), format!("file://{}/archive", folder.path().display()));
+    let variables = format!("export JANGADA_ARCHIVE={archive} JANGADA_ARCHIVE_KEY=key");
+    let sh = |script: String| output_of(shell(&format!("{variables}; {script}"), folder));
+    fs::write(folder.join("key"), "a key that has more than thirty-two characters").unwrap();
+    let start =
+        |name| alone::<1>(folder, name).archive(&archive, folder.join("key")).start_blocking();
+    let point = |node| {
+        let said = sh(format!("jangada archive now -o json --endpoints {}", url(node)));
+        serde_json::from_str::<Value>(&said).unwrap()["id"].clone()
+    };
+    let old = start("old").unwrap();
+    write(&old, LENGTH);
+    let first = point(&old);
+    assert_eq!(point(&old), first);
+    write(&old, 1);
+    assert_ne!(point(&old), first);
+
+    let new = start("new").unwrap();
+    assert_eq!(point(&new), Value::Null, "an empty cluster must not offer a later point");
+    sh(format!("jangada archive verify && jangada archive restore --endpoints {}", url(&new)));
+    assert_eq!(read(&new).0, LENGTH + 1);
+    sh(format!("jangada archive restore --at {first} --to saved"));
+    sh(format!("jangada restore saved --replace --endpoints {}", url(&new)));
+    assert_eq!(read(&new).0, LENGTH);
+
+    fs::write(folder.join("key"), "another key that has more than thirty-two characters").unwrap();
+    assert!(start("third").unwrap_err().to_string().contains("another key"));
+}

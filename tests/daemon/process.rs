@@ -36,6 +36,7 @@ pub(crate) struct Cluster {
     pub(crate) uuid: String,
     tls: bool,
     s3: bool,
+    archive: bool,
     /// Flags for every server.
     flags: &'static [&'static str],
     servers: BTreeMap<u64, Server>,
@@ -52,6 +53,8 @@ pub(crate) struct ClusterOptions {
     pub(crate) tls: bool,
     /// Whether the servers have S3 ports.
     pub(crate) s3: bool,
+    /// Whether they keep an archive in a folder. Its key is the secret of S3.
+    pub(crate) archive: bool,
     /// Flags for every server.
     pub(crate) flags: &'static [&'static str],
     /// The servers that get a small disk each, and its size in MiB. Only root can mount them.
@@ -186,13 +189,20 @@ impl Cluster {
 
     /// Sets up a cluster and starts it.
     pub(crate) fn with_options(options: ClusterOptions) -> Self {
-        let ClusterOptions { servers: count, tls, s3, flags, small_disks: (small, mebibytes) } =
-            options;
+        let ClusterOptions {
+            servers: count,
+            tls,
+            s3,
+            archive,
+            flags,
+            small_disks: (small, mebibytes),
+        } = options;
         let uuid = uuid::Uuid::new_v4().to_string();
         let folder = tempfile::tempdir().expect("a folder");
         let (small_disks, servers, programs) = Default::default();
-        let mut cluster = Self { small_disks, folder, uuid, tls, s3, flags, servers, programs };
-        if s3 {
+        let mut cluster =
+            Self { small_disks, folder, uuid, tls, s3, archive, flags, servers, programs };
+        if s3 || archive {
             fs::write(cluster.path("s3-secret"), S3_SECRET).expect("it can be written");
         }
         let mounted = small.iter().filter_map(|id| SmallDisk::mount(cluster.data(*id), mebibytes));
@@ -309,12 +319,17 @@ impl Cluster {
         let Server { peers: listen, http, s3, .. } = &self.servers[&id];
         let s3 =
             [format!("--s3={s3}"), format!("--s3-secret={}", self.path("s3-secret").display())];
+        let archive = [
+            format!("--archive=file://{}", self.path("archive").display()),
+            format!("--archive-key={}", self.path("s3-secret").display()),
+        ];
         let child = command_of(self.programs.get(&id), &["serve", "--id", &number])
             .args(security)
             .arg("--data")
             .arg(self.data(id))
             .args(["--listen", listen, "--http", http])
             .args(s3.iter().filter(|_| self.s3))
+            .args(archive.iter().filter(|_| self.archive))
             .args(known)
             .args(self.flags)
             .args(more)

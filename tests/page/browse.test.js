@@ -4,5 +4,6 @@ import "./browse/files.js";
 import "./browse/uploads.js";
 import "./browse/buckets.js";
 import "./browse/access.js";
+import "./browse/archive.js";
 import "./browse/guards.js";
 import "./browse/health.js";

@@ -43,9 +43,11 @@ export class Cluster {
   #env = { PATH: process.env.PATH };
   #ends = [];
 
-  async start(size) {
+  async start(size, { archive = false } = {}) {
     const secret = "s3-secret";
     writeFileSync(join(this.#cwd, secret), randomUUID(), { mode: 0o600 });
+    this.#env.JANGADA_ARCHIVE = archive ? `file://${this.#cwd}/archive` : "off";
+    this.#env.JANGADA_ARCHIVE_KEY = secret;
     for (const roles of ["read", "read,admin", "read,write,admin"]) {
       this.tokens[roles] = await this.run(
         "token",
@@ -69,6 +71,8 @@ export class Cluster {
       `--s3-secret=${secret}`,
       "--tokens=tokens",
       "--insecure",
+      `--archive=${this.#env.JANGADA_ARCHIVE}`,
+      `--archive-key=${secret}`,
       "--log=error",
     ];
     for (const server of this.servers) {

@@ -6,8 +6,15 @@ use crate::raw_client::{ask, get};
 
 #[test]
 fn metrics_stay() {
-    let flags = &["--election-timeout", "2s..3s"];
-    let options = ClusterOptions { servers: 2, tls: true, s3: true, flags, ..Default::default() };
+    let flags = &["--election-timeout", "2s..3s", "--archive-interval", "1s"];
+    let options = ClusterOptions {
+        servers: 2,
+        tls: true,
+        s3: true,
+        archive: true,
+        flags,
+        ..Default::default()
+    };
     let mut cluster = Cluster::with_options(options);
     let mut facts = Facts::default();
     let mut wait_for = |cluster: &Cluster, id, series: &str| {
@@ -24,6 +31,7 @@ fn metrics_stay() {
     request(&cluster.s3(leader), "GET", "/", "text/plain", "", PATIENCE);
     wait_for(&cluster, leader, "jangada_peer_lag_entries{");
     wait_for(&cluster, leader, "jangada_peer_round_trip_seconds{");
+    wait_for(&cluster, leader, "jangada_archive_last_point_age_seconds");
     cluster.kill(3 - leader);
     wait_for(&cluster, leader, "jangada_refusals_total{");
     facts.assert_kept("metrics.txt");

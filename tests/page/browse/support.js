@@ -17,7 +17,7 @@ const faults = [];
 
 before(async () => {
   browser = await launch.chromium();
-  [page] = await Promise.all([browser.newPage(), cluster.start(1)]);
+  [page] = await Promise.all([browser.newPage(), cluster.start(1, { archive: true })]);
   address = await cluster.browse();
   page.setDefaultTimeout(PATIENCE_MS);
   page.on("pageerror", (error) => faults.push(error.stack));

@@ -1,0 +1,123 @@
+"""Reads the files of an archive in a folder, by docs/archive-format.md and without any code of jangada."""
+
+import hmac
+import io
+import struct
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+
+T = TypeVar("T")
+FILE, PIECES, ATTRIBUTES, AUTHOR = 1, 8, 12, 20
+TAG, RUN = 16, 1024
+
+
+class Postcard(io.BytesIO):
+    def number(self) -> int:
+        (byte,) = self.read(1)
+        return byte if byte < 128 else byte - 128 + 128 * self.number()
+
+    def numbers(self, count: int) -> list[int]:
+        return [self.number() for _ in range(count)]
+
+    def sized(self) -> bytes:
+        return self.read(self.number())
+
+    def optional(self, value: Callable[[], T]) -> T | None:
+        return value() if self.number() else None
+
+
+@dataclass
+class File:
+    name: str
+    pieces: int
+    content: bytes
+    modified: int | None = None
+    mode: int | None = None
+
+
+class Archive:
+    def __init__(self, folder: Path, key: Path) -> None:
+        self.folder, self.secret = folder, "".join(key.read_text().split()).encode()
+        assert (folder / "format").read_text() == "jangada-archive-1\n"
+
+    def key(self, info: bytes) -> bytes:
+        return HKDF(SHA256(), 32, b"jangada-archive-1", info).derive(self.secret)
+
+    def open(self, name: str) -> tuple[io.BytesIO, Callable[[int, bytes], bytes]]:
+        """Returns an object after its random bytes, and the function that unseals its parts."""
+        stored = io.BytesIO((self.folder / name).read_bytes())
+        cipher = AESGCM(self.key(stored.read(16) + name.encode()))
+        return stored, lambda part, sealed: cipher.decrypt(part.to_bytes(12, "little"), sealed, None)
+
+    def pack(self, name: str) -> dict[bytes, bytes]:
+        stored, unseal = self.open(name)
+        (count,) = struct.unpack("<I", stored.read(4))
+        index = struct.iter_unpack("<32sI", unseal(0, stored.read(36 * count + TAG)))
+        return {chunk: unseal(part, stored.read(length + TAG)) for part, (chunk, length) in enumerate(index, 1)}
+
+    def chunks(self, point: str) -> Iterator[bytes]:
+        """Returns the plain chunks of the point with this name."""
+        short, wanted = point[:8], int(point[9:])
+        (series,) = self.folder.glob(f"catalogues/{short}*")
+        assert hmac.digest(self.key(b"marks"), series.name[:16].encode(), "sha256").hex()[:16] == series.name[17:]
+        latest = max(series.iterdir(), key=lambda it: [int(part) for part in it.name.split("-")])
+        stored, unseal = self.open(str(latest.relative_to(self.folder)))
+        read = Postcard(unseal(0, stored.read()))
+        _machine, _elapsed, _checksum = read.optional(read.sized), read.number(), read.optional(read.number)
+        roots = {read.numbers(6)[0]: read.read(32) for _ in range(read.number())}
+        chunks: dict[bytes, bytes] = {}
+        for _ in range(read.number()):
+            term, writer, number, count, first = read.numbers(5)
+            end, _unneeded_since = read.optional(read.number), read.optional(read.number)
+            if first <= wanted and (end is None or wanted < end):
+                for each in range(number, number + count):
+                    chunks |= self.pack(f"packs/{series.name}/{term}-{writer}-{each}")
+        return leaves(roots[wanted], chunks)
+
+    def files(self, point: str) -> Iterator[File]:
+        chunks = self.chunks(point)
+        header = Postcard(next(chunks))
+        assert (header.number(), header.sized()) == (0, b"jangada files") and 3 <= header.number() <= 6
+        while (block := next(chunks))[0] == FILE:
+            for file in files_in(Postcard(block)):
+                pieces = []
+                for place in range(file.pieces):
+                    if place % RUN == 0 and place + RUN <= file.pieces:
+                        next(chunks)
+                    pieces.append(next(chunks))
+                file.content = b"".join(pieces) + file.content
+                yield file
+
+
+def leaves(chunk: bytes, chunks: dict[bytes, bytes]) -> Iterator[bytes]:
+    if chunk.endswith(b"jangada list"):
+        for (listed,) in struct.iter_unpack("32s", chunks[chunk]):
+            yield from leaves(listed, chunks)
+    else:
+        yield chunks[chunk]
+
+
+def files_in(block: Postcard) -> list[File]:
+    """The content of each is only its tail."""
+    files = []
+    while kind := block.read(1):
+        if kind[0] == FILE:
+            _uuid, name = block.sized(), block.sized().decode()
+            _revision, _index, pieces, _size, _checksum = block.numbers(5)
+            files.append(File(name, pieces, block.sized()))
+        elif kind[0] == ATTRIBUTES:
+            time, others, _parts = block.optional(block.number), Postcard(block.sized()), block.sized()
+            files[-1].modified = time and (time >> 1) ^ -(time & 1)
+            files[-1].mode = others.optional(others.number) if others.read(1) else None
+        elif kind[0] == PIECES:
+            _lengths, _hash = block.sized(), block.sized()
+        else:
+            assert kind[0] == AUTHOR, kind
+            _time, _author = block.number(), block.sized()
+    return files

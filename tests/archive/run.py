@@ -1,0 +1,227 @@
+#!/usr/bin/env python3
+"""usage: tests/archive/run.py PROGRAM [PART OF A NAME]
+
+Runs docs/archive.md against SeaweedFS and Garage, in a network that has only loopback, and damages archives in folders.
+`scripts/check archive` installs what it needs.
+"""
+
+import json
+import os
+import random
+import re
+import signal
+import socket
+import sys
+import time
+import traceback
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
+
+from programs import ENV, cluster, eventually, garage, seaweedfs  # noqa: E402
+from reader import Archive  # noqa: E402
+from system import attempt, refused, rerun_in_namespaces, shell  # noqa: E402
+
+ROOT = Path(__file__).resolve().parents[2]
+TURN_ON, UNDO, START_ANEW, REBUILD, READ = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/archive.md").read_text(), re.S)
+IN_FOLDER = "jangada cluster up --servers 1 --archive file://$PWD/archive"
+TESTS = []
+
+
+def test(function):
+    TESTS.append(function)
+    return function
+
+
+def make_photos(large):
+    """The golden archive has these, with a `large` of 70,000 bytes."""
+    contents = {f"small/{number}.txt": f"secret {number}".encode() for number in range(40)}
+    contents |= {"empty": b"", "café & <b>.txt": b"text", "large": random.Random(1).randbytes(large)}
+    for number, (name, content) in enumerate(contents.items()):
+        path = Path("photos", name)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+        path.chmod([0o600, 0o755][number % 2])
+        os.utime(path, ns=(0, 10**18 + number))
+
+
+def photos_in(folder):
+    files = [it for it in Path(folder).glob("photos/**/*") if it.is_file()]
+    return {
+        str(it.relative_to(folder)): (it.read_bytes(), it.stat().st_mtime_ns, it.stat().st_mode & 0o777) for it in files
+    }
+
+
+def photos_by_description(key, point):
+    files = Archive(Path("archive"), Path(key)).files(point)
+    return {it.name: (it.content, it.modified, it.mode) for it in files if not it.name.endswith("/")}
+
+
+def point():
+    return json.loads(shell(ENV + "jangada archive now -o json"))["id"]
+
+
+def store_photos(large=3 << 20):
+    make_photos(large)
+    assert shell(ENV + "jangada archive now -o json") == "null\n"
+    shell(ENV + "jangada sync photos photos/")
+    return point()
+
+
+def assert_cluster_has_photos():
+    shell(ENV + "rm -rf back; mkdir back; jangada sync --down photos/ back/photos")
+    assert photos_in("back") == photos_in(".")
+
+
+def packs():
+    return sorted(Path("archive").glob("packs/*/*"), key=os.path.getsize)
+
+
+def follow_the_manual():
+    with cluster(TURN_ON):
+        store_photos(18 << 20)
+        before = shell("date --iso-8601=ns").strip().replace(",", ".")
+        shell(ENV + "jangada rm -r photos/; jangada bucket create notes --quota 1MiB; jangada limits --files 7777")
+        point()
+        refused(UNDO, "no point is that old")
+        shell(UNDO.replace("10 minutes ago", before))
+        assert_cluster_has_photos()
+        shell(ENV + READ)
+        assert photos_in("out") == photos_in(".")
+    shell("cp cluster/archive-key saved-key; rm -r cluster")
+
+    refused(TURN_ON, "written with another key")
+    refused("AWS_SECRET_ACCESS_KEY=wrong " + START_ANEW, "credentials")
+    refused("AWS_SECRET_ACCESS_KEY= " + START_ANEW, "needs credentials")
+    refused("AWS_ENDPOINT_URL=http://127.0.0.1:9 " + START_ANEW, "127.0.0.1:9")
+    assert not Path("cluster").exists()
+    shell("JANGADA_ARCHIVE=s3://offsite/jangada JANGADA_ARCHIVE_KEY=saved-key jangada archive restore --to alone")
+    assert photos_in("alone") == photos_in(".")
+
+    with cluster(START_ANEW):
+        shell(REBUILD)
+        assert_cluster_has_photos()
+        shell(ENV + "jangada limits -o json | grep 7777; jangada bucket list -o json | grep 1048576")
+        point()
+        assert len({it["id"][:8] for it in json.loads(shell(ENV + "jangada archive list -o json"))}) == 2
+        shell(ENV + "jangada archive verify")
+
+
+@test
+def a_cluster_is_rebuilt_from_seaweedfs():
+    with seaweedfs():
+        follow_the_manual()
+
+
+@test
+def a_cluster_is_rebuilt_from_garage():
+    with garage():
+        refused(TURN_ON.replace("offsite", "misspelt"), "create the bucket")
+        follow_the_manual()
+
+
+@test
+def writes_and_restarts_do_not_wait_for_the_store():
+    os.environ.update(JANGADA_ARCHIVE_INTERVAL="1s")
+    with garage() as store:
+        with cluster(TURN_ON.strip() + " --servers 1"):
+            store_photos()
+            store.send_signal(signal.SIGSTOP)
+            shell(ENV + "jangada sync photos frozen/")
+            store.send_signal(signal.SIGCONT)
+            eventually(ENV + "jangada archive ls frozen/large")
+            store.kill()
+            refused(ENV + "jangada rm -r frozen/; jangada archive now", "127.0.0.1:5901")
+            assert re.search("archive: the last point.* old; behind", shell(ENV + "jangada status"))
+            assert "archive_behind" in attempt(ENV + "jangada doctor -o json").stdout
+            assert "jangada_archive_failing 1" in shell("curl -fsS http://127.0.0.1:3001/metrics")
+        with cluster("jangada cluster up"):
+            assert_cluster_has_photos()
+
+
+@test
+def only_what_is_new_is_sent_and_the_store_can_read_none_of_it():
+    with cluster(IN_FOLDER):
+        first = store_photos()
+        assert photos_by_description("cluster/archive-key", first) == photos_in(".")
+    before = packs()
+    with cluster("jangada cluster up"):
+        assert point() == first
+        shell(ENV + "jangada mv photos/large moved; jangada append photos/small/1.txt photos/empty")
+        assert point() != first
+    assert 0 < sum(it.stat().st_size for it in packs() if it not in before) < 100_000
+    assert attempt("grep -rE 'secret|photos' archive").returncode == 1
+
+
+@test
+def damage_is_named_and_the_cluster_mends_it():
+    with cluster(IN_FOLDER):
+        store_photos()
+        pack = packs()[-1]
+        altered = bytearray(pack.read_bytes())
+        altered[len(altered) // 2] ^= 1
+        pack.write_bytes(altered)
+        refused(ENV + "jangada archive verify", f"{pack.name} is damaged")
+        refused(ENV + "jangada archive restore --to out", "`photos/large` is not restored")
+        assert photos_in(".").keys() - photos_in("out").keys() == {"photos/large"}
+        pack.unlink()
+        refused(ENV + "jangada archive verify", f"{pack.name} is missing")
+        shell(ENV + f"jangada archive verify --at {point()}")
+        assert "1 file restored, 42 already there" in shell(ENV + "jangada archive restore --to out 2>&1")
+        assert photos_in("out") == photos_in(".")
+
+
+@test
+def a_changed_file_is_replaced_only_if_that_is_asked_for():
+    with cluster(IN_FOLDER):
+        restore = ENV + f"jangada archive restore --at {store_photos()}"
+        shell(restore + " --to out; echo new > out/photos/empty; jangada append out/photos/empty photos/empty")
+        for where, show in [("", "jangada cat photos/empty"), (" --to out", "cat out/photos/empty")]:
+            refused(restore + where, "--replace")
+            assert shell(ENV + show) == "new\n"
+            shell(restore + where + " --replace")
+            assert shell(ENV + show) == ""
+
+
+@test
+def the_golden_archive_is_read_by_the_program_and_by_its_description():
+    shell(f"tar -xf '{ROOT}/tests/golden/archive/1.tar'")
+    make_photos(70_000)
+    os.environ.update(JANGADA_ARCHIVE=Path("archive").resolve().as_uri(), JANGADA_ARCHIVE_KEY="key")
+    first, second = [it["id"] for it in json.loads(shell("jangada archive list -o json"))]
+    shell(f"jangada archive verify; jangada archive restore --at {first} --to first")
+    assert photos_in("first") == photos_by_description("key", first) == photos_in(".")
+    # The key is saved again, as by an editor on Windows.
+    Path("saved").write_text(Path("key").read_text(), encoding="utf-16", newline="\r\n")
+    shell("rm -r photos/small; jangada archive restore --archive-key saved --to second")
+    assert photos_in("second") == photos_by_description("key", second) == photos_in(".")
+
+
+def main():
+    if len(sys.argv) not in (2, 3):
+        sys.exit(__doc__)
+    folder = rerun_in_namespaces()
+    assert [name for _, name in socket.if_nameindex()] == ["lo"]
+    shell("ip link set lo up")
+    (folder / "jangada").symlink_to(Path(sys.argv[1]).resolve())
+    variables = {"PATH": f"{folder}:{os.environ['PATH']}", "HOME": str(folder), "JANGADA_ELECTION_TIMEOUT": "1s..2s"}
+    tests, failed = [it for it in TESTS if "".join(sys.argv[2:]) in it.__name__], 0
+    for each in tests:
+        (folder / each.__name__).mkdir()
+        os.chdir(folder / each.__name__)
+        os.environ.clear()
+        os.environ.update(variables)
+        began = time.monotonic()
+        try:
+            each()
+            print(f"test {each.__name__} ... ok ({time.monotonic() - began:.0f} s)", flush=True)
+        except Exception:
+            failed += 1
+            print(f"test {each.__name__} ... FAILED", attempt("tail *.log").stdout, traceback.format_exc(), sep="\n")
+    print(f"test result: {'FAILED' if failed else 'ok'}. {len(tests) - failed} passed; {failed} failed")
+    sys.exit(1 if failed else 0)
+
+
+if __name__ == "__main__":
+    main()
