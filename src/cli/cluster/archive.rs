@@ -57,7 +57,7 @@ impl Arguments {
         }
         match jangada::client::run(opened.archive.check()) {
             Err(Error::Unavailable(why)) => {
-                print_error(&format!("warning: {why}; the servers will not start without it"))
+                print_error(&format!("warning: {why}; the servers will not start without it"));
             }
             checked => checked.map_err(|it| it.to_string())?,
         }

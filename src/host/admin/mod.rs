@@ -470,6 +470,7 @@ mod tests {
             let config = PeersConfig::new(cluster, Role::Server(id), Security::Insecure);
             let peers = Peers::start(config, |_| {}).await.unwrap();
             let admin = AdminService {
+                archive: None,
                 audit_log: None,
                 has_unsaved_tokens: false.into(),
                 examine_setup: Box::new(Checkup::default),
