@@ -14,6 +14,7 @@ import socket
 import sys
 import time
 import traceback
+from contextlib import chdir
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -26,6 +27,7 @@ from system import attempt, refused, rerun_in_namespaces, shell  # noqa: E402
 ROOT = Path(__file__).resolve().parents[2]
 TURN_ON, UNDO, START_ANEW, REBUILD, READ = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/archive.md").read_text(), re.S)
 IN_FOLDER = "jangada cluster up --servers 1 --archive file://$PWD/archive"
+OTHER = " --port 3100 --archive-key ../cluster/archive-key"
 TESTS = []
 
 
@@ -62,6 +64,19 @@ def point():
     return json.loads(shell(ENV + "jangada archive now -o json"))["id"]
 
 
+def write(text):
+    shell(ENV + "jangada put - note", text)
+    return point()
+
+
+def kept(variables=ENV):
+    return [it["id"] for it in json.loads(shell(variables + "jangada archive list -o json"))]
+
+
+def now():
+    return shell("date --iso-8601=ns").strip().replace(",", ".")
+
+
 def store_photos(large=3 << 20):
     make_photos(large)
     assert shell(ENV + "jangada archive now -o json") == "null\n"
@@ -81,7 +96,7 @@ def packs():
 def follow_the_manual():
     with cluster(TURN_ON):
         store_photos(18 << 20)
-        before = shell("date --iso-8601=ns").strip().replace(",", ".")
+        before = now()
         shell(ENV + "jangada rm -r photos/; jangada bucket create notes --quota 1MiB; jangada limits --files 7777")
         point()
         refused(UNDO, "no point is that old")
@@ -104,7 +119,7 @@ def follow_the_manual():
         assert_cluster_has_photos()
         shell(ENV + "jangada limits -o json | grep 7777; jangada bucket list -o json | grep 1048576")
         point()
-        assert len({it["id"][:8] for it in json.loads(shell(ENV + "jangada archive list -o json"))}) == 2
+        assert len({it[:8] for it in kept()}) == 2
         shell(ENV + "jangada archive verify")
 
 
@@ -168,8 +183,72 @@ def damage_is_named_and_the_cluster_mends_it():
         pack.unlink()
         refused(ENV + "jangada archive verify", f"{pack.name} is missing")
         shell(ENV + f"jangada archive verify --at {point()}")
+        assert "The latest" in attempt(ENV + "jangada archive verify 2>&1").stdout
         assert "1 file restored, 42 already there" in shell(ENV + "jangada archive restore --to out 2>&1")
         assert photos_in("out") == photos_in(".")
+    with cluster("jangada cluster up"):
+        point()
+        assert pack.name in attempt(ENV + "jangada doctor").stdout
+
+
+@test
+def one_lost_catalogue_takes_no_point_away():
+    def catalogues():
+        return sorted(Path("archive").glob("catalogues/*/*"), key=lambda it: [*map(int, it.name.split("-"))])
+
+    with cluster(IN_FOLDER):
+        points = [write("one"), write("two")]
+        catalogues()[-1].write_bytes(b"")
+        assert kept() == points
+        shell(ENV + "jangada archive now; jangada archive verify")
+    *_, copy, last = catalogues()
+    last.unlink()
+    assert kept() == points
+    for each in copy, last:
+        each.write_bytes(b"damaged")
+    refused(ENV + "jangada archive ls", "may be hidden")
+    shell(ENV + f"jangada archive ls --at {points[0]} note")
+
+
+@test
+def a_disk_that_is_mounted_late_keeps_its_points():
+    with cluster(IN_FOLDER):
+        before = [write("one"), write("two")]
+    shell("mv archive disk; mkdir archive")
+    with cluster("jangada cluster up"):
+        eventually(ENV + "jangada status | grep 'mount its disk'")
+        assert not os.listdir("archive")
+        write("three")
+        shell("mv archive covered; mv disk archive")
+        assert [*before, write("four")] == kept()
+        shell(ENV + "jangada archive verify")
+
+
+@test
+def a_cluster_is_not_restored_from_a_copy_of_its_disks():
+    with cluster(IN_FOLDER):
+        write("before")
+    shell("cp -a cluster original")
+    with cluster("jangada cluster up"):
+        of_copy = [write(f"drill {number}") for number in range(3)]
+    shell("rm -r cluster; mv original cluster")
+    with cluster("jangada cluster up --archive off"):
+        shell(ENV + "jangada cat note")
+    with cluster(IN_FOLDER):
+        assert point()[:8] != of_copy[0][:8] and set(of_copy) < set(kept())
+
+
+@test
+def the_point_of_another_cluster_is_restored_only_by_its_name():
+    with cluster(IN_FOLDER):
+        first, then = write("ours"), now()
+        Path("other").mkdir()
+        with chdir("other"), cluster(IN_FOLDER.replace("$PWD", str(Path.cwd().parent)) + OTHER):
+            write("theirs")
+            with chdir(".."):
+                write("still ours")
+            refused(ENV + f"jangada archive restore --replace --at {then}", first)
+            assert shell(ENV + f"jangada archive restore -q --replace --at {first}; jangada cat note") == "ours"
 
 
 @test
@@ -189,7 +268,7 @@ def the_golden_archive_is_read_by_the_program_and_by_its_description():
     shell(f"tar -xf '{ROOT}/tests/golden/archive/1.tar'")
     make_photos(70_000)
     os.environ.update(JANGADA_ARCHIVE=Path("archive").resolve().as_uri(), JANGADA_ARCHIVE_KEY="key")
-    first, second = [it["id"] for it in json.loads(shell("jangada archive list -o json"))]
+    first, second = kept("")
     shell(f"jangada archive verify; jangada archive restore --at {first} --to first")
     assert photos_in("first") == photos_by_description("key", first) == photos_in(".")
     # The key is saved again, as by an editor on Windows.

@@ -63,6 +63,11 @@ impl Catalogue {
 }
 
 impl Lifetime {
+    pub(crate) fn serves_any(&self, points: &[PointRecord]) -> bool {
+        let first = points.get(points.partition_point(|it| it.number < self.first));
+        first.is_some_and(|it| self.includes(it.number))
+    }
+
     pub(crate) fn includes(&self, number: u64) -> bool {
         (self.first..self.end.unwrap_or(u64::MAX)).contains(&number)
     }

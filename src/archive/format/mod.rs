@@ -25,6 +25,9 @@ use crate::store::Bucket;
 pub(crate) const FORMAT_NAME: &str = "format";
 pub(crate) const FORMAT: &str = "jangada-archive-1\n";
 pub(crate) const MAX_CATALOGUE_BYTES: u64 = 64 << 20;
+/// A catalogue is stored under two numbers before it is confirmed. Nothing else refers to the last
+/// one, so its loss would take a point away unnoticed.
+pub(crate) const COPIES: usize = 2;
 
 /// A bucket, and the key of what is in it.
 #[derive(Clone)]
@@ -191,6 +194,22 @@ impl Archive {
         let name = version.name_in(series);
         let replaced =
             || Error::Unavailable(format!("the object {name} has just been replaced: try again"));
-        self.catalogue(&name).await?.ok_or_else(replaced)
+        match self.catalogue(&name).await {
+            // The damaged one is a copy of the one before it, or was never confirmed.
+            Err(damage @ Error::Damaged(_)) if version.sequence > 1 => {
+                let before = Version { sequence: version.sequence - 1, ..version };
+                self.catalogue(&before.name_in(series)).await?.ok_or(damage)
+            }
+            found => found?.ok_or_else(replaced),
+        }
+    }
+
+    /// Reads the latest catalogue of the last term that is `listed`.
+    pub(crate) async fn listed_catalogue(
+        &self,
+        series: &str,
+        listed: &BTreeSet<Version>,
+    ) -> Result<Catalogue> {
+        self.latest_catalogue(series, listed.last().map_or(0, |it| it.term), listed).await
     }
 }

@@ -200,7 +200,13 @@ impl Files {
     pub fn only(&self, wanted: &dyn Fn(&str) -> bool) -> Self {
         let files =
             self.files.iter().filter(|it| wanted(it.details.info.name.as_str())).cloned().collect();
-        Self { files, chunks: self.chunks.clone(), settings: None, loss: None, index: self.index }
+        Self {
+            files,
+            chunks: self.chunks.clone(),
+            settings: None,
+            loss: self.loss.clone(),
+            index: self.index,
+        }
     }
 
     /// Returns the file with this name.

@@ -5,16 +5,17 @@ mod files;
 mod restore;
 mod verify;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use chunks::Chunks;
 pub use files::{Files, batches};
-use jangada_client::ArchivePoint;
+use jangada_client::{ArchivePoint, Error};
 pub use verify::Verdict;
 
 use crate::Result;
-use crate::format::Archive;
 use crate::format::catalogue::{Catalogue, PointRecord};
+use crate::format::{Archive, Version};
 
 /// A state that an archive has.
 #[derive(Clone)]
@@ -25,16 +26,26 @@ pub struct Point {
     series: Arc<(Archive, String, Catalogue)>,
 }
 
-/// The points of each series, from the oldest to the latest. No series is empty.
-pub struct Points(pub Vec<Vec<Point>>);
+/// The points of an archive.
+pub struct Points {
+    /// The points of each series, from the oldest to the latest. No series is empty.
+    pub series: Vec<Vec<Point>>,
+    /// The series whose latest points may be missing here, each with the reason.
+    pub faults: Vec<(String, String)>,
+}
 
 impl Archive {
     /// Reads the latest catalogue of each series.
     pub async fn points(&self) -> Result<Points> {
-        let mut all = Vec::new();
+        let (mut all, mut faults) = (Vec::new(), Vec::new());
         for (name, listed) in self.all_series().await? {
-            let term = listed.last().map_or(0, |it| it.term);
-            let catalogue = self.latest_catalogue(&name, term, &listed).await?;
+            let catalogue = match self.listed_catalogue(&name, &listed).await {
+                Err(Error::Damaged(fault)) => {
+                    faults.push((name.clone(), fault));
+                    self.last_sound_catalogue(&name, &listed).await
+                }
+                found => found?,
+            };
             let series = Arc::new((self.clone(), name, catalogue));
             let point = |&record: &PointRecord| Point {
                 summary: record.describe(&series.1),
@@ -45,14 +56,23 @@ impl Archive {
         }
         all.retain(|points| !points.is_empty());
         all.sort_by_key(|points| points.last().map(|it| it.record.time));
-        Ok(Points(all))
+        Ok(Points { series: all, faults })
+    }
+
+    async fn last_sound_catalogue(&self, series: &str, listed: &BTreeSet<Version>) -> Catalogue {
+        for version in listed.iter().rev() {
+            if let Ok(Some(sound)) = self.catalogue(&version.name_in(series)).await {
+                return sound;
+            }
+        }
+        Catalogue::default()
     }
 }
 
 impl Points {
     /// Returns all points, one series after the other.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Point> {
-        self.0.iter().flatten()
+        self.series.iter().flatten()
     }
 
     /// Returns the point with this name.

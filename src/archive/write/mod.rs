@@ -17,6 +17,7 @@ mod point;
 mod progress;
 mod retention;
 mod series;
+mod succession;
 mod sweep;
 
 use std::sync::Arc;
@@ -35,13 +36,16 @@ use uuid::Uuid;
 
 use self::series::Series;
 use crate::Result;
-use crate::format::Archive;
+use crate::format::{Archive, FORMAT_NAME};
 
 /// How often the archiver looks whether its server leads.
 const ROLE_INTERVAL: Duration = Duration::from_millis(200);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a first failure. It doubles up to the interval.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
+
+const GONE: &str = "the store no longer has the archive: mount its disk again, or run \
+                    `jangada archive now` to begin anew";
 
 /// Begins a backup of a program's own machine, and returns its pieces.
 pub type Export = Box<dyn Fn() -> mpsc::Receiver<std::result::Result<Bytes, String>> + Send>;
@@ -131,8 +135,11 @@ impl Archiver {
             state.send_modify(|state| {
                 (is_asked, state.begun) = (state.asked > state.begun, state.begun + 1);
             });
-            let error =
-                self.round(term, &mut series, is_asked).await.err().map(|it| it.to_string());
+            let mut outcome = self.round(term, &mut series, is_asked).await;
+            if series.as_ref().is_some_and(|it| it.is_abandoned) {
+                outcome = self.round(term, &mut series, is_asked).await;
+            }
+            let error = outcome.err().map(|it| it.to_string());
             if error.is_some() && self.term().await != Some(term) {
                 return;
             }
@@ -170,14 +177,21 @@ impl Archiver {
         kept: &mut Option<Series<'a>>,
         is_asked: bool,
     ) -> Result {
-        kept.take_if(|it| it.has_rival);
+        // A server has written that object at its first start.
+        if !self.archive.has(FORMAT_NAME).await? {
+            if !is_asked {
+                return Err(unavailable(GONE));
+            }
+            self.archive.check().await?;
+        }
+        kept.take_if(|it| it.is_abandoned);
         let series = match kept {
             Some(series) => series,
             None => kept.insert(Series::open(self, term).await?),
         };
-        series.resume().await?;
+        series.resume(is_asked || series.is_survey_due()).await?;
         series.survey(is_asked).await?;
-        // Old points are retired even if the store is too full for a new one.
+        // Old points are retired even if the store has room only for a catalogue.
         let added = series.add_point().await;
         series.thin();
         let published = series.publish().await;

@@ -11,16 +11,14 @@ use jangada_raft::Index;
 use tokio::time::Instant;
 
 use super::inventory::Inventory;
+use super::succession::{self, RIVAL};
 use super::{Archiver, unavailable};
 use crate::Result;
 use crate::format::catalogue::Catalogue;
 use crate::format::key::SALT_BYTES;
 use crate::format::pack::PackId;
-use crate::format::{FORMAT, FORMAT_NAME, MAX_CATALOGUE_BYTES, Version};
+use crate::format::{COPIES, MAX_CATALOGUE_BYTES, Version};
 use crate::store::PARALLEL;
-
-/// Only a cluster that runs on copies of this one's disks has the same identity.
-const RIVAL: &str = "a copy of this cluster has written to its series, so it begins a new one";
 
 /// A series, as the leader of one term has it.
 pub(super) struct Series<'a> {
@@ -35,6 +33,8 @@ pub(super) struct Series<'a> {
     sealed: Option<Bytes>,
     /// Whether that is known to be stored.
     is_stored: bool,
+    /// The names and the salts of the first and the last catalogue that this leader has stored.
+    witnesses: Vec<(String, Vec<u8>)>,
     /// The catalogues that were listed when the last one was confirmed.
     pub(super) listed: BTreeSet<Version>,
     pub(super) inventory: Inventory,
@@ -43,18 +43,18 @@ pub(super) struct Series<'a> {
     opened: (Instant, u64),
     /// When the packs were last listed.
     pub(super) surveyed: Option<Instant>,
-    /// The last point that may need a lost pack, and what was lost.
-    pub(super) loss: Option<(u64, String)>,
+    /// The packs that were missing then.
+    pub(super) missing: Vec<PackId>,
     /// The index up to which a program's own machine is known to be archived.
     pub(super) exported: Option<Index>,
-    pub(super) has_rival: bool,
+    /// Whether this leader must neither write to it nor delete from it any more.
+    pub(super) is_abandoned: bool,
 }
 
 impl<'a> Series<'a> {
     /// Reads the latest catalogue, and the indexes of the packs that the next point may use.
     pub(super) async fn open(archiver: &'a Archiver, term: u64) -> Result<Self> {
-        let (name, listed) = Self::find(archiver, term).await?;
-        let catalogue = archiver.archive.latest_catalogue(&name, term - 1, &listed).await?;
+        let (name, catalogue) = succession::find(archiver, term).await?;
         let mut next_pack = PackId { term, writer: (archiver.random)().as_fields().0, number: 0 };
         if is_on(Bug::PackNamesRepeat) {
             next_pack = PackId::default();
@@ -71,16 +71,16 @@ impl<'a> Series<'a> {
             version: Version { term, sequence: 0 },
             sealed: None,
             is_stored: true,
+            witnesses: Vec::new(),
             listed: BTreeSet::new(),
             inventory: Inventory::default(),
             next_pack,
             surveyed: None,
-            loss: None,
+            missing: Vec::new(),
             exported: None,
-            has_rival: false,
+            is_abandoned: false,
         };
         series.report_last_point();
-        series.announce().await?;
         let read =
             async |pack: PackId| (pack, archiver.archive.pack_index(&pack.name_in(&name)).await);
         let usable = series.catalogue.packs_of(series.catalogue.next_number());
@@ -94,68 +94,60 @@ impl<'a> Series<'a> {
         Ok(series)
     }
 
-    /// Returns the series that this leader may write to, and its listed catalogues.
-    async fn find(archiver: &Archiver, term: u64) -> Result<(String, BTreeSet<Version>)> {
-        let (archive, mut identity) = (&archiver.archive, (archiver.identity)());
-        if is_on(Bug::RestoredClusterKeepsSeries) {
-            identity.clear();
-        }
-        let name_of = |generation: u64| archive.series_name(&format!("{identity} {generation}"));
-        let (mut all, mut generation) = (archive.all_series().await?, 0);
-        while archive.has(&Version::FIRST.name_in(&name_of(generation + 1))).await? {
-            generation += 1;
-        }
-        let (name, own) = (name_of(generation), Version { term, sequence: 1 });
-        let listed = all.remove(&name).unwrap_or_default();
-        if listed.last() < Some(&own) && !archive.has(&own.name_in(&name)).await? {
-            return Ok((name, listed));
-        }
-        // If this server still leads, those catalogues are not its successor's.
-        archiver.confirm(term).await?;
-        log::warn!("{RIVAL}");
-        Ok((name_of(generation + 1), BTreeSet::new()))
-    }
-
-    /// Writes the objects that show the archive and the series to exist.
-    async fn announce(&self) -> Result {
-        let (archive, name) = (&self.archiver.archive, Version::FIRST.name_in(&self.name));
-        if archive.has(&name).await? {
-            return Ok(());
-        }
-        archive.bucket.put(FORMAT_NAME, FORMAT.into()).await?;
-        let empty = archive.seal_catalogue(&name, (self.archiver.random)(), &Catalogue::default());
-        archive.bucket.put(&name, empty).await
-    }
-
     /// Returns the time by which ages are measured.
     pub(super) fn elapsed(&self) -> u64 {
         self.opened.1 + self.opened.0.elapsed().as_millis() as u64
     }
 
     /// Makes sure that the store has the last catalogue, which an idle cluster would not notice.
-    pub(super) async fn resume(&mut self) -> Result {
-        if let Some(sealed) = self.sealed.as_ref().filter(|_| self.is_stored) {
-            let name = self.version.name_in(&self.name);
-            match self.archiver.archive.bucket.get(&name, 0..SALT_BYTES as u64).await? {
-                Some(salt) if sealed.starts_with(&salt) => {}
-                Some(_) => return self.yield_to_rival(),
-                None => {
-                    self.announce().await?;
-                    (self.is_stored, self.is_dirty, self.surveyed) = (false, true, None);
-                }
-            }
+    /// Unless the check `is_thorough`, it reads only the salt.
+    pub(super) async fn resume(&mut self, is_thorough: bool) -> Result {
+        let Some(sealed) = self.sealed.clone().filter(|_| self.is_stored) else {
+            return self.publish().await;
+        };
+        let (archive, name) = (&self.archiver.archive, self.version.name_in(&self.name));
+        let length = if is_thorough { sealed.len() + 1 } else { SALT_BYTES };
+        let found = archive.bucket.get(&name, 0..length as u64).await?;
+        if found.is_some_and(|it| it == sealed[..length.min(sealed.len())]) {
+            return Ok(());
         }
-        self.store().await
+        match archive.catalogue(&name).await {
+            Ok(Some(_)) => self.abandon(RIVAL),
+            Ok(None) | Err(Error::Damaged(_)) => {
+                (self.is_stored, self.is_dirty, self.surveyed) = (false, true, None);
+                self.store().await
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Sends the last catalogue until it is stored. An attempt that has failed may still arrive, so
     /// its name can be neither skipped nor given to another.
     async fn store(&mut self) -> Result {
-        if let Some(sealed) = self.sealed.clone().filter(|_| !self.is_stored) {
-            self.archiver.archive.bucket.put(&self.version.name_in(&self.name), sealed).await?;
-            self.is_stored = true;
+        let Some(sealed) = self.sealed.clone().filter(|_| !self.is_stored) else { return Ok(()) };
+        if !self.is_same_store().await? {
+            // A successor may have deleted those catalogues.
+            self.archiver.confirm(self.version.term).await?;
+            return self.abandon("the store has been emptied or exchanged");
         }
+        let (name, salt) = (self.version.name_in(&self.name), sealed[..SALT_BYTES].to_vec());
+        self.archiver.archive.bucket.put(&name, sealed).await?;
+        self.is_stored = true;
+        self.witnesses.truncate(1);
+        self.witnesses.push((name, salt));
         Ok(())
+    }
+
+    /// Whether the store is still the one that the series was read from. In another, such as a disk
+    /// that was mounted late, this leader's catalogue would replace points that it does not know.
+    async fn is_same_store(&self) -> Result<bool> {
+        for (name, salt) in &self.witnesses {
+            let found = self.archiver.archive.bucket.get(name, 0..SALT_BYTES as u64).await?;
+            if found.is_some_and(|it| it == salt) {
+                return Ok(true);
+            }
+        }
+        Ok(self.witnesses.is_empty())
     }
 
     /// Stores and confirms the next catalogue, if it differs from the last.
@@ -164,32 +156,36 @@ impl<'a> Series<'a> {
             return Ok(());
         }
         self.store().await?;
-        let next = Version { sequence: self.version.sequence + 1, ..self.version };
-        let (archive, name) = (&self.archiver.archive, next.name_in(&self.name));
-        if self.has_rival || archive.has(&name).await? {
-            return self.yield_to_rival();
-        }
         self.catalogue.elapsed = self.elapsed();
-        let sealed = archive.seal_catalogue(&name, (self.archiver.random)(), &self.catalogue);
-        if sealed.len() as u64 > MAX_CATALOGUE_BYTES {
-            return Err(unavailable("the archive has too many points: shorten `archive-keep`"));
+        let archive = &self.archiver.archive;
+        for _ in 0..COPIES {
+            let next = Version { sequence: self.version.sequence + 1, ..self.version };
+            let name = next.name_in(&self.name);
+            if self.is_abandoned || archive.has(&name).await? {
+                return self.abandon(RIVAL);
+            }
+            let sealed = archive.seal_catalogue(&name, (self.archiver.random)(), &self.catalogue);
+            if sealed.len() as u64 > MAX_CATALOGUE_BYTES {
+                return Err(unavailable("the archive has too many points: shorten `archive-keep`"));
+            }
+            (self.version, self.sealed, self.is_stored) = (next, Some(sealed), false);
+            self.store().await?;
         }
-        (self.version, self.sealed, self.is_stored) = (next, Some(sealed), false);
-        self.store().await?;
         let listed = archive.bucket.list(&format!("catalogues/{}", self.name)).await?;
-        self.archiver.confirm(next.term).await?;
+        self.archiver.confirm(self.version.term).await?;
         self.listed = listed.iter().filter_map(|it| Version::parse(it)).collect();
-        if self.listed.last() > Some(&next) {
-            return self.yield_to_rival();
+        if self.listed.last() > Some(&self.version) {
+            return self.abandon(RIVAL);
         }
         self.is_dirty = false;
         self.report_last_point();
         Ok(())
     }
 
-    fn yield_to_rival(&mut self) -> Result {
-        self.has_rival = true;
-        Err(unavailable(RIVAL))
+    fn abandon(&mut self, why: &str) -> Result {
+        log::warn!("the archive is opened anew, because {why}");
+        self.is_abandoned = true;
+        Err(unavailable(why))
     }
 
     fn report_last_point(&self) {
@@ -210,9 +206,8 @@ impl<'a> Series<'a> {
 
     /// Has the next point send again what the store has lost. The inventory must have no references.
     pub(super) fn note_lost(&mut self, pack: PackId) {
-        let loss = format!("the archive has lost the object {}", pack.name_in(&self.name));
-        log::warn!("{loss}; what the cluster still has of it is sent again");
-        self.loss = Some((self.catalogue.next_number() - 1, loss));
+        let name = pack.name_in(&self.name);
+        log::warn!("the archive has lost {name}; what the cluster still has of it is sent again");
         (self.catalogue.checksum, self.exported) = (None, None);
         self.close(pack);
     }

@@ -18,14 +18,18 @@ use crate::store::PARALLEL;
 /// How often the packs are listed, and an idle leader records the time that has passed.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(3600);
 /// So many catalogues stay before the latest, for readers that are looking for it.
-const SPARE_CATALOGUES: u64 = 4;
+const SPARE_CATALOGUES: u64 = 8;
 /// The most packs that one round deletes, so that the next point is not late.
 const MAX_DELETED: usize = 1000;
 
 impl Series<'_> {
+    pub(super) fn is_survey_due(&self) -> bool {
+        self.surveyed.is_none_or(|it| it.elapsed() >= SURVEY_INTERVAL)
+    }
+
     /// Compares the stored packs with the catalogue, if that is due or `is_asked` for.
     pub(super) async fn survey(&mut self, is_asked: bool) -> Result {
-        let is_due = self.surveyed.is_none_or(|it| it.elapsed() >= SURVEY_INTERVAL);
+        let is_due = self.is_survey_due();
         if !is_due && !is_asked {
             return Ok(());
         }
@@ -33,11 +37,14 @@ impl Series<'_> {
         let listed = archive.bucket.list(&format!("packs/{}", self.name)).await?;
         let listed: BTreeSet<_> = listed.iter().filter_map(|it| PackId::parse(it)).collect();
         let mut lost = Vec::new();
-        for pack in self.catalogue.packs_of(self.catalogue.next_number()) {
+        let Catalogue { points, packs, .. } = &self.catalogue;
+        for (&pack, _) in packs.iter().filter(|(_, it)| it.end.is_none() || it.serves_any(points)) {
             if !listed.contains(&pack) && !archive.has(&pack.name_in(&self.name)).await? {
                 lost.push(pack);
             }
         }
+        self.missing.clone_from(&lost);
+        lost.retain(|it| packs[it].end.is_none());
         if !lost.is_empty() {
             self.inventory.forget_references();
             lost.into_iter().for_each(|pack| self.note_lost(pack));
@@ -47,6 +54,7 @@ impl Series<'_> {
             let orphan = Lifetime { first: 0, end: Some(0), unneeded_since: None };
             self.catalogue.packs.entry(pack).or_insert(orphan);
         }
+        self.report_trouble(None);
         if is_due {
             (self.surveyed, self.is_dirty) = (Some(Instant::now()), true);
         }
@@ -62,14 +70,19 @@ impl Series<'_> {
 
     /// Deletes what confirmed catalogues have not needed for long enough, and reports any trouble.
     pub(super) async fn sweep(&mut self) {
-        if self.has_rival {
+        if self.is_abandoned {
             return;
         }
         let (packs, catalogues) = (self.delete_packs().await, self.delete_catalogues().await);
-        let oldest = self.catalogue.points.first().map_or(u64::MAX, |it| it.number);
-        self.loss.take_if(|(last, _)| *last < oldest);
-        let failure = packs.and(catalogues).err().map(|it| it.to_string());
-        let warning = failure.or_else(|| Some(self.loss.clone()?.1));
+        self.report_trouble(packs.and(catalogues).err().map(|it| it.to_string()));
+    }
+
+    fn report_trouble(&self, failure: Option<String>) {
+        let Catalogue { points, packs, .. } = &self.catalogue;
+        let is_needed = |pack: &&PackId| packs.get(pack).is_some_and(|it| it.serves_any(points));
+        let lost = self.missing.iter().find(is_needed).map(|it| it.name_in(&self.name));
+        let warning =
+            failure.or(lost.map(|it| format!("an earlier point has lost the object {it}")));
         self.archiver.progress.report(|status| status.warning = warning);
     }
 
@@ -81,8 +94,7 @@ impl Series<'_> {
         let Catalogue { points, packs, .. } = &mut self.catalogue;
         let mut due = Vec::new();
         for (pack, life) in packs.iter_mut().filter(|(_, life)| life.end.is_some()) {
-            let first_kept = points.get(points.partition_point(|it| it.number < life.first));
-            if !self.is_dirty && !first_kept.is_some_and(|it| life.includes(it.number)) {
+            if !self.is_dirty && !life.serves_any(points) {
                 life.unneeded_since.get_or_insert(now);
             }
             if life.unneeded_since.is_some_and(|since| u128::from(now - since) >= grace) {

@@ -129,7 +129,19 @@ impl Setup {
         let mut settings = ArchiveSettings::new(url, key.unwrap_or_else(|| draft.path().join(KEY)));
         settings.credentials = std::env::var_os("JANGADA_ARCHIVE_CREDENTIALS").map(PathBuf::from);
         let opened = settings.open(&Environment::system(), true).map_err(|it| it.to_string())?;
-        let mut files = vec![(KEY, text), (Credentials::FILE, opened.credentials.to_string())];
+        let exported = Credentials::from_variables(|name| std::env::var(name).ok()).to_string();
+        let used = opened.credentials.to_string();
+        if !exported.is_empty() && !used.is_empty() && exported != used {
+            let file = settings
+                .credentials
+                .unwrap_or_else(|| settings.key.with_file_name(Credentials::FILE));
+            print_error(&format!(
+                "warning: the archive takes its credentials and endpoint from {}, and not from \
+                 the variables AWS_*: edit that file to change them",
+                file.display()
+            ));
+        }
+        let mut files = vec![(KEY, text), (Credentials::FILE, used)];
         files.retain(|(_, text)| !text.is_empty());
         Ok((Self { url: url.to_owned(), files }, opened))
     }

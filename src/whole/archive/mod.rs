@@ -162,6 +162,7 @@ impl Audit {
         }
         let copy = self.store.copy();
         let points = points_in(copy.clone()).await?;
+        ensure!(points.faults.is_empty(), RESTORES, "{:?}", points.faults);
         let missing =
             |packs: &[String]| packs.iter().find(|it| !copy.objects().contains_key(*it)).cloned();
         for point @ Point { summary, .. } in points.iter() {

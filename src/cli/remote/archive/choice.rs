@@ -64,17 +64,19 @@ impl Source {
 impl Choice {
     /// Returns the points of the series that is asked for, or of all. There is at least one.
     pub(super) async fn points(&self, archive: &Archive) -> Result<Points, Failure> {
-        let Points(mut all) = archive.points().await?;
-        if all.is_empty() {
-            return Err(self.source.no_point());
-        }
+        let mut points = archive.points().await?;
         let wanted = self.series.as_deref().unwrap_or_default().to_lowercase();
-        all.retain(|points| points[0].series().starts_with(&wanted));
-        match all.is_empty() {
-            true => {
+        points.series.retain(|points| points[0].series().starts_with(&wanted));
+        points.faults.retain(|(series, _)| series.starts_with(&wanted));
+        if !points.series.is_empty() {
+            return Ok(points);
+        }
+        check_complete(&points)?;
+        match wanted.is_empty() {
+            true => Err(self.source.no_point()),
+            false => {
                 Err(not_found(format!("there is no series `{wanted}`; see `jangada archive list`")))
             }
-            false => Ok(Points(all)),
         }
     }
 
@@ -96,17 +98,24 @@ impl Choice {
                 not_found(format!("the point {name} is not kept; see `jangada archive list`"))
             })?,
             None => {
+                check_complete(points)?;
                 let time = at.map(|it| moment::parse(it, &jiff::Zoned::now())).transpose();
                 by_time(points, time.map_err(Failure::Usage)?, own)?
             }
         };
         if !screen.is_json() {
             let others =
-                if points.0.len() > 1 { "; the archive has other series, too" } else { "" };
+                if points.series.len() > 1 { "; the archive has other series, too" } else { "" };
             screen.say(format_args!("point {}{others}", describe(point)));
         }
         Ok(point.clone())
     }
+}
+
+/// Fails if damage may hide points.
+pub(super) fn check_complete(points: &Points) -> Result<(), Failure> {
+    let advice = "Until then, --at needs the name of a point, because later ones may be hidden";
+    super::fail_for(points.faults.first().map(|(_, fault)| format!("{fault}. {advice}")))
 }
 
 /// Returns the last point up to a time, unless it is open which cluster is meant.
@@ -119,16 +128,19 @@ fn by_time<'a>(
     let last_in = |series: &'a Vec<Point>| {
         Some((series, series.iter().rfind(|it| time.is_none_or(|time| time_of(it) <= time))?))
     };
-    let candidates = Vec::from_iter(points.0.iter().filter_map(last_in));
+    let candidates = Vec::from_iter(points.series.iter().filter_map(last_in));
     let Some((&(latest, point), earlier)) = candidates.split_last() else {
         let first = points.iter().min_by_key(|it| time_of(it)).map(describe).unwrap_or_default();
         return Err(not_found(format!("no point is that old: the first is {first}")));
     };
     let have_ended =
         earlier.iter().all(|(it, _)| it.last().map(time_of) < latest.first().map(time_of));
+    let first_own = points.iter().find(|it| Some(it.series()) == own);
+    let is_predecessor =
+        first_own.is_none_or(|own| latest.last().map(time_of) < Some(time_of(own)));
     match candidates.iter().find(|(_, it)| Some(it.series()) == own) {
         Some((_, own)) if time.is_some() || earlier.is_empty() => Ok(own),
-        None if have_ended => Ok(point),
+        None if have_ended && is_predecessor => Ok(point),
         // The cluster's own latest point may be what an interrupted restore has left.
         _ => {
             let each = Vec::from_iter(candidates.iter().map(|(_, it)| describe(it))).join("; ");

@@ -22,6 +22,9 @@ use super::backup::{files, progress_on};
 use super::failure::{FAILED, NOT_FOUND};
 use super::{ClientCommand, Failure, Fenced, Screen, WithOptions, print_error};
 
+const RESEND: &str = "Move the damaged objects away, and run `jangada archive now`: the cluster \
+                      sends again what it still has";
+
 #[derive(Subcommand)]
 pub(crate) enum ArchiveCommand {
     /// List the points that are kept.
@@ -78,21 +81,24 @@ impl ClientCommand for List {
 
     async fn run(&self, _: &Client, screen: &Screen) -> Result<(), Failure> {
         let points = self.source.open()?.points().await?;
-        if points.0.is_empty() {
+        if points.series.is_empty() {
+            choice::check_complete(&points)?;
             return Err(self.source.no_point());
         }
         if screen.is_json() {
-            return Ok(screen.print_json(&Vec::from_iter(points.iter().map(|it| &it.summary)))?);
+            screen.print_json(&Vec::from_iter(points.iter().map(|it| &it.summary)))?;
+            return choice::check_complete(&points);
         }
         let row = |point @ Point { summary, .. }: &Point| {
             let (time, size) =
                 (moment::format(summary.time_ms), ByteSize(summary.bytes).to_string());
             vec![summary.id.clone(), time, summary.index.to_string(), choice::contents(point), size]
         };
-        Ok(screen.print_table(
+        screen.print_table(
             &["POINT", "TIME", "INDEX", "CONTENTS", "SIZE"],
             points.iter().map(row).collect(),
-        )?)
+        )?;
+        choice::check_complete(&points)
     }
 }
 
@@ -174,17 +180,18 @@ impl ClientCommand for Verify {
         }
         let (is_sound, count) =
             (verdict.faults.is_empty(), jangada_script::internal::pluralize(points.len(), "point"));
-        let message = match is_sound {
-            true => format!(
-                "the archive is sound: {count}, {} in {} objects",
-                ByteSize(verdict.bytes),
-                verdict.objects
-            ),
-            false => format!(
-                "the archive is not sound: {} of {count} are affected. Move the damaged objects away, and \
-                 run `jangada archive now`: the cluster sends again what it still has",
-                verdict.damaged_points.len()
-            ),
+        let last = &points.last().expect("invariant: there is a point").summary;
+        let message = if is_sound {
+            let (time, bytes, objects) =
+                (moment::format(last.time_ms), ByteSize(verdict.bytes), verdict.objects);
+            format!("the archive is sound: {count} up to {time}, {bytes} in {objects} objects")
+        } else {
+            let advice = match verdict.damaged_points.contains(&last.id) {
+                true => RESEND.to_owned(),
+                false => format!("The latest, {}, is not", last.id),
+            };
+            let affected = verdict.damaged_points.len();
+            format!("the archive is not sound: {affected} of {count} are affected. {advice}")
         };
         let mut summary = json!(verdict);
         (summary["sound"], summary["points"]) = (is_sound.into(), points.len().into());

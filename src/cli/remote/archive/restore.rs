@@ -40,8 +40,11 @@ impl ClientCommand for Restore {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let points = self.choice.points(&self.choice.source.open()?).await?;
-        let own =
-            if self.uses_cluster() && points.0.len() > 1 { series_of(client).await? } else { None };
+        let own = if self.uses_cluster() && points.series.len() > 1 {
+            series_of(client).await?
+        } else {
+            None
+        };
         let point = self.choice.choose(&points, own.as_deref(), screen)?;
         if point.machine().is_some() && self.prefix.is_none() {
             return self.restore_machine(&point, client, screen).await;

@@ -164,7 +164,12 @@ impl Extraction<'_> {
 
     /// Returns whether the file had to be written.
     async fn write_large(&self, file: &ArchivedFile) -> Result<bool, Error> {
-        let target = Target::new(self.dir, file, self.replace);
+        let mut target = Target::new(self.dir, file, self.replace);
+        if let Some(last) = file.extents.last_chunk::<1>()
+            && !file.details.info.hash.is_known()
+        {
+            target.set_last_extent(&self.chunks.fetch_extents(last).await?.pieces(last)?[0]);
+        }
         let resumed =
             on_thread(|| Ok::<_, Error>(target.is_needed()?.then(|| (target.resume(), target))))
                 .await?;

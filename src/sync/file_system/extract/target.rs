@@ -49,6 +49,12 @@ impl Target {
         }
     }
 
+    /// Makes the last extent comparable, which may be only a part of its chunk.
+    pub(super) fn set_last_extent(&mut self, bytes: &[u8]) {
+        self.extents.pop();
+        self.extents.push((blake3::hash(bytes).into(), 0..bytes.len()));
+    }
+
     pub(super) fn error(&self, error: io::Error) -> Error {
         local_error(&self.path, error)
     }

@@ -14,7 +14,7 @@ import { tick } from "./fields.js";
  */
 export async function restore(point, time, name) {
   let replace = false;
-  /** @type {{ done?: number, total?: number, stored?: number, present?: number, error?: string, failed?: { error: string }[] }} */
+  /** @type {{ done?: number, total?: number, stored?: number, present?: number, error?: string, loss?: string, failed?: { error: string }[] }} */
   let last = {};
   const isDone = await ask({
     title: `Restore ${name || "all files"} as of ${time}?`,
@@ -47,6 +47,6 @@ export async function restore(point, time, name) {
   if (!isDone) return;
   ask({
     title: "Restored",
-    body: [sentence(`${count(last.stored ?? 0, "file")} restored, ${last.present} already there.`)],
+    body: [sentence(`${count(last.stored ?? 0, "file")} restored, ${last.present} already there.`), last.loss && sentence(`Of the whole point, ${last.loss}.`)],
   });
 }

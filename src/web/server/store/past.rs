@@ -89,7 +89,7 @@ impl Past {
         if let Some((_, files)) = &*open {
             return Ok(files.clone());
         }
-        let points = self.points().await?;
+        let points = self.archive.points().await?;
         let point = points
             .named(&id)
             .ok_or_else(|| Error::InvalidRequest(format!("the point `{id}` is not kept")))?;
@@ -148,13 +148,15 @@ fn restore(client: Client, files: Files, replace: bool) -> HttpResponse {
         let line = |value: Value| Ok(Bytes::from(format!("{value}\n")));
         let progress =
             |done, total| drop(sender.try_send(line(json!({ "done": done, "total": total }))));
+        let loss = files.loss.clone();
         let work =
             async { client.restore_from(&files.into_backup().await?, replace, progress).await };
-        let last = tokio::select! {
+        let mut last = tokio::select! {
             biased;
             () = sender.closed() => return,
             done = work => done.map_or_else(|it| json!({ "error": it.to_string() }), |it| json!(it)),
         };
+        last["loss"] = loss.into();
         drop(sender.send(line(last)).await);
     });
     HttpResponse::Ok().content_type("application/jsonl").body(Pieces(BodySize::Stream, pieces))
