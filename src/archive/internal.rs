@@ -3,5 +3,7 @@
 
 pub use crate::format::{Archive, Key};
 pub use crate::read::{Chunks, Files, Point, Points, Verdict, batches};
-pub use crate::store::{Bucket, Credentials, Location, MemoryBucket, Pending, open_bucket};
+pub use crate::store::{
+    Bucket, Credentials, Location, MemoryBucket, Pending, SILENCE, open_bucket,
+};
 pub use crate::write::{Archiver, Export, Plan, Progress, Retention};

@@ -35,7 +35,8 @@ pub(super) async fn for_each_index<E, F: Future<Output = Result<(), E>>>(
             }
         }
     };
-    // Each worker has its own connection.
+    // Each worker has its own connection. Together they are too large for the stack of a thread.
+    let worker = || Box::pin(worker());
     tokio::join!(worker(), worker(), worker(), worker(), worker(), worker(), worker(), worker());
     locked(&failed).take().map_or(Ok(()), Err)
 }

@@ -20,27 +20,31 @@ use crate::{Content, Endpoint, Error};
 
 const MAX_CONNECTIONS: usize = 32;
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
-/// For how long a server may neither take nor send a byte.
-const SILENCE: Duration = Duration::from_secs(30);
 
 /// The connections to one server. No request goes to any other, whatever its URL says.
 #[derive(Clone)]
 pub struct OtherServer {
     endpoint: Endpoint,
     pool: Arc<Pool>,
+    /// For how long the server may neither take nor send a byte.
+    silence: Duration,
 }
 
 impl OtherServer {
     /// Trusts the `authority` in this file, or else those of the system.
-    pub fn new(endpoint: Endpoint, authority: Option<&Path>) -> Result<Self, Error> {
+    pub fn new(
+        endpoint: Endpoint,
+        authority: Option<&Path>,
+        silence: Duration,
+    ) -> Result<Self, Error> {
         let only = [endpoint.clone()].into();
-        let connector = Connector::new(Arc::new(OperatingSystem), authority, only, SILENCE)?;
-        Ok(Self { endpoint, pool: Pool::new(connector, MAX_CONNECTIONS) })
+        let connector = Connector::new(Arc::new(OperatingSystem), authority, only, silence)?;
+        Ok(Self { endpoint, pool: Pool::new(connector, MAX_CONNECTIONS), silence })
     }
 
     /// Makes one attempt at a request, and reads the whole response.
     pub async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
-        let silent = || format!("it has been silent for {} s", SILENCE.as_secs());
+        let silent = || format!("it has been silent for {:?}", self.silence);
         let (mut head, body) = request.into_parts();
         let host =
             HeaderValue::try_from(self.endpoint.host_header()).map_err(|it| it.to_string())?;
@@ -51,15 +55,15 @@ impl OtherServer {
         let body = UploadBody::new(Content::from_bytes(body), state.clone(), Meter::default());
         let mut sending = pin!(lease.send(Request::from_parts(head, RequestBody::Upload(body))));
         let (head, mut body) = loop {
-            match timeout_at(state.last_activity() + SILENCE, &mut sending).await {
+            match timeout_at(state.last_activity() + self.silence, &mut sending).await {
                 Ok(sent) => break sent.map_err(|(_, why)| why)?.into_parts(),
-                Err(_) if state.last_activity().elapsed() >= SILENCE => return Err(silent()),
+                Err(_) if state.last_activity().elapsed() >= self.silence => return Err(silent()),
                 Err(_) => {}
             }
         };
         let length = head.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
         let mut all = Vec::with_capacity(length.unwrap_or(0).min(MAX_RESPONSE_BYTES));
-        while let Some(bytes) = timeout(SILENCE, body.next()).await.map_err(|_| silent())?? {
+        while let Some(bytes) = timeout(self.silence, body.next()).await.map_err(|_| silent())?? {
             if all.len() + bytes.len() > MAX_RESPONSE_BYTES {
                 return Err(format!("its answer has more than {MAX_RESPONSE_BYTES} bytes"));
             }

@@ -94,27 +94,28 @@ def packs():
 
 
 def follow_the_manual():
-    with cluster(TURN_ON):
+    with cluster(TURN_ON.strip() + " --s3"):
         store_photos(18 << 20)
         before = now()
         shell(ENV + "jangada rm -r photos/; jangada bucket create notes --quota 1MiB; jangada limits --files 7777")
         point()
-        refused(UNDO, "no point is that old")
+        refused(UNDO, "no point is as old as")
         shell(UNDO.replace("10 minutes ago", before))
         assert_cluster_has_photos()
         shell(ENV + READ)
         assert photos_in("out") == photos_in(".")
-    shell("cp cluster/archive-key saved-key; rm -r cluster")
+    shell("mkdir saved; cp cluster/{archive-key,s3-secret} saved; rm -r cluster")
 
     refused(TURN_ON, "written with another key")
     refused("AWS_SECRET_ACCESS_KEY=wrong " + START_ANEW, "credentials")
     refused("AWS_SECRET_ACCESS_KEY= " + START_ANEW, "needs credentials")
     refused("AWS_ENDPOINT_URL=http://127.0.0.1:9 " + START_ANEW, "127.0.0.1:9")
     assert not Path("cluster").exists()
-    shell("JANGADA_ARCHIVE=s3://offsite/jangada JANGADA_ARCHIVE_KEY=saved-key jangada archive restore --to alone")
+    shell("""export JANGADA_ARCHIVE=s3://offsite/jangada JANGADA_ARCHIVE_KEY=saved/archive-key
+        jangada archive restore --to alone""")
     assert photos_in("alone") == photos_in(".")
 
-    with cluster(START_ANEW):
+    with cluster(START_ANEW.strip() + " --s3"):
         shell(REBUILD)
         assert_cluster_has_photos()
         shell(ENV + "jangada limits -o json | grep 7777; jangada bucket list -o json | grep 1048576")
@@ -144,6 +145,8 @@ def writes_and_restarts_do_not_wait_for_the_store():
             store_photos()
             store.send_signal(signal.SIGSTOP)
             shell(ENV + "jangada sync photos frozen/")
+            refused(ENV + "jangada archive list --timeout 200ms", "silent for 200ms")
+            refused(ENV + "jangada archive now --timeout 200ms", "no progress")
             store.send_signal(signal.SIGCONT)
             eventually(ENV + "jangada archive ls frozen/large")
             store.kill()
@@ -153,6 +156,7 @@ def writes_and_restarts_do_not_wait_for_the_store():
             assert "jangada_archive_failing 1" in shell("curl -fsS http://127.0.0.1:3001/metrics")
         with cluster("jangada cluster up"):
             assert_cluster_has_photos()
+        refused("AWS_ACCESS_KEY_ID=new " + TURN_ON.strip() + "2", "not from the variables")
 
 
 @test
@@ -182,13 +186,14 @@ def damage_is_named_and_the_cluster_mends_it():
         assert photos_in(".").keys() - photos_in("out").keys() == {"photos/large"}
         pack.unlink()
         refused(ENV + "jangada archive verify", f"{pack.name} is missing")
-        shell(ENV + f"jangada archive verify --at {point()}")
-        assert "The latest" in attempt(ENV + "jangada archive verify 2>&1").stdout
-        assert "1 file restored, 42 already there" in shell(ENV + "jangada archive restore --to out 2>&1")
+        shell(ENV + "jangada archive now; jangada archive verify")
+        assert "1 file restored, 44 already there" in shell(ENV + "jangada archive restore --to out 2>&1")
         assert photos_in("out") == photos_in(".")
     with cluster("jangada cluster up"):
         point()
         assert pack.name in attempt(ENV + "jangada doctor").stdout
+        shell(ENV + "jangada rm -r photos/; rm archive/packs/*/*; jangada archive now")
+        assert "2 of 3 points are affected. The latest" in attempt(ENV + "jangada archive verify 2>&1").stdout
 
 
 @test
@@ -218,9 +223,11 @@ def a_disk_that_is_mounted_late_keeps_its_points():
     with cluster("jangada cluster up"):
         eventually(ENV + "jangada status | grep 'mount its disk'")
         assert not os.listdir("archive")
-        write("three")
+        hidden = write("three")
         shell("mv archive covered; mv disk archive")
         assert [*before, write("four")] == kept()
+        shell("cp -r covered/. archive")
+        assert {*before, hidden, write("five")} < set(kept())
         shell(ENV + "jangada archive verify")
 
 
@@ -256,11 +263,33 @@ def a_changed_file_is_replaced_only_if_that_is_asked_for():
     with cluster(IN_FOLDER):
         restore = ENV + f"jangada archive restore --at {store_photos()}"
         shell(restore + " --to out; echo new > out/photos/empty; jangada append out/photos/empty photos/empty")
-        for where, show in [("", "jangada cat photos/empty"), (" --to out", "cat out/photos/empty")]:
+        shell(ENV + "jangada rm photos/small/1.txt; rm out/photos/small/1.txt")
+        for where, cat in [("", "jangada cat "), (" --to out", "cat out/")]:
+            show = f"{cat}photos/empty; {cat}photos/small/1.txt"
             refused(restore + where, "--replace")
-            assert shell(ENV + show) == "new\n"
+            assert shell(ENV + show) == "new\nsecret 1"
             shell(restore + where + " --replace")
-            assert shell(ENV + show) == ""
+            assert shell(ENV + show) == "secret 1"
+
+
+@test
+def a_file_and_a_folder_with_one_name_are_restored_apart():
+    with cluster(IN_FOLDER):
+        shell(ENV + "jangada put - note/inner", "inner")
+        write("outer")
+    shell(ENV + "jangada archive restore ./note --to file; jangada archive restore note/ --to folder")
+    assert shell("cat file/note folder/note/inner") == "outerinner"
+
+
+@test
+def servers_on_other_machines_get_the_key_and_clients_do_not():
+    create = "jangada cluster create --dir prod 127.0.0.1 127.0.0.2 127.0.0.3 --archive file://$PWD/archive"
+    refused(f"{create} --archive-key {'0f' * 32}", "path of a file")
+    shell(create + """
+        eval "$(jangada cluster env --dir prod)"
+        jangada serve --check --config prod/2/2.toml --data data
+        cd /; cmp "$JANGADA_ARCHIVE_KEY" ~-/prod/2/archive-key""")
+    assert Path("archive/format").exists() and not list(Path("prod/client").glob("archive*"))
 
 
 @test

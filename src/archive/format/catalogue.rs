@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::pack::PackId;
 
 /// The digits of a series that people see and type.
-const SHORT_DIGITS: usize = 8;
+pub(crate) const SHORT_DIGITS: usize = 8;
 
 /// The state of a series. It is encoded by postcard.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]

@@ -5,6 +5,7 @@
 use std::str::FromStr;
 
 use bytes::Bytes;
+use jangada_text::is_blank;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
 use ring::hkdf::{HKDF_SHA256, Prk, Salt};
 use ring::hmac;
@@ -12,6 +13,7 @@ use ring::hmac;
 pub(crate) const SALT_BYTES: usize = 16;
 pub(crate) const TAG_BYTES: usize = 16;
 const MIN_CHARACTERS: usize = 32;
+pub(crate) const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
 
 /// The secret of an archive.
 #[derive(Clone)]
@@ -20,12 +22,17 @@ pub struct Key(Prk);
 /// The key of one object.
 pub(crate) struct Cipher(LessSafeKey);
 
-/// Reads the text of a key's file. Blanks and line breaks make no difference.
+/// Reads the text of a key's file. Comment lines, blanks and quotes make no difference.
 impl FromStr for Key {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let text = text.replace(|it: char| it.is_whitespace() || jangada_text::is_blank(it), "");
+        let lines = text.lines().filter(|line| !line.starts_with('#'));
+        let is_ignored = |it: char| it.is_whitespace() || is_blank(it) || QUOTES.contains(&it);
+        let mut text = String::from_iter(lines).replace(is_ignored, "");
+        if text.bytes().all(|it| it.is_ascii_hexdigit()) {
+            text.make_ascii_lowercase();
+        }
         if text.chars().count() < MIN_CHARACTERS {
             return Err(format!(
                 "the key of an archive needs at least {MIN_CHARACTERS} characters that nobody can \

@@ -45,9 +45,6 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    /// The empty catalogue that shows a series to exist. It is never deleted.
-    pub(crate) const FIRST: Self = Self { term: 0, sequence: 1 };
-
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let (term, sequence) = name.split_once('-')?;
         Some(Self { term: term.parse().ok()?, sequence: sequence.parse().ok()? })
@@ -62,6 +59,10 @@ impl Version {
         let lowest_bit = self.sequence & self.sequence.wrapping_neg();
         self.sequence == lowest_bit || self.sequence.saturating_add(lowest_bit) > target
     }
+}
+
+pub(crate) fn missing(name: &str) -> String {
+    format!("the object {name} is missing")
 }
 
 pub(crate) fn altered(name: &str) -> Error {
@@ -80,9 +81,9 @@ impl Archive {
         self.bucket.put(FORMAT_NAME, FORMAT.into()).await
     }
 
-    /// Returns the name of a series. Its second half shows that this key has made it.
-    pub(crate) fn series_name(&self, owner: &str) -> String {
-        let id = self.key.mark(owner);
+    /// Returns the whole name of a series. It shows who has begun it, and with which key.
+    pub(crate) fn series_name(&self, short: &str, owner: &str) -> String {
+        let id = format!("{short}{:.8}", self.key.mark(&format!("{short} {owner}")));
         format!("{id}-{}", self.key.mark(&id))
     }
 
@@ -110,8 +111,8 @@ impl Archive {
             series.split_once('-').is_some_and(|(id, mark)| self.key.mark(id) == mark)
         });
         if is_used && all.is_empty() {
-            let why =
-                "the archive was written with another key: give that one, or use another prefix";
+            let why = "the archive was written with another key: name the file with that one as \
+                       `archive-key` (--archive-key), or use another prefix";
             return Err(Error::InvalidRequest(why.to_owned()));
         }
         Ok(all)

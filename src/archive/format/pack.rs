@@ -91,7 +91,7 @@ impl Archive {
     /// # Errors
     /// [`Error::Damaged`] if the pack is missing, or its index is altered.
     pub(crate) async fn pack_index(&self, name: &str) -> Result<PackIndex> {
-        let missing = || Error::Damaged(format!("the object {name} is missing"));
+        let missing = || Error::Damaged(super::missing(name));
         let mut front = self.bucket.get(name, 0..FIRST_READ).await?.ok_or_else(missing)?;
         let [salt @ .., a, b, c, d] =
             *front.first_chunk::<HEADER_BYTES>().ok_or_else(|| altered(name))?;

@@ -52,9 +52,20 @@ fn a_catalogue_is_small_and_opens_only_as_it_was_written() {
 }
 
 #[test]
+fn a_key_is_read_as_people_save_it() {
+    let (hex, mark) = ("0f".repeat(16), |text: &str| text.parse::<Key>().unwrap().mark(""));
+    for text in [format!("# offsite\r\n\"{hex}\"\r\n"), hex.to_uppercase()] {
+        assert_eq!(mark(&text), mark(&hex));
+    }
+    assert_ne!(mark(&format!("{hex}x")), mark(&format!("{hex}X")));
+}
+
+#[test]
 fn another_key_and_a_later_format_are_refused() {
     let (archive, bucket) = archive();
-    bucket.objects().insert(Version::FIRST.name_in(&archive.series_name("ours")), "x".into());
+    bucket
+        .objects()
+        .insert(format!("catalogues/{}/1-1", archive.series_name("01234567", "ours")), "x".into());
     let check =
         |key: &str| now(Archive::new(bucket.clone(), key.repeat(32).parse().unwrap()).check());
     check("k\r\n").unwrap();

@@ -1,6 +1,6 @@
 //! Reads the chunks of a point. Chunks that lie close together in a pack take one request.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -53,15 +53,14 @@ pub struct Fetched<'a> {
 impl Point {
     /// Reads the indexes of its packs.
     pub(super) async fn chunks(&self) -> Result<Chunks> {
-        let (archive, _, catalogue) = &*self.series;
+        let (archive, series, catalogue) = &*self.series;
         let (mut chunks, own) = (Chunks::new(archive.clone()), self.packs());
         chunks.add_packs(&own).await?;
         if !chunks.faults.is_empty() {
             // A leader may have sent the lost chunks again.
-            let (own, mut later) =
-                (BTreeSet::from_iter(own), self.packs_of(catalogue.next_number()));
-            later.retain(|it| !own.contains(it));
-            chunks.add_packs(&later).await?;
+            let kept = catalogue.packs.iter().filter(|(_, it)| it.serves_any(&catalogue.points));
+            let others = kept.filter(|(_, it)| !it.includes(self.record.number));
+            chunks.add_packs(&Vec::from_iter(others.map(|(id, _)| id.name_in(series)))).await?;
         }
         Ok(chunks)
     }
@@ -177,17 +176,23 @@ impl Chunks {
         Ok(run.into_iter().filter_map(open).collect())
     }
 
-    /// Returns the chunks below a list, in order. A list that cannot be read stands for its own.
-    pub(super) async fn leaves(
-        &self,
-        root: ChunkId,
-    ) -> Result<impl Iterator<Item = ChunkId> + use<>> {
-        let (mut lists, mut level) = (BTreeMap::new(), vec![root]);
+    /// Fetches these lists, and all lists below them.
+    pub(super) async fn lists(&self, mut level: Vec<ChunkId>) -> Result<BTreeMap<ChunkId, Bytes>> {
+        let mut lists = BTreeMap::new();
         while !level.is_empty() {
             let found = self.fetch(level).await?.found;
             level = found.values().flat_map(|it| listed(it)).filter(is_list).collect();
             lists.extend(found);
         }
+        Ok(lists)
+    }
+
+    /// Returns the chunks below a list, in order. A list that cannot be read stands for its own.
+    pub(super) async fn leaves(
+        &self,
+        root: ChunkId,
+    ) -> Result<impl Iterator<Item = ChunkId> + use<>> {
+        let lists = self.lists(vec![root]).await?;
         let mut walk = ChunkWalk::new([root].into());
         Ok(std::iter::from_fn(move || {
             loop {

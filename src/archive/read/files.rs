@@ -63,8 +63,15 @@ impl Point {
         }
         let mut chunks = self.chunks().await?;
         let (store, loss) = self.store(&mut chunks, progress).await?;
+        // If a file and a folder have one name, only a `/` at its end selects the folder.
+        let is_file = !name.ends_with('/')
+            && store
+                .archived_files(name)
+                .next()
+                .is_some_and(|it| it.details.info.name.as_str() == name);
         let (locks, files): (Vec<_>, _) = store
             .archived_files(name)
+            .take(if is_file { 1 } else { usize::MAX })
             .filter(|it| is_in(it, name))
             .partition(|it| it.details.lock.is_some());
         let settings = name.is_empty().then(|| settings_of(&store, &locks));

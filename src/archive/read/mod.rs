@@ -94,11 +94,7 @@ impl Point {
 
     /// Returns the names of the objects that it needs.
     pub fn packs(&self) -> Vec<String> {
-        self.packs_of(self.record.number)
-    }
-
-    fn packs_of(&self, number: u64) -> Vec<String> {
         let (_, series, catalogue) = &*self.series;
-        catalogue.packs_of(number).into_iter().map(|it| it.name_in(series)).collect()
+        catalogue.packs_of(self.record.number).into_iter().map(|it| it.name_in(series)).collect()
     }
 }

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use futures_util::{StreamExt, stream};
 use jangada_client::Error;
 use jangada_raft::ChunkId;
+use jangada_storage::internal::{is_list, listed};
 use serde::Serialize;
 
 use super::{Chunks, Point};
 use crate::Result;
-use crate::format::Archive;
+use crate::format::{Archive, missing};
 
 const PACKS_AT_ONCE: usize = 4;
 
@@ -22,7 +23,7 @@ pub struct Verdict {
     pub bytes: u64,
     /// What is wrong. It is empty if all is sound.
     pub faults: BTreeSet<String>,
-    /// The points that need a missing or altered pack.
+    /// The points that need a missing or altered chunk.
     pub damaged_points: Vec<String>,
     /// The files that the last point of a series cannot restore.
     pub damaged_files: Vec<String>,
@@ -77,9 +78,15 @@ impl Archive {
             }
             bad_chunks.extend(bad);
         }
-        let damaged =
-            points.iter().filter(|point| point.packs().iter().any(|it| bad_packs.contains(it)));
-        verdict.damaged_points = damaged.map(|it| it.summary.id.clone()).collect();
+        let mut suspects = points.to_vec();
+        suspects.retain(|point| point.packs().iter().any(|it| bad_packs.contains(it)));
+        for of_series in suspects.chunk_by(|one, other| one.series() == other.series()) {
+            verdict.damaged_points.extend(self.incomplete(of_series, &bad_chunks).await?);
+        }
+        if verdict.damaged_points.is_empty() {
+            // The leader has sent again all that the missing packs had.
+            verdict.faults.retain(|fault| !bad_packs.iter().any(|it| *fault == missing(it)));
+        }
         for last in
             points.chunk_by(|one, other| one.series() == other.series()).filter_map(<[_]>::last)
         {
@@ -101,6 +108,33 @@ impl Archive {
             }
         }
         Ok(verdict)
+    }
+
+    /// Names those of some points of one series that need a `bad` chunk, or one that no pack has.
+    async fn incomplete(&self, points: &[&Point], bad: &BTreeSet<ChunkId>) -> Result<Vec<String>> {
+        let ((_, series, catalogue), mut chunks) = (&*points[0].series, Chunks::new(self.clone()));
+        let kept = catalogue.packs.iter().filter(|(_, it)| it.serves_any(&catalogue.points));
+        chunks.add_packs(&Vec::from_iter(kept.map(|(id, _)| id.name_in(series)))).await?;
+        let root = |point: &&Point| ChunkId(point.record.root);
+        let mut whole = chunks.lists(points.iter().map(root).collect()).await?;
+        loop {
+            let is_there = |id| match is_list(&id) {
+                true => whole.contains_key(&id),
+                false => chunks.length(&id).is_some() && !bad.contains(&id),
+            };
+            let broken =
+                whole.iter().filter(|(id, list)| bad.contains(id) || !listed(list).all(is_there));
+            let broken: BTreeSet<_> = broken.map(|(id, _)| *id).collect();
+            if broken.is_empty() {
+                break;
+            }
+            whole.retain(|id, _| !broken.contains(id));
+        }
+        Ok(points
+            .iter()
+            .filter(|it| !whole.contains_key(&root(it)))
+            .map(|it| it.summary.id.clone())
+            .collect())
     }
 
     /// Returns the index of a pack, and its damaged chunks.

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use jangada_client::Endpoint;
 use jangada_text::trim;
 use percent_encoding::percent_decode_str;
+
+use crate::format::key::QUOTES;
 
 const FORMS: &str = "write `s3://BUCKET/PREFIX`, `https://HOST/BUCKET/PREFIX` or `file:///FOLDER`";
 
@@ -108,6 +110,17 @@ impl Credentials {
         Self(Self::NAMES.into_iter().filter_map(value).filter(|it| !it.1.is_empty()).collect())
     }
 
+    /// Makes the path of the authority absolute, if it is relative to this folder.
+    #[must_use]
+    pub fn relative_to(mut self, folder: &Path) -> Self {
+        if let Some(path) = self.0.get_mut("AWS_CA_BUNDLE")
+            && let Ok(whole) = std::path::absolute(folder.join(&path))
+        {
+            *path = whole.display().to_string();
+        }
+        self
+    }
+
     /// Returns the value of a variable.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
@@ -128,14 +141,19 @@ impl FromStr for Credentials {
             let (name, value) = line
                 .split_once('=')
                 .ok_or_else(|| format!("line {number} is not like `AWS_ACCESS_KEY_ID=...`"))?;
-            let name = trim(name.trim_start_matches("export")).to_ascii_uppercase();
-            let name = format!("AWS_{}", name.trim_start_matches("AWS_"));
-            let value = trim(value).trim_matches(['"', '\'', '“', '”', '‘', '’']);
+            // Shells put `export`, `set` or `$env:` in front.
+            let name = trim(name).rsplit([' ', '\t', '\u{a0}', ':']).next().unwrap_or_default();
+            let name = format!("AWS_{}", name.to_ascii_uppercase().trim_start_matches("AWS_"));
+            let value = trim(value.split(" #").next().unwrap_or_default()).trim_matches(QUOTES);
             if values.insert(name, value.to_owned()).is_some() {
                 return Err(format!("line {number} repeats a name: keep only one profile"));
             }
         }
-        Ok(Self::from_variables(|name| values.get(name).cloned()))
+        let found = Self::from_variables(|name| values.get(name).cloned());
+        match Self::NAMES[..2].iter().find(|name| found.get(name).is_none()) {
+            Some(name) => Err(format!("it needs a line `{name}=...`")),
+            None => Ok(found),
+        }
     }
 }
 
@@ -185,10 +203,17 @@ mod tests {
         let clean = "AWS_ACCESS_KEY_ID=id\nAWS_REGION=eu\nAWS_SECRET_ACCESS_KEY=a/b=\n";
         for text in [
             "export AWS_ACCESS_KEY_ID='id'\r\nexport AWS_SECRET_ACCESS_KEY=\"a/b=\"\nAWS_REGION=eu",
+            "set AWS_ACCESS_KEY_ID=id # prod\n$env:AWS_SECRET_ACCESS_KEY='a/b='\nAWS_REGION=eu",
             "[default]\n# old\naws_access_key_id = id\naws_secret_access_key = a/b=\nregion = eu\n",
         ] {
             assert_eq!(text.parse::<Credentials>().unwrap().to_string(), clean);
         }
+        assert!(clean[21..].parse::<Credentials>().is_err_and(|it| it.contains("KEY_ID")));
+        let with_authority: Credentials = format!("{clean}ca_bundle=ca.pem").parse().unwrap();
+        assert_eq!(
+            with_authority.relative_to("/etc".as_ref()).get("AWS_CA_BUNDLE"),
+            Some("/etc/ca.pem")
+        );
         assert!(clean.repeat(2).parse::<Credentials>().is_err_and(|it| it.contains("line 4")));
     }
 }

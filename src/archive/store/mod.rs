@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -19,6 +20,9 @@ use crate::Result;
 
 /// How many requests of one kind are under way at a time.
 pub(crate) const PARALLEL: usize = 8;
+
+/// For how long a server waits for a store that neither takes nor sends a byte.
+pub const SILENCE: Duration = Duration::from_secs(30);
 
 /// An operation of a [`Bucket`].
 pub type Pending<'a, T> = BoxFuture<'a, Result<T>>;
@@ -43,7 +47,11 @@ pub trait Bucket: Send + Sync {
 
 /// Fails, because this program has no client for a store.
 #[cfg(not(feature = "stores"))]
-pub fn open_bucket(_: &Location, _: &Credentials) -> Result<std::sync::Arc<dyn Bucket>> {
+pub fn open_bucket(
+    _: &Location,
+    _: &Credentials,
+    _: Duration,
+) -> Result<std::sync::Arc<dyn Bucket>> {
     let why = "this program was built without the feature `archive`";
     Err(jangada_client::Error::InvalidRequest(why.to_owned()))
 }

@@ -46,8 +46,12 @@ struct Real {
 #[derive(Clone, Debug)]
 struct Transport(OtherServer);
 
-/// Prepares the client of a store, without contacting it.
-pub fn open_bucket(location: &Location, credentials: &Credentials) -> Result<Arc<dyn Bucket>> {
+/// Prepares the client of a store, without contacting it. A request fails after this much `silence`.
+pub fn open_bucket(
+    location: &Location,
+    credentials: &Credentials,
+    silence: Duration,
+) -> Result<Arc<dyn Bucket>> {
     Ok(Arc::new(match location {
         Location::Folder(folder) => Real {
             store: Box::new(LocalFileSystem::new().with_fsync(true)),
@@ -79,11 +83,14 @@ pub fn open_bucket(location: &Location, credentials: &Credentials) -> Result<Arc
                 Some(endpoint) => endpoint.clone(),
                 None => get("AWS_ENDPOINT_URL").unwrap_or(&amazon).parse().map_err(invalid)?,
             };
-            let server =
-                OtherServer::new(endpoint.clone(), get("AWS_CA_BUNDLE").map(AsRef::as_ref))?;
+            let server = OtherServer::new(
+                endpoint.clone(),
+                get("AWS_CA_BUNDLE").map(AsRef::as_ref),
+                silence,
+            )?;
             let retry = RetryConfig {
                 max_retries: 3,
-                retry_timeout: Duration::from_secs(20),
+                retry_timeout: silence / 2,
                 ..RetryConfig::default()
             };
             let builder = AmazonS3Builder::new()

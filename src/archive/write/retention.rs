@@ -22,15 +22,12 @@ impl FromStr for Retention {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let millis =
-            |text| duration(text).map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
         let (text, mut tiers) = (jangada_text::plain_blanks(text).to_lowercase(), Vec::new());
         for tier in text.split(',').map(trim) {
             let (step, span) = tier
                 .split_once(" for ")
                 .ok_or("expected a rule such as `all for 1d, 1h for 7d`")?;
-            let (step, span) =
-                (if trim(step) == "all" { 1 } else { millis(step)?.max(1) }, millis(span)?);
+            let (step, span) = (millis(step)?.max(1), millis(span)?);
             if step > span {
                 return Err(format!(
                     "`{tier}` keeps nothing for certain: the shorter time comes first"
@@ -40,6 +37,23 @@ impl FromStr for Retention {
         }
         Ok(Self(tiers))
     }
+}
+
+/// Parses a step or a span. A month counts as 31 days, and a year as 366.
+fn millis(text: &str) -> Result<u64, String> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(0));
+    let days = |each| duration(&format!("{number}d")).map(|it| it.saturating_mul(each));
+    let time = match (trim(number), trim(unit)) {
+        ("", "all") => duration("1ms"),
+        ("", "hourly") => duration("1h"),
+        ("", "daily") => duration("1d"),
+        ("", "weekly") => duration("7d"),
+        ("", "monthly") => duration("31d"),
+        (_, "month" | "months") => days(31),
+        (_, "y" | "year" | "years") => days(366),
+        _ => duration(text),
+    };
+    Ok(u64::try_from(time?.as_millis()).unwrap_or(u64::MAX))
 }
 
 impl Retention {
@@ -68,6 +82,12 @@ mod tests {
     use super::*;
 
     const MINUTE: u64 = 60_000;
+
+    #[test]
+    fn a_rule_may_have_the_words_of_a_calendar() {
+        let plain: Retention = "1d for 62d, 7d for 366d".parse().unwrap();
+        assert_eq!("Daily for 2 months, 1w for 1y".parse(), Ok(plain));
+    }
 
     /// Takes a point just after each of these minutes, and returns the minutes of those that stay.
     fn kept(rule: &str, minutes: impl IntoIterator<Item = u64>) -> Vec<u64> {

@@ -1,53 +1,52 @@
 //! Finds the series that a new leader continues.
 //!
-//! Its name follows from the cluster's identity and a generation. Only a cluster that runs on copies
-//! of this one's disks has the same identity. A leader that sees a trace of one leaves the series
-//! as it is, and begins the next generation.
+//! To begin a new series is always safe, and only costs the time to send everything again. So a
+//! leader does that whenever it has a doubt. The name is random, so that it cannot meet a series
+//! that the store shows only later, and it has a mark of the cluster's identity. Only a cluster that
+//! runs on copies of this one's disks has the same identity.
 
+use jangada_client::Error;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 
 use super::Archiver;
 use crate::Result;
 use crate::format::Version;
-use crate::format::catalogue::Catalogue;
+use crate::format::catalogue::{Catalogue, SHORT_DIGITS};
 
-pub(super) const RIVAL: &str = "a copy of this cluster has written to its series";
+pub(super) const RIVAL: &str = "a copy of this cluster may have written to its series";
 
-/// Returns the name of the series, which exists afterwards, and its latest catalogue.
+/// Returns the name of the series, and its latest catalogue.
 pub(super) async fn find(archiver: &Archiver, term: u64) -> Result<(String, Catalogue)> {
-    let (archive, mut identity) = (&archiver.archive, (archiver.identity)());
-    if is_on(Bug::RestoredClusterKeepsSeries) {
-        identity.clear();
+    let (archive, identity) = (&archiver.archive, (archiver.identity)());
+    let (mut own, first) = (archive.all_series().await?, Version { term, sequence: 1 });
+    let trusts_any = is_on(Bug::RestoredClusterKeepsSeries);
+    own.retain(|name, _| {
+        trusts_any || *name == archive.series_name(&name[..SHORT_DIGITS], &identity)
+    });
+    let earlier = own.iter().filter(|(_, listed)| listed.last() < Some(&first));
+    if let Some((name, listed)) = earlier.max_by_key(|(_, listed)| listed.last()) {
+        let catalogue = archive.latest_catalogue(name, term - 1, listed).await?;
+        let mut is_doubtful = archive.has(&first.name_in(name)).await?;
+        // If two series were written at the same time, either may be the copy's.
+        let began = catalogue.points.first().map_or(u64::MAX, |it| it.time);
+        for (other, listed) in own.iter().filter(|(other, _)| *other != name) {
+            match archive.listed_catalogue(other, listed).await {
+                Err(Error::Damaged(_)) => {}
+                other => is_doubtful |= other?.points.last().is_some_and(|it| it.time > began),
+            }
+        }
+        let index = archiver.confirm(term).await?;
+        is_doubtful |= catalogue.points.last().is_some_and(|it| it.index > index.0);
+        if !is_doubtful || trusts_any {
+            return Ok((name.clone(), catalogue));
+        }
     }
-    let name_of = |generation: u64| archive.series_name(&format!("{identity} {generation}"));
-    let (mut all, mut generation) = (archive.all_series().await?, 0);
-    while archive.has(&Version::FIRST.name_in(&name_of(generation + 1))).await? {
-        generation += 1;
-    }
-    let (mut name, own) = (name_of(generation), Version { term, sequence: 1 });
-    let listed = all.remove(&name).unwrap_or_default();
-    let mut catalogue = archive.latest_catalogue(&name, term - 1, &listed).await?;
-    let has_later_term = listed.last() >= Some(&own) || archive.has(&own.name_in(&name)).await?;
-
-    // If two generations were written at the same time, either may be the copy's.
-    let mut overlaps = false;
-    if let Some(before) = generation.checked_sub(1).map(name_of)
-        && let Some((listed, first)) = all.get(&before).zip(catalogue.points.first())
-        && let Ok(before) = archive.listed_catalogue(&before, listed).await
-    {
-        overlaps = before.points.last().is_some_and(|last| last.time > first.time);
-    }
-    // If this server still leads, it has no successor, and has applied all points of its cluster.
-    let index = archiver.confirm(term).await?;
-    if has_later_term || overlaps || catalogue.points.last().is_some_and(|it| it.index > index.0) {
+    if !own.is_empty() {
+        // If this server still leads, a later catalogue is not its successor's.
+        archiver.confirm(term).await?;
         log::warn!("the archive gets a new series, because {RIVAL}");
-        (name, catalogue) = (name_of(generation + 1), Catalogue::default());
     }
-    let marker = Version::FIRST.name_in(&name);
-    if !archive.has(&marker).await? {
-        let empty = archive.seal_catalogue(&marker, (archiver.random)(), &Catalogue::default());
-        archive.bucket.put(&marker, empty).await?;
-    }
-    Ok((name, catalogue))
+    let random = (archiver.random)().to_string();
+    Ok((archive.series_name(&random[..SHORT_DIGITS], &identity), Catalogue::default()))
 }

@@ -117,7 +117,7 @@ impl Series<'_> {
             return Ok(());
         };
         while let Some(&version) = self.listed.first() {
-            if version != Version::FIRST && (version.term < term || !version.leads_to(oldest)) {
+            if version.term < term || !version.leads_to(oldest) {
                 self.archiver.archive.bucket.delete(&version.name_in(&self.name)).await?;
             }
             self.listed.pop_first();

@@ -18,7 +18,9 @@ use crate::cli::bootstrap::file;
 use crate::cli::print_error;
 
 pub(super) const KEY: &str = "archive-key";
-/// The file in the folder for clients that has the URL.
+/// `cluster create` keeps the files in this folder, since no client may be able to delete the archive.
+pub(super) const FOLDER: &str = "archive";
+/// The file in that folder that has the URL.
 pub(super) const URL: &str = "archive-url";
 const MAX_FILE_BYTES: u64 = 16 << 10;
 
@@ -90,7 +92,13 @@ impl Arguments {
             jangada::client::run(opened.archive.check()).map_err(|it| it.to_string())?;
             files = setup.files;
         }
-        let (folder, _alone) = (Folder::open_or_found(dir, shape, program)?, lock(dir)?);
+        // The access keys of the archived cluster work only with its secret.
+        let secret = self.archive_key.as_ref().map(|key| key.with_file_name(s3::SECRET));
+        if let Some(secret) = secret.filter(|it| it.exists()) {
+            files.push((s3::SECRET, read(&secret)?));
+        }
+        let folder = Folder::open_or_found(dir, Shape { s3: false, ..shape }, program)?;
+        let _alone = lock(dir)?;
         for (name, text) in files.iter().filter(|(name, _)| !dir.join(name).exists()) {
             replace(&dir.join(name), text)?;
             if *name == KEY {
@@ -122,14 +130,16 @@ impl Setup {
     /// Reads the key and the credentials as a server would. Without a key, it makes one.
     fn prepare(url: &str, key: Option<PathBuf>) -> Result<(Self, OpenArchive)> {
         let draft = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
-        let text = key.as_deref().map_or_else(|| Ok(s3::generate_secret()), read)?;
+
         if key.is_none() {
-            create::write(draft.path(), KEY, &text)?;
+            create::write(draft.path(), KEY, &s3::generate_secret())?;
         }
         let mut settings = ArchiveSettings::new(url, key.unwrap_or_else(|| draft.path().join(KEY)));
         settings.credentials = std::env::var_os("JANGADA_ARCHIVE_CREDENTIALS").map(PathBuf::from);
         let opened = settings.open(&Environment::system(), true).map_err(|it| it.to_string())?;
-        let exported = Credentials::from_variables(|name| std::env::var(name).ok()).to_string();
+        let exported = Credentials::from_variables(|name| std::env::var(name).ok())
+            .relative_to(Path::new(""))
+            .to_string();
         let used = opened.credentials.to_string();
         if !exported.is_empty() && !used.is_empty() && exported != used {
             let file = settings
@@ -141,7 +151,7 @@ impl Setup {
                 file.display()
             ));
         }
-        let mut files = vec![(KEY, text), (Credentials::FILE, used)];
+        let mut files = vec![(KEY, read(&settings.key)?), (Credentials::FILE, used)];
         files.retain(|(_, text)| !text.is_empty());
         Ok((Self { url: url.to_owned(), files }, opened))
     }

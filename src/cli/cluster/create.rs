@@ -145,9 +145,12 @@ impl Plan<'_> {
         };
         endpoints(ENDPOINTS, 0)?;
         if let Some(archive) = &self.archive {
-            write(&dir.join(CLIENT), archive::URL, &format!("{}\n", archive.url))?;
-            for folder in
-                self.machines.iter().map(|it| dir.join(it.folder())).chain([dir.join(CLIENT)])
+            write(&dir.join(archive::FOLDER), archive::URL, &format!("{}\n", archive.url))?;
+            for folder in self
+                .machines
+                .iter()
+                .map(|it| dir.join(it.folder()))
+                .chain([dir.join(archive::FOLDER)])
             {
                 archive.files.iter().try_for_each(|(name, text)| write(&folder, name, text))?;
             }
@@ -236,7 +239,9 @@ impl Plan<'_> {
             false => format!("Keep the folder `{AUTHORITY}` secret, and off the servers."),
         });
         lines.extend(
-            self.archive.as_ref().map(|_| archive::advice(&dir.join(CLIENT).join(archive::KEY))),
+            self.archive
+                .as_ref()
+                .map(|_| archive::advice(&dir.join(archive::FOLDER).join(archive::KEY))),
         );
         if let [alone] = &self.machines[..] {
             let (folder, cluster) = (alone.folder(), self.cluster);
@@ -294,12 +299,11 @@ pub(super) fn client_variables(dir: &Path) -> Result<Option<Vec<(&'static str, S
         variables.extend(s3::addresses(&urls(S3_ENDPOINTS)?));
         files.push(("AWS_CA_BUNDLE", CA));
     }
-    if folder.join(archive::URL).is_file() {
-        variables.push((
-            "JANGADA_ARCHIVE",
-            archive::read(&folder.join(archive::URL))?.trim_end().to_owned(),
-        ));
-        files.push(("JANGADA_ARCHIVE_KEY", archive::KEY));
+    let [url, key] =
+        [archive::URL, archive::KEY].map(|it| folder.with_file_name(archive::FOLDER).join(it));
+    if url.is_file() {
+        variables.push(("JANGADA_ARCHIVE", archive::read(&url)?.trim_end().to_owned()));
+        variables.push(("JANGADA_ARCHIVE_KEY", key.display().to_string()));
     }
     for (variable, name) in files {
         let path = Some(folder.join(name)).filter(|path| path.is_file());

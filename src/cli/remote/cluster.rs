@@ -81,9 +81,8 @@ impl ClientCommand for Status {
         let checkups = checkups.iter().filter_map(|(_, checkup)| checkup.as_ref().ok());
         let has_archive =
             |it: &Checkup| it.shared_settings.get("archive").is_some_and(|it| it != "off");
-        let leader = match checkups.clone().any(has_archive)
-            && checkups.clone().all(|it| it.archive.is_none())
-        {
+        let has_archive = checkups.clone().any(has_archive);
+        let leader = match has_archive && checkups.clone().all(|it| it.archive.is_none()) {
             true => client.checkup_of_leader().await.unwrap_or_default(),
             false => None,
         };
@@ -175,6 +174,8 @@ impl ClientCommand for Status {
             screen.print_table(&titles, rows)?;
             if let Some((leader, archive)) = archive {
                 print_result(super::archive::status_line(archive, leader.clock_ms).as_bytes())?;
+            } else if has_archive {
+                print_result(b"archive: no leader keeps it; see `jangada doctor`\n")?;
             }
             let public = public.inspect_err(|error| {
                 screen.say(format!("it is not known what is public: {error}"));

@@ -158,6 +158,11 @@ pub(crate) trait ClientCommand: Args {
         true
     }
 
+    /// Says how to go on after an interruption, if the same command will not do.
+    fn resumption(&self) -> Option<String> {
+        None
+    }
+
     /// Whether signals are left to the command.
     fn handles_signals(&self) -> bool {
         self.only_prints()
@@ -254,7 +259,8 @@ impl<T: ClientCommand> WithOptions<T> {
                         true => "; it is not known whether the change was made",
                         false => "",
                     };
-                    print_error(&format!("jangada: interrupted{in_doubt}"));
+                    let advice = self.command.resumption().unwrap_or(in_doubt.to_owned());
+                    print_error(&format!("jangada: interrupted{advice}"));
                     options::exit_by_signal(signal)
                 }
                 never = screen.report_wait(&client) => never,

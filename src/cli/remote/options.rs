@@ -34,7 +34,7 @@ pub(super) struct Options {
     /// aborted
     #[arg(long, value_name = "TIME", env = "JANGADA_TIMEOUT", default_value = "30s",
           value_parser = parse_timeout)]
-    timeout: Duration,
+    pub(super) timeout: Duration,
     /// Print tables and messages, or JSON
     #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t = Output::Table)]
     pub(super) output: Output,

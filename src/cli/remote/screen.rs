@@ -25,6 +25,8 @@ pub(crate) struct Screen {
     json: bool,
     quiet: bool,
     default_endpoints: bool,
+    /// For how long the user will wait without any progress.
+    pub(super) timeout: Duration,
 }
 
 /// Smaller transfers show no progress bar, in bytes.
@@ -41,7 +43,12 @@ const OUT: &str = "/dev/fd/1";
 impl Screen {
     pub(super) fn new(options: &Options) -> Self {
         let default_endpoints = options.uses_default_endpoints();
-        Self { json: options.output == Output::Json, quiet: options.quiet, default_endpoints }
+        Self {
+            json: options.output == Output::Json,
+            quiet: options.quiet,
+            default_endpoints,
+            timeout: options.timeout,
+        }
     }
 
     pub(super) fn is_json(&self) -> bool {

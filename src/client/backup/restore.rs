@@ -159,7 +159,7 @@ impl Client {
     ) -> Result<RestoreReport, Error> {
         let manifest = &source.manifest;
         let mut report = RestoreReport::about(manifest);
-        let missing = self.missing_files(manifest, replace, &mut report).await?;
+        let missing = self.missing_files(source, replace, &mut report).await?;
         let (settings, replaced) = self.settings_to_restore(manifest, replace).await?;
         if !missing.is_empty() {
             self.withdraw_settings(replaced, &settings, &mut report).await;
@@ -209,7 +209,7 @@ impl Client {
     /// first, and equal contents together. Adds those that the cluster has to the report.
     async fn missing_files<'a>(
         &self,
-        manifest: &'a Manifest,
+        BackupSource { manifest, place }: &'a BackupSource,
         replace: bool,
         report: &mut RestoreReport,
     ) -> Result<Vec<(&'a BackupEntry, Step)>, Error> {
@@ -243,6 +243,14 @@ impl Client {
                     lacks.push("layout");
                 }
                 if (replace && !lacks.is_empty()) || !self.has_content(&file, entry).await? {
+                    // An undo meets a store that has gone on, and brings back what it can.
+                    if !replace && matches!(place, Place::Remote(_)) {
+                        let why = format!("`{}` has changed; --replace overwrites it", file.name);
+                        report
+                            .failed
+                            .push(FailedFile { name: file.name, error: Error::Conflict(why) });
+                        continue;
+                    }
                     let seen = Precondition::Version(file.uuid, file.revision);
                     missing.insert(&entry.name, (entry, seen));
                     continue;

@@ -58,6 +58,10 @@ impl S3Port {
     /// Why clients would refuse its certificate, and who else can make up the secrets of keys.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::from_iter(self.secret.permission_warning());
+        if self.metrics.foreign_keys.get() > 0 {
+            let why = "it refuses access keys that were made with another `s3-secret`";
+            warnings.push(why.to_owned());
+        }
         let Some(tls) = &self.tls else { return warnings };
         let uncovered = self.domains.iter().filter(|it| !tls.is_valid_for(&format!("bucket.{it}")));
         warnings.extend(uncovered.map(|domain| {

@@ -79,6 +79,13 @@ pub impl ArchiveSettings {
         from_variables: bool,
     ) -> Result<OpenArchive, ConfigError> {
         let wrong = |why: String| ConfigError(format!("the archive cannot be used: {why}"));
+        let name = self.key.file_name().unwrap_or_default().as_encoded_bytes();
+        if name.len() >= 32
+            && name.iter().all(u8::is_ascii_hexdigit)
+            && environment.files.status(&self.key).is_none()
+        {
+            return Err(wrong("`archive-key` takes the path of a file, not the key".to_owned()));
+        }
         let (location, key): (Location, Key) =
             (self.url.parse().map_err(wrong)?, parse_file(environment, &self.key)?);
         let beside = Some(self.key.with_file_name(Credentials::FILE));
@@ -86,9 +93,12 @@ pub impl ArchiveSettings {
             self.credentials.clone().or(beside.filter(|it| environment.files.status(it).is_some()));
         let credentials = match (&location, file) {
             (Location::Folder(_), _) => Credentials::default(),
-            (_, Some(file)) => parse_file(environment, &file)?,
+            (_, Some(file)) => {
+                parse_file::<Credentials>(environment, &file)?.relative_to(&file.with_file_name(""))
+            }
             (_, None) => {
                 Credentials::from_variables(|it| from_variables.then(|| std::env::var(it).ok())?)
+                    .relative_to(Path::new(""))
             }
         };
         let bucket =

@@ -169,8 +169,11 @@ impl Reloader {
         let (mut logged, mut looks) = (Vec::new(), 0_u64);
         let current = Arc::<Mutex<Vec<String>>>::default();
         let warnings = Arc::clone(&current);
+        let mut of_services = Vec::new();
         let look = move |asked| {
-            let is_news = watched.poll(&*files, &credentials, &peers, asked);
+            let before = std::mem::replace(&mut of_services, services.warnings());
+            let is_news =
+                watched.poll(&*files, &credentials, &peers, asked) || before != of_services;
             // The name of a new pod may not resolve for some seconds.
             let is_settling = looks < LOOKS_PER_REVIEW && !logged.is_empty();
             if is_news || is_settling || looks.is_multiple_of(LOOKS_PER_REVIEW) {

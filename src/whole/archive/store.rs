@@ -90,7 +90,7 @@ impl Inner {
                 state.changes += 1;
                 if old.is_some() != new.is_some() {
                     state.recent.push((at, name));
-                } else if old != new && !name.ends_with("/0-1") {
+                } else if old != new {
                     state.overwritten = Some(name);
                 }
             }

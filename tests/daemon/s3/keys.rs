@@ -113,6 +113,9 @@ fn a_server_with_another_secret_says_so() {
     until("it counts the key", || {
         cluster.metric(2, "jangada_s3_foreign_keys").filter(|it| *it == 1)
     });
+    until("the doctor says so", || {
+        at(&cluster, 2, "jangada doctor || true").find("refuses access keys")
+    });
     let complaint = "(`s3-secret`) is not the secret of the access key `all`";
     until("it logs that", || cluster.log(2).contains(complaint).then_some(()));
     assert!(at(&cluster, 2, "jangada key create new --read notes").contains(complaint));

@@ -25,11 +25,11 @@ test("a deleted file is downloaded and restored, and a changed one only with con
   ]);
   assert.equal(await text(await download.createReadStream()), "deleted");
   await user.press("Restore this folder", "Restore");
-  await user.reads("dialog", "Tick the box");
+  await user.reads("dialog", /1 file restored, 1 not.*ticking the box/);
   assert.equal(await content("past/changed"), "new");
   await user.field("Replace the files that have changed since").check();
   await user.press("Restore");
-  await user.reads("dialog", "2 files restored");
+  await user.reads("dialog", "1 file restored, 1 already there");
   assert.deepEqual(
     [await content("past/<b>gone"), await content("past/changed")],
     ["deleted", "old"],

@@ -1,11 +1,13 @@
 //! The arguments that name an archive, and one of its points.
 
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
 use jangada::client::Error;
 use jangada::daemon::config::ArchiveSettings;
-use jangada_archive::internal::{Archive, Point, Points};
+use jangada_archive::internal::{Archive, Point, Points, open_bucket};
 use jangada_daemon::internal::{ArchiveSettingsExt, Environment};
 
 use super::{Failure, Screen, moment, not_found};
@@ -44,7 +46,7 @@ impl Source {
         self.archive.as_ref().is_some_and(|url| !url.is_empty() && url != "off")
     }
 
-    pub(in crate::cli) fn open(&self) -> Result<Archive, Failure> {
+    pub(in crate::cli) fn open(&self, timeout: Duration) -> Result<Archive, Failure> {
         let Some((url, key)) = self.archive.as_ref().zip(self.archive_key.as_ref()) else {
             let why = "name the archive with JANGADA_ARCHIVE and JANGADA_ARCHIVE_KEY, which `jangada \
                        cluster env` prints, or with --archive and --archive-key";
@@ -52,7 +54,10 @@ impl Source {
         };
         let mut settings = ArchiveSettings::new(url, key);
         settings.credentials.clone_from(&self.archive_credentials);
-        let opened = settings.open(&Environment::system(), true);
+        let mut environment = Environment::system();
+        environment.buckets =
+            Arc::new(move |location, credentials| open_bucket(location, credentials, timeout));
+        let opened = settings.open(&environment, true);
         Ok(opened.map_err(|it| Failure::Usage(it.to_string()))?.archive)
     }
 
@@ -97,6 +102,10 @@ impl Choice {
             Some(name) => points.named(name).ok_or_else(|| {
                 not_found(format!("the point {name} is not kept; see `jangada archive list`"))
             })?,
+            None if points.iter().any(|it| Some(it.series()) == at) => {
+                let why = "--at takes a time or a point: name a series with --series";
+                return Err(Failure::Usage(why.to_owned()));
+            }
             None => {
                 check_complete(points)?;
                 let time = at.map(|it| moment::parse(it, &jiff::Zoned::now())).transpose();
@@ -131,7 +140,8 @@ fn by_time<'a>(
     let candidates = Vec::from_iter(points.series.iter().filter_map(last_in));
     let Some((&(latest, point), earlier)) = candidates.split_last() else {
         let first = points.iter().min_by_key(|it| time_of(it)).map(describe).unwrap_or_default();
-        return Err(not_found(format!("no point is that old: the first is {first}")));
+        let time = moment::format(time.unwrap_or_default());
+        return Err(not_found(format!("no point is as old as {time}: the first is {first}")));
     };
     let have_ended =
         earlier.iter().all(|(it, _)| it.last().map(time_of) < latest.first().map(time_of));
@@ -143,9 +153,11 @@ fn by_time<'a>(
         None if have_ended && is_predecessor => Ok(point),
         // The cluster's own latest point may be what an interrupted restore has left.
         _ => {
-            let each = Vec::from_iter(candidates.iter().map(|(_, it)| describe(it))).join("; ");
+            let whose = |it: &Point| if Some(it.series()) == own { " by this cluster" } else { "" };
+            let each = Vec::from_iter(candidates.iter().map(|(_, it)| describe(it) + whose(it)))
+                .join("; ");
             Err(Error::Conflict(format!(
-                "several clusters have used this archive: give --at one of the points {each}"
+                "several clusters have used this archive: give --series, or --at one of {each}"
             ))
             .into())
         }

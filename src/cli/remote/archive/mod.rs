@@ -13,9 +13,11 @@ use clap::{Args, Subcommand};
 use indicatif::HumanDuration;
 use jangada::client::{Client, Error};
 use jangada::files::{ByteSize, FileDetails, escape_control};
-use jangada_archive::internal::{Files, Point};
+use jangada_archive::internal::{Files, Point, SILENCE};
 use jangada_client::internal::api::{ArchiveStatus, attributes};
 use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::timeout;
 
 use self::choice::{Choice, Source};
 use super::backup::{files, progress_on};
@@ -80,7 +82,7 @@ impl ClientCommand for List {
     }
 
     async fn run(&self, _: &Client, screen: &Screen) -> Result<(), Failure> {
-        let points = self.source.open()?.points().await?;
+        let points = self.source.open(screen.timeout)?.points().await?;
         if points.series.is_empty() {
             choice::check_complete(&points)?;
             return Err(self.source.no_point());
@@ -89,13 +91,22 @@ impl ClientCommand for List {
             screen.print_json(&Vec::from_iter(points.iter().map(|it| &it.summary)))?;
             return choice::check_complete(&points);
         }
+        // Names that begin with a digit would be aligned like numbers.
+        let width = points.iter().map(|it| it.summary.id.len()).max().unwrap_or_default();
+        let padded = |name: &str| format!("{name:width$}");
         let row = |point @ Point { summary, .. }: &Point| {
             let (time, size) =
                 (moment::format(summary.time_ms), ByteSize(summary.bytes).to_string());
-            vec![summary.id.clone(), time, summary.index.to_string(), choice::contents(point), size]
+            vec![
+                padded(&summary.id),
+                time,
+                summary.index.to_string(),
+                choice::contents(point),
+                size,
+            ]
         };
         screen.print_table(
-            &["POINT", "TIME", "INDEX", "CONTENTS", "SIZE"],
+            &[&padded("POINT"), "TIME", "INDEX", "CONTENTS", "SIZE"],
             points.iter().map(row).collect(),
         )?;
         choice::check_complete(&points)
@@ -105,8 +116,19 @@ impl ClientCommand for List {
 impl ClientCommand for Now {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let bar = screen.files("chunks");
-        let point =
-            client.archive_now(|sent, all| progress_on(&bar)(sent as usize, all as usize)).await;
+        let (sent, mut changes) = watch::channel(0);
+        let asked = client.archive_now(|now, all| {
+            sent.send_if_modified(|before| std::mem::replace(before, now) != now);
+            progress_on(&bar)(now as usize, all as usize);
+        });
+        let stalled = async { while timeout(screen.timeout, changes.changed()).await.is_ok() {} };
+        let point = tokio::select! {
+            point = asked => point,
+            // The leader tells a slow store from a silent one better, but takes that long for it.
+            () = stalled, if screen.timeout < SILENCE => {
+                Err(Error::Unavailable("the point makes no progress; see `jangada status`".into()))
+            }
+        };
         bar.finish_and_clear();
         let point = point?;
         let message =
@@ -127,7 +149,7 @@ impl ClientCommand for Ls {
     }
 
     async fn run(&self, _: &Client, screen: &Screen) -> Result<(), Failure> {
-        let points = self.choice.points(&self.choice.source.open()?).await?;
+        let points = self.choice.points(&self.choice.source.open(screen.timeout)?).await?;
         let point = self.choice.choose(&points, None, screen)?;
         let (found, mut out) =
             (files_of(&point, self.prefix.as_deref(), screen).await?, screen.out());
@@ -161,7 +183,7 @@ impl ClientCommand for Verify {
     }
 
     async fn run(&self, _: &Client, screen: &Screen) -> Result<(), Failure> {
-        let archive = self.choice.source.open()?;
+        let archive = self.choice.source.open(screen.timeout)?;
         let points = self.choice.points(&archive).await?;
         let one = self
             .choice
@@ -202,18 +224,18 @@ impl ClientCommand for Verify {
 
 /// Reads what a point knows of a file, a folder or all files.
 async fn files_of(point: &Point, prefix: Option<&str>, screen: &Screen) -> Result<Files, Failure> {
-    let (name, bar) = (
-        prefix.unwrap_or_default().trim_start_matches('/'),
-        screen.bytes("names", point.summary.bytes),
-    );
+    let name = prefix.unwrap_or_default().trim_start_matches("./").trim_start_matches('/');
+    let bar = screen.bytes("names", point.summary.bytes);
     let found = point.files(name, &|passed| bar.set_position(passed)).await;
     bar.finish_and_clear();
     match found? {
         found if found.files.is_empty() && found.loss.is_none() && !name.is_empty() => {
-            Err(not_found(format!(
-                "the point {} has no file or folder `{name}`: if that was deleted, give an earlier time with --at",
-                point.summary.id
-            )))
+            let advice = match name.contains(['*', '?']) {
+                true => "name a folder, without a pattern",
+                false => "if that was deleted, give an earlier time with --at",
+            };
+            let id = &point.summary.id;
+            Err(not_found(format!("the point {id} has no file or folder `{name}`: {advice}")))
         }
         found => Ok(found),
     }

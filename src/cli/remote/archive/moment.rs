@@ -1,19 +1,25 @@
 //! Reads a moment as people type it, and writes it so that it can be typed again.
 
-use jiff::civil::{DateTime, Time};
+use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 
 /// Parses a moment, in the zone of `now` unless it names one. Returns milliseconds of Unix time.
 pub(super) fn parse(text: &str, now: &Zoned) -> Result<i64, String> {
-    let plain = Vec::from_iter(jangada_text::words(text)).join(" ").to_lowercase();
-    interpret(&plain, now).map(Timestamp::as_millisecond).ok_or_else(|| {
-        format!(
-            "`{}` is not a time: write `10 minutes ago`, `yesterday 14:30`, `2026-03-31 14:30`, \
-             or a point of `jangada archive list`",
-            text.escape_debug()
-        )
-    })
+    let plain =
+        Vec::from_iter(jangada_text::words(text)).join(" ").to_lowercase().replace('/', "-");
+    let text = text.escape_debug();
+    match interpret(&plain, now) {
+        // The end of today is a usual way to mean all of it.
+        Some(moment) if moment.duration_since(now.timestamp()).as_hours() < 24 => {
+            Ok(moment.as_millisecond())
+        }
+        Some(_) => Err(format!("`{text}` is in the future")),
+        None => Err(format!(
+            "`{text}` is not a time: write `10 minutes ago`, `yesterday 14:30`, \
+             `2026-03-31 14:30`, or a point of `jangada archive list`"
+        )),
+    }
 }
 
 fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
@@ -21,6 +27,12 @@ fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
         return Timestamp::UNIX_EPOCH
             .checked_add(jangada_text::duration(&format!("{seconds}s")).ok()?)
             .ok();
+    }
+    if let Some(rest) = text.strip_prefix("last ") {
+        return interpret(&format!("1 {rest} ago"), now).or_else(|| interpret(rest, now));
+    }
+    if let Some(moment) = as_printed_by_date(text, now) {
+        return Some(moment);
     }
     if let Some(rest) = text.strip_suffix(" utc") {
         return interpret(rest, &now.with_time_zone(TimeZone::UTC));
@@ -39,23 +51,39 @@ fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
         return Some(moment);
     }
     let (today, yesterday) = (now.date(), now.date().yesterday().ok()?);
-    let local: DateTime = match text.split_once(' ').unwrap_or((text, "")) {
-        ("yesterday", "") => yesterday.to_datetime(now.time()),
-        ("yesterday", time) => yesterday.to_datetime(time_of_day(time)?),
-        ("today", time) => today.to_datetime(time_of_day(time)?),
-        (date, time) if date.contains('-') && !time.is_empty() => {
-            date.parse::<jiff::civil::Date>().ok()?.to_datetime(time_of_day(time)?)
-        }
-        (date, _) if date.contains('-') => date.parse().ok()?,
+    let (day, time) = text.split_once(' ').unwrap_or((text, ""));
+    let mut last_week = yesterday.series(jiff::Span::new().days(-1)).take(7);
+    let named = match day {
+        "today" => Some(today),
+        "yesterday" => Some(yesterday),
+        _ => last_week.find(|it| it.strftime("%A").to_string().eq_ignore_ascii_case(day)),
+    };
+    let local: DateTime = match (named, time) {
+        (Some(date), "") => date.to_datetime(now.time()),
+        (Some(date), _) => date.to_datetime(time_of_day(time)?),
+        (None, "") if day.contains('-') => day.parse().ok()?,
+        _ if day.contains('-') => day.parse::<Date>().ok()?.to_datetime(time_of_day(time)?),
         _ => time_of_day(text)
             .map(|it| if it <= now.time() { today } else { yesterday }.to_datetime(it))?,
     };
     now.time_zone().to_timestamp(local).ok()
 }
 
+/// Reads the output of `date -R`, or that of `date` in UTC or in the local zone.
+fn as_printed_by_date(text: &str, now: &Zoned) -> Option<Timestamp> {
+    Timestamp::strptime("%a, %d %b %Y %T %z", text).ok().or_else(|| {
+        let mut words = Vec::from_iter(text.split(' '));
+        let name = words.remove(words.len().checked_sub(2)?);
+        let local = DateTime::strptime("%a %b %d %T %Y", words.join(" ")).ok()?;
+        let zone = if name == "utc" { &TimeZone::UTC } else { now.time_zone() };
+        let moment = zone.to_timestamp(local).ok()?;
+        zone.to_offset_info(moment).abbreviation().eq_ignore_ascii_case(name).then_some(moment)
+    })
+}
+
 fn time_of_day(text: &str) -> Option<Time> {
     let text = text.trim_start_matches("at ");
-    ["%H:%M", "%H:%M:%S%.f", "%I:%M %p", "%I:%M%p"]
+    ["%H:%M", "%H:%M:%S%.f", "%I:%M %p", "%I %p"]
         .iter()
         .find_map(|form| Time::strptime(form, text).ok())
 }
@@ -80,6 +108,13 @@ mod tests {
             ("2 months ago", "01-31T10:00"),
             ("yesterday", "03-30T10:00"),
             ("yesterday at 2:30 pm", "03-30T12:30"),
+            ("today", "03-31T10:00"),
+            ("9am", "03-31T07:00"),
+            ("last week", "03-24T10:00"),
+            ("last Friday 2:30pm", "03-27T12:30"),
+            ("2026/03/02 14:30", "03-02T12:30"),
+            ("Mon Mar  2 14:30:00 UTC 2026", "03-02T14:30"),
+            ("Mon, 02 Mar 2026 14:30:00 +0100", "03-02T13:30"),
             ("9:05", "03-31T07:05"),
             ("23:00", "03-30T21:00"),
             ("2026-03-02", "03-01T22:00"),
@@ -93,7 +128,15 @@ mod tests {
             let expected: Timestamp = format!("2026-{utc}Z").parse().unwrap();
             assert_eq!(parse(text, &now), Ok(expected.as_millisecond()), "{text}");
         }
-        for text in ["", "10", "03/04/2026", "2026-02-30", "2026-03-02 14:30 CET", "in 5 minutes"] {
+        for text in [
+            "",
+            "10",
+            "03/04/2026",
+            "2026-02-30",
+            "2027-03-02",
+            "2026-03-02 14:30 CET",
+            "in 5 minutes",
+        ] {
             assert!(parse(text, &now).is_err(), "{text}");
         }
         assert_eq!(parse(&format(1_772_461_800_001), &now), Ok(1_772_461_801_000));

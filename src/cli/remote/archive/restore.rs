@@ -1,5 +1,6 @@
 //! `jangada archive restore` brings a point back into a cluster, or into a local folder.
 
+use std::cell::OnceCell;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -31,6 +32,9 @@ pub(crate) struct Restore {
     rules: RestoreRules,
     #[command(flatten)]
     choice: Choice,
+    /// The name of the point, once it is chosen.
+    #[arg(skip)]
+    chosen: OnceCell<String>,
 }
 
 impl ClientCommand for Restore {
@@ -38,14 +42,19 @@ impl ClientCommand for Restore {
         self.to.is_none()
     }
 
+    fn resumption(&self) -> Option<String> {
+        self.chosen.get().map(|id| format!("; to go on, repeat the command with `--at {id}`"))
+    }
+
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let points = self.choice.points(&self.choice.source.open()?).await?;
+        let points = self.choice.points(&self.choice.source.open(screen.timeout)?).await?;
         let own = if self.uses_cluster() && points.series.len() > 1 {
             series_of(client).await?
         } else {
             None
         };
         let point = self.choice.choose(&points, own.as_deref(), screen)?;
+        self.chosen.get_or_init(|| point.summary.id.clone());
         if point.machine().is_some() && self.prefix.is_none() {
             return self.restore_machine(&point, client, screen).await;
         }

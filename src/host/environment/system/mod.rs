@@ -14,6 +14,7 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{io, thread};
 
+use jangada_archive::internal::{SILENCE, open_bucket};
 use jangada_engine::internal::{Spawner, spawn_thread};
 use jangada_net::BoxFuture;
 use uuid::Uuid;
@@ -31,7 +32,7 @@ impl Environment {
             clock: Arc::new(|| SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()),
             random: Arc::new(Uuid::new_v4),
             threads: Arc::new(OperatingSystem),
-            buckets: Arc::new(jangada_archive::internal::open_bucket),
+            buckets: Arc::new(|location, credentials| open_bucket(location, credentials, SILENCE)),
         }
     }
 }

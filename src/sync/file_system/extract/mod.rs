@@ -123,7 +123,9 @@ impl Extraction<'_> {
         for folder in BTreeSet::from_iter(parents.into_iter().flat_map(|it| downwards(it).skip(1)))
         {
             let time_and_mode = point.named(folder).map_or(TimeAndMode::NONE, |it| form_of(it).1);
-            let made = match local.find(folder) {
+            let found = local.find(folder);
+            let is_new = found.is_err();
+            let made = match found {
                 Ok(found) if found.is_dir() => {
                     time_and_mode.mode().map_or(Ok(()), |mode| local.restrict(folder, mode))
                 }
@@ -134,6 +136,10 @@ impl Extraction<'_> {
             };
             match made {
                 Ok(()) => {
+                    // A folder with attributes of its own is a file of the store.
+                    if point.named(folder).is_some() {
+                        self.record(folder, Ok(is_new));
+                    }
                     local.make_writable(folder);
                     created.insert(folder, time_and_mode);
                 }

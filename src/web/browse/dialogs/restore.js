@@ -40,13 +40,19 @@ export async function restore(point, time, name) {
         showProgress();
       }
       const { error = "The restore has broken off. Repeat it to go on.", failed } = last;
-      if (!failed) throw new Error(error.replace("Use --replace", "Tick the box"));
-      if (failed[0]) throw new Error(`${count(failed.length, "file")} failed: ${failed[0].error}`);
+      if (!failed) throw new Error(error);
+      if (failed[0])
+        throw new Error(
+          `${count(last.stored ?? 0, "file")} restored, ${failed.length} not: ${failed[0].error.replace("--replace", "ticking the box")}`,
+        );
     },
   });
   if (!isDone) return;
   ask({
     title: "Restored",
-    body: [sentence(`${count(last.stored ?? 0, "file")} restored, ${last.present} already there.`), last.loss && sentence(`Of the whole point, ${last.loss}.`)],
+    body: [
+      sentence(`${count(last.stored ?? 0, "file")} restored, ${last.present} already there.`),
+      last.loss && sentence(`Of the whole point, ${last.loss}.`),
+    ],
   });
 }

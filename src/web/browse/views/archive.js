@@ -11,9 +11,14 @@ import { path } from "./files.js";
 import { PAGE, pager } from "./pager.js";
 
 /** @typedef {{ id: string, time_ms: number, files: number, bytes: number }} Point */
-/** @typedef {{ name: string, size: number, modified: string | null }} Entry */
+/** @typedef {{ name: string, size: number, modified: string | null, mode: string | null }} Entry */
 
 const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
+/** The metadata `mode` of a stored symbolic link. */
+const LINK_MODE = String(0o120777);
+
+/** Rounds up, as `jangada archive list` does, so that the time selects its point. */
+const timeOf = (ms = 0) => TIME.format(Math.ceil(ms / 1000) * 1000);
 
 /** @type {import("./tabs.js").Load} */
 export async function loadArchive(place, signal) {
@@ -37,13 +42,13 @@ export async function loadArchive(place, signal) {
     signal,
   );
   const kept = points.find(({ id }) => id === point);
-  const time = kept ? TIME.format(kept.time_ms) : point;
+  const time = kept ? timeOf(kept.time_ms) : point;
   const restorer = (name = "", label = "") =>
     may("write") &&
     button(label || "Restore", () => restore(point, time, name), {
       "aria-label": label || visible(`Restore ${name}`),
     });
-  const rows = entries.map(({ name, size: bytes, modified }) => {
+  const rows = entries.map(({ name, size: bytes, modified, mode }) => {
     const isFolder = name.endsWith("/");
     const link = isFolder
       ? { href: href({ tab, point, folder: name }) }
@@ -51,7 +56,12 @@ export async function loadArchive(place, signal) {
     const label = [icon(isFolder ? "folder" : "file"), " ", stored(name.slice(folder.length))];
     return {
       key: name,
-      cells: [h("a", link, label), size(bytes), when(modified ?? ""), restorer(name)],
+      cells: [
+        h("a.entry", link, label),
+        mode === LINK_MODE ? "symbolic link" : size(bytes),
+        modified && when(modified),
+        restorer(name),
+      ],
     };
   });
   return () => [
@@ -62,7 +72,7 @@ export async function loadArchive(place, signal) {
         "div",
         {},
         path(folder, { tab, point }),
-        h("p.quiet", {}, `These are the files of ${time}.`),
+        h("p.quiet", {}, `These are the files of ${time}, in the point ${point}.`),
       ),
       entries.length > 0 && restorer(folder, folder ? "Restore this folder" : "Restore all files"),
     ),
@@ -84,7 +94,7 @@ function pointList(place, points) {
   const rows = earlier.slice(0, PAGE).map(({ id, time_ms, files, bytes }) => ({
     key: id,
     cells: [
-      h("a", { href: href({ tab: place.tab, point: id }) }, TIME.format(time_ms)),
+      h("a.point", { href: href({ tab: place.tab, point: id }) }, timeOf(time_ms)),
       count(files, "file"),
       size(bytes),
       h("code", {}, id),

@@ -118,9 +118,9 @@ fn listing(Files { files, loss, .. }: &Files, folder: &str, after: &str) -> Valu
         };
         let size: u64 = rest[..count].iter().map(|it| it.details.info.size).sum();
         let modified = first.attributes.modified.filter(|_| !is_folder).map(format_time);
-        entries.extend(
-            (name != after).then(|| json!({ "name": name, "size": size, "modified": modified })),
-        );
+        let mode = first.attributes.metadata.get("mode").filter(|_| !is_folder);
+        let entry = json!({ "name": name, "size": size, "modified": modified, "mode": mode });
+        entries.extend((name != after).then_some(entry));
         rest = &rest[count..];
     }
     json!({ "entries": entries, "loss": loss })
