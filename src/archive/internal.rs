@@ -1,5 +1,5 @@
-//! The other crates of the workspace need these items of `jangada-archive`. They are not promised to
-//! programs, and may change in any release.
+//! The other crates of the workspace need these items of `jangada-archive`. They are not promised
+//! to programs, and may change in any release.
 
 pub use crate::format::{Archive, Key};
 pub use crate::read::{Chunks, Files, Point, Points, Verdict, batches};

@@ -1,8 +1,8 @@
 //! Keeps the states of a cluster in an object store, and reads them back without a cluster.
 //!
 //! A *point* is a whole snapshot: a tree of chunks, most of which it shares with the point before.
-//! New chunks are stored in encrypted *packs*. A *catalogue* lists the points that are kept, and the
-//! packs that each needs. The catalogues of one cluster form its *series*.
+//! New chunks are stored in encrypted *packs*. A *catalogue* lists the points that are kept, and
+//! the packs that each needs. The catalogues of one cluster form its *series*.
 //!
 //! | module | what it is |
 //! |---|---|

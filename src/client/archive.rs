@@ -6,8 +6,8 @@ use crate::error::Error;
 
 impl Client {
     /// Waits until the archive has every change that was acknowledged before this call, and returns
-    /// the point that has them. A store that has never had a file has no point. `progress` is called
-    /// with the number of chunks sent and their total.
+    /// the point that has them. A store that has never had a file has no point. `progress` is
+    /// called with the number of chunks sent and their total.
     ///
     /// # Errors
     /// See [`Error`]. Refused if the leader has no archive, and [`Error::Unavailable`] if it cannot

@@ -37,7 +37,8 @@ pub struct Config {
     pub s3: Option<S3Settings>,
     /// The audit log, if there is to be one.
     pub audit_log: Option<PathBuf>,
-    /// The archive, if there is to be one. It needs the feature `archive`, which `jangada` turns on.
+    /// The archive, if there is to be one. It needs the feature `archive`, which `jangada` turns
+    /// on.
     pub archive: Option<ArchiveSettings>,
 }
 

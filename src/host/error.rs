@@ -80,7 +80,8 @@ pub enum ServerError {
     },
     /// The store of its archive does not answer, and never has with these settings.
     #[error(
-        "the archive cannot be used: {reason}. Correct `archive`, or turn it `off` until the store is back"
+        "the archive cannot be used: {reason}. Correct `archive`, or turn it `off` until the \
+         store is back"
     )]
     #[non_exhaustive]
     Archive {

@@ -173,8 +173,9 @@ impl<M: AnyMachine> Builder<M> {
         self.setting("blackbox", bytes.map_or("off".to_owned(), |bytes| bytes.to_string()))
     }
 
-    /// Keeps past states at this URL, as in `s3://BUCKET/PREFIX`, encrypted with the `key` in a file.
-    /// The credentials are in `archive-credentials` beside that. It needs the feature `archive`.
+    /// Keeps past states at this URL, as in `s3://BUCKET/PREFIX`, encrypted with the `key` in a
+    /// file. The credentials are in `archive-credentials` beside that. It needs the feature
+    /// `archive`.
     ///
     /// In each minute with a command, the leader [exports](Node::export) its state, and sends the
     /// parts that are new. `jangada archive restore` brings a state back.

@@ -1,4 +1,5 @@
-//! A catalogue lists all points that a series keeps, and all its packs. Each replaces the one before.
+//! A catalogue lists all points that a series keeps, and all its packs. Each replaces the one
+//! before.
 
 use std::collections::BTreeMap;
 

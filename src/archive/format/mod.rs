@@ -118,8 +118,8 @@ impl Archive {
         Ok(all)
     }
 
-    /// Returns the latest catalogue up to this term. It does not rely on the `listed` versions, which
-    /// only bridge catalogues that somebody else has deleted.
+    /// Returns the latest catalogue up to this term. It does not rely on the `listed` versions,
+    /// which only bridge catalogues that somebody else has deleted.
     pub(crate) async fn latest(
         &self,
         series: &str,

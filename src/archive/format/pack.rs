@@ -1,4 +1,5 @@
-//! A pack is an index and some chunks. Each is encrypted by itself, so that it can be read by range.
+//! A pack is an index and some chunks. Each is encrypted by itself, so that it can be read by
+//! range.
 
 use std::fmt;
 

@@ -35,6 +35,9 @@ const MISTAKES: [(&str, &str); 7] = [
     ("PermanentRedirect", "add `?region=NAME` to the URL"),
 ];
 
+const NO_CREDENTIALS: &str = "a bucket needs credentials: put AWS_ACCESS_KEY_ID=... and \
+    AWS_SECRET_ACCESS_KEY=... into the file `archive-credentials` beside the key";
+
 struct Real {
     store: Box<dyn ObjectStore>,
     prefix: Path,
@@ -46,7 +49,8 @@ struct Real {
 #[derive(Clone, Debug)]
 struct Transport(OtherServer);
 
-/// Prepares the client of a store, without contacting it. A request fails after this much `silence`.
+/// Prepares the client of a store, without contacting it. A request fails after this much
+/// `silence`.
 pub fn open_bucket(
     location: &Location,
     credentials: &Credentials,
@@ -61,10 +65,8 @@ pub fn open_bucket(
         Location::S3 { endpoint, region, bucket, prefix } => {
             let get = |name| credentials.get(name);
             // Without these two, `object_store` would ask a metadata service.
-            let (id, secret) = get("AWS_ACCESS_KEY_ID").zip(get("AWS_SECRET_ACCESS_KEY")).ok_or_else(|| {
-                invalid("a bucket needs credentials: put AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=... \
-                 into the file `archive-credentials` beside the key")
-            })?;
+            let both = get("AWS_ACCESS_KEY_ID").zip(get("AWS_SECRET_ACCESS_KEY"));
+            let (id, secret) = both.ok_or_else(|| invalid(NO_CREDENTIALS))?;
             let region = region
                 .as_deref()
                 .or(get("AWS_REGION"))

@@ -120,8 +120,8 @@ impl Inventory {
         self.packs.iter().filter(|(_, pack)| pack.live == 0).map(|(id, _)| *id).collect()
     }
 
-    /// Returns the referenced chunks that are worth storing again: those of packs that are more than
-    /// half unused, and of small packs that have become many.
+    /// Returns the referenced chunks that are worth storing again: those of packs that are more
+    /// than half unused, and of small packs that have become many.
     pub(super) fn worth_repacking(&self) -> Vec<ChunkId> {
         let used = || self.packs.iter().filter(|(_, pack)| pack.live > 0);
         let class = |pack: &Pack| pack.live.ilog(MERGED as u64) as usize;

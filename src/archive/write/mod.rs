@@ -5,10 +5,11 @@
 //!
 //! 1. Only the leader of a term writes objects with that term in their names, and it never writes
 //!    two different ones under one name. A request that arrives late overwrites nothing.
-//! 2. After it has stored a catalogue, a leader has a majority confirm that it still leads. Only then
-//!    does it report the catalogue's points, or act on what the catalogue has dropped.
-//! 3. A new leader goes on from the latest catalogue, which it finds without trusting a listing. It was
-//!    elected after each confirmation in an earlier term, so it builds on every confirmed catalogue.
+//! 2. After it has stored a catalogue, a leader has a majority confirm that it still leads. Only
+//!    then does it report the catalogue's points, or act on what the catalogue has dropped.
+//! 3. A new leader goes on from the latest catalogue, which it finds without trusting a listing. It
+//!    was elected after each confirmation in an earlier term, so it builds on every confirmed
+//!    catalogue.
 //! 4. A point uses only packs of the point before it, and new ones. So a pack that a confirmed
 //!    catalogue does not need is never needed again, and may be deleted however late.
 

@@ -35,11 +35,11 @@ struct Draft<'a, 'b> {
 }
 
 impl Series<'_> {
-    /// Adds a point to the next catalogue, if the state has changed. After a failure, the packs that
-    /// were stored serve the next attempt.
+    /// Adds a point to the next catalogue, if the state has changed. After a failure, the packs
+    /// that were stored serve the next attempt.
     ///
-    /// A cluster that has always been empty gets no point. It may be waiting for a restore, and must
-    /// not offer its emptiness as the latest state.
+    /// A cluster that has always been empty gets no point. It may be waiting for a restore, and
+    /// must not offer its emptiness as the latest state.
     pub(super) async fn add_point(&mut self) -> Result {
         let archiver = self.archiver;
         let index = archiver.confirm(self.version.term).await?;

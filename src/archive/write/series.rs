@@ -204,7 +204,8 @@ impl<'a> Series<'a> {
         self.inventory.remove_pack(pack);
     }
 
-    /// Has the next point send again what the store has lost. The inventory must have no references.
+    /// Has the next point send again what the store has lost. The inventory must have no
+    /// references.
     pub(super) fn note_lost(&mut self, pack: PackId) {
         let name = pack.name_in(&self.name);
         log::warn!("the archive has lost {name}; what the cluster still has of it is sent again");

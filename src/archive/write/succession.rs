@@ -2,8 +2,8 @@
 //!
 //! To begin a new series is always safe, and only costs the time to send everything again. So a
 //! leader does that whenever it has a doubt. The name is random, so that it cannot meet a series
-//! that the store shows only later, and it has a mark of the cluster's identity. Only a cluster that
-//! runs on copies of this one's disks has the same identity.
+//! that the store shows only later, and it has a mark of the cluster's identity. Only a cluster
+//! that runs on copies of this one's disks has the same identity.
 
 use jangada_client::Error;
 use jangada_museum::Bug;

@@ -1,5 +1,5 @@
-//! Sets up the archive for `jangada cluster`: finds or makes its key, tries its store, and keeps the
-//! credentials beside the key.
+//! Sets up the archive for `jangada cluster`: finds or makes its key, tries its store, and keeps
+//! the credentials beside the key.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,8 @@ use crate::cli::bootstrap::file;
 use crate::cli::print_error;
 
 pub(super) const KEY: &str = "archive-key";
-/// `cluster create` keeps the files in this folder, since no client may be able to delete the archive.
+/// `cluster create` keeps the files in this folder, since no client may be able to delete the
+/// archive.
 pub(super) const FOLDER: &str = "archive";
 /// The file in that folder that has the URL.
 pub(super) const URL: &str = "archive-url";
@@ -27,8 +28,8 @@ const MAX_FILE_BYTES: u64 = 16 << 10;
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct Arguments {
-    /// Keep past states in `s3://BUCKET/PREFIX`, `https://HOST/BUCKET/PREFIX` or `file:///FOLDER`, with
-    /// AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; the cluster keeps that for later starts
+    /// Keep past states in `s3://BUCKET/PREFIX`, `https://HOST/BUCKET/PREFIX` or `file:///FOLDER`,
+    /// with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; the cluster keeps that for later starts
     #[arg(long, global = true, help_heading = NEW, value_name = "URL")]
     pub(super) archive: Option<String>,
     /// The key of an archive that exists [default: that of JANGADA_ARCHIVE_KEY, or a new one]

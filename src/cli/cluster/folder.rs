@@ -152,7 +152,8 @@ impl Folder {
         let (tls, s3, archive) = read_settings(server)
             .map(|it| (it.settings.tls, it.s3, it.archive))
             .unwrap_or_default();
-        // The shell may have the variables of another cluster's archive, which would win over the file.
+        // The shell may have the variables of another cluster's archive, which would win over the
+        // file.
         if let Some(ArchiveSettings { url, key, .. }) = archive {
             let own = Some(self.path.join(archive::KEY))
                 .filter(|it| key.ends_with(archive::KEY) && it.exists());

@@ -1,5 +1,5 @@
-//! Makes a backup of files whose contents are elsewhere, as in an archive, and are fetched only when
-//! a restore needs them.
+//! Makes a backup of files whose contents are elsewhere, as in an archive, and are fetched only
+//! when a restore needs them.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -125,8 +125,8 @@ impl Layers {
         };
         let Some(url) = self.required("archive", url_or_off)? else { return Ok(None) };
         let key = self.get("archive-key", path)?.ok_or_else(|| {
-            let why = "`archive` needs `archive-key`: make a file with `openssl rand -hex 32 > FILE`, \
-                       give it to all servers, and keep a copy elsewhere";
+            let why = "`archive` needs `archive-key`: make a file with `openssl rand -hex 32 \
+                       > FILE`, give it to all servers, and keep a copy elsewhere";
             ConfigError(why.to_owned())
         })?;
         let settings = ArchiveSettings {

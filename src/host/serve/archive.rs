@@ -68,7 +68,7 @@ impl Archiving {
             self.archive.check().await.map_err(|it| refusal(&it))?;
             if let Err(error) = checked.replace(&self.access) {
                 log::warn!(
-                    "`{CHECKED}` cannot be written, so the next start needs the archive, too: {error}"
+                    "`{CHECKED}` cannot be written, so the next start needs the archive: {error}"
                 );
             }
         }

@@ -46,7 +46,8 @@ struct Audit {
     changes: Cell<u64>,
     /// The points that were restored, by their names and times, with their packs.
     restored: RefCell<BTreeMap<(String, i64), Vec<String>>>,
-    /// The points that `archive now` has reported, each with a time at which it was not yet replaced.
+    /// The points that `archive now` has reported, each with a time at which it was not yet
+    /// replaced.
     reported: RefCell<Vec<(ArchivePoint, Duration)>>,
 }
 

@@ -1,5 +1,5 @@
-//! An object store that fails, delays and lists stale by the seed. A change that has failed, or whose
-//! sender has gone, may still take effect seconds later.
+//! An object store that fails, delays and lists stale by the seed. A change that has failed, or
+//! whose sender has gone, may still take effect seconds later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

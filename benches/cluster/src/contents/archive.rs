@@ -69,7 +69,9 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
         }
     }
     println!(
-        "\n### The archive\n\n| | {JANGADA}, s | {RESTIC}, s | {JANGADA}, MiB | {RESTIC}, MiB |\n|---|--:|--:|--:|--:|"
+        "\n### The archive\n\n\
+         | | {JANGADA}, s | {RESTIC}, s | {JANGADA}, MiB | {RESTIC}, MiB |\n\
+         |---|--:|--:|--:|--:|"
     );
     for row in cases.iter().flat_map(|(case, ..)| STEPS.map(|step| format!("{case}: {step}"))) {
         let cells = |unit| {

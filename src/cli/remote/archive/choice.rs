@@ -48,8 +48,8 @@ impl Source {
 
     pub(in crate::cli) fn open(&self, timeout: Duration) -> Result<Archive, Failure> {
         let Some((url, key)) = self.archive.as_ref().zip(self.archive_key.as_ref()) else {
-            let why = "name the archive with JANGADA_ARCHIVE and JANGADA_ARCHIVE_KEY, which `jangada \
-                       cluster env` prints, or with --archive and --archive-key";
+            let why = "name the archive with JANGADA_ARCHIVE and JANGADA_ARCHIVE_KEY, which \
+                       `jangada cluster env` prints, or with --archive and --archive-key";
             return Err(Failure::Usage(why.to_owned()));
         };
         let mut settings = ArchiveSettings::new(url, key);

@@ -157,11 +157,10 @@ impl ClientCommand for Ls {
             let modified = attributes.modified.map(attributes::format_time);
             if screen.is_json() {
                 let hash = info.hash.is_known().then(|| info.hash.to_string());
-                writeln!(
-                    out,
-                    "{}",
-                    json!({ "name": info.name, "size": info.size, "hash": hash, "modified": modified })
-                )?;
+                let (name, size) = (&info.name, info.size);
+                let line =
+                    json!({ "name": name, "size": size, "hash": hash, "modified": modified });
+                writeln!(out, "{line}")?;
             } else {
                 let modified = modified.map_or("-".to_owned(), |it| format!("{it:.19}Z"));
                 writeln!(

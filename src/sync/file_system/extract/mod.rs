@@ -1,4 +1,5 @@
-//! Writes the files of a point of an archive into a local folder, for `jangada archive restore --to`.
+//! Writes the files of a point of an archive into a local folder, for `jangada archive restore
+//! --to`.
 //!
 //! Unlike a transfer, it takes files in the order in which the archive has them, many with one
 //! request, and syncs the disk once at its end. A repetition compares the contents that it finds.
@@ -49,8 +50,8 @@ struct Extraction<'a> {
     done: RefCell<Extracted>,
 }
 
-/// Writes files below `dir`, under their whole names. A file with another content stays unless it is
-/// to `replace` that. `progress` is called with each number of bytes that has been dealt with.
+/// Writes files below `dir`, under their whole names. A file with another content stays unless it
+/// is to `replace` that. `progress` is called with each number of bytes that has been dealt with.
 ///
 /// # Errors
 /// If the store fails, or the folder cannot be written at all.

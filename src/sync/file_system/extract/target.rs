@@ -1,5 +1,5 @@
-//! Writes one file of an archive. It has a draft's name until it is whole, and that name follows from
-//! the file, so the next run finds what an interrupted one has written.
+//! Writes one file of an archive. It has a draft's name until it is whole, and that name follows
+//! from the file, so the next run finds what an interrupted one has written.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Read, Seek, SeekFrom, Write};

@@ -8,7 +8,8 @@
 //! | `servers` | the status of each endpoint |
 //! | `content?name=` | a file to download; with `picture=SUBTYPE` to show; with `first=N` its beginning |
 //! | `changes?prefix=` | a server-sent event whenever such files may have changed |
-//! | `archive/...` | the `points`; and with `point=` and `name=`: `files`, `content` and `restore` |
+//! | `archive/...` | the `points`; and with `point=` and `name=`: `files`, `content` and `restore`
+//! |
 
 mod past;
 mod streams;

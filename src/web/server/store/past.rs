@@ -154,7 +154,10 @@ fn restore(client: Client, files: Files, replace: bool) -> HttpResponse {
         let mut last = tokio::select! {
             biased;
             () = sender.closed() => return,
-            done = work => done.map_or_else(|it| json!({ "error": it.to_string() }), |it| json!(it)),
+            done = work => match done {
+                Ok(report) => json!(report),
+                Err(error) => json!({ "error": error.to_string() }),
+            },
         };
         last["loss"] = loss.into();
         drop(sender.send(line(last)).await);
