@@ -7,7 +7,7 @@
 //! | module | what it is |
 //! |---|---|
 //! | `store` | the four operations of a bucket, and the settings that lead to a real one |
-//! | `format` | the objects, as `docs/archive-format.md` describes them |
+//! | `format` | the objects, as `src/archive/FORMAT.md` describes them |
 //! | `read` | finds points, and reads their files |
 //! | `write` | what a leader does, and why a deposed one can spoil nothing |
 //!

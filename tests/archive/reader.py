@@ -1,4 +1,4 @@
-"""Reads the files of an archive in a folder, by docs/archive-format.md and without any code of jangada."""
+"""Reads the files of an archive in a folder, by src/archive/FORMAT.md and without any code of jangada."""
 
 import hmac
 import io

@@ -14,7 +14,8 @@ fn settings_stay() {
     let defaults = shown(jangada(&["config", "show"]));
     for line in defaults.lines() {
         let name = line.trim_start_matches("# ").split(' ').next().unwrap();
-        let default = value_of(name, line).map(|value| format!("default={value}"));
+        let default =
+            value_of(name, line).map(|value| format!("default={}", value.replace(' ', "")));
         facts.add(name, default);
         let is_set = |command| value_of(name, &shown(command)) == Some("77");
 

@@ -20,7 +20,10 @@ pub(super) const RIVAL: &str = "a copy of this cluster may have written to its s
 pub(super) async fn find(archiver: &Archiver, term: u64) -> Result<(String, Catalogue)> {
     let (archive, identity) = (&archiver.archive, (archiver.identity)());
     let (mut own, first) = (archive.all_series().await?, Version { term, sequence: 1 });
-    let trusts_any = is_on(Bug::RestoredClusterKeepsSeries);
+    let mut trusts_any = false;
+    if is_on(Bug::RestoredClusterKeepsSeries) {
+        trusts_any = true;
+    }
     own.retain(|name, _| {
         trusts_any || *name == archive.series_name(&name[..SHORT_DIGITS], &identity)
     });
