@@ -43,8 +43,9 @@ pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<ExpiryRule>, String)> {
 
 fn parse_rule(mut node: Node) -> S3Result<ExpiryRule> {
     if let Some(mut transition) = TRANSITIONS.iter().find_map(|name| node.optional(name)) {
-        transition
-            .value("Date", |text| parse_date(text).filter(|date| date % (24 * 60 * 60) == 0))?;
+        if transition.value("Date", parse_date)?.is_some_and(|date| date % (24 * 60 * 60) != 0) {
+            return Err(s3_error!(InvalidArgument, "`Date` must be at midnight UTC"));
+        }
         return Err(s3_error!(
             NotImplemented,
             "transitions are not supported: there is one storage class"

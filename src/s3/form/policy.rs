@@ -54,7 +54,7 @@ impl Policy {
         {
             policy
                 .add(condition)
-                .ok_or_else(|| invalid(&format!("the condition {condition} is unknown")))?;
+                .ok_or_else(|| invalid(&format!("the condition {condition} is invalid")))?;
         }
         Ok(policy)
     }
