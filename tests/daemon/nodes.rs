@@ -139,8 +139,9 @@ fn nothing_of_the_file_store_reaches_a_bank() {
         }
     }
     answered.sort_unstable();
-    let own = "chaos cluster cluster/checkup cluster/level cluster/members cluster/snapshot \
-               cluster/transfer cluster/why machine machine/restore machine/upgrade";
+    let own = "chaos cluster cluster/archive cluster/checkup cluster/level cluster/members \
+               cluster/snapshot cluster/transfer cluster/why machine machine/restore \
+               machine/upgrade";
     assert_eq!(answered.join(" "), own);
     for (method, target, code) in [
         ("PATCH", "/v1/files/a", "method_not_allowed"),
