@@ -1,8 +1,15 @@
 //! Asks a cluster to put its present state into its archive.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
+
 use crate::api::{ARCHIVE, ArchivePoint, PointProgress, PointRequest};
 use crate::call::{Client, Request};
 use crate::error::Error;
+
+/// The pause between two questions. The leader answers at once if the client's timeout is short.
+const POLL_PAUSE: Duration = Duration::from_millis(20);
 
 impl Client {
     /// Waits until the archive has every change that was acknowledged before this call, and returns
@@ -28,6 +35,7 @@ impl Client {
             }
             progress(status.sent_chunks, status.total_chunks);
             request.ticket = ticket;
+            sleep(POLL_PAUSE).await;
         }
     }
 }

@@ -28,6 +28,7 @@ pub use crate::http::config::HttpConfig;
 pub use crate::http::connection::{InFlight, RefusalFormat, RequestTracker, Waiting};
 pub use crate::http::message::body::Body;
 pub use crate::http::message::etags::{Versions, parse_version};
+pub use crate::http::message::prefer::preferred_wait;
 pub use crate::http::message::query::{self, parse_json, percent_decode};
 pub use crate::http::message::response::{HeadBody, json, to_json, without_body};
 pub use crate::http::metrics::{HttpMetrics, Labels, durations, status_class};

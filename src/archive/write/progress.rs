@@ -46,9 +46,9 @@ impl Progress {
         self.0.borrow().status()
     }
 
-    /// Asks for a round, unless the `ticket` names one, and waits a little for its end. Returns
-    /// `None` if the server does not lead.
-    pub async fn ask(&self, ticket: Option<&str>) -> Option<PointProgress> {
+    /// Asks for a round, unless the `ticket` names one, and waits a little for its end, but no
+    /// longer than `wait`. Returns `None` if the server does not lead.
+    pub async fn ask(&self, ticket: Option<&str>, wait: Option<Duration>) -> Option<PointProgress> {
         let (term, _) = self.0.borrow().leads?;
         let known = ticket.and_then(|it| it.strip_prefix(&format!("{term}."))?.parse().ok());
         let mut round = known.unwrap_or(u64::MAX);
@@ -57,7 +57,7 @@ impl Progress {
             state.asked = state.asked.max(round);
         });
         let _ = timeout(
-            MAX_WAIT,
+            wait.unwrap_or(MAX_WAIT).min(MAX_WAIT),
             self.0.subscribe().wait_for(|it| it.ended >= round || it.leads.is_none()),
         )
         .await;

@@ -123,11 +123,12 @@ impl ClientCommand for Now {
         });
         let stalled = async { while timeout(screen.timeout, changes.changed()).await.is_ok() {} };
         let point = tokio::select! {
-            point = asked => point,
+            biased;
             // The leader tells a slow store from a silent one better, but takes that long for it.
             () = stalled, if screen.timeout < SILENCE => {
                 Err(Error::Unavailable("the point makes no progress; see `jangada status`".into()))
             }
+            point = asked => point,
         };
         bar.finish_and_clear();
         let point = point?;

@@ -1,16 +1,14 @@
 //! With the header `Prefer` (RFC 7240), a client limits how long the server retries for it
 //! (`wait`), or asks for a hash of the response's body (`hash`).
 
-use std::time::Duration;
-
 use actix_web::HttpRequest;
 use jangada_engine::Client;
 use jangada_engine::internal::ClientExt;
+use jangada_host::internal::preferred_wait;
 
 /// Returns the same client, which retries refusals no longer than the request prefers to wait.
 pub(crate) fn with_wait(client: Client, request: &HttpRequest) -> Client {
-    let mut headers = request.headers().get_all("prefer").filter_map(|it| it.to_str().ok());
-    match headers.find_map(wait) {
+    match preferred_wait(request) {
         Some(wait) => client.with_patience(wait),
         None => client,
     }
@@ -22,18 +20,10 @@ pub(crate) fn wants_hash(request: &HttpRequest) -> bool {
     headers.flat_map(|it| it.split(',')).any(|it| it.trim().eq_ignore_ascii_case("hash"))
 }
 
-/// Finds `wait=SECONDS` among the preferences. One that cannot be read is ignored (section 2).
-fn wait(preferences: &str) -> Option<Duration> {
-    preferences.split(',').find_map(|preference| {
-        let (name, value) = preference.split(';').next()?.split_once('=')?;
-        let seconds = value.trim().trim_matches('"').parse().ok()?;
-        name.trim().eq_ignore_ascii_case("wait").then(|| Duration::from_secs(seconds))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use std::rc::Rc;
+    use std::time::Duration;
 
     use actix_web::http::{Method, StatusCode};
     use actix_web::test::TestRequest;
@@ -44,16 +34,6 @@ mod tests {
     use crate::api::testing;
     use jangada_engine::{ClockKind, Order, Sandbox, SandboxOptions, Servers, run};
     use jangada_raft::ServerId;
-
-    #[test]
-    fn wait_is_found_among_other_preferences() {
-        for text in ["wait=2", "respond-async, Wait = 2; x=1", "x=1, wait=\"2\", wait=3"] {
-            assert_eq!(wait(text), Some(Duration::from_secs(2)), "{text}");
-        }
-        for text in ["", "wait", "wait=-1", "wait=soon", "await=2", "x=1; wait=2"] {
-            assert_eq!(wait(text), None, "{text}");
-        }
-    }
 
     /// Returns the status of the answer, and how many whole seconds it took.
     async fn ask(sandbox: &Sandbox, method: Method, path: &str, prefer: &str) -> (u16, u64) {

@@ -3,5 +3,6 @@
 
 pub(crate) mod body;
 pub(crate) mod etags;
+pub(crate) mod prefer;
 pub mod query;
 pub(crate) mod response;

@@ -6,7 +6,7 @@ use std::io;
 
 use actix_web::dev::Payload;
 use actix_web::http::StatusCode;
-use actix_web::http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use actix_web::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use actix_web::{HttpMessage, HttpRequest, HttpResponse};
 use bytes::Bytes;
 use jangada_client::internal::HttpConnection;
@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use crate::http::admin::{HealthResult, Leader};
 use crate::http::message::body::Body;
+use crate::http::message::prefer::preferred_wait;
 use crate::http::message::query::{self, parse_json};
 use crate::http::message::response::json;
 use crate::http::problem::{Code, Problem};
@@ -143,7 +144,8 @@ impl Worker {
                 "the leader has no archive: give all servers the setting `archive`",
             )
         };
-        let progress = admin.archive().ok_or_else(off)?.ask(ticket.as_deref()).await;
+        let archive = admin.archive().ok_or_else(off)?;
+        let progress = archive.ask(ticket.as_deref(), preferred_wait(request)).await;
         Ok(json(HttpResponse::Ok(), &progress.ok_or_else(|| Problem::not_leader(None))?))
     }
 
@@ -254,8 +256,10 @@ impl Worker {
             .header(http::header::CONTENT_TYPE, "application/json")
             .header(http::header::CONTENT_LENGTH, body.len())
             .header(FORWARDED_BY, self.shared.config.server.0);
-        if let Some(token) = request.headers().get(AUTHORIZATION) {
-            forwarded = forwarded.header(http::header::AUTHORIZATION, token.as_bytes());
+        for name in ["authorization", "prefer"] {
+            if let Some(value) = request.headers().get(name) {
+                forwarded = forwarded.header(name, value.as_bytes());
+            }
         }
         let (head, mut answer) = connection.send(forwarded.body(body)?).await?.into_parts();
         let mut body = Vec::new();

@@ -90,7 +90,7 @@ pub static CLUSTER_ROUTES: &[Route<Handler>] = &[
             method: "POST",
             path: "/v1/cluster/archive",
             role: Some(Role::Admin),
-            summary: "Has the leader archive the present state, and waits two seconds for that",
+            summary: "Has the leader archive the present state, and waits up to two seconds for it",
             body: Some(Media::Json("PointRequest")),
             is_body_optional: true,
             answers: &[("200", "How far it has got", Some(Media::Json("PointProgress")))],

@@ -1,0 +1,34 @@
+//! With the header `Prefer: wait` (RFC 7240), a client says how soon it needs an answer.
+
+use std::time::Duration;
+
+use actix_web::HttpRequest;
+
+/// Returns for how long the client of a request is willing to wait, if it says so.
+pub fn preferred_wait(request: &HttpRequest) -> Option<Duration> {
+    request.headers().get_all("prefer").filter_map(|it| it.to_str().ok()).find_map(wait)
+}
+
+/// Finds `wait=SECONDS` among the preferences. One that cannot be read is ignored (section 2).
+fn wait(preferences: &str) -> Option<Duration> {
+    preferences.split(',').find_map(|preference| {
+        let (name, value) = preference.split(';').next()?.split_once('=')?;
+        let seconds = value.trim().trim_matches('"').parse().ok()?;
+        name.trim().eq_ignore_ascii_case("wait").then(|| Duration::from_secs(seconds))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wait_is_found_among_other_preferences() {
+        for text in ["wait=2", "respond-async, Wait = 2; x=1", "x=1, wait=\"2\", wait=3"] {
+            assert_eq!(wait(text), Some(Duration::from_secs(2)), "{text}");
+        }
+        for text in ["", "wait", "wait=-1", "wait=soon", "await=2", "x=1; wait=2"] {
+            assert_eq!(wait(text), None, "{text}");
+        }
+    }
+}
