@@ -179,6 +179,9 @@ impl<M: AnyMachine> Builder<M> {
     ///
     /// In each minute with a command, the leader [exports](Node::export) its state, and sends the
     /// parts that are new. `jangada archive restore` brings a state back.
+    ///
+    /// A machine in memory applies no command while it is encoded, which takes seconds for a GiB.
+    /// So give a large one a longer `archive-interval`, or make it a `DiskMachine`.
     pub fn archive(self, url: impl Display, key: impl AsRef<Path>) -> Self {
         self.setting("archive", url).setting("archive-key", key.as_ref().display())
     }

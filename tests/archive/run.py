@@ -12,6 +12,7 @@ import re
 import signal
 import socket
 import sys
+import threading
 import time
 import traceback
 from contextlib import chdir
@@ -21,8 +22,9 @@ sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
 
 from programs import ENV, cluster, eventually, garage, seaweedfs  # noqa: E402
+from proxy import proxy  # noqa: E402
 from reader import Archive  # noqa: E402
-from system import attempt, refused, rerun_in_namespaces, shell  # noqa: E402
+from system import attempt, refused, rerun_in_namespaces, shell, until  # noqa: E402
 
 ROOT = Path(__file__).resolve().parents[2]
 TURN_ON, UNDO, START_ANEW, REBUILD, READ = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/archive.md").read_text(), re.S)
@@ -156,7 +158,73 @@ def writes_and_restarts_do_not_wait_for_the_store():
             assert "jangada_archive_failing 1" in shell("curl -fsS http://127.0.0.1:3001/metrics")
         with cluster("jangada cluster up"):
             assert_cluster_has_photos()
+            eventually(ENV + "jangada status | grep 'no point is known; behind for at least'")
         refused("AWS_ACCESS_KEY_ID=new " + TURN_ON.strip() + "2", "not from the variables")
+
+
+@test
+def a_proxy_that_loses_its_route_takes_no_point_away():
+    with garage(), proxy() as between:
+        # Amazon refuses other puts in a bucket with object lock.
+        between.passes = lambda it: it.command != "PUT" or "x-amz-checksum-sha256" in it.headers
+        with cluster(TURN_ON.strip() + " --servers 1"):
+            before = [write("one"), write("two")]
+        between.passes = lambda it: "/catalogues/" not in it.path
+        with cluster("jangada cluster up"):
+            refused(ENV + "jangada archive now", "404")
+            between.passes = lambda it: "/packs/" not in it.path
+            refused(ENV + "jangada archive verify", "404")
+            between.passes = lambda _: True
+            assert [*before, write("three")] == kept()
+            shell(ENV + "jangada archive verify")
+
+
+@test
+def a_copy_of_the_disks_replaces_no_point_of_the_original():
+    is_held, may_go_on = threading.Event(), threading.Event()
+
+    def hold_first_put(request):
+        if request.command == "PUT" and not is_held.is_set():
+            is_held.set()
+            may_go_on.wait()
+        return True
+
+    with garage(), proxy() as between, cluster(TURN_ON.strip() + " --servers 1"):
+        write("before")
+        shell("""mkdir drill; cp -a cluster drill; cd drill/cluster; rm up 1/pid
+            sed -i 's/:3001/:3101/; s/:4001/:4101/' 1/config.toml""")
+        between.passes = hold_first_put
+        with chdir("drill"), cluster("jangada cluster up"):
+            until("the copy has read the catalogue", is_held.is_set)
+            with chdir(".."):
+                precious = write("precious")
+            may_go_on.set()
+            assert write("drill") != precious
+        assert shell(ENV + f"jangada archive restore -q --at {precious} --to out; cat out/note") == "precious"
+
+
+@test
+def names_are_read_with_few_requests_and_without_large_contents():
+    Path("files").mkdir()
+    with garage(), proxy() as between, cluster(TURN_ON.strip() + " --servers 1"):
+        # Contents of 12 KiB are stored with their names, and those of 40 KiB apart.
+        for size, most_bytes in (40 << 10, 1 << 20), (12 << 10, 8 << 20):
+            for number in range(400):
+                Path(f"files/{number}").write_bytes(random.Random(number).randbytes(size))
+            shell(ENV + "jangada sync files files/; jangada archive now")
+            between.sizes.clear()
+            shell(ENV + "jangada archive ls files/0")
+            reads = [it for it in between.sizes if it > 12 << 10]
+            assert len(reads) < 15 and sum(reads) < most_bytes, reads
+
+
+@test
+def a_folder_that_hangs_is_given_up():
+    with cluster(IN_FOLDER):
+        write("one")
+        refused(IN_FOLDER + "2", "already up")
+    shell("rm archive/format; mkfifo archive/format")
+    refused(ENV + "jangada archive list --timeout 200ms", "silent for 200ms")
 
 
 @test
@@ -290,6 +358,9 @@ def servers_on_other_machines_get_the_key_and_clients_do_not():
         jangada serve --check --config prod/2/2.toml --data data
         cd /; cmp "$JANGADA_ARCHIVE_KEY" ~-/prod/2/archive-key""")
     assert Path("archive/format").exists() and not list(Path("prod/client").glob("archive*"))
+    shell("jangada cluster salvage 2 saved --dir prod; jangada cluster env --dir saved | grep saved/archive/archive-key")
+    said = attempt("jangada serve --check --config prod/2/2.toml --archive https://id:top/secret@store/box 2>&1").stdout
+    assert "archive-credentials`" in said and "top/secret" not in said, said
 
 
 @test
@@ -314,6 +385,8 @@ def main():
     shell("ip link set lo up")
     (folder / "jangada").symlink_to(Path(sys.argv[1]).resolve())
     variables = {"PATH": f"{folder}:{os.environ['PATH']}", "HOME": str(folder), "JANGADA_ELECTION_TIMEOUT": "1s..2s"}
+    # Unless a test sets an interval, there are only the points that it asks for.
+    variables["JANGADA_ARCHIVE_INTERVAL"] = "1d"
     tests, failed = [it for it in TESTS if "".join(sys.argv[2:]) in it.__name__], 0
     for each in tests:
         (folder / each.__name__).mkdir()

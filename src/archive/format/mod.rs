@@ -89,14 +89,6 @@ impl Archive {
 
     /// Lists the catalogues of each series that has this key.
     pub(crate) async fn all_series(&self) -> Result<BTreeMap<String, BTreeSet<Version>>> {
-        let mut all = BTreeMap::<_, BTreeSet<_>>::new();
-        for name in self.bucket.list("catalogues").await? {
-            if let Some((series, Some(version))) =
-                name.split_once('/').map(|it| (it.0, Version::parse(it.1)))
-            {
-                all.entry(series.to_owned()).or_default().insert(version);
-            }
-        }
         let format = self.bucket.get(FORMAT_NAME, 0..64).await?;
         if let Some(other) = format.filter(|it| it != FORMAT) {
             return Err(Error::InvalidRequest(format!(
@@ -105,6 +97,14 @@ impl Archive {
                 other.trim_ascii().escape_ascii(),
                 FORMAT.trim()
             )));
+        }
+        let mut all = BTreeMap::<_, BTreeSet<_>>::new();
+        for name in self.bucket.list("catalogues").await? {
+            if let Some((series, Some(version))) =
+                name.split_once('/').map(|it| (it.0, Version::parse(it.1)))
+            {
+                all.entry(series.to_owned()).or_default().insert(version);
+            }
         }
         let is_used = !all.is_empty();
         all.retain(|series, _| {
@@ -118,29 +118,19 @@ impl Archive {
         Ok(all)
     }
 
-    /// Returns the latest catalogue up to this term. It does not rely on the `listed` versions,
-    /// which only bridge catalogues that somebody else has deleted.
-    pub(crate) async fn latest(
-        &self,
-        series: &str,
-        term: u64,
-        listed: &BTreeSet<Version>,
-    ) -> Result<Option<Version>> {
+    /// Returns the latest catalogue up to this term. That is the `known` one or a later one, because
+    /// leaders delete a catalogue only if there is a later one.
+    pub(crate) async fn latest(&self, series: &str, term: u64, known: Version) -> Result<Version> {
         if is_on(Bug::TrustsStaleListing) {
-            return Ok(listed.last().copied());
+            return Ok(known);
         }
-        for term in (1..=term).rev() {
+        for term in (known.term..=term).rev() {
             let found = Version { term, sequence: self.last_sequence(series, term).await? };
-            for &later in listed.iter().rev().filter(|it| it.term == term && **it > found) {
-                if self.has(&later.name_in(series)).await? {
-                    return Ok(Some(later));
-                }
-            }
             if found.sequence > 0 {
-                return Ok(Some(found));
+                return Ok(found.max(known));
             }
         }
-        Ok(None)
+        Ok(known)
     }
 
     /// Finds the last catalogue of a term by doubling, and then by halving. Returns 0 for none.
@@ -182,26 +172,17 @@ impl Archive {
         object.map(|it| open(it).ok_or_else(damaged)).transpose()
     }
 
-    /// Reads the [latest](Self::latest) catalogue, which is empty for a new series.
-    pub(crate) async fn latest_catalogue(
-        &self,
-        series: &str,
-        term: u64,
-        listed: &BTreeSet<Version>,
-    ) -> Result<Catalogue> {
-        let Some(version) = self.latest(series, term, listed).await? else {
-            return Ok(Catalogue::default());
-        };
+    /// Reads the catalogue that was found to be the [latest](Self::latest).
+    pub(crate) async fn catalogue_at(&self, series: &str, version: Version) -> Result<Catalogue> {
         let name = version.name_in(series);
-        let replaced =
-            || Error::Unavailable(format!("the object {name} has just been replaced: try again"));
+        let gone = || Error::Unavailable(format!("the object {name} has just vanished: try again"));
         match self.catalogue(&name).await {
             // The damaged one is a copy of the one before it, or was never confirmed.
             Err(damage @ Error::Damaged(_)) if version.sequence > 1 => {
                 let before = Version { sequence: version.sequence - 1, ..version };
                 self.catalogue(&before.name_in(series)).await?.ok_or(damage)
             }
-            found => found?.ok_or_else(replaced),
+            found => found?.ok_or_else(gone),
         }
     }
 
@@ -211,6 +192,7 @@ impl Archive {
         series: &str,
         listed: &BTreeSet<Version>,
     ) -> Result<Catalogue> {
-        self.latest_catalogue(series, listed.last().map_or(0, |it| it.term), listed).await
+        let Some(&known) = listed.last() else { return Ok(Catalogue::default()) };
+        self.catalogue_at(series, self.latest(series, known.term, known).await?).await
     }
 }

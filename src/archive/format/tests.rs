@@ -22,9 +22,17 @@ fn the_latest_catalogue_is_found_without_a_listing_among_few_that_are_kept() {
         kept.retain(|it| it.leads_to(sequence));
         assert!(kept.len() <= 17);
         *bucket.objects() = kept.iter().map(|it| (it.name_in("s"), "x".into())).collect();
-        let stale = [Version { term: 4, sequence: 9 }, kept[0]].into();
-        assert_eq!(now(archive.latest("s", 7, &stale)).unwrap(), kept.last().copied());
+        let stale = Version { term: 2, sequence: 9 };
+        assert_eq!(now(archive.latest("s", 7, stale)).unwrap(), kept[kept.len() - 1]);
     }
+}
+
+/// A leader that took the series for empty would delete all of its packs.
+#[test]
+fn a_series_that_is_listed_but_not_found_is_not_empty() {
+    let listed = [Version { term: 3, sequence: 2 }].into();
+    let found = now(archive().0.listed_catalogue("s", &listed));
+    assert!(matches!(found, Err(Error::Unavailable(_))), "{found:?}");
 }
 
 #[test]

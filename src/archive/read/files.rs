@@ -19,10 +19,10 @@ use super::Point;
 use super::chunks::{BATCH_BYTES, Chunks};
 use crate::Result;
 
-/// Only a restore tells which chunks describe files. So among the next this many, those up to this
-/// size are fetched in advance, which most such chunks are.
+/// So many of the next chunks are considered for a fetch in advance.
 const LOOKAHEAD: usize = 4096;
-const SMALL_CHUNK: usize = 48 << 10;
+/// To wait for a request takes about as long as to read so many bytes.
+const COST_OF_WAITING: u64 = 512 << 10;
 /// How many batches of one content are fetched at a time.
 const BATCHES_AHEAD: usize = 4;
 
@@ -37,6 +37,27 @@ pub struct Files {
     /// Says how many files are lost with their names, and why, if any are.
     pub loss: Option<String>,
     pub(super) index: u64,
+}
+
+/// Only a restore tells which chunks describe files, and which are contents. This guesses it from
+/// the chunks so far that had about the same length, so that many can be fetched at a time.
+#[derive(Default)]
+struct Guess {
+    /// For each power of two, how many chunks were skipped, and how many were needed.
+    counts: BTreeMap<u32, (u64, u64)>,
+}
+
+impl Guess {
+    fn learn(&mut self, length: usize, was_needed: bool) {
+        let (skipped, needed) = self.counts.entry(length.max(1).ilog2()).or_default();
+        *if was_needed { needed } else { skipped } += 1;
+    }
+
+    /// Whether it is worth fetching a chunk in advance.
+    fn is_likely(&self, length: usize) -> bool {
+        let counts = self.counts.get(&length.max(1).ilog2());
+        counts.is_some_and(|(skipped, needed)| skipped * length as u64 <= needed * COST_OF_WAITING)
+    }
 }
 
 /// Lets a restore skip all contents.
@@ -98,29 +119,25 @@ impl Point {
             ))
         };
         let invalid = |error: RestoreError| unusable(&error);
-        // So many of the next chunks were considered by the last fetch.
-        let mut considered = 0_usize;
+        let mut guess = Guess::default();
         while let Some(id) = next.pop_front() {
             next.extend(leaves.next());
-            (passed, considered) =
-                (passed + chunks.length(&id).unwrap_or(0) as u64, considered.saturating_sub(1));
-            if !is_list(&id) && restore.skip(ContentHash(id.0)).map_err(invalid)? {
-                continue;
-            }
-            if !fetched.contains_key(&id) {
-                let mut wanted = vec![id];
-                if considered == 0 {
-                    let small = |id: &ChunkId| chunks.length(id).filter(|it| *it <= SMALL_CHUNK);
-                    let batch = batches(next.make_contiguous(), |id| small(id).unwrap_or(0))
-                        .next()
-                        .unwrap_or_default();
-                    wanted.extend(batch.iter().filter(|id| small(id).is_some()));
-                    (considered, fetched) = (batch.len() + 1, BTreeMap::new());
-                }
-                fetched.extend(chunks.fetch(wanted).await?.found);
+            let length = chunks.length(&id).unwrap_or(0);
+            let is_needed = is_list(&id) || !restore.skip(ContentHash(id.0)).map_err(invalid)?;
+            guess.learn(length, is_needed);
+            passed += length as u64;
+            if is_needed && !fetched.contains_key(&id) {
+                let likely = |id: &ChunkId| chunks.length(id).filter(|it| guess.is_likely(*it));
+                let batch = batches(next.make_contiguous(), |id| likely(id).unwrap_or(0)).next();
+                let ahead = batch.into_iter().flatten().filter(|id| likely(id).is_some());
+                let mut wanted = Vec::from_iter(ahead.copied().chain([id]));
+                wanted.retain(|id| !fetched.contains_key(id));
+                let found = chunks.fetch(wanted.clone()).await?.found;
+                fetched.extend(wanted.into_iter().map(|id| (id, found.get(&id).cloned())));
                 progress(passed);
             }
-            match fetched.remove(&id) {
+            match fetched.remove(&id).flatten() {
+                _ if !is_needed => {}
                 Some(bytes) => {
                     restore.feed(ContentHash(id.0), &bytes).map_err(invalid)?;
                     chunks.remember(id, bytes);

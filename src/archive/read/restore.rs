@@ -19,13 +19,17 @@ use crate::store::Pending;
 struct Contents(AssertUnwindSafe<Files>);
 
 impl Files {
-    /// Returns a backup with these files. Those that the store has no hash for are read first.
-    pub async fn into_backup(mut self) -> Result<BackupSource> {
+    /// Returns a backup with these files. Those that the store has no hash for are read first, and
+    /// `progress` is called with the bytes of each piece of them.
+    pub async fn into_backup(mut self, progress: &dyn Fn(u64)) -> Result<BackupSource> {
         for file in self.files.iter_mut().filter(|it| !it.details.info.hash.is_known()) {
             let hash = self.chunks.stream(&file.extents).try_fold(
                 blake3::Hasher::new(),
                 async |mut hasher, pieces| {
-                    pieces.iter().for_each(|piece| _ = hasher.update(piece));
+                    for piece in pieces {
+                        hasher.update(&piece);
+                        progress(piece.len() as u64);
+                    }
                     Ok(hasher)
                 },
             );

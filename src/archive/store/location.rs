@@ -35,6 +35,18 @@ pub enum Location {
 #[derive(Default)]
 pub struct Credentials(BTreeMap<&'static str, String>);
 
+impl Location {
+    /// Finds the credentials in a URL such as `https://ID:SECRET@HOST`, which no message may quote.
+    /// A secret may have a `/`, and a prefix an `@`.
+    pub fn secret_in(url: &str) -> Option<&str> {
+        let (_, rest) = url.split_once("://")?;
+        let first = rest.split('/').next()?;
+        let (secret, _) = rest.rsplit_once('@')?;
+        let is_host = !first.contains('@') && format!("http://{first}").parse::<Endpoint>().is_ok();
+        (first.contains(['@', ':']) && !is_host).then_some(secret)
+    }
+}
+
 impl FromStr for Location {
     type Err = String;
 
@@ -51,7 +63,7 @@ impl FromStr for Location {
             "file" => {
                 return Err("a folder needs its whole path, as in `file:///mnt/archive`".into());
             }
-            _ if first.contains('@') => {
+            _ if Self::secret_in(text).is_some() => {
                 return Err("credentials belong in the file `archive-credentials`".into());
             }
             "s3" => (None, path),
@@ -192,9 +204,17 @@ mod tests {
             ("https://store", "names no bucket"),
             ("s3://store:9000/box", "names no bucket"),
             ("https://id:secret@store/box", "archive-credentials"),
+            ("https://id:sec/ret@store/box", "archive-credentials"),
             ("s3://box?regoin=a", "`region=NAME`"),
         ] {
             assert!(url.parse::<Location>().unwrap_err().contains(words), "{url}");
+        }
+    }
+
+    #[test]
+    fn an_at_sign_in_a_prefix_is_no_secret() {
+        for url in ["s3://box/me@home", "http://[::1]:9000/box/me@home", "file:///a:b/me@home"] {
+            assert!(url.parse::<Location>().is_ok() && Location::secret_in(url).is_none(), "{url}");
         }
     }
 

@@ -1,5 +1,7 @@
 //! An archive needs four operations of its store, so that a simulation can stand in for it.
 
+#[cfg(feature = "stores")]
+mod folder;
 mod location;
 #[cfg(feature = "stores")]
 mod real;

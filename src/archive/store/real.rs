@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use http_body::Body;
 use jangada_client::internal::OtherServer;
 use jangada_client::{Endpoint, Error};
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
@@ -21,6 +21,7 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ClientOptions, ObjectStore, ObjectStoreExt, RetryConfig};
 
+use super::folder::Folder;
 use super::{Bucket, Credentials, Location, Pending};
 use crate::Result;
 
@@ -43,6 +44,7 @@ struct Real {
     prefix: Path,
     /// Its name in messages.
     what: String,
+    is_s3: bool,
 }
 
 /// Carries the requests of `object_store` to the one server of the archive.
@@ -56,12 +58,17 @@ pub fn open_bucket(
     credentials: &Credentials,
     silence: Duration,
 ) -> Result<Arc<dyn Bucket>> {
-    Ok(Arc::new(match location {
-        Location::Folder(folder) => Real {
-            store: Box::new(LocalFileSystem::new().with_fsync(true)),
-            prefix: Path::from_absolute_path(folder).map_err(invalid)?,
-            what: format!("the folder {}", folder.display()),
-        },
+    Ok(match location {
+        Location::Folder(folder) => {
+            let what = format!("the folder {}", folder.display());
+            let files = Real {
+                store: Box::new(LocalFileSystem::new().with_fsync(true)),
+                prefix: Path::from_absolute_path(folder).map_err(invalid)?,
+                what: what.clone(),
+                is_s3: false,
+            };
+            Arc::new(Folder::new(Arc::new(files), what, silence))
+        }
         Location::S3 { endpoint, region, bucket, prefix } => {
             let get = |name| credentials.get(name);
             // Without these two, `object_store` would ask a metadata service.
@@ -102,19 +109,20 @@ pub fn open_bucket(
                 .with_bucket_name(bucket)
                 .with_endpoint(endpoint.to_string())
                 .with_allow_http(true)
-                // TLS protects a body on its way. Otherwise the store must check its SHA-256.
-                .with_unsigned_payload(endpoint.is_secure())
+                // A bucket with object lock refuses a put without a checksum.
+                .with_checksum_algorithm(Checksum::SHA256)
                 .with_disable_bulk_delete(true)
                 .with_retry(retry)
                 .with_http_connector(Transport(server));
             let builder = token.into_iter().fold(builder, AmazonS3Builder::with_token);
-            Real {
+            Arc::new(Real {
                 store: Box::new(builder.build().map_err(invalid)?),
                 prefix: Path::parse(prefix).map_err(invalid)?,
                 what: format!("the bucket `{bucket}` at {endpoint}"),
-            }
+                is_s3: true,
+            })
         }
-    }))
+    })
 }
 
 fn invalid(why: impl std::fmt::Display) -> Error {
@@ -124,6 +132,13 @@ fn invalid(why: impl std::fmt::Display) -> Error {
 impl Real {
     fn path(&self, name: &str) -> Path {
         self.prefix.parts().chain(name.split('/').map(Into::into)).collect()
+    }
+
+    /// Whether the store itself says that it has no such object. A proxy that has lost the store
+    /// may answer with 404, too.
+    fn is_missing(&self, error: &object_store::Error) -> bool {
+        matches!(error, object_store::Error::NotFound { .. })
+            && (!self.is_s3 || error.to_string().contains("NoSuchKey"))
     }
 
     /// Says in one line why the store could not be read, written or listed.
@@ -165,7 +180,7 @@ impl Bucket for Real {
             let (path, start) = (self.path(name), range.start);
             let error = match self.store.get_range(&path, range).await {
                 Ok(bytes) => return Ok(Some(bytes)),
-                Err(object_store::Error::NotFound { .. }) => return Ok(None),
+                Err(error) if self.is_missing(&error) => return Ok(None),
                 Err(error) => error,
             };
             let is_truncated = error.to_string().to_lowercase().contains("range")
@@ -187,8 +202,10 @@ impl Bucket for Real {
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
         Box::pin(async move {
             match self.store.delete(&self.path(name)).await {
-                Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-                Err(error) => Err(self.explain("cleared of old objects", &error)),
+                Err(error) if !self.is_missing(&error) => {
+                    Err(self.explain("cleared of old objects", &error))
+                }
+                _ => Ok(()),
             }
         })
     }

@@ -191,6 +191,7 @@ impl Archiver {
             None => kept.insert(Series::open(self, term).await?),
         };
         series.resume(is_asked || series.is_survey_due()).await?;
+        series.take_over().await?;
         series.survey(is_asked).await?;
         // Old points are retired even if the store has room only for a catalogue.
         let added = series.add_point().await;

@@ -70,3 +70,20 @@ impl Progress {
         self.0.send_modify(|state| change(&mut state.status));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_is_answered_before_its_own_timeout() {
+        let progress = Progress::default();
+        progress.0.send_modify(|state| state.leads = Some((7, Instant::now())));
+        for (preferred, expected) in [(Some(0), 0), (Some(1), 1), (Some(9), 2), (None, 2)] {
+            let began = Instant::now();
+            let answer = progress.ask(None, preferred.map(Duration::from_secs)).await.unwrap();
+            assert_eq!(answer.ticket.as_deref(), Some("7.1"));
+            assert_eq!(began.elapsed().as_secs(), expected);
+        }
+    }
+}

@@ -16,8 +16,11 @@ use crate::format::catalogue::{Catalogue, SHORT_DIGITS};
 
 pub(super) const RIVAL: &str = "a copy of this cluster may have written to its series";
 
-/// Returns the name of the series, and its latest catalogue.
-pub(super) async fn find(archiver: &Archiver, term: u64) -> Result<(String, Catalogue)> {
+/// Returns the name of the series, and its latest catalogue unless it is new.
+pub(super) async fn find(
+    archiver: &Archiver,
+    term: u64,
+) -> Result<(String, Option<(Version, Catalogue)>)> {
     let (archive, identity) = (&archiver.archive, (archiver.identity)());
     let (mut own, first) = (archive.all_series().await?, Version { term, sequence: 1 });
     let mut trusts_any = false;
@@ -27,9 +30,10 @@ pub(super) async fn find(archiver: &Archiver, term: u64) -> Result<(String, Cata
     own.retain(|name, _| {
         trusts_any || *name == archive.series_name(&name[..SHORT_DIGITS], &identity)
     });
-    let earlier = own.iter().filter(|(_, listed)| listed.last() < Some(&first));
-    if let Some((name, listed)) = earlier.max_by_key(|(_, listed)| listed.last()) {
-        let catalogue = archive.latest_catalogue(name, term - 1, listed).await?;
+    let lasts = own.iter().filter_map(|(name, listed)| Some((*listed.last()?, name)));
+    if let Some((known, name)) = lasts.filter(|(last, _)| *last < first).max() {
+        let version = archive.latest(name, term - 1, known).await?;
+        let catalogue = archive.catalogue_at(name, version).await?;
         let mut is_doubtful = archive.has(&first.name_in(name)).await?;
         // If two series were written at the same time, either may be the copy's.
         let began = catalogue.points.first().map_or(u64::MAX, |it| it.time);
@@ -42,7 +46,7 @@ pub(super) async fn find(archiver: &Archiver, term: u64) -> Result<(String, Cata
         let index = archiver.confirm(term).await?;
         is_doubtful |= catalogue.points.last().is_some_and(|it| it.index > index.0);
         if !is_doubtful || trusts_any {
-            return Ok((name.clone(), catalogue));
+            return Ok((name.clone(), Some((version, catalogue))));
         }
     }
     if !own.is_empty() {
@@ -51,5 +55,5 @@ pub(super) async fn find(archiver: &Archiver, term: u64) -> Result<(String, Cata
         log::warn!("the archive gets a new series, because {RIVAL}");
     }
     let random = (archiver.random)().to_string();
-    Ok((archive.series_name(&random[..SHORT_DIGITS], &identity), Catalogue::default()))
+    Ok((archive.series_name(&random[..SHORT_DIGITS], &identity), None))
 }

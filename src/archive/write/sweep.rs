@@ -70,7 +70,7 @@ impl Series<'_> {
 
     /// Deletes what confirmed catalogues have not needed for long enough, and reports any trouble.
     pub(super) async fn sweep(&mut self) {
-        if self.is_abandoned {
+        if self.is_abandoned || !self.is_taken_over {
             return;
         }
         let (packs, catalogues) = (self.delete_packs().await, self.delete_catalogues().await);

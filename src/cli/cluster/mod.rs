@@ -149,6 +149,9 @@ impl Arguments {
         let shape =
             Shape { servers: self.count, port: self.port, insecure: self.insecure, s3: self.s3 };
         let open = || Folder::open(&dir, shape);
+        if matches!(self.verb, Verb::Up) && self.archiving.archive.is_some() {
+            processes::ensure_not_up(&dir)?;
+        }
         match self.verb {
             Verb::Up | Verb::Node(_) => self.archiving.turn_on(&dir, shape, &self.program()?)?,
             Verb::Add(_) | Verb::Replace { .. } | Verb::Salvage(_) | Verb::Start(_)

@@ -168,6 +168,12 @@ fn claim(path: &Path) -> Result<File> {
     }
 }
 
+/// Fails if another `up` runs the cluster in this folder.
+pub(super) fn ensure_not_up(dir: &Path) -> Result {
+    let path = dir.join(UP);
+    if path.exists() { claim(&path).map(drop) } else { Ok(()) }
+}
+
 /// Whether this is the process of a `scripts/cluster` from before this command, which took no lock.
 fn is_script(pid: &str) -> bool {
     let line =

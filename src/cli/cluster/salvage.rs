@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::create::{AUTHORITY, CA, CLIENT, TOKENS, publish, write};
 use super::grow::update_endpoints;
 use super::template::Template;
-use super::{Result, at, quote_path, say};
+use super::{Result, archive, at, quote_path, say};
 use crate::cli::bootstrap::{directory, parse_server_id};
 
 #[derive(Args)]
@@ -47,9 +47,9 @@ impl Arguments {
         fs::create_dir_all(new).map_err(at(new))?;
         let draft = tempfile::tempdir_in(new).map_err(at(new))?;
         let [home, client] = [AUTHORITY, CLIENT].map(|it| draft.path().join(it));
-        let of_clients = old.join(CLIENT);
-        for entry in fs::read_dir(&of_clients).map_err(at(&of_clients))? {
-            copy_if_present(&entry.map_err(at(&of_clients))?.path(), &client)?;
+        copy_folder(&old.join(CLIENT), &client)?;
+        if old.join(archive::FOLDER).is_dir() {
+            copy_folder(&old.join(archive::FOLDER), &draft.path().join(archive::FOLDER))?;
         }
         let lost: Vec<_> = folders.iter().map(|it| &it.machine).collect();
         update_endpoints(draft.path(), &template.machine, &lost)?;
@@ -83,6 +83,11 @@ impl Arguments {
         ));
         Ok(())
     }
+}
+
+fn copy_folder(from: &Path, to: &Path) -> Result {
+    let mut entries = fs::read_dir(from).map_err(at(from))?;
+    entries.try_for_each(|entry| copy_if_present(&entry.map_err(at(from))?.path(), to))
 }
 
 fn copy_if_present(file: &Path, folder: &Path) -> Result {

@@ -116,6 +116,14 @@ fn parse_file<T: FromStr<Err = String>>(
         .map_err(|why| ConfigError::in_file(path, why))
 }
 
+/// Returns the value of a setting as it may be printed.
+pub(super) fn without_secret(key: &str, value: &str) -> String {
+    match Location::secret_in(value).filter(|it| key == "archive" && !it.is_empty()) {
+        Some(secret) => value.replacen(&format!("{secret}@"), "***@", 1),
+        None => value.to_owned(),
+    }
+}
+
 impl Layers {
     /// The settings of the archive, unless it is off.
     pub(super) fn archive(&self) -> Result<Option<ArchiveSettings>, ConfigError> {

@@ -751,7 +751,8 @@ impl Layers {
         parse: impl FnOnce(&str) -> Result<T, String>,
     ) -> Result<Option<T>, ConfigError> {
         let Some((value, origin)) = self.0.get(key) else { return Ok(None) };
-        let invalid = |why: String| ConfigError(format!("`{key}` = `{value}` ({origin}): {why}"));
+        let shown = archive::without_secret(key, value);
+        let invalid = |why: String| ConfigError(format!("`{key}` = `{shown}` ({origin}): {why}"));
         parse(value).map(Some).map_err(invalid)
     }
 
@@ -777,6 +778,7 @@ impl fmt::Display for Layers {
                 writeln!(f, "# {} is not set", key.name)?;
                 continue;
             };
+            let value = &archive::without_secret(key.name, value);
             let is_number = value.parse::<i64>().is_ok_and(|number| number.to_string() == *value);
             let is_bare = is_number || key.value.is_none() && value.parse::<bool>().is_ok();
             let value = if is_bare { value.clone() } else { toml_string(value) };

@@ -253,7 +253,10 @@ fn not_found(why: impl std::fmt::Display) -> Failure {
 /// Describes the archive of a leader whose clock shows this time, for `jangada status`.
 pub(super) fn status_line(status: &ArchiveStatus, clock_ms: i64) -> String {
     let span = |seconds| HumanDuration(Duration::from_secs(seconds));
-    let last = status.last_point.as_ref().map_or("no point yet".to_owned(), |it| {
+    // A new leader knows neither the points nor the age of an outage until the store answers.
+    let is_behind = status.error.is_some() || status.is_late();
+    let none = if is_behind { "no point is known" } else { "no point yet" };
+    let last = status.last_point.as_ref().map_or(none.to_owned(), |it| {
         format!(
             "the last point, {}, is {} old",
             it.id,
@@ -261,11 +264,11 @@ pub(super) fn status_line(status: &ArchiveStatus, clock_ms: i64) -> String {
         )
     });
     let state = match (&status.error, &status.warning) {
-        (Some(why), _) => format!("; behind for {}: {why}", span(status.lag_seconds)),
+        (Some(why), _) => format!("; behind for at least {}: {why}", span(status.lag_seconds)),
         _ if status.total_chunks > 0 => {
             format!("; the next has sent {} of {} chunks", status.sent_chunks, status.total_chunks)
         }
-        _ if status.is_late() => format!("; behind for {}", span(status.lag_seconds)),
+        _ if status.is_late() => format!("; behind for at least {}", span(status.lag_seconds)),
         (_, Some(warning)) => format!("; {warning}"),
         _ => String::new(),
     };

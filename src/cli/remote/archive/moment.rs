@@ -28,14 +28,15 @@ fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
             .checked_add(jangada_text::duration(&format!("{seconds}s")).ok()?)
             .ok();
     }
-    if let Some(rest) = text.strip_prefix("last ") {
-        return interpret(&format!("1 {rest} ago"), now).or_else(|| interpret(rest, now));
-    }
     if let Some(moment) = as_printed_by_date(text, now) {
         return Some(moment);
     }
     if let Some(rest) = text.strip_suffix(" utc") {
         return interpret(rest, &now.with_time_zone(TimeZone::UTC));
+    }
+    let (text, is_last) = text.strip_prefix("last ").map_or((text, false), |rest| (rest, true));
+    if is_last && let Some(moment) = interpret(&format!("1 {text} ago"), now) {
+        return Some(moment);
     }
     let span = text.trim_start_matches('-').trim_end_matches(" ago");
     let one = span.strip_prefix("a ").or(span.strip_prefix("an ")).map(|unit| format!("1 {unit}"));
@@ -52,7 +53,9 @@ fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
     }
     let (today, yesterday) = (now.date(), now.date().yesterday().ok()?);
     let (day, time) = text.split_once(' ').unwrap_or((text, ""));
-    let mut last_week = yesterday.series(jiff::Span::new().days(-1)).take(7);
+    let has_passed = time_of_day(time).is_some_and(|it| it <= now.time());
+    let latest = if has_passed && !is_last { today } else { yesterday };
+    let mut last_week = latest.series(jiff::Span::new().days(-1)).take(7);
     let named = match day {
         "today" => Some(today),
         "yesterday" => Some(yesterday),
@@ -112,6 +115,9 @@ mod tests {
             ("9am", "03-31T07:00"),
             ("last week", "03-24T10:00"),
             ("last Friday 2:30pm", "03-27T12:30"),
+            ("tuesday 10:00", "03-31T08:00"),
+            ("tuesday 13:00", "03-24T11:00"),
+            ("last tuesday 10:00", "03-24T08:00"),
             ("2026/03/02 14:30", "03-02T12:30"),
             ("Mon Mar  2 14:30:00 UTC 2026", "03-02T14:30"),
             ("Mon, 02 Mar 2026 14:30:00 +0100", "03-02T13:30"),

@@ -63,7 +63,12 @@ impl ClientCommand for Restore {
         let restored = match &self.to {
             Some(dir) => self.extract(&found, dir, screen).await,
             None => {
-                let source = self.rules.select(found.into_backup().await?)?;
+                let infos = found.files.iter().map(|it| &it.details.info);
+                let unhashed = infos.filter(|it| !it.hash.is_known()).map(|it| it.size).sum();
+                let bar = screen.bytes("hash", unhashed);
+                let backup = found.into_backup(&|bytes| bar.inc(bytes)).await;
+                bar.finish_and_clear();
+                let source = self.rules.select(backup?)?;
                 self.rules.restore_files(client, screen, &source, "the point").await
             }
         };

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use actix::prelude::{Context, Handler, Message};
 use bytes::Bytes;
+use jangada_raft::internal::NodeInspectExt;
 use jangada_raft::{ChunkId, Index};
 use jangada_storage::{MAX_CHUNK_BYTES, Snapshot};
 
@@ -13,6 +14,9 @@ use crate::server::Server;
 
 /// For how long the server reads chunks before other work gets its turn.
 const READ_SLICE: Duration = Duration::from_millis(2);
+/// A snapshot that another server is fetching stays for this long. That server loses what is on its
+/// way whenever there is a new one.
+const MIN_OFFER_TIME: Duration = Duration::from_secs(10);
 
 /// A durable snapshot. The disk keeps its chunks until this is dropped, or space gets short.
 pub struct LentSnapshot {
@@ -55,7 +59,11 @@ impl Handler<BorrowSnapshot> for Server {
         if self.is_out_of_space() {
             return Err("the leader's disk is too full for a snapshot");
         }
-        self.take_snapshot_now();
+        let now = self.clock.now();
+        let is_in_use = self.node.sends_snapshot_to(|_| true, self.local.at(now));
+        if !is_in_use || now.since(self.snapshots.saved_at) >= MIN_OFFER_TIME {
+            self.take_snapshot_now();
+        }
         Ok(None)
     }
 }

@@ -149,8 +149,9 @@ fn restore(client: Client, files: Files, replace: bool) -> HttpResponse {
         let progress =
             |done, total| drop(sender.try_send(line(json!({ "done": done, "total": total }))));
         let loss = files.loss.clone();
-        let work =
-            async { client.restore_from(&files.into_backup().await?, replace, progress).await };
+        let work = async {
+            client.restore_from(&files.into_backup(&|_| {}).await?, replace, progress).await
+        };
         let mut last = tokio::select! {
             biased;
             () = sender.closed() => return,

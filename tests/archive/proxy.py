@@ -1,0 +1,58 @@
+"""A proxy in front of an object store, with which a test delays, refuses or counts requests."""
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from system import in_background
+
+
+class Request(BaseHTTPRequestHandler):
+    server: "Proxy"
+
+    def forward(self) -> None:
+        body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        if not self.server.passes(self):
+            return self.send_error(404)
+        with closing(HTTPConnection(self.server.store)) as store:
+            store.request(self.command, self.path, body, dict(self.headers))
+            response = store.getresponse()
+            body = response.read()
+        self.server.sizes.append(len(body))
+        self.send_response_only(response.status)
+        for name, value in response.getheaders():
+            if name.lower() != "transfer-encoding":
+                self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_GET = do_HEAD = do_PUT = do_DELETE = forward
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+class Proxy(ThreadingHTTPServer):
+    request_queue_size = 128
+
+    def __init__(self, store: str) -> None:
+        super().__init__(("127.0.0.1", 0), Request)
+        self.store = store
+        # A request that does not pass gets the 404 of a proxy that has lost its route.
+        self.passes: Callable[[Request], bool] = lambda _: True
+        # The size of each response of the store.
+        self.sizes: list[int] = []
+
+
+@contextmanager
+def proxy() -> Iterator[Proxy]:
+    """Stands before the store that AWS_ENDPOINT_URL names, and changes that variable."""
+    with Proxy(os.environ["AWS_ENDPOINT_URL"].removeprefix("http://")) as server:
+        os.environ.update(AWS_ENDPOINT_URL=f"http://127.0.0.1:{server.server_port}")
+        in_background(server.serve_forever)
+        try:
+            yield server
+        finally:
+            server.shutdown()
