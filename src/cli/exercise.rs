@@ -284,15 +284,17 @@ impl Show {
         let (scenario, program) =
             (read_scenario(&name, &text).map_err(invalid)?, build(&self.dir)?);
         if self.trace {
-            let finding = trace(&program, &scenario, print).map_err(failed)?;
+            let finding =
+                trace(&program, &scenario, Stage::of_scenario(&text), print).map_err(failed)?;
             finding.iter().for_each(|finding| print(format_args!("\n{finding:#}\n")));
             return Ok(exit_code(finding.is_none()));
         }
         // Each tab begins anew, so reloading the page shows the latest code and the latest failure.
         let show = self.clone();
         let prepare = move || {
-            install(Program::build(&show.dir));
-            show.scenario().unwrap_or_else(|_| (name.clone(), text.clone()))
+            let (name, text) = show.scenario().unwrap_or_else(|_| (name.clone(), text.clone()));
+            install(Program::build(&show.dir), Stage::of_scenario(&text));
+            (name, text)
         };
         serve(exercise_subject(prepare), &self.serving)
     }

@@ -2,6 +2,7 @@
 //! `jangada run` and the page's prompt all show what this module returns.
 
 use jangada_engine::internal::ServerStatusExt;
+use jangada_engine::internal::has_foreign_servers;
 use jangada_engine::{Event, EventKind, LogLine, ServerStatus};
 use jangada_files::{ByteSize, FileInfo, escape_control};
 use jangada_lab::run::Table;
@@ -149,7 +150,14 @@ pub(crate) fn event(event: &Event, paint: Paint) -> String {
         | EventKind::Replaced { .. } => Color::Yellow,
         _ => Color::Grey,
     };
-    paint.paint(color, escape_control(&event.to_string()))
+    let mut text = event.to_string();
+    // A student's server may be wrong about its majority.
+    if matches!(event.kind, EventKind::Became { role: RoleKind::Leader, .. })
+        && has_foreign_servers()
+    {
+        text.truncate(text.rfind(": ").unwrap_or(text.len()));
+    }
+    paint.paint(color, escape_control(&text))
 }
 
 /// Breaks long lines at blanks, and aligns the continuation with the last column of the line.

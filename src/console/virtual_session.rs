@@ -7,6 +7,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use jangada_engine::internal::has_foreign_servers;
 use jangada_files::escape_control;
 use jangada_lab::internal::lesson::Attempt;
 use jangada_lab::internal::{
@@ -223,6 +224,7 @@ impl Session {
         loop {
             let time = self.debugger.now() + if self.waits { SLICE } else { Duration::ZERO };
             match self.debugger.go(Until { time, finished: true, seen: None }) {
+                StopReason::Failed { failure, .. } if is_shown_anyway(&failure) => {}
                 StopReason::Failed { failure, .. } => return Err(failure),
                 StopReason::Reached if self.waits => {}
                 StopReason::Reached | StopReason::Finished | StopReason::Seen => return Ok(()),
@@ -265,6 +267,7 @@ impl Session {
             let violated = self.debugger.violated();
             let seen = if violated() { None } else { Some(&violated as &dyn Fn() -> bool) };
             match self.debugger.go(Until { time, finished, seen }) {
+                StopReason::Failed { failure, .. } if is_shown_anyway(&failure) => {}
                 // The session went on after a line that failed when it was typed.
                 StopReason::Failed { step, failure }
                     if self.debugger.timeline().steps().get(step).is_some_and(Step::was_typed) =>
@@ -440,6 +443,12 @@ pub(super) fn may_change_files(text: &str, variables: &Variables) -> bool {
         ),
         Ok(None) | Err(_) => false,
     }
+}
+
+/// Whether this is the mistake of a student's server. The page shows that itself, and it is not the
+/// fault of the line after which it is reported.
+fn is_shown_anyway(failure: &Failure) -> bool {
+    matches!(failure, Failure::Violated { .. }) && has_foreign_servers()
 }
 
 #[cfg(test)]

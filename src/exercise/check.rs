@@ -10,6 +10,7 @@ use jangada_lab::internal::run_seeds;
 use jangada_net::internal::lock;
 use jangada_raft::ServerId;
 use jangada_script::Scenario;
+use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::finding::Finding;
@@ -108,16 +109,25 @@ impl Check {
     /// Runs a trial, and perhaps again to see that it repeats. A failure must do so in new
     /// processes.
     fn attempt(&self, trial: &Trial) -> io::Result<Option<Finding>> {
-        let (finding, first) = self.run_once(&trial.scenario)?;
+        let (mut finding, mut first) = self.run_once(&trial.scenario)?;
+        // A busy machine can make any program late once.
+        if finding.as_ref().is_some_and(|it| it.is(rules::HANG) && first.len() > 1) {
+            (finding, first) = self.anew().run_once(&trial.scenario)?;
+        }
         match &finding {
             Some(finding) if is_final(finding) => return Ok(Some(finding.clone())),
             Some(_) => {}
             None if trial.is_repeated => {}
             None => return Ok(None),
         }
-        let program = if finding.is_some() { self.program.anew() } else { self.program.clone() };
-        let (again, second) = Self { program, ..self.clone() }.run_once(&trial.scenario)?;
+        let check = if finding.is_some() { self.anew() } else { self.clone() };
+        let (again, second) = check.run_once(&trial.scenario)?;
         Ok(again.filter(is_final).or_else(|| difference(&first, &second)).or(finding))
+    }
+
+    /// Returns the same check with other processes.
+    fn anew(&self) -> Self {
+        Self { program: self.program.anew(), ..self.clone() }
     }
 
     fn run_once(&self, scenario: &Scenario) -> io::Result<(Option<Finding>, Vec<Step>)> {
@@ -126,7 +136,7 @@ impl Check {
         let watch = move |at, server, Exchange { input, output, took, .. }: &Exchange| {
             let steps = &mut *recorded.borrow_mut();
             if steps.len() < MAX_COMPARED_STEPS {
-                let hash = xxh3_64(output.as_bytes());
+                let hash = hash_of(output);
                 let [input, output] = [input, output]
                     .map(|it| it[..it.floor_char_boundary(600)].trim_end().to_owned());
                 steps.push(Step { at, server, input, output, hash });
@@ -135,7 +145,7 @@ impl Check {
             *time_left = time_left.saturating_sub(*took);
             time_left.is_zero().then(|| Finding::new(rules::SLOW, at, "the program is too slow"))
         };
-        let finding = sandbox::run(&self.program, scenario, Box::new(watch))?;
+        let finding = sandbox::run(&self.program, scenario, self.stage, Box::new(watch))?;
         // Until the last stage, a run ends without a verdict where it comes to figure 8.
         let counts = |it: &Finding| self.stage == Stage::Figure8 || !it.is(rules::OLD_TERM);
         Ok((finding.filter(counts), steps.take()))
@@ -143,7 +153,7 @@ impl Check {
 
     fn shrink(&self, trial: Trial, finding: Finding) -> io::Result<Failure> {
         let mut failure = Failure { origin: trial.origin, finding, scenario: trial.scenario };
-        if !is_final(&failure.finding) {
+        if failure.finding.can_be_watched() {
             let run =
                 |it: &Scenario| self.run_once(it).map(|(finding, steps)| (finding, steps.len()));
             shrink(&mut failure, trial.closing, &run)?;
@@ -155,6 +165,15 @@ impl Check {
 /// Whether another run would take too long, or tell nothing.
 fn is_final(finding: &Finding) -> bool {
     finding.is_costly() || finding.is(rules::OUTPUT) || !finding.can_be_watched()
+}
+
+/// Hashes an answer. Some languages write the fields of an object in a random order.
+fn hash_of(answer: &str) -> u64 {
+    let sorted = serde_json::from_str(answer).map(|mut json: Value| {
+        json.sort_all_objects();
+        json.to_string()
+    });
+    xxh3_64(sorted.as_deref().unwrap_or(answer).as_bytes())
 }
 
 /// Finds the first answer in which two runs of one scenario differ.

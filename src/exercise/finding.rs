@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jangada_lab::sim::Violation;
 
-use crate::process::{MAX_MEMORY_MIB, PATIENCE, Trouble};
+use crate::process::{MAX_MEMORY_MIB, Trouble};
 use crate::referee::rules::{self, Breach, Rule};
 
 /// The most lines that are shown of what a program has printed in its last step.
@@ -47,9 +47,9 @@ impl Finding {
         Self { facts, ..Self::new(rule, at, format!("the run cannot go on: {unmet}")) }
     }
 
-    /// Whether the program has not even started.
+    /// Whether it is no verdict on the Raft: the program has not started, or an order was refused.
     pub fn is_of_setup(&self) -> bool {
-        self.is(rules::SETUP)
+        self.is(rules::SETUP) || self.is(rules::SCENARIO)
     }
 
     /// Whether a single run shows it.
@@ -74,8 +74,8 @@ impl Finding {
     }
 }
 
-/// Says why a program that has `printed` this has given no answer.
-pub(crate) fn breach_of(trouble: Trouble, printed: &str) -> Breach {
+/// Says why a program that has `printed` this has given no answer within a `limit`.
+pub(crate) fn breach_of(trouble: Trouble, limit: Duration, printed: &str) -> Breach {
     let lacks_memory = ["MemoryError", "memory allocation", "out of memory", "bad_alloc"];
     let mut lines = printed.lines().map(str::trim).filter(|line| !line.is_empty());
     let cause = lines
@@ -97,9 +97,7 @@ pub(crate) fn breach_of(trouble: Trouble, printed: &str) -> Breach {
                 rules::CRASH.broken(format!("crashes with exit code {}{cause}", code.unwrap_or(0)))
             }
         },
-        Trouble::Silent => {
-            rules::HANG.broken(format!("hangs: it has not answered for {PATIENCE:?}"))
-        }
+        Trouble::Silent => rules::HANG.broken(format!("hangs: it has not answered for {limit:?}")),
         Trouble::Floods => rules::FLOOD.broken("prints too much for one event"),
         Trouble::Io(error) => rules::SETUP.broken(format!("cannot be run: {error}")),
     }

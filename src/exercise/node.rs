@@ -19,6 +19,7 @@ use crate::process::{MAX_LINE_BYTES, Stopwatch};
 use crate::program::Program;
 use crate::protocol::{Answer, Event, Outgoing, Role};
 use crate::server::{Exchange, Server};
+use crate::stage::Stage;
 
 /// The timers are so many times slower than in the laboratory, so that a person can follow.
 const SLOWDOWN: u32 = 10;
@@ -53,7 +54,7 @@ impl Node {
                  others"
             ))
         })?;
-        let mut server = Server::new(self.program.clone(), id, &all);
+        let mut server = Server::new(self.program.clone(), id, &all, Stage::Election);
         server.saved = self.load()?;
         (self.say)(format!(
             "{id} listens on {address}. A line that you type is a command; Ctrl+C is a crash."

@@ -14,6 +14,8 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 /// How long an answer may take.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+/// The same for the event `start`, which may have to wait for an interpreter.
+pub(crate) const START_PATIENCE: Duration = Duration::from_secs(15);
 pub(crate) const MAX_LINE_BYTES: usize = 1 << 20;
 /// The most debug output for one event.
 pub(crate) const MAX_PRINTED_BYTES: usize = 64 << 10;

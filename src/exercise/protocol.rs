@@ -230,7 +230,12 @@ impl Display for State {
         if self.log().is_empty() {
             return Ok(());
         }
-        write!(f, ", log {}, commit_index={}", listed(0, self.log()), self.commit_index)
+        write!(f, ", log {}, commit_index={}", listed(0, self.log()), self.commit_index)?;
+        if self.role != Role::Leader || self.next_index.is_empty() {
+            return Ok(());
+        }
+        let next = self.next_index.iter().map(|(peer, index)| format!("{peer}: {index}"));
+        write!(f, ", next_index={{{}}}", Vec::from_iter(next).join(", "))
     }
 }
 

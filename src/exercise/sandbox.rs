@@ -1,6 +1,6 @@
 //! Puts a student's servers into the laboratory, and translates their answers into its types.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::io;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -24,6 +24,7 @@ use crate::program::Program;
 use crate::protocol::{Answer, Entry, Event, Message, Outgoing, Role, State};
 use crate::referee::Referee;
 use crate::server::{Exchange, Server};
+use crate::stage::Stage;
 
 /// Figure 2 takes it for granted that a majority needs messages, and tolerates a crash.
 pub(crate) const SERVERS: RangeInclusive<u64> = 3..=9;
@@ -41,25 +42,49 @@ struct Core {
     /// The server, or why its program does not build.
     server: Result<Server, String>,
     run: Option<Rc<RefCell<Run>>>,
-    /// Whether the servers of this sandbox take no further step.
-    is_over: Rc<Cell<bool>>,
+    shared: Rc<RefCell<Shared>>,
+}
+
+/// What the servers of one sandbox have in common.
+#[derive(Default)]
+struct Shared {
+    /// Whether they take no further step.
+    is_over: bool,
+    /// The command that was first applied at each index.
+    applied: Vec<Option<String>>,
+}
+
+impl Shared {
+    /// Checks State Machine Safety, which the monitor cannot once another property is violated.
+    fn apply(&mut self, referee: &Referee, commands: &[Option<String>]) -> Option<Violation> {
+        let first = referee.applied - commands.len();
+        (first..).zip(commands).find_map(|(place, command)| {
+            self.applied.extend((place == self.applied.len()).then(|| command.clone()));
+            let other = self.applied.get(place).filter(|other| *other != command)?;
+            let [own, other] = [command, other].map(|it| it.as_deref().unwrap_or("a no-op"));
+            let (id, index) = (referee.id, place + 1);
+            let text =
+                format!("{id} applies `{own:.80}` at {index}, where `{other:.80}` was applied");
+            Some(Violation { property: Property::StateMachineSafety, text })
+        })
+    }
 }
 
 /// Gives the sandboxes of this thread the servers of a program, which go on after a broken rule so
 /// that its consequences show. If there is no program, each server fails with the reason.
-pub fn install(program: Result<Arc<Program>, String>) {
-    install_for(program, None);
+pub fn install(program: Result<Arc<Program>, String>, stage: Stage) {
+    install_for(program, stage, None);
 }
 
-fn install_for(program: Result<Arc<Program>, String>, run: Option<Rc<RefCell<Run>>>) {
-    let is_over = RefCell::<Rc<Cell<bool>>>::default();
+fn install_for(program: Result<Arc<Program>, String>, stage: Stage, run: Option<Rc<RefCell<Run>>>) {
+    let shared = RefCell::<Rc<RefCell<Shared>>>::default();
     use_foreign_servers(move |id, all| {
         // A sandbox makes its servers in order.
         if all.first() == Some(&id) {
-            is_over.take();
+            shared.take();
         }
-        let server = program.clone().map(|program| Server::new(program, id, all));
-        Core { server, run: run.clone(), is_over: is_over.borrow().clone() }
+        let server = program.clone().map(|program| Server::new(program, id, all, stage));
+        Core { server, run: run.clone(), shared: shared.borrow().clone() }
     });
 }
 
@@ -75,7 +100,7 @@ pub fn read_scenario(name: &str, text: &str) -> Result<Scenario, String> {
         ));
     }
     // The lines are checked for the kind of servers that this thread has.
-    install(Err(String::new()));
+    install(Err(String::new()), Stage::Figure8);
     check_scenario(&scenario, name.as_ref(), None).map_err(|it| it.to_string())?;
     Ok(scenario)
 }
@@ -84,10 +109,11 @@ pub fn read_scenario(name: &str, text: &str) -> Result<Scenario, String> {
 pub(crate) fn run(
     program: &Arc<Program>,
     scenario: &Scenario,
+    stage: Stage,
     watch: Box<Watch>,
 ) -> io::Result<Option<Finding>> {
     let run = Rc::new(RefCell::new(Run { watch, finding: None }));
-    install_for(Ok(program.clone()), Some(run.clone()));
+    install_for(Ok(program.clone()), stage, Some(run.clone()));
     let Some(violation) = run_scenario(scenario)?.violation else { return Ok(None) };
     let own = run.borrow_mut().finding.take().filter(|it| it.at <= violation.at);
     Ok(Some(own.unwrap_or_else(|| Finding::of_violation(violation))))
@@ -97,6 +123,7 @@ pub(crate) fn run(
 pub fn trace(
     program: &Arc<Program>,
     scenario: &Scenario,
+    stage: Stage,
     print: fn(String),
 ) -> io::Result<Option<Finding>> {
     let watch = move |at: Duration, id, Exchange { input, printed, output, .. }: &Exchange| {
@@ -106,7 +133,7 @@ pub fn trace(
         }
         None
     };
-    run(program, scenario, Box::new(watch))
+    run(program, scenario, stage, Box::new(watch))
 }
 
 impl ForeignCore for Core {
@@ -119,7 +146,8 @@ impl ForeignCore for Core {
         let (server, now) =
             (self.server.as_mut().map_err(|why| why.clone())?, now.since(Time::default()));
         let mut run = self.run.as_ref().map(|run| run.borrow_mut());
-        if self.is_over.get() {
+        let shared = &mut *self.shared.borrow_mut();
+        if shared.is_over {
             return Err("the run is over".to_owned());
         }
         let event = match input {
@@ -138,23 +166,24 @@ impl ForeignCore for Core {
             exchange.finding = exchange.finding.or(ended);
             run.finding.clone_from(&exchange.finding);
         }
-        self.is_over
-            .set(exchange.finding.as_ref().is_some_and(|it| run.is_some() || it.is_costly()));
+        shared.is_over =
+            exchange.finding.as_ref().is_some_and(|it| run.is_some() || it.is_costly());
         *printed = exchange.printed;
         let text = exchange.finding.map(|it| it.to_string());
-        let Some(Answer { state, send, reset_timer, .. }) = exchange.answer else {
+        let Some(Answer { state, send, reset_timer, apply, .. }) = exchange.answer else {
             return Err(text.unwrap_or_default());
         };
         let sent = |Outgoing { to, message }| {
             let shown = message_of(&message.message, &event, &server.referee.state);
             (to, shown, message.json.to_string().into())
         };
+        let breach = text.map(|text| Violation { property: Property::Figure2, text });
         Ok(ForeignStep {
             state: state_of(&server.referee),
             log: state.log.map(|log| log.iter().map(entry_of).collect()),
             sent: send.into_iter().map(sent).collect(),
             resets_timer: reset_timer,
-            violation: text.map(|text| Violation { property: Property::Figure2, text }),
+            violations: breach.into_iter().chain(shared.apply(&server.referee, &apply)).collect(),
         })
     }
 }

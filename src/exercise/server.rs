@@ -9,11 +9,12 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::finding::{Finding, breach_of};
-use crate::process::{PATIENCE, Process, Trouble};
+use crate::process::{PATIENCE, Process, START_PATIENCE, Trouble};
 use crate::program::Program;
-use crate::protocol::{Answer, Event};
+use crate::protocol::{Answer, Event, State};
 use crate::referee::Referee;
-use crate::referee::rules::{self, Breach};
+use crate::referee::rules::{self, Breach, Verdict};
+use crate::stage::Stage;
 
 /// The most messages that a finding lists.
 const SHOWN_MESSAGES: usize = 6;
@@ -23,6 +24,9 @@ pub(crate) struct Server {
     process: Option<Process>,
     pub(crate) saved: Value,
     pub(crate) referee: Referee,
+    stage: Stage,
+    /// Whether a start from what it has saved is known to give its present state.
+    is_saved: bool,
 }
 
 /// One event, and all that has come of it.
@@ -47,9 +51,10 @@ struct Timed<'a> {
 }
 
 impl Server {
-    pub(crate) fn new(program: Arc<Program>, id: ServerId, all: &[ServerId]) -> Self {
+    pub(crate) fn new(program: Arc<Program>, id: ServerId, all: &[ServerId], stage: Stage) -> Self {
         let peers = all.iter().copied().filter(|other| *other != id).collect();
-        Self { program, process: None, saved: Value::Null, referee: Referee::new(id, peers) }
+        let referee = Referee::new(id, peers);
+        Self { program, process: None, saved: Value::Null, referee, stage, is_saved: true }
     }
 
     pub(crate) fn start_event(&self) -> Event {
@@ -58,15 +63,17 @@ impl Server {
     }
 
     pub(crate) fn handle(&mut self, now: Duration, event: &Event) -> Exchange {
-        let input = serde_json::to_string(&Timed { event, now: now.as_millis() as u64 });
-        let input = input.expect("invariant: events serialize") + "\n";
-        let mut exchange = Exchange { input, ..Exchange::default() };
+        let mut exchange = Exchange { input: line_of(now, event), ..Exchange::default() };
         let (before, starts) = (self.referee.state.clone(), matches!(event, Event::Start { .. }));
         let judged = self.ask(starts, &mut exchange).and_then(|answer| {
             answer.save.iter().for_each(|saved| self.saved.clone_from(saved));
             self.referee.judge(now, event, exchange.answer.insert(answer))
         });
-        let Err(Breach { rule, what }) = judged else { return exchange };
+        let judged = judged.and_then(|()| self.check_disk(now, &before, &mut exchange));
+        let Err(Breach { mut rule, what }) = judged else { return exchange };
+        if starts && now.is_zero() && self.saved.is_null() && rule.name == rules::CRASH.name {
+            rule = rules::SETUP;
+        }
         let role = if starts { String::new() } else { format!("the {} ", before.role) };
         let mut finding = Finding::new(rule, now, format!("{role}{} {what}", self.referee.id));
         let facts = &mut finding.facts;
@@ -82,14 +89,45 @@ impl Server {
         Exchange { finding: Some(finding), ..exchange }
     }
 
+    /// Starts another process from what the server has saved, if a message depends on that. A crash
+    /// would show a missing save only by luck, because the next save hides it.
+    fn check_disk(&mut self, now: Duration, before: &State, exchange: &mut Exchange) -> Verdict {
+        let Some(Answer { save, send, .. }) = &exchange.answer else { return Ok(()) };
+        self.is_saved &= save.is_none() && before.persistent() == self.referee.state.persistent();
+        // The situations deal with a program that does not save at all.
+        if self.is_saved
+            || send.is_empty()
+            || self.saved.is_null()
+            || self.stage < Stage::Persistence
+        {
+            return Ok(());
+        }
+        self.is_saved = true;
+        let Referee { id, peers, .. } = &self.referee;
+        let mut double = Self::new(self.program.clone(), *id, peers, Stage::Election);
+        let input = line_of(now, &self.start_event());
+        let mut trial = Exchange { input, ..Exchange::default() };
+        let started = double.ask(true, &mut trial);
+        exchange.took += trial.took;
+        match started {
+            Ok(answer) => self.referee.check_restored(&answer.state),
+            Err(Breach { rule, what }) => {
+                double.process = None;
+                exchange.printed += &trial.printed;
+                Err(rule.broken(format!("could not start from what it has saved: it {what}")))
+            }
+        }
+    }
+
     fn ask(&mut self, starts: bool, exchange: &mut Exchange) -> Result<Answer, Breach> {
-        let (mut printed, mut patience) = (Vec::new(), PATIENCE);
+        let limit = if starts { START_PATIENCE } else { PATIENCE };
+        let (mut printed, mut patience) = (Vec::new(), limit);
         let output = self
             .process(starts)
             .and_then(|it| it.ask(exchange.input.as_bytes(), &mut printed, &mut patience));
-        exchange.took = PATIENCE - patience;
+        exchange.took = limit - patience;
         exchange.printed = String::from_utf8_lossy(&printed).into_owned();
-        let output = output.map_err(|trouble| breach_of(trouble, &exchange.printed))?;
+        let output = output.map_err(|trouble| breach_of(trouble, limit, &exchange.printed))?;
         let output = String::from_utf8_lossy(&output);
         let mut lines = output.trim_start_matches('\u{feff}').lines();
         let first = lines.next().unwrap_or_default();
@@ -111,6 +149,11 @@ impl Server {
         }
         Ok(self.process.as_mut().expect("invariant: a server starts before any other event"))
     }
+}
+
+fn line_of(now: Duration, event: &Event) -> String {
+    let line = serde_json::to_string(&Timed { event, now: now.as_millis() as u64 });
+    line.expect("invariant: events serialize") + "\n"
 }
 
 impl Drop for Server {

@@ -35,7 +35,9 @@ pub(crate) fn shrink(
             return Ok(None);
         }
         let (finding, taken) = run(candidate)?;
-        steps += taken;
+        // To find a hang takes seconds, so there is time for only two such runs.
+        let is_slow = |it: &Finding| it.is(rules::HANG) || it.is(rules::MEMORY);
+        steps += taken + if finding.as_ref().is_some_and(is_slow) { MAX_STEPS / 2 } else { 0 };
         Ok(finding.filter(|it| it.name == failure.finding.name).map(|finding| {
             (failure.finding, failure.scenario) = (finding, candidate.clone());
             violation(&failure.finding)
@@ -47,12 +49,15 @@ pub(crate) fn shrink(
             .map(|fixed| shrink_scenario(&original, fixed, first, MAX_RUNS, &mut fails_alike));
         return shrunk.transpose().map(drop);
     }
-    for wait in ["wait 1s", "wait 500ms", "wait 5s"] {
-        let lenient = rewritten(&original, |line| match line {
+    // Waits change the timing, so a mistake that needs a split vote may need another seed.
+    let own = ["wait 1s", "wait 500ms", "wait 5s"].map(|wait| (wait, original.seed));
+    for (wait, seed) in own.into_iter().chain((2..32).map(|seed| ("wait 400ms", Some(seed)))) {
+        let mut lenient = rewritten(&original, |line| match line {
             _ if line.starts_with("expect ") => wait.to_owned(),
             _ if is_refusable(line) => format!("try {line}"),
             _ => line.to_owned(),
         });
+        lenient.seed = seed;
         if let Some(violation) = fails_alike(&lenient)? {
             let shrunk = shrink_scenario(&lenient, 0, violation, MAX_RUNS, &mut fails_alike)?;
             let plain =

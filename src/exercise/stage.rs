@@ -50,6 +50,13 @@ impl Stage {
         Self::ALL.into_iter().find(|stage| stage.name().eq_ignore_ascii_case(name))
     }
 
+    /// Returns the stage whose rules apply to a scenario: the one that a comment in its first line
+    /// names in backticks, or else the last.
+    pub fn of_scenario(text: &str) -> Self {
+        let comment = text.lines().next().filter(|line| line.starts_with('#'));
+        comment.and_then(|it| Self::named(it.split('`').nth(1)?)).unwrap_or(Self::Figure8)
+    }
+
     /// Returns the name and the text of each of its situations.
     pub fn situations(self) -> &'static [(&'static str, &'static str)] {
         match self {
@@ -162,6 +169,7 @@ const FAULTS: [(Stage, &[&str]); 3] = [
 pub fn situation(name: &str) -> Option<String> {
     Stage::ALL.into_iter().find_map(|stage| {
         let (_, text) = stage.situations().iter().find(|(known, _)| *known == name)?;
-        Some(format!("{text}\n# All faults end.\n{}", stage.closing()))
+        let (name, closing) = (stage.name(), stage.closing());
+        Some(format!("# This is of the stage `{name}`.\n{text}\n# All faults end.\n{closing}"))
     })
 }

@@ -13,6 +13,12 @@ pub(crate) struct Rule {
     text: &'static str,
 }
 
+/// Returns the rules that servers follow. Those of an exercise have only the first five groups.
+pub(crate) fn rules(is_exercise: bool) -> &'static [Rule] {
+    let beyond = RULES.iter().position(|rule| rule.id == NO_OP).filter(|_| is_exercise);
+    &RULES[..beyond.unwrap_or(RULES.len())]
+}
+
 /// Defines [`RULES`], and a constant with the id of each.
 macro_rules! rules {
     ($($group:literal { $($name:ident $id:literal $section:literal $text:literal)* })*) => {

@@ -8,7 +8,7 @@ use jangada_engine::internal::has_foreign_servers;
 use jangada_raft::{Index, ServerId, Term, Time};
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::figures::{RULES, Rule};
+use crate::figures::{Rule, rules};
 
 /// What answers the page.
 pub(crate) trait Engine {
@@ -212,7 +212,8 @@ impl Hello {
         let (version, limits) = (env!("CARGO_PKG_VERSION"), Limits::DEFAULT);
         let (examples, talks, lessons) = Default::default();
         let exercise = has_foreign_servers();
-        Self { engine, version, subject, examples, talks, lessons, rules: RULES, limits, exercise }
+        let rules = rules(exercise);
+        Self { engine, version, subject, examples, talks, lessons, rules, limits, exercise }
     }
 }
 

@@ -18,7 +18,7 @@ fn after<'a>(page: &'a str, beginning: &str, end: &str) -> &'a str {
 /// Checks that each stage fails as long as it has blanks, and that all pass without any.
 fn work_through(language: &str, seeds: &str) -> Desk {
     let (desk, mut solved) = (Desk::new(), String::new());
-    let seeds = if is_thorough() { "--seeds 500" } else { seeds };
+    let seeds = if is_thorough() { "--seeds 2000" } else { seeds };
     // Copying keeps what has been built.
     let write = format!("rm -rf new; mkdir -p mine; jangada exercise new {language} new");
     let check = "cp -R new/. mine; jangada exercise check mine";
@@ -76,7 +76,8 @@ fn the_example_of_the_protocol_is_accepted() {
     );
     desk.write("raft/run.sh", &script);
     desk.write("raft/exercise.toml", "run = 'sh run.sh'");
-    desk.write("vote", "servers 3\ncut 3 -> 1\ntimeout 1\nwait 25ms\nexpect role 1 leader");
+    let vote = "# `election`\nservers 3\ncut 3 -> 1\ntimeout 1\nwait 25ms\nexpect role 1 leader";
+    desk.write("vote", vote);
     let said = desk.expect("jangada exercise show raft vote --trace", 0, reply);
     let json = |text| serde_json::from_str::<serde_json::Value>(text).unwrap();
     assert_eq!(json(after(&said, "0.010 S2 < ", "\n")), json(request));
@@ -87,7 +88,11 @@ fn a_class_gets_a_row_for_each_folder() {
     let script = "jangada exercise new python =ben >/dev/null
         jangada exercise check --seeds 0 --stage election =ben absent raft | cut -d, -f1-5";
     let rows = "'=ben,fail,0,election,reply\nabsent,error,0,,\nraft,pass,1,,\n";
-    Desk::new().expect(script, 1, rows);
+    let desk = Desk::new();
+    desk.expect(script, 1, rows);
+    desk.write("wrong", "servers 3\ncrash 7");
+    desk.expect("jangada exercise check --csv --scenario wrong raft", 1, "raft,error,");
+    desk.expect("echo '(' >>raft/raft.py; jangada exercise check --csv raft", 1, "raft,error,");
 }
 
 #[test]

@@ -31,8 +31,13 @@ struct Desk(TempDir);
 
 impl Desk {
     fn new() -> Self {
+        Self::up_to("figure-8")
+    }
+
+    /// Leaves the blanks after a stage empty, as a student has them.
+    fn up_to(stage: &str) -> Self {
         let desk = Self(tempfile::tempdir().unwrap());
-        desk.expect("jangada exercise new python raft --solved figure-8", 0, "raft/raft.py");
+        desk.expect(&format!("jangada exercise new python raft --solved {stage}"), 0, "raft.py");
         desk
     }
 

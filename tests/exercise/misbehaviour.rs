@@ -18,11 +18,20 @@ fn a_crash_comes_with_its_traceback() {
     assert!(said.contains("in on_timeout") && said.contains("IndexError"), "{said}");
     with("os.kill(os.getpid(), 11)").expect(CHECK, 1, "crashes with signal 11");
     with("(").expect(CHECK, 1, "SyntaxError");
+    with("self.lab.save({'votes': self.votes})").expect(CHECK, 1, "`votes` is a set");
+    with("self.lab.apply(Entry(1, 'x'))").expect(CHECK, 1, "apply takes the command");
 }
 
 #[test]
 fn a_hang_ends() {
-    with("print('so far'); time.sleep(600)").expect(CHECK, 1, "printed  so far");
+    let said = with("print('so far'); time.sleep(600)").expect(CHECK, 1, "printed  so far");
+    assert!(said.contains("in on_timeout") && !said.contains("heal"), "{said}");
+}
+
+#[test]
+fn one_late_answer_is_no_hang() {
+    with("os.path.exists('once') or open('once', 'w').close() or time.sleep(600)")
+        .expect(CHECK, 0, "passes");
 }
 
 #[test]
@@ -45,11 +54,9 @@ fn floods_end() {
         with(&flood).expect(CHECK, 1, "prints too much");
     }
     with("self.peers *= 99").expect(CHECK, 1, "more than 100 messages");
-    Desk::new().edit("track_follower", "self.advance_commit()", "self.on_heartbeat()").expect(
-        CHECK,
-        1,
-        "floods the network",
-    );
+    let storm = Desk::new().edit("track_follower", "self.advance_commit()", "self.on_heartbeat()");
+    let said = storm.expect(CHECK, 1, "floods the network");
+    assert!(!said.contains("heal"), "{said}");
 }
 
 #[test]

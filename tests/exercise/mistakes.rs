@@ -4,7 +4,7 @@
 use crate::{Desk, is_thorough};
 
 fn assert_is_caught(stage: &str, [method, old, new]: [&str; 3], rule: &str, words: &str) {
-    let desk = Desk::new().edit(method, old, new);
+    let desk = Desk::up_to(stage).edit(method, old, new);
     let only = if is_thorough() { String::new() } else { format!("--stage {stage}") };
     let said = desk.expect(&format!("jangada exercise check raft {only}"), 1, words);
     let report: Vec<_> = said.lines().skip_while(|line| line.contains(" passes ")).collect();
@@ -69,10 +69,10 @@ mistakes! {
         => "majority", "only 2 of 4";
     votes_are_kept_for_the_next_election:
         ["on_timeout", "self.votes = ", "self.votes |= "]
-        => "majority", "but only";
+        => "majority", "received only";
     a_refusal_counts_as_a_vote:
         ["candidate_request_vote_reply", "and reply.vote_granted", ""]
-        => "majority", "but only";
+        => "majority", "received only";
     a_candidate_ignores_the_winner:
         ["candidate_append_entries", ">=", ">"]
         => "follow", "stays a candidate";
@@ -123,6 +123,9 @@ mistakes! {
     trap_17_a_follower_commits_what_it_has_not_compared:
         ["accept_entries", "leader_commit, index", "leader_commit, self.last_index()"]
         => "follower-commit", "should have";
+    a_short_request_lowers_the_commit_index:
+        ["accept_entries", "max(self.commit_index,", "("]
+        => "follower-commit", "lowers its commit_index";
     a_reply_claims_the_whole_log:
         ["reply_to_append", "request.prev_log_index + len(request.entries)", "self.last_index()"]
         => "matched", "reaches up to";
@@ -165,16 +168,27 @@ mistakes! {
     "persistence";
     trap_03_a_vote_is_not_saved:
         ["follower_request_vote", "self.persist()", "pass"]
-        => "persist", "without the vote that it had. Its last save was at 0.010 s";
+        => "persist", "without its vote. Its last save was at 0.010 s";
     a_higher_term_is_not_saved:
         ["step_down", "self.persist()", "pass"]
-        => "persist", "without the term";
+        => "persist", "without its term";
     a_follower_does_not_save_entries:
         ["accept_entries", "self.persist()", "pass"]
         => "persist", "s, after AppendEntries";
     a_leader_does_not_save_entries:
         ["on_command", "self.persist()", "pass"]
         => "persist", "s, after the command";
+    a_replaced_entry_is_not_saved:
+        ["accept_entries", "self.log[index - 1 :] = [entry]\n                self.persist()",
+         "n = len(self.log); self.log[index - 1 :] = [entry]; n == len(self.log) or self.persist()"]
+        => "persist", "without its log";
+    a_deposed_leader_does_not_save_its_term:
+        ["leader_append_entries", "self.step_down(request.term)",
+         "self.role, self.current_term, self.voted_for = FOLLOWER, request.term, None"]
+        => "persist", "without its term";
+    a_wrong_name_is_restored:
+        ["restore", "saved[\"log\"]", "saved[\"entries\"]"]
+        => "crash", "could not start from what it has saved";
     the_vote_is_not_restored:
         ["restore", "saved[\"voted_for\"]", "None"]
         => "persist", "is not read back";
@@ -204,4 +218,30 @@ fn what_the_paper_leaves_open_is_no_mistake() {
     let harness = desk.read("raft/laboratory.py").replace(r#", "next_index", "match_index""#, "");
     desk.write("raft/laboratory.py", &harness);
     desk.expect("jangada exercise check raft --seeds 10", 0, "figure-8     passes");
+}
+
+/// This Raft saves only when it sends, and writes the fields of its answers in changing orders.
+#[test]
+fn a_late_save_and_the_order_of_fields_are_no_mistake() {
+    let desk = Desk::new()
+        .edit("on_command", "self.persist()\n            self.on_heartbeat()", "pass")
+        .edit("send_append", "prev_index = ", "self.persist(); prev_index = ");
+    let shuffled =
+        "state = dict(sorted(state.items(), key=lambda _: __import__('random').random()))
+        sys.stderr.flush()";
+    let harness = desk.read("raft/laboratory.py").replace("sys.stderr.flush()", shuffled);
+    desk.write("raft/laboratory.py", &harness);
+    desk.expect("jangada exercise check raft --stage persistence --seeds 25", 0, "passes");
+}
+
+#[test]
+fn a_leader_is_not_blamed_for_entries_that_the_network_drops() {
+    let also_empty = "self.lab.send(peer, AppendEntries(self.current_term, prev_index, prev_term, \
+                      [], self.commit_index)); entries = ";
+    let desk = Desk::new().edit("send_append", "entries = ", also_empty);
+    desk.write(
+        "drop",
+        "servers 3\ntimeout 1\nwait 50ms\ndrop every entries 1 -> 3\nrequest 1\nwait 3s",
+    );
+    desk.expect("jangada exercise check raft --scenario drop", 0, "passes");
 }

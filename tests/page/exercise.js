@@ -53,6 +53,8 @@ test("after the mistake of an exercise, the monitor shows what it does to figure
   );
   await user.reads("#headline", "by counting its copies");
   await user.reads(".lamp.violated", "Leader Completeness");
+  await user.type("play 3s");
+  await user.reads(".lamp.violated", "State Machine Safety");
 });
 
 /** Replaces the first `right` after the beginning of a method of a solution, and checks that. */

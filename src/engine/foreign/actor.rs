@@ -84,7 +84,7 @@ impl ForeignServer {
             Err(why) => return self.fail(why, ctx),
         };
         self.shared.set_role(step.state.role, step.state.term);
-        step.violation.into_iter().for_each(|it| self.recorder.record_violation(it));
+        step.violations.into_iter().for_each(|it| self.recorder.record_violation(it));
         self.reporter.update(input, step.state, step.log, !step.sent.is_empty());
         for (to, message, encoded) in step.sent {
             self.recorder.report(&Fact::Sent { server, to, message });

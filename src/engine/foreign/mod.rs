@@ -58,8 +58,8 @@ pub struct ForeignStep {
     pub sent: Vec<(ServerId, Message, Bytes)>,
     /// Whether its election timeout begins anew.
     pub resets_timer: bool,
-    /// A rule that the step has broken.
-    pub violation: Option<Violation>,
+    /// The rules that the step has broken.
+    pub violations: Vec<Violation>,
 }
 
 /// The state of figure 2, but for the log.

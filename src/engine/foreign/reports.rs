@@ -55,7 +55,7 @@ impl Reporter {
         }
         self.storage.sync(self.recorder.clock().now());
         let (server, index) = (self.server, self.state.commit_index);
-        if sends || index != old.commit_index {
+        if sends {
             self.recorder.report(&Fact::Durable { server, write: self.last_write });
         }
         if index != old.commit_index {

@@ -67,8 +67,8 @@ impl Referee {
             }
             _ if old == Role::Candidate && new == Role::Leader => {
                 return Err(rules::MAJORITY.broken(format!(
-                    "becomes the leader, but only {votes} of {servers} servers have voted for it \
-                     in term {term}"
+                    "becomes the leader, but has received only {votes} of {servers} votes in term \
+                     {term}, its own included"
                 )));
             }
             _ => require!(new == old, ROLE, "becomes a {new} without a reason"),

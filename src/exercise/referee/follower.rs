@@ -40,6 +40,7 @@ pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
         );
     }
     let right = old.max(request.leader_commit.min(last));
+    require!(new >= old, FOLLOWER_COMMIT, "lowers its commit_index from {old} to {new}");
     require!(new == right, FOLLOWER_COMMIT, "has the commit_index {new}, and should have {right}");
     Ok(())
 }

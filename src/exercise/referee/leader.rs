@@ -40,7 +40,11 @@ impl Progress {
         // Entries of earlier terms may wait until the leader has one of its own to commit.
         let (term, last) = step.after.last();
         let is_behind = self.confirmed < last && term == step.after.current_term;
-        if before != (self.confirmed, self.lowest_prev) || !is_behind {
+        // It is not to blame if the network drops the right entries.
+        let sends_next = requests(step).any(|(to, it)| {
+            to == peer && (it.prev_log_index..it.last_index()).contains(&self.confirmed)
+        });
+        if before != (self.confirmed, self.lowest_prev) || !is_behind || sends_next {
             self.stuck = (0, step.now);
         } else if matches!(step.event, Event::Heartbeat) {
             self.stuck.0 += u32::from(std::mem::take(&mut self.has_replied));
@@ -57,7 +61,10 @@ impl Progress {
                  in this term"
             );
         }
-        if self.stuck.0 >= STUCK_AFTER.0 && step.now >= self.stuck.1 + STUCK_AFTER.1 {
+        // The step that a student is shown must be one with that follower.
+        let has_replied = step.received().is_some_and(|(from, _)| from == peer);
+        if has_replied && self.stuck.0 >= STUCK_AFTER.0 && step.now >= self.stuck.1 + STUCK_AFTER.1
+        {
             return Err(match self.has_succeeded {
                 true => {
                     rules::SEND.broken(format!("never brings entry {} to {peer}", confirmed + 1))

@@ -106,6 +106,15 @@ impl Referee {
         verdict
     }
 
+    /// Checks the state with which the server would start if it crashed now, after sending.
+    pub(crate) fn check_restored(&self, restored: &State) -> Verdict {
+        if restored.persistent() == self.state.persistent() {
+            return Ok(());
+        }
+        let what = |lost: &str| format!("sends a message, but would restart without its {lost}");
+        Err(self.promises.loss(&self.state, restored, what))
+    }
+
     fn take_note(&mut self, step: &Step<'_>) {
         match step.received().filter(|(_, it)| it.term() == step.after.current_term) {
             Some((from, Message::RequestVoteReply { vote_granted: true, .. })) => {

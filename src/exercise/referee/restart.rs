@@ -1,8 +1,8 @@
 //! These rules say what a server must know when it starts. What it saves is its own affair, so a
-//! mistake shows only after a crash.
+//! mistake shows only in a start from that.
 
 use super::Step;
-use super::rules::{self, Verdict, require};
+use super::rules::{self, Breach, Verdict, require};
 use crate::protocol::{Event, Role, State};
 
 /// What others may rely on.
@@ -64,9 +64,19 @@ impl Promises {
             );
             return Ok(());
         }
-        let lost = if after.current_term != promised.current_term {
+        Err(self.loss(promised, after, |lost| format!("restarts without the {lost} that it had")))
+    }
+
+    /// Explains why a state that was `restored` differs from the `promised` one.
+    pub(super) fn loss(
+        &self,
+        promised: &State,
+        restored: &State,
+        what: fn(&str) -> String,
+    ) -> Breach {
+        let lost = if restored.current_term != promised.current_term {
             "term"
-        } else if after.voted_for != promised.voted_for {
+        } else if restored.voted_for != promised.voted_for {
             "vote"
         } else {
             "log"
@@ -79,6 +89,6 @@ impl Promises {
             ),
             _ => "It has never saved".to_owned(),
         };
-        Err(rules::PERSIST.broken(format!("restarts without the {lost} that it had. {hint}")))
+        rules::PERSIST.broken(format!("{}. {hint}", what(lost)))
     }
 }

@@ -107,8 +107,9 @@ rules! {
          entries. What the follower has behind that may be of another leader.";
     FOLLOWER_COMMIT "follower-commit":
         "Figure 2, AppendEntries, step 5: a follower raises its commit_index to leader_commit, \
-         but not beyond prev_log_index plus the number of entries, and never lowers it (State \
-         Machine Safety).";
+         but not beyond prev_log_index plus the number of entries (State Machine Safety). The box \
+         \"State\" adds that commit_index only increases, so step 5 needs a maximum for requests \
+         that are short or late.";
     COMMAND "command":
         "Figure 2, leaders: the leader appends a client's command to its log, with its current \
          term. Other servers get entries only from the leader (section 5.3).";
@@ -155,7 +156,7 @@ rules! {
         "A program must answer each event, until its input ends.";
     HANG "hang":
         "A program answers each event with one line, and flushes it. It never sleeps or waits: \
-         time passes between the events.";
+         time passes between the events. Look for a loop that does not end.";
     FLOOD "flood":
         "For each event, a program may print 1 MiB as its answer, and 64 KiB on standard error.";
     MEMORY "memory":
@@ -173,7 +174,7 @@ rules! {
          or order of a hash map. Keep nothing in global or class variables: `start` must forget \
          all that came before.";
     SETUP "setup":
-        "The command `run` of exercise.toml must work in its folder.";
+        "The command `run` of exercise.toml must work in its folder, and answer the event `start`.";
     SCENARIO "scenario":
         "Each order must be possible when its turn comes; `try` before it allows a refusal.";
 }

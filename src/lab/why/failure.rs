@@ -157,7 +157,7 @@ impl Run<'_> {
             }
         }
         let mut text = match (kept.len(), replays < MAX_REPLAYS) {
-            (0, _) => "It happens without any line",
+            (0, _) => "It happens even without any of the orders",
             (1, _) => "This line is enough to cause it",
             (_, true) => "These lines are enough to cause it, and each is needed",
             (_, false) => "These lines are enough to cause it",

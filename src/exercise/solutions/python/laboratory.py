@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import faulthandler
 import json
+import signal
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -66,10 +68,16 @@ class Laboratory:
 
     def save(self, saved: dict[str, Any]) -> None:
         """Replaces what is on the disk. The values may be numbers, texts, None, entries, and lists of those."""
+        for name, value in saved.items():
+            items = value if isinstance(value, list) else [value]
+            if any(isinstance(item, (set, frozenset)) for item in items):
+                raise TypeError(f"`{name}` is a set, which cannot be saved")
         self.answer["save"] = {name: list(value) if isinstance(value, list) else value for name, value in saved.items()}
 
     def apply(self, command: str | None) -> None:
         """Gives a committed command to the state machine."""
+        if not (command is None or isinstance(command, str)):
+            raise TypeError(f"apply takes the command of an entry, and not {command!r}")
         self.answer.setdefault("apply", []).append(command)
 
 
@@ -87,7 +95,10 @@ def run(new_server: Callable[[Laboratory, int, list[int]], Any]) -> None:
     answers, sys.stdout = sys.stdout, sys.stderr
     decoder, encoder = json.JSONDecoder(object_hook=revive), json.JSONEncoder(default=vars)
     lab = Laboratory()
+    # The alarm prints the line at which a server hangs.
+    faulthandler.register(signal.SIGALRM, all_threads=False)
     for line in sys.stdin.buffer:
+        signal.alarm(4)
         event, lab.answer = decoder.decode(line.decode()), {}
         if event["event"] == "start":
             server, told_log = new_server(lab, event["id"], event["peers"]), None
@@ -108,6 +119,7 @@ def run(new_server: Callable[[Laboratory, int, list[int]], Any]) -> None:
         state = {name: getattr(server, name) for name in STATE}
         if server.log != told_log:
             state["log"] = told_log = list(server.log)
+        signal.alarm(0)
         sys.stderr.flush()
         answers.write(encoder.encode({"state": state, **lab.answer}) + "\n")
         answers.flush()
