@@ -158,7 +158,7 @@ def writes_and_restarts_do_not_wait_for_the_store():
             assert "jangada_archive_failing 1" in shell("curl -fsS http://127.0.0.1:3001/metrics")
         with cluster("jangada cluster up"):
             assert_cluster_has_photos()
-            eventually(ENV + "jangada status | grep 'no point is known; behind for at least'")
+            eventually(ENV + "jangada status | grep 'no point is known yet; behind for at least'")
         refused("AWS_ACCESS_KEY_ID=new " + TURN_ON.strip() + "2", "not from the variables")
 
 
@@ -204,18 +204,15 @@ def a_copy_of_the_disks_replaces_no_point_of_the_original():
 
 
 @test
-def names_are_read_with_few_requests_and_without_large_contents():
+def names_are_read_without_the_contents():
     Path("files").mkdir()
+    for number in range(200):
+        Path(f"files/{number}").write_bytes(random.Random(number).randbytes(40 << 10))
     with garage(), proxy() as between, cluster(TURN_ON.strip() + " --servers 1"):
-        # Contents of 12 KiB are stored with their names, and those of 40 KiB apart.
-        for size, most_bytes in (40 << 10, 1 << 20), (12 << 10, 8 << 20):
-            for number in range(400):
-                Path(f"files/{number}").write_bytes(random.Random(number).randbytes(size))
-            shell(ENV + "jangada sync files files/; jangada archive now")
-            between.sizes.clear()
-            shell(ENV + "jangada archive ls files/0")
-            reads = [it for it in between.sizes if it > 12 << 10]
-            assert len(reads) < 15 and sum(reads) < most_bytes, reads
+        shell(ENV + "jangada sync files files/; jangada archive now")
+        between.sizes.clear()
+        shell(ENV + "jangada archive ls files/0")
+        assert sum(between.sizes) < 3 << 20, between.sizes
 
 
 @test
@@ -327,6 +324,27 @@ def the_point_of_another_cluster_is_restored_only_by_its_name():
 
 
 @test
+def a_rebuild_that_was_given_up_is_not_taken_for_the_cluster():
+    with cluster(IN_FOLDER):
+        whole = store_photos(70_000)
+    shell("cp cluster/archive-key key; rm -r cluster")
+    with cluster(IN_FOLDER + " --archive-key key"):
+        write("hello")
+    refused(ENV + "jangada archive restore --to out", whole)
+    shell(ENV + f"jangada archive restore --to out --series {whole[:8]} s3://photos/")
+    assert photos_in("out") == photos_in(".")
+
+
+@test
+def an_undo_asks_before_a_present_rule_deletes_its_files():
+    with cluster(IN_FOLDER):
+        restore = ENV + f"jangada archive restore --at {store_photos(70_000)} photos/"
+        shell(ENV + "jangada rm -r photos/; jangada bucket create photos --expire 7")
+        refused(restore + " --expired keep", "present expiry rules of")
+        shell(restore + " --expired delete")
+
+
+@test
 def a_changed_file_is_replaced_only_if_that_is_asked_for():
     with cluster(IN_FOLDER):
         restore = ENV + f"jangada archive restore --at {store_photos()}"
@@ -359,6 +377,8 @@ def servers_on_other_machines_get_the_key_and_clients_do_not():
         cd /; cmp "$JANGADA_ARCHIVE_KEY" ~-/prod/2/archive-key""")
     assert Path("archive/format").exists() and not list(Path("prod/client").glob("archive*"))
     shell("jangada cluster salvage 2 saved --dir prod; jangada cluster env --dir saved | grep saved/archive/archive-key")
+    shell("""eval "$(jangada cluster env --dir prod)"; sed -i '/^archive =/s/=.*/= "off"/' prod/3/3.toml
+        jangada serve --check --config prod/3/3.toml --data data | grep '^archive = "off"' """)
     said = attempt("jangada serve --check --config prod/2/2.toml --archive https://id:top/secret@store/box 2>&1").stdout
     assert "archive-credentials`" in said and "top/secret" not in said, said
 

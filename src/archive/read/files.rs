@@ -253,3 +253,19 @@ impl Chunks {
             .boxed()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunks_are_fetched_in_advance_if_their_like_was_needed_often_enough() {
+        let mut guess = Guess::default();
+        guess.learn(200 << 10, true);
+        guess.learn(40 << 10, true);
+        (0..10).for_each(|_| guess.learn(40 << 10, false));
+        assert!(guess.is_likely(150 << 10) && guess.is_likely(40 << 10));
+        (0..10).for_each(|_| guess.learn(40 << 10, false));
+        assert!(!guess.is_likely(40 << 10) && !guess.is_likely(1 << 20));
+    }
+}

@@ -63,6 +63,14 @@ impl Retention {
         points.fold(1, u64::saturating_add)
     }
 
+    /// Whether a state that has lasted `since` one time has met the first moment of some step
+    /// between two others. That must be recorded: the next leader knows only the recorded time.
+    pub(crate) fn meets_first_step(&self, since: u64, recorded: u64, now: u64) -> bool {
+        self.0.iter().any(|Tier { step, .. }| {
+            since / step == recorded / step && recorded / step < now / step
+        })
+    }
+
     /// Removes the points that are no longer wanted. A point stands for all the time until the next
     /// one, so the state before a mistake is kept however long nothing had changed.
     pub(crate) fn thin(&self, points: &mut Vec<PointRecord>, now: u64) {
@@ -108,6 +116,18 @@ mod tests {
     #[test]
     fn the_state_before_a_change_is_kept_however_old_its_point_is() {
         assert_eq!(kept("all for 1h", [0, 1, 100_000, 100_060]), [1, 100_000, 100_060]);
+    }
+
+    #[test]
+    fn quiet_time_is_recorded_once_for_each_step() {
+        let rule: Retention = "all for 1m, 10m for 1h, 30m for 1d".parse().unwrap();
+        let (since, mut recorded) = (MINUTE, vec![2]);
+        for now in 3..100 {
+            if rule.meets_first_step(since, recorded[recorded.len() - 1] * MINUTE, now * MINUTE) {
+                recorded.push(now);
+            }
+        }
+        assert_eq!(recorded, [2, 10, 30]);
     }
 
     #[test]

@@ -63,9 +63,12 @@ impl Series<'_> {
 
     /// Removes the points that are no longer wanted from the next catalogue.
     pub(super) fn thin(&mut self) {
-        let (now, before) = (self.elapsed(), self.catalogue.points.len());
-        self.archiver.plan.retention.thin(&mut self.catalogue.points, now);
-        self.is_dirty |= self.catalogue.points.len() < before;
+        let (now, rule) = (self.elapsed(), &self.archiver.plan.retention);
+        let Catalogue { points, elapsed: recorded, .. } = &mut self.catalogue;
+        let before = points.len();
+        rule.thin(points, now);
+        self.is_dirty |= points.len() < before
+            || points.last().is_some_and(|it| rule.meets_first_step(it.elapsed, *recorded, now));
     }
 
     /// Deletes what confirmed catalogues have not needed for long enough, and reports any trouble.

@@ -91,6 +91,10 @@ impl Arguments {
         if url != "off" {
             let (setup, opened) = Setup::prepare(url, own.or_else(|| self.given_key()))?;
             jangada::client::run(opened.archive.check()).map_err(|it| it.to_string())?;
+            let points = jangada::client::run(opened.archive.points());
+            if self.archive_key.is_some() && points.is_ok_and(|it| it.series.is_empty()) {
+                print_error(&"warning: the archive has no point yet; to restore, correct its URL");
+            }
             files = setup.files;
         }
         // The access keys of the archived cluster work only with its secret.

@@ -177,8 +177,19 @@ impl Manifest {
 
     /// Switches off the expiry rules that delete saved files at this time. Returns their buckets.
     pub(super) fn disable_due_rules(&mut self, now: Timestamp) -> BTreeSet<String> {
-        let (Additions { attributes, buckets, .. }, mut changed) =
-            (&mut self.additions, BTreeSet::new());
+        let mut buckets = std::mem::take(&mut self.additions.buckets);
+        let changed = self.disable_due_rules_in(&mut buckets, now);
+        self.additions.buckets = buckets;
+        changed
+    }
+
+    /// Does the same to any settings of buckets.
+    pub(super) fn disable_due_rules_in(
+        &self,
+        buckets: &mut BTreeMap<String, BucketSettings>,
+        now: Timestamp,
+    ) -> BTreeSet<String> {
+        let (attributes, mut changed) = (&self.additions.attributes, BTreeSet::new());
         for BackupEntry { name, size, .. } in &self.backup.files {
             let (bucket, _) = name.split_once('/').unwrap_or_default();
             let Some(settings) = buckets.get_mut(bucket) else { continue };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::Arc;
 
-use jangada_files::Timestamp;
+use jangada_files::{Bucket, Timestamp};
 use serde::{Serialize, Serializer};
 
 use super::remote::RemoteContents;
@@ -65,6 +65,19 @@ impl BackupSource {
     /// they do not delete what a restore has just brought back. Returns the buckets of those rules.
     pub fn keep_expired_files(&mut self, now: Timestamp) -> Vec<String> {
         Vec::from_iter(self.manifest.disable_due_rules(now))
+    }
+
+    /// Names those of a cluster's `present` buckets whose rules would delete a restored file at the
+    /// time `now`. A restore that may `replace` settings has put the saved rules in their place.
+    pub fn buckets_that_delete_files(
+        &self,
+        present: &[Bucket],
+        replace: bool,
+        now: Timestamp,
+    ) -> Vec<String> {
+        let staying = present.iter().filter(|_| !replace || !self.manifest.has_all_settings());
+        let mut settings = staying.map(|it| (it.name.clone(), it.settings.clone())).collect();
+        Vec::from_iter(self.manifest.disable_due_rules_in(&mut settings, now))
     }
 
     /// Leaves out the settings of buckets, so that a restore publishes nothing and lets nothing expire.

@@ -33,8 +33,9 @@ use peers::{PeerAddresses, parse_address, server_id, server_ids};
 use s3::S3Settings;
 use uuid::Uuid;
 use values::{
-    blackbox_bytes, hosts, log_filter, log_format, origins, path, positive, positive_duration,
-    positive_u32, scrub_period, size, timeouts, toml_string, uuid, whole, workers,
+    blackbox_bytes, hosts, is_word, log_filter, log_format, origins, path, positive,
+    positive_duration, positive_u32, scrub_period, size, timeouts, toml_string, uuid, whole,
+    workers,
 };
 
 use crate::environment::{Environment, FileSystem};
@@ -230,7 +231,7 @@ pub const KEYS: &[Key] = &[
         "archive",
         "URL",
         "Where to keep past states: `s3://BUCKET/PREFIX`, `https://HOST/BUCKET/PREFIX` or \
-         `file:///FOLDER`; needs `archive-key`",
+         `file:///FOLDER`; needs `archive-key`. `off` in the file overrides the variable",
         Some("off"),
     ),
     key(
@@ -547,7 +548,10 @@ impl Layers {
             };
             let by_default = || Some((key.default?.to_owned(), "default".to_owned()));
             let file = file.remove(key.name);
-            let said = flag.or_else(by_variable).or_else(by_rust_log).or(file);
+            // `jangada cluster env` sets this variable for readers of the archive. It must not make
+            // a copy of a server write there.
+            let off = file.clone().filter(|(it, _)| key.name == "archive" && is_word(it, "off"));
+            let said = flag.or(off).or_else(by_variable).or_else(by_rust_log).or(file);
             let found = said.or_else(by_default)?;
             Some((key.name, found))
         };

@@ -145,12 +145,18 @@ fn by_time<'a>(
     };
     let have_ended =
         earlier.iter().all(|(it, _)| it.last().map(time_of) < latest.first().map(time_of));
+    // A rebuild that was given up leaves a later series with a part of the files.
+    let most = |size: fn(&Point) -> u64| latest.iter().map(size).max().unwrap_or_default();
+    let (files, bytes) = (most(|it| it.summary.files), most(|it| it.summary.bytes));
+    let is_stub = earlier
+        .iter()
+        .any(|(_, Point { summary, .. })| summary.files / 2 > files || summary.bytes / 2 > bytes);
     let first_own = points.iter().find(|it| Some(it.series()) == own);
     let is_predecessor =
         first_own.is_none_or(|own| latest.last().map(time_of) < Some(time_of(own)));
     match candidates.iter().find(|(_, it)| Some(it.series()) == own) {
         Some((_, own)) if time.is_some() || earlier.is_empty() => Ok(own),
-        None if have_ended && is_predecessor => Ok(point),
+        None if have_ended && is_predecessor && !is_stub => Ok(point),
         // The cluster's own latest point may be what an interrupted restore has left.
         _ => {
             let whose = |it: &Point| if Some(it.series()) == own { " by this cluster" } else { "" };

@@ -224,9 +224,11 @@ impl ClientCommand for Verify {
 
 /// Reads what a point knows of a file, a folder or all files.
 async fn files_of(point: &Point, prefix: Option<&str>, screen: &Screen) -> Result<Files, Failure> {
-    let name = prefix.unwrap_or_default().trim_start_matches("./").trim_start_matches('/');
+    let name = prefix.unwrap_or_default().trim_start_matches("s3://");
+    let name = name.trim_start_matches("./").trim_start_matches('/');
     let bar = screen.bytes("names", point.summary.bytes);
-    let found = point.files(name, &|passed| bar.set_position(passed)).await;
+    // The first few bytes would make for an estimate of weeks.
+    let found = point.files(name, &|passed| bar.set_position(passed >> 20 << 20)).await;
     bar.finish_and_clear();
     match found? {
         found if found.files.is_empty() && found.loss.is_none() && !name.is_empty() => {
@@ -254,9 +256,7 @@ fn not_found(why: impl std::fmt::Display) -> Failure {
 pub(super) fn status_line(status: &ArchiveStatus, clock_ms: i64) -> String {
     let span = |seconds| HumanDuration(Duration::from_secs(seconds));
     // A new leader knows neither the points nor the age of an outage until the store answers.
-    let is_behind = status.error.is_some() || status.is_late();
-    let none = if is_behind { "no point is known" } else { "no point yet" };
-    let last = status.last_point.as_ref().map_or(none.to_owned(), |it| {
+    let last = status.last_point.as_ref().map_or("no point is known yet".to_owned(), |it| {
         format!(
             "the last point, {}, is {} old",
             it.id,

@@ -76,14 +76,14 @@ pub(super) struct RestoreRules {
     /// Leave the settings of all buckets as they are
     #[arg(long)]
     no_settings: bool,
-    /// What to do with files that have expired since, by the saved rules of their bucket
-    #[arg(long, value_name = "ACTION", conflicts_with = "no_settings")]
+    /// What to do with files that have expired since, by the rules of their bucket
+    #[arg(long, value_name = "ACTION")]
     expired: Option<Expired>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
 enum Expired {
-    /// Restore those rules switched off
+    /// Restore the saved rules switched off
     Keep,
     /// Let the rules delete them again
     Delete,
@@ -96,8 +96,7 @@ impl RestoreRules {
             return Ok(source.without_settings());
         }
         if self.expired != Some(Expired::Delete) {
-            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-            let buckets = source.keep_expired_files(Timestamp::from_seconds(now.cast_signed()));
+            let buckets = source.keep_expired_files(now());
             if self.expired.is_none() && !buckets.is_empty() {
                 return Err(Failure::Usage(format!(
                     "the saved expiry rules of {} would delete restored files at once: add \
@@ -131,12 +130,20 @@ impl RestoreRules {
         source: &BackupSource,
         what: &str,
     ) -> Result<(), Failure> {
+        let present = buckets::warn_before_restore(client, source.backup()).await;
+        let deleting = source.buckets_that_delete_files(&present, self.replace, now());
+        if !deleting.is_empty() && self.expired != Some(Expired::Delete) {
+            return Err(Failure::Usage(format!(
+                "the present expiry rules of {} would delete restored files at once: change them \
+                 first with `jangada bucket set`, or add `--expired delete`",
+                report::some_of(&deleting)
+            )));
+        }
         // The limits come before the files, which may need them.
         let credentials = match self.credentials {
             true => report::credentials(screen, &client.restore_credentials(source).await?),
             false => Ok(()),
         };
-        buckets::warn_before_restore(client, source.backup()).await;
         let bar = screen.files("restore");
         let done = client.restore_from(source, self.replace, progress_on(&bar)).await;
         bar.finish_and_clear();
@@ -155,6 +162,10 @@ impl RestoreRules {
             }
         }
     }
+}
+
+fn now() -> Timestamp {
+    Timestamp::from_seconds(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed())
 }
 
 /// The code with which a node refuses a request about files.

@@ -72,8 +72,8 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
     }
     if !lacking.is_empty() || !skipped_markers.is_empty() {
         warn(
-            "a cluster keeps attributes and markers from feature level 3 on, and some only with \
-             this release; a file that was already there gets them only with --replace",
+            "a file that was already there gets its saved attributes only with --replace. \
+             A cluster keeps attributes and markers from feature level 3 on, and tags from 4",
         );
     }
     if !screen.is_json() {

@@ -22,12 +22,13 @@ pub(in crate::cli) async fn public_buckets(
     Ok(all.filter(|it| it.settings.is_public()).map(|it| (it.name, public(&it.settings))).collect())
 }
 
-/// Names the present settings that would publish or delete the files of a backup.
-pub(in crate::cli) async fn warn_before_restore(client: &Client, backup: &Backup) {
+/// Names the present settings that would publish or delete the files of a backup. Returns the
+/// buckets that have settings, if the cluster tells.
+pub(in crate::cli) async fn warn_before_restore(client: &Client, backup: &Backup) -> Vec<Bucket> {
     let saved: BTreeSet<_> =
         backup.files.iter().filter_map(|file| Some(file.name.split_once('/')?.0)).collect();
     if saved.is_empty() {
-        return;
+        return Vec::new();
     }
     let all = client.with_timeout(PATIENCE).configured_buckets(Consistency::Linearizable).await;
     for Bucket { name, settings, .. } in all.iter().flatten().filter(|it| saved.contains(&*it.name))
@@ -40,6 +41,7 @@ pub(in crate::cli) async fn warn_before_restore(client: &Client, backup: &Backup
             print_error(&format!("jangada: at present, the bucket {name} {effect}"));
         }
     }
+    all.unwrap_or_default()
 }
 
 /// Names the rules that delete old files below a prefix, for a command that keeps the times of files.

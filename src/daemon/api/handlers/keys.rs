@@ -77,7 +77,8 @@ impl FileApi {
     /// The S3 port of this server, if it can make a key in addition to these.
     pub(super) fn port_for(&self, keys: &[jangada_files::AccessKey]) -> Result<&S3Port, Problem> {
         let Some(port) = &self.s3 else {
-            let detail = "this server has no S3 port: give it the settings `s3` and `s3-secret`";
+            let detail = "this server has no S3 port: give it the settings `s3` and `s3-secret`, \
+                          as `jangada cluster up --s3` does";
             return Err(Problem::new(Code::Refused, detail));
         };
         // A key from a second secret would leave no server that accepts all keys.

@@ -30,7 +30,6 @@ mod tests {
     use bytes::Bytes;
     use tokio::time::{Instant, sleep};
 
-    use super::*;
     use crate::api::testing;
     use jangada_engine::{ClockKind, Order, Sandbox, SandboxOptions, Servers, run};
     use jangada_raft::ServerId;
