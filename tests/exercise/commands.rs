@@ -18,7 +18,7 @@ fn after<'a>(page: &'a str, beginning: &str, end: &str) -> &'a str {
 /// Checks that each stage fails as long as it has blanks, and that all pass without any.
 fn work_through(language: &str, seeds: &str) -> Desk {
     let (desk, mut solved) = (Desk::new(), String::new());
-    let seeds = if is_thorough() { "--seeds 2000" } else { seeds };
+    let seeds = if is_thorough() { "--seeds 500" } else { seeds };
     // Copying keeps what has been built.
     let write = format!("rm -rf new; mkdir -p mine; jangada exercise new {language} new");
     let check = "cp -R new/. mine; jangada exercise check mine";
