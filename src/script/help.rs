@@ -1,5 +1,7 @@
 //! The texts that `help` prints are generated here, from the tables of keywords and the glossary.
 
+use jangada_engine::OrderError;
+use jangada_engine::internal::has_foreign_servers;
 use jangada_museum::Bug;
 use jangada_museum::internal::ONLY_IN_WHOLE_SERVER;
 
@@ -21,6 +23,9 @@ pub fn help() -> String {
         text.push_str(&indented(&names.join(", ")));
     }
     text.push_str("`help crash` explains a command, `help all` all, `help words` those of Raft.\n");
+    if has_foreign_servers() {
+        text.push_str(&format!("Not all apply here, because {}.\n", OrderError::NotInExercise));
+    }
     text
 }
 

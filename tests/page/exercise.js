@@ -55,6 +55,8 @@ test("after the mistake of an exercise, the monitor shows what it does to figure
   await user.reads(".lamp.violated", "Leader Completeness");
   await user.type("play 3s");
   await user.reads(".lamp.violated", "State Machine Safety");
+  await user.type("help");
+  await user.reads("#prompt", "Not all apply here");
 });
 
 /** Replaces the first `right` after the beginning of a method of a solution, and checks that. */
