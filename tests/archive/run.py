@@ -376,7 +376,7 @@ def servers_on_other_machines_get_the_key_and_clients_do_not():
         jangada serve --check --config prod/2/2.toml --data data
         cd /; cmp "$JANGADA_ARCHIVE_KEY" ~-/prod/2/archive-key""")
     assert Path("archive/format").exists() and not list(Path("prod/client").glob("archive*"))
-    shell("jangada cluster salvage 2 saved --dir prod; jangada cluster env --dir saved | grep saved/archive/archive-key")
+    shell("jangada cluster salvage 2 new --dir prod; jangada cluster env --dir new | grep new/archive/archive-key")
     shell("""eval "$(jangada cluster env --dir prod)"; sed -i '/^archive =/s/=.*/= "off"/' prod/3/3.toml
         jangada serve --check --config prod/3/3.toml --data data | grep '^archive = "off"' """)
     said = attempt("jangada serve --check --config prod/2/2.toml --archive https://id:top/secret@store/box 2>&1").stdout
