@@ -6,7 +6,7 @@ use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, mpsc};
 
-use crate::fake_servers::{answer_of, refuse, refusing_some, server};
+use crate::fake_servers::{answer_of, refuse, refusing_some, respond, server};
 use crate::process::{Cluster, ClusterOptions};
 use crate::support::{http, run, run_anywhere};
 use crate::sync::Place;
@@ -49,11 +49,7 @@ fn an_interrupted_put_sends_only_what_is_missing_or_changed() {
             fs::OpenOptions::new().write(true).open(&changed).unwrap().write_all(b"!").unwrap();
         }
         part.into_iter().for_each(|part| sent.send(part).unwrap());
-        // It closes each connection, and says so.
-        let answer = String::from_utf8(answer_of(&real, request)).unwrap();
-        client
-            .write_all(answer.replacen("\r\n", "\r\nConnection: close\r\n", 1).as_bytes())
-            .unwrap();
+        client.write_all(&answer_of(&real, request)).unwrap();
     });
     let put = |name| {
         let ran = run(&proxy, place.folder.path(), &["put", "a", name, "--part-size", "1MiB"], b"");
@@ -151,7 +147,7 @@ fn a_server_of_the_first_release_ignores_nothing() {
             _ => ("the_change_was_made", ""),
         };
         let body = format!(r#"{{"status":400,"code":"{code}","detail":"{detail}"}}"#);
-        write!(client, "HTTP/1.1 400 x\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        respond(client, "400 x", &body);
     });
     for command in ["put - a --meta a=b", "cp a b", "ls -d", "limits", "uploads"] {
         let refused = run_anywhere(&older, &command.split(' ').collect::<Vec<_>>(), b"");

@@ -10,7 +10,8 @@ use jangada::actors::Consistency;
 use jangada::client::{Client, Options, Precondition};
 
 use crate::fake_servers::{
-    WATCH, answer_of, answering, lossy, message, mute, nobody, refuse, refusing, server, website,
+    WATCH, answer_of, answering, lossy, message, mute, nobody, refuse, refusing, respond, server,
+    website,
 };
 use crate::process::{Cluster, PATIENCE, until};
 use crate::support::{all_endpoints, client_command, http, listen, run, run_anywhere};
@@ -392,7 +393,7 @@ fn a_watch_that_is_ended_goes_on_at_another_server() {
     let mut watched = false;
     let stopping = server(move |client, _| match std::mem::replace(&mut watched, true) {
         false => {
-            write!(client, "HTTP/1.1 {WATCH}\r\n{founding}\r\nContent-Length: 0\r\n\r\n").unwrap();
+            respond(client, &format!("{WATCH}\r\n{founding}"), "");
         }
         true => refuse(client, 500, "internal"),
     });

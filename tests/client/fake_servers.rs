@@ -11,7 +11,8 @@ use socket2::{Domain, Socket, Type};
 use crate::process::{PATIENCE, uninterrupted};
 use crate::support::listen;
 
-/// A server that handles each request with `handle`.
+/// A server that handles each request with `handle`, and then closes the connection. A whole answer
+/// must say so: a client that sent its next request there could not know whether it had arrived.
 pub(crate) fn server(mut handle: impl FnMut(&mut TcpStream, &[u8]) + Send + 'static) -> String {
     let (listener, address) = listen();
     thread::spawn(move || {
@@ -49,17 +50,18 @@ pub(crate) fn refusing_some(behind: &str, refused: &'static str) -> (String, Rec
             return refuse(client, 403, "forbidden");
         }
         let _ = sender.send(line.into_owned());
-        // It closes each connection, and says so.
-        let answer = String::from_utf8(answer_of(&behind, request)).unwrap();
-        let _ =
-            client.write_all(answer.replacen("\r\n", "\r\nConnection: close\r\n", 1).as_bytes());
+        let _ = client.write_all(&answer_of(&behind, request));
     });
     (proxy, lines)
 }
 
-/// Forwards a request and returns the server's answer.
+/// Forwards a request and returns the server's answer, which says that the connection closes.
 pub(crate) fn answer_of(server: &str, request: &[u8]) -> Vec<u8> {
-    message(&mut forward(server, request)).unwrap_or_default()
+    let mut answer = message(&mut forward(server, request)).unwrap_or_default();
+    if let Some(end) = answer.iter().position(|byte| *byte == b'\n') {
+        answer.splice(end + 1..end + 1, *b"Connection: close\r\n");
+    }
+    answer
 }
 
 /// Forwards a request, and passes on its endless answer in the background.
@@ -132,15 +134,18 @@ pub(crate) fn refusing(lost: usize, status: u16, code: &'static str) -> String {
 
 pub(crate) fn refuse(client: &mut TcpStream, status: u16, code: &str) {
     let body = format!(r#"{{"status":{status},"code":"{code}","detail":"{code}"}}"#);
-    let length = body.len();
-    let _ = write!(client, "HTTP/1.1 {status} x\r\nContent-Length: {length}\r\n\r\n{body}");
+    respond(client, &format!("{status} x"), &body);
+}
+
+/// Sends the last answer of a connection. Headers may follow the status.
+pub(crate) fn respond(client: &mut TcpStream, status: &str, body: &str) {
+    let headers = format!("Connection: close\r\nContent-Length: {}", body.len());
+    let _ = write!(client, "HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}");
 }
 
 /// A website, which gives this status to every request.
 pub(crate) fn website(status: &'static str) -> String {
-    server(move |client, _| {
-        let _ = write!(client, "HTTP/1.1 {status}\r\nContent-Length: 6\r\n\r\n<html>");
-    })
+    server(move |client, _| respond(client, status, "<html>"))
 }
 
 /// A server that answers one request after the other, each with a status and perhaps more headers,

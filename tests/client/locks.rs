@@ -256,11 +256,10 @@ fn a_lock_that_was_granted_but_cannot_be_confirmed_has_an_unknown_outcome() {
         if request.starts_with(b"POST /v1/lock/renew") {
             return refuse(client, 503, "no_leader");
         }
-        let answer = String::from_utf8(answer_of(&real, request)).unwrap();
+        let answer = answer_of(&real, request);
         // A grant that comes so late has to be confirmed by a renewal.
         std::thread::sleep(ttl / 2);
-        let answer = answer.replacen("\r\n", "\r\nConnection: close\r\n", 1);
-        let _ = client.write_all(answer.as_bytes());
+        let _ = client.write_all(&answer);
     });
     let (endpoints, timeout) = (vec![proxy.parse().unwrap()], 3 * ttl);
     let client = Client::new(Options { endpoints, timeout, ..Options::default() }).unwrap();

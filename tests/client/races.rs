@@ -24,10 +24,7 @@ fn race(place: &Place, command: &str, trigger: &'static str, script: &str) -> Co
             script.env("JANGADA_ENDPOINTS", &real);
             output_of(script);
         }
-        // It closes each connection, and says so.
-        let (status, rest) =
-            answer.split_at(answer.iter().position(|it| *it == b'\n').unwrap() + 1);
-        let _ = client.write_all(&[status, b"Connection: close\r\n", rest].concat());
+        let _ = client.write_all(&answer);
     });
     run(&proxy, place.folder.path(), &command.split(' ').collect::<Vec<_>>(), b"")
 }

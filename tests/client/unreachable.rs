@@ -12,7 +12,9 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, Stream};
 
-use crate::fake_servers::{gone, message, mute, nobody, refuse, refusing, server, website};
+use crate::fake_servers::{
+    gone, message, mute, nobody, refuse, refusing, respond, server, website,
+};
 use crate::process::{Cluster, PATIENCE, until};
 use crate::support::{http, listen, run_anywhere};
 
@@ -148,7 +150,7 @@ fn electing() -> String {
         if request.starts_with(b"GET") {
             refuse(client, 503, "not_ready");
         } else if std::mem::replace(&mut has_leader, true) {
-            let _ = client.write_all(b"HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n");
+            respond(client, "202 Accepted", "");
         } else {
             refuse(client, 503, "no_leader");
         }
