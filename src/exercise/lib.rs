@@ -15,10 +15,12 @@
 //! | `stage.rs`, `situations/` | the scenarios of each stage |
 //! | `check.rs`, `shrink.rs` | run those, and shrink a failure |
 //! | `skeleton.rs`, `solutions/` | makes a student's folder from a solution |
+//! | `blanks.rs` | where in that folder a mistake can be |
 //! | `node.rs` | one server in real time, on a port |
 
 #![forbid(unsafe_code)]
 
+mod blanks;
 mod check;
 mod finding;
 #[doc(hidden)]

@@ -13,6 +13,7 @@ use jangada_net::internal::lock;
 use serde::Deserialize;
 
 use crate::process::{MAX_MEMORY_MIB, Process, Trouble};
+use crate::skeleton::LANGUAGES;
 
 const SETTINGS: &str = "exercise.toml";
 const MAX_SETTINGS_BYTES: u64 = 64 << 10;
@@ -54,6 +55,11 @@ impl Program {
     pub(crate) fn anew(&self) -> Arc<Self> {
         let (folder, command) = (self.folder.clone(), self.command.clone());
         Arc::new(Self { folder, command, idle: Mutex::default() })
+    }
+
+    /// Whether it was begun with one of the skeletons, and so has their numbered blanks.
+    pub(crate) fn has_blanks(&self) -> bool {
+        LANGUAGES.iter().any(|(_, files)| self.folder.join(files[1].0).exists())
     }
 
     /// Returns the process that has waited longest, or a new one.

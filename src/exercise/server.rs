@@ -8,6 +8,7 @@ use jangada_raft::ServerId;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::blanks::suspects;
 use crate::finding::{Finding, breach_of};
 use crate::process::{PATIENCE, Process, START_PATIENCE, Trouble};
 use crate::program::Program;
@@ -69,6 +70,7 @@ impl Server {
             answer.save.iter().for_each(|saved| self.saved.clone_from(saved));
             self.referee.judge(now, event, exchange.answer.insert(answer))
         });
+        let broken = judged.as_ref().err().map(|it| it.rule);
         let judged = judged.and_then(|()| self.check_disk(now, &before, &mut exchange));
         let Err(Breach { mut rule, what }) = judged else { return exchange };
         if starts && now.is_zero() && self.saved.is_null() && rule.name == rules::CRASH.name {
@@ -85,6 +87,10 @@ impl Server {
         } else {
             self.process = None;
         }
+        // Whatever fails in the check of the disk belongs to the blanks of persistence.
+        let roles = (before.role, self.referee.state.role);
+        let blanks = suspects(event, roles, broken.unwrap_or(rules::PERSIST));
+        facts.extend(blanks.filter(|_| self.program.has_blanks()).map(|it| ("look at", it)));
         finding.add_printed(&exchange.printed);
         Exchange { finding: Some(finding), ..exchange }
     }

@@ -15,6 +15,11 @@ use crate::sandbox::SERVERS;
 /// The most runs, and the most steps of the program in all of them.
 const MAX_RUNS: u64 = 600;
 const MAX_STEPS: usize = 60_000;
+/// A storm takes thousands of steps in each run. Most storms need no fault, so these come first.
+const CALM: [&str; 2] = [
+    "servers 5\ntry timeout 1\nwait 5s",
+    "servers 5\ntry timeout 1\nwait 100ms\ntry request 1\nwait 5s",
+];
 /// These orders are refused if a server is in the wrong condition, or if none leads.
 const REFUSABLE: [&str; 5] = ["crash ", "recover ", "pause ", "timeout ", "request "];
 
@@ -29,9 +34,11 @@ pub(crate) fn shrink(
 ) -> io::Result<()> {
     let (original, first) = (failure.scenario.clone(), violation(&failure.finding));
     let (lacks_progress, mut steps) = (failure.finding.is(rules::PROGRESS), 0);
+    let is_storm = failure.finding.is(rules::STORM);
+    let max_steps = if is_storm { 5 * MAX_STEPS } else { MAX_STEPS };
     let mut fails_alike = |candidate: &Scenario| {
         let is_fair = lacks_progress || !may_be_refused(candidate);
-        if !is_fair || steps > MAX_STEPS || candidate.servers < Some(*SERVERS.start()) {
+        if !is_fair || steps > max_steps || candidate.servers < Some(*SERVERS.start()) {
             return Ok(None);
         }
         let (finding, taken) = run(candidate)?;
@@ -48,6 +55,12 @@ pub(crate) fn shrink(
         let shrunk = closing
             .map(|fixed| shrink_scenario(&original, fixed, first, MAX_RUNS, &mut fails_alike));
         return shrunk.transpose().map(drop);
+    }
+    for calm in CALM.iter().filter(|_| is_storm) {
+        let calm = Scenario::parse(calm.as_bytes()).expect("invariant: these scenarios are valid");
+        if fails_alike(&calm)?.is_some() {
+            return Ok(());
+        }
     }
     // Waits change the timing, so a mistake that needs a split vote may need another seed.
     let own = ["wait 1s", "wait 500ms", "wait 5s"].map(|wait| (wait, original.seed));

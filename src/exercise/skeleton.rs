@@ -18,7 +18,7 @@ const COMMON: Files = &[
     (".gitignore", "/failure.jangada\n/saved/\n/target/\n__pycache__/\n"),
 ];
 
-/// The languages, with their files. The first file has the blanks.
+/// The languages, with their files. The first file has the blanks, and the second speaks the protocol.
 pub const LANGUAGES: [(&str, Files); 2] = [
     (
         "python",

@@ -9,6 +9,10 @@ fn assert_is_caught(stage: &str, [method, old, new]: [&str; 3], rule: &str, word
     let said = desk.expect(&format!("jangada exercise check raft {only}"), 1, words);
     let report: Vec<_> = said.lines().skip_while(|line| line.contains(" passes ")).collect();
     assert!(report[0].starts_with(stage) && report[0].ends_with(&format!(": {rule}")), "{said}");
+    if let Some(blank) = blank_of(&desk.read("raft/raft.py"), method) {
+        let named = report.iter().find(|line| line.starts_with("  look at ")).expect(&said);
+        assert!(named.split([' ', ',']).any(|word| word == blank), "blank {blank}: {said}");
+    }
     let is_order = |line: &&str| {
         !["#", "machine ", "servers ", "seed ", "wait "].iter().any(|it| line.starts_with(it))
     };
@@ -18,6 +22,12 @@ fn assert_is_caught(stage: &str, [method, old, new]: [&str; 3], rule: &str, word
     let mended = "jangada exercise new python mended --solved figure-8
         jangada exercise show mended raft/failure.jangada --trace";
     desk.expect(mended, 0, "");
+}
+
+/// Returns the number of a method that is a blank.
+fn blank_of<'a>(source: &'a str, method: &str) -> Option<&'a str> {
+    let first_line = source.split_once(&format!("def {method}("))?.1.lines().nth(1)?;
+    Some(first_line.split_once("Blank ")?.1.split_once(':')?.0)
 }
 
 macro_rules! mistakes {
@@ -150,6 +160,13 @@ mistakes! {
     the_entries_are_off_by_one:
         ["send_append", "log[prev_index:]", "log[prev_index + 1 :]"]
         => "send", "other entries";
+    each_success_gets_another_request:
+        ["track_follower", "self.advance_commit()", "self.advance_commit(); self.send_append(peer)"]
+        => "storm", "floods the network";
+    each_refusal_gets_requests_to_all:
+        ["track_follower", "elif self.next_index[peer] > self.match_index[peer] + 1:\n            self.next_index[peer] -= 1",
+         "else:\n            self.on_heartbeat()"]
+        => "storm", "floods the network";
     trap_10_half_of_the_copies_are_enough:
         ["advance_commit", "> self.cluster", ">= self.cluster"]
         => "commit", "only 2 of 4";
@@ -232,6 +249,19 @@ fn a_late_save_and_the_order_of_fields_are_no_mistake() {
     let harness = desk.read("raft/laboratory.py").replace("sys.stderr.flush()", shuffled);
     desk.write("raft/laboratory.py", &harness);
     desk.expect("jangada exercise check raft --stage persistence --seeds 25", 0, "passes");
+}
+
+#[test]
+fn a_leader_may_ignore_a_success_that_is_superseded() {
+    let note = "vars(self).setdefault('sent', {})[peer] = prev_index + len(entries); self.lab.send";
+    let ignore = "if reply.success and reply.match_index != self.sent[peer]: return
+        if reply.success:";
+    let desk = Desk::new().edit("send_append", "self.lab.send", note).edit(
+        "track_follower",
+        "if reply.success:",
+        ignore,
+    );
+    desk.expect("jangada exercise check raft --stage replication --seeds 25", 0, "passes");
 }
 
 #[test]

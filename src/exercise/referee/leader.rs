@@ -17,6 +17,11 @@ const STUCK_AFTER: (u32, Duration) = (30, Duration::from_secs(2));
 pub(super) struct Progress {
     /// The highest `match_index` among the follower's successes.
     confirmed: usize,
+    /// The same among those that the leader must count. It may ignore a success if its latest
+    /// request ends at another index.
+    counted: usize,
+    /// The index at which the latest request ends.
+    last_sent: usize,
     lowest_prev: Option<usize>,
     /// Whether the latest reply was a success, and whether it has come since the last heartbeat.
     has_succeeded: bool,
@@ -34,16 +39,19 @@ impl Progress {
         {
             (self.has_succeeded, self.has_replied) = (success, true);
             self.confirmed = self.confirmed.max(if success { match_index } else { 0 });
+            if success && match_index == self.last_sent {
+                self.counted = self.counted.max(match_index);
+            }
         }
-        let sent = requests(step).filter(|(to, _)| *to == peer).map(|(_, it)| it.prev_log_index);
-        self.lowest_prev = sent.chain(self.lowest_prev).min();
+        let sent = || requests(step).filter(|(to, _)| *to == peer).map(|(_, it)| it);
+        self.lowest_prev = sent().map(|it| it.prev_log_index).chain(self.lowest_prev).min();
+        self.last_sent = sent().last().map_or(self.last_sent, Append::last_index);
         // Entries of earlier terms may wait until the leader has one of its own to commit.
         let (term, last) = step.after.last();
         let is_behind = self.confirmed < last && term == step.after.current_term;
         // It is not to blame if the network drops the right entries.
-        let sends_next = requests(step).any(|(to, it)| {
-            to == peer && (it.prev_log_index..it.last_index()).contains(&self.confirmed)
-        });
+        let sends_next =
+            sent().any(|it| (it.prev_log_index..it.last_index()).contains(&self.confirmed));
         if before != (self.confirmed, self.lowest_prev) || !is_behind || sends_next {
             self.stuck = (0, step.now);
         } else if matches!(step.event, Event::Heartbeat) {
@@ -55,7 +63,7 @@ impl Progress {
         let confirmed = self.confirmed;
         if let Some(&believed) = step.after.match_index.get(&peer) {
             require!(
-                believed == confirmed,
+                (self.counted..=confirmed).contains(&believed),
                 MATCH_INDEX,
                 "has the match_index {believed} for {peer}, which has confirmed up to {confirmed} \
                  in this term"
@@ -127,8 +135,10 @@ impl Referee {
                 "commits entry {new}, of term {own}, by counting its copies in term {term}"
             );
         }
-        let is_due =
-            |index: &usize| after.term_at(*index) == Some(term) && self.is_majority(copies(*index));
+        let counted = |index| self.progress.values().filter(|it| it.counted >= index).count();
+        let is_due = |index: &usize| {
+            after.term_at(*index) == Some(term) && self.is_majority(counted(*index))
+        };
         if let Event::Heartbeat = event
             && let Some(due) = (new + 1..=after.log().len()).find(is_due)
         {

@@ -1,0 +1,61 @@
+//! Tells a student in which blanks of the skeleton a mistake can be.
+
+use crate::protocol::{Event, Message, Role};
+use crate::referee::rules::{
+    APPEND, APPLY, BACK_UP, COMMIT, CONFLICT, CONSISTENCY, CRASH, FOLLOWER_COMMIT, HANG, KEEP,
+    MATCH_INDEX, OLD_TERM, PERSIST, Rule, SEND, START, STORM, UP_TO_DATE,
+};
+
+/// The blanks that a rule belongs into, whatever the event.
+const OF_RULES: [(&[Rule], &[u8]); 8] = [
+    (&[CONSISTENCY, CONFLICT, KEEP, APPEND, FOLLOWER_COMMIT], &[10]),
+    (&[SEND, BACK_UP, MATCH_INDEX, STORM], &[11]),
+    (&[COMMIT], &[11, 12]),
+    (&[APPLY], &[13]),
+    (&[UP_TO_DATE], &[14]),
+    (&[PERSIST], &[15, 16]),
+    (&[START], &[16]),
+    (&[OLD_TERM], &[12, 17]),
+];
+
+/// Names the blanks that an event leads to, and those of the rule that it has broken. `roles` are
+/// those of the server before and after the event.
+pub(crate) fn suspects(event: &Event, roles: (Role, Role), rule: Rule) -> Option<String> {
+    let of_rule = OF_RULES.iter().filter(|(known, _)| known.iter().any(|it| it.name == rule.name));
+    let mut blanks = handlers(event, roles.0).to_vec();
+    // A server that steps down handles the same event again.
+    if roles.1 == Role::Follower {
+        blanks.extend(handlers(event, roles.1));
+    }
+    // A missing save and a crash can also be in what a handler calls.
+    if [PERSIST, CRASH, HANG].iter().any(|it| it.name == rule.name) {
+        blanks.extend(blanks.contains(&2).then_some(10));
+        blanks.extend(blanks.contains(&8).then_some(11));
+    }
+    blanks.extend(of_rule.flat_map(|(_, blanks)| *blanks));
+    blanks.sort_unstable();
+    blanks.dedup();
+    let numbers: Vec<_> = blanks.iter().map(u8::to_string).collect();
+    match numbers.split_last()? {
+        (only, []) => Some(format!("blank {only}")),
+        (last, others) => Some(format!("blanks {} and {last}", others.join(", "))),
+    }
+}
+
+fn handlers(event: &Event, role: Role) -> &'static [u8] {
+    match event {
+        Event::Message { message, .. } => match (role, &message.message) {
+            (Role::Follower, Message::RequestVote { .. }) => &[1],
+            (Role::Follower, Message::AppendEntries(_)) => &[2],
+            (Role::Candidate, Message::RequestVote { .. }) => &[3],
+            (Role::Candidate, Message::AppendEntries(_)) => &[4],
+            (Role::Candidate, Message::RequestVoteReply { .. }) => &[5],
+            (Role::Leader, Message::RequestVote { .. }) => &[6],
+            (Role::Leader, Message::AppendEntries(_)) => &[7],
+            (Role::Leader, Message::AppendEntriesReply { .. }) => &[8],
+            _ => &[],
+        },
+        Event::Command { .. } => &[9],
+        Event::Start { .. } | Event::Timeout | Event::Heartbeat => &[],
+    }
+}
