@@ -79,11 +79,13 @@ function table({ servers, leader }) {
   const indexes = columns(servers);
   const frontier = Math.max(0, ...servers.map(({ log }) => log.last)) + 1;
   const leading = servers.find(({ id }) => id === leader);
-  /** The entries by index. The leader's are added last, so they replace those of other servers. */
+  const leaderLast = [...servers, ...(leading ? [leading] : [])].map(({ log }) => log);
+  const committed = servers.flatMap(({ log: { entries, commit } }) =>
+    entries.filter(({ index }) => index <= commit),
+  );
+  /** The entry that heads each column: a committed one, or else the leader's, or else any. */
   const entries = new Map(
-    [...servers, ...(leading ? [leading] : [])].flatMap(({ log }) =>
-      log.entries.map((entry) => [entry.index, entry]),
-    ),
+    [...leaderLast.flatMap((log) => log.entries), ...committed].map((it) => [it.index, it]),
   );
   const head = indexes.map((index, i) => {
     const entry = entries.get(index);
