@@ -21,7 +21,7 @@ use crate::caller::has_local_set;
 /// At most this many downloads of a client are *direct*: their pages are the stored chunks
 /// themselves, which take up to 768 KiB more than was reserved. The others get copies of small
 /// pages.
-const MAX_DIRECT: usize = 64;
+const MAX_DIRECT: usize = 128;
 /// While there are no more than this, each may hold two chunks, so that the next is ready in time.
 const FEW: usize = 8;
 
@@ -185,7 +185,7 @@ mod tests {
             // Nothing answers the second client, so every page must come from the first.
             let cluster = client.at(jangada_raft::ServerId(9));
             let source = ContentSource { local: client, cluster, uuid };
-            let ranges = (0..70).map(|it| it * 80_001..it * 80_001 + 1_500_000);
+            let ranges = (0..134).map(|it| it * 40_001..it * 40_001 + 1_100_000);
             let begin = |range: Range<u64>| {
                 (Download::new(source.clone(), range.clone(), Bytes::new()), range)
             };
