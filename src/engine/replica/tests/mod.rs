@@ -1,6 +1,7 @@
 //! These tests cover replicas that run in one process, and reach each other through a hub in place
 //! of TCP.
 
+mod archive;
 mod costs;
 mod replacement;
 mod vanished;

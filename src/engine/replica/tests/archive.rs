@@ -1,0 +1,31 @@
+//! Tests how a leader lends its snapshots to an archive.
+
+use super::*;
+use crate::replica::archive::ReplicaHandleArchiveExt;
+
+/// With a new snapshot for each point, a slow follower would never get a whole one.
+#[test]
+fn a_point_waits_ten_seconds_for_a_follower_that_fetches_a_snapshot() {
+    with_hub(async |hub| {
+        let mut servers = vec![start(&hub, VOTERS[0], &VOTERS), start(&hub, VOTERS[1], &VOTERS)];
+        servers[0].handle().client().load_bytes("first", "a").await.unwrap();
+        let leads = leader(&servers);
+        servers.sort_by_key(|it| Some(it.id()) != leads);
+        let (handle, clock) = (servers[0].handle(), servers[0].clock());
+        let seconds_for_a_point = async |name| {
+            handle.client().load_bytes(name, "a").await.unwrap();
+            let (began, index) = (Instant::now(), seen(&servers[0]).await.applied);
+            handle.borrow_snapshot(index).await.unwrap();
+            began.elapsed().as_secs_f64().round()
+        };
+        assert_eq!(seconds_for_a_point("second").await, 0.0);
+
+        compact(&servers[0]).await;
+        let disk = new_disk(&VOTERS);
+        disk.set_speed(DiskSpeed::Latency(Duration::from_millis(20)));
+        let late = start_on(&hub, VOTERS[2], &disk);
+        until(clock, "it fetches one", async || seen(&late).await.catching_up).await;
+        disk.set_speed(DiskSpeed::Latency(Duration::from_secs(60)));
+        assert_eq!(seconds_for_a_point("third").await, 10.0);
+    });
+}
