@@ -31,16 +31,22 @@ pub(crate) struct Browse {
 impl ClientCommand for Browse {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         // A wrong address or token is reported here, and not in a browser.
-        client.status().await?;
+        let tab = match client.status().await {
+            Err(Error::Unavailable(why)) if self.source.is_given() => {
+                screen.say(format_args!("only the archive can be read: {why}"));
+                "#archive"
+            }
+            status => status.map(|_| "")?,
+        };
         let port = self.port.unwrap_or(0);
         let failed = |error| Error::Local { what: format!("port {port}"), error };
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(failed)?;
         let archive =
             self.source.is_given().then(|| self.source.open(screen.timeout)).transpose()?;
         let page = StorePage::new(client.clone(), archive, listener).map_err(failed)?;
-        print_result(format!("{}\n", page.url()).as_bytes())?;
+        print_result(format!("{}{tab}\n", page.url()).as_bytes())?;
         if !self.no_open {
-            open_browser(page.url_for_one_visit());
+            open_browser(page.url_for_one_visit() + tab);
         }
         screen.say("the page is served at this address; Ctrl-C ends it");
         Ok(page.serve().await.map_err(failed)?)

@@ -46,6 +46,16 @@ export async function follow() {
 }
 
 let shown = "";
+let isAsking = false;
+
+/** Asks in the background what the token may do, unless that is known. */
+async function learnRoles() {
+  if (state.overview || isAsking) return;
+  isAsking = true;
+  state.overview = await get("v1/overview").catch(() => state.overview);
+  isAsking = false;
+  redraw();
+}
 
 /**
  * @param {import("./place.js").Place} place
@@ -66,8 +76,13 @@ async function load(place, signal) {
       : "The cluster does not answer. What you see may be out of date; the page keeps trying.";
   const timer = setTimeout(() => report(state.trouble || late), PATIENCE_MS);
   try {
-    state.overview = await get("v1/overview", {}, signal);
-    await findS3Host(signal);
+    // The archive can be read without a cluster.
+    if (place.tab === "archive") {
+      learnRoles();
+    } else {
+      state.overview = await get("v1/overview", {}, signal);
+      await findS3Host(signal);
+    }
     const view = await tabOf(place).load(place, signal);
     signal.throwIfAborted();
     [state.view, shown] = [view, subject];

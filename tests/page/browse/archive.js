@@ -41,7 +41,19 @@ test("a token that may only read is offered no restore", async (t) => {
   const url = await cluster.browse({ JANGADA_TOKEN: cluster.tokens.read });
   const user = await visit(t, `archive?point=${await point()}&folder=seen/`, { url });
   await user.link("a").waitFor();
+  await user.reads("header", "Roles: read");
   assert.equal(await user.page.getByRole("button", { name: "Restore" }).count(), 0);
+});
+
+test("the archive is read while no server answers", async (t) => {
+  await cluster.put("lost/a");
+  const [id, nobody] = [await point(), "http://127.0.0.1:1"];
+  const address = await cluster.browse({ JANGADA_ENDPOINTS: nobody, JANGADA_TIMEOUT: "2s" });
+  const [url, tab] = address.split("#");
+  const user = await visit(t, tab, { url });
+  await user.page.locator("tr", { hasText: id }).getByRole("link").click();
+  await user.link("lost/").click();
+  await user.link("a").waitFor();
 });
 
 test("without an archive, the page says how to name one", async (t) => {
