@@ -365,4 +365,8 @@ catalogue! {
     RetentionOvertakesRestore: "archive", "benbjohnson/litestream#1270";
     /// A restored cluster goes on with the series of the lost one, and retires its points.
     RestoredClusterKeepsSeries: "archive", "benbjohnson/litestream#781";
+    /// A new leader takes its series for empty after a proxy's false 404, and deletes its packs.
+    FalseNotFoundEmptiesSeries: "archive", "jangada bf77c5bd";
+    /// A cluster on copied disks hides a point that the original confirms while the copy starts.
+    CopyHidesPoint: "archive", "jangada bf77c5bd";
 }

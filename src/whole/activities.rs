@@ -77,6 +77,7 @@ pub(crate) const DISASTERS: &[Activity<Cluster>] = table! {
     "restore-anew", 1, disasters::restore_anew;
     "salvage", 2, salvage::salvage;
     "found-again", 1, disasters::found_again;
+    "drill", 1, archive::drill::drill;
 };
 
 /// Returns the names of all activities.

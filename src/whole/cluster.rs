@@ -66,6 +66,14 @@ impl Cluster {
         Self::with(setup, self.network.clone(), self.journal.clone(), self.lasting.clone())
     }
 
+    /// Begins an era with the same past on another network, without machines.
+    pub(crate) fn copy(&self, rng: &mut Rng) -> Self {
+        let (setup, network) = (self.setup.clone(), Network::new(rng.fork()));
+        let copy = Self::with(setup, network, self.journal.clone(), self.lasting.clone());
+        copy.history.repeat(&self.history);
+        copy
+    }
+
     fn with(
         setup: Setup,
         network: Network,

@@ -66,7 +66,7 @@ class Archive:
         short, wanted = point[:8], int(point[9:])
         (series,) = self.folder.glob(f"catalogues/{short}*")
         assert hmac.digest(self.key(b"marks"), series.name[:16].encode(), "sha256").hex()[:16] == series.name[17:]
-        latest = max(series.iterdir(), key=lambda it: [int(part) for part in it.name.split("-")])
+        latest = max(series.glob("*-[1-9]*"), key=lambda it: [int(part) for part in it.name.split("-")])
         stored, unseal = self.open(str(latest.relative_to(self.folder)))
         read = Postcard(unseal(0, stored.read()))
         _machine, _elapsed, _checksum = read.optional(read.sized), read.number(), read.optional(read.number)

@@ -15,13 +15,14 @@ import sys
 import threading
 import time
 import traceback
+import uuid
 from contextlib import chdir
 from pathlib import Path
 
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
 
-from programs import ENV, cluster, eventually, garage, seaweedfs  # noqa: E402
+from programs import ENV, cluster, eventually, garage, running, seaweedfs  # noqa: E402
 from proxy import proxy  # noqa: E402
 from reader import Archive  # noqa: E402
 from system import attempt, refused, rerun_in_namespaces, shell, until  # noqa: E402
@@ -160,6 +161,47 @@ def writes_and_restarts_do_not_wait_for_the_store():
             assert_cluster_has_photos()
             eventually(ENV + "jangada status | grep 'no point is known yet; behind for at least'")
         refused("AWS_ACCESS_KEY_ID=new " + TURN_ON.strip() + "2", "not from the variables")
+
+
+@test
+def in_an_outage_a_new_leader_knows_the_last_point_and_a_new_disk_joins():
+    shell("umask 077; echo the-key-of-this-test-which-is-long-enough > key")
+    peers = ",".join(f"{it}=127.0.0.1:400{it}" for it in (1, 2, 3))
+    os.environ.update(JANGADA_ARCHIVE="s3://offsite/jangada", JANGADA_ARCHIVE_KEY="key")
+    client = "JANGADA_ENDPOINTS=http://127.0.0.1:3001,http://127.0.0.1:3002,http://127.0.0.1:3003 jangada "
+
+    def serve(number):
+        founding = f"--cluster {uuid.UUID(int=1)} --founders 1,2,3 --peers {peers} --insecure"
+        return f"jangada serve --id {number} --data {number} --http 127.0.0.1:300{number} {founding}"
+
+    def server(number):
+        return running(serve(number), signal.SIGTERM)
+
+    def lead(number):
+        status = f"curl -fsS http://127.0.0.1:300{number}/v1/cluster"
+        eventually(f"""{client} transfer {number} || true; {status} | grep '"leader":{number}'""")
+
+    with garage(), proxy() as between:
+        between.passes = lambda _: False
+        refused(serve(1), "404")
+        between.passes = lambda _: True
+        with server(1), server(2):
+            with server(3):
+                eventually(f"echo text | ({client} put - note)")
+                lead(1)
+                last = json.loads(shell(client + "archive now -o json"))["id"]
+            between.sizes.clear()
+            with server(3):
+                until("it has read the format, a listing and a catalogue", lambda: len(between.sizes) == 3)
+                between.passes = lambda _: False
+                lead(3)
+                eventually(client + f"status | grep 'the last point, {last}, .*; behind'")
+            shell("rm -r 3")
+            for _ in range(2):
+                with server(3):
+                    eventually("curl -fsS http://127.0.0.1:3003/v1/files/note?consistency=stale")
+            between.passes = lambda _: True
+            refused("AWS_SECRET_ACCESS_KEY=wrong " + serve(3), "ignature")
 
 
 @test
@@ -341,7 +383,8 @@ def an_undo_asks_before_a_present_rule_deletes_its_files():
         restore = ENV + f"jangada archive restore --at {store_photos(70_000)} photos/"
         shell(ENV + "jangada rm -r photos/; jangada bucket create photos --expire 7")
         refused(restore + " --expired keep", "present expiry rules of")
-        shell(restore + " --expired delete")
+        assert "had settings" not in shell(restore + " --expired delete 2>&1")
+        assert "had settings" in shell(ENV + f"jangada archive restore --at {write('x')} photos --expired delete 2>&1")
 
 
 @test

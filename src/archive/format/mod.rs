@@ -16,7 +16,7 @@ use jangada_museum::internal::is_on;
 pub use key::Key;
 use uuid::Uuid;
 
-use self::catalogue::Catalogue;
+use self::catalogue::{Catalogue, SHORT_DIGITS};
 use self::key::SALT_BYTES;
 use crate::Result;
 use crate::store::Bucket;
@@ -45,6 +45,12 @@ pub(crate) struct Version {
 }
 
 impl Version {
+    /// Names the object with which a leader announces that it continues a series. It is no
+    /// catalogue.
+    pub(crate) fn claim(term: u64) -> Self {
+        Self { term, sequence: 0 }
+    }
+
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let (term, sequence) = name.split_once('-')?;
         Some(Self { term: term.parse().ok()?, sequence: sequence.parse().ok()? })
@@ -87,6 +93,11 @@ impl Archive {
         format!("{id}-{}", self.key.mark(&id))
     }
 
+    /// Whether a series that has this key was begun by this `owner`.
+    pub(crate) fn is_series_of(&self, name: &str, owner: &str) -> bool {
+        name == self.series_name(&name[..SHORT_DIGITS], owner)
+    }
+
     /// Lists the catalogues of each series that has this key.
     pub(crate) async fn all_series(&self) -> Result<BTreeMap<String, BTreeSet<Version>>> {
         let format = self.bucket.get(FORMAT_NAME, 0..64).await?;
@@ -102,6 +113,7 @@ impl Archive {
         for name in self.bucket.list("catalogues").await? {
             if let Some((series, Some(version))) =
                 name.split_once('/').map(|it| (it.0, Version::parse(it.1)))
+                && version != Version::claim(version.term)
             {
                 all.entry(series.to_owned()).or_default().insert(version);
             }
@@ -182,6 +194,7 @@ impl Archive {
                 let before = Version { sequence: version.sequence - 1, ..version };
                 self.catalogue(&before.name_in(series)).await?.ok_or(damage)
             }
+            Ok(None) if is_on(Bug::FalseNotFoundEmptiesSeries) => Ok(Catalogue::default()),
             found => found?.ok_or_else(gone),
         }
     }

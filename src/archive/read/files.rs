@@ -34,6 +34,8 @@ pub struct Files {
     pub chunks: Arc<Chunks>,
     /// What else the store had, if all files were asked for.
     pub settings: Option<StoreSettings>,
+    /// Whether the files are those of a bucket that had settings, which they come without.
+    pub lacks_settings: bool,
     /// Says how many files are lost with their names, and why, if any are.
     pub loss: Option<String>,
     pub(super) index: u64,
@@ -45,18 +47,28 @@ pub struct Files {
 struct Guess {
     /// For each power of two, how many chunks were skipped, and how many were needed.
     counts: BTreeMap<u32, (u64, u64)>,
+    /// How many chunks of any length were skipped, and the bytes of all that were needed.
+    skipped: u64,
+    needed_bytes: u64,
 }
 
 impl Guess {
     fn learn(&mut self, length: usize, was_needed: bool) {
         let (skipped, needed) = self.counts.entry(length.max(1).ilog2()).or_default();
         *if was_needed { needed } else { skipped } += 1;
+        match was_needed {
+            true => self.needed_bytes += length as u64,
+            false => self.skipped += 1,
+        }
     }
 
     /// Whether it is worth fetching a chunk in advance.
     fn is_likely(&self, length: usize) -> bool {
-        let counts = self.counts.get(&length.max(1).ilog2());
-        counts.is_some_and(|(skipped, needed)| skipped * length as u64 <= needed * COST_OF_WAITING)
+        match self.counts.get(&length.max(1).ilog2()) {
+            Some((skipped, needed)) => skipped * length as u64 <= needed * COST_OF_WAITING,
+            // Among small files, blocks of all lengths are needed.
+            None => (self.skipped + 1) * length as u64 <= self.needed_bytes,
+        }
     }
 }
 
@@ -95,8 +107,13 @@ impl Point {
             .take(if is_file { 1 } else { usize::MAX })
             .filter(|it| is_in(it, name))
             .partition(|it| it.details.lock.is_some());
-        let settings = name.is_empty().then(|| settings_of(&store, &locks));
-        Ok(Files { files, chunks: Arc::new(chunks), settings, loss, index: self.record.index })
+        let settings = Some(settings_of(&store, &locks));
+        let bucket = name.strip_suffix('/').unwrap_or(name);
+        let mut buckets = settings.iter().flat_map(|it| &it.buckets);
+        let lacks_settings =
+            buckets.any(|(it, saved)| it == bucket && *saved != Default::default());
+        let (chunks, settings) = (Arc::new(chunks), settings.filter(|_| name.is_empty()));
+        Ok(Files { files, chunks, settings, lacks_settings, loss, index: self.record.index })
     }
 
     async fn store(
@@ -228,6 +245,7 @@ impl Files {
             files,
             chunks: self.chunks.clone(),
             settings: None,
+            lacks_settings: self.lacks_settings,
             loss: self.loss.clone(),
             index: self.index,
         }
@@ -262,6 +280,7 @@ mod tests {
     fn chunks_are_fetched_in_advance_if_their_like_was_needed_often_enough() {
         let mut guess = Guess::default();
         guess.learn(200 << 10, true);
+        assert!(guess.is_likely(9 << 10) && !guess.is_likely(300 << 10));
         guess.learn(40 << 10, true);
         (0..10).for_each(|_| guess.learn(40 << 10, false));
         assert!(guess.is_likely(150 << 10) && guess.is_likely(40 << 10));

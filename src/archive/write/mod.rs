@@ -12,6 +12,9 @@
 //!    catalogue.
 //! 4. A point uses only packs of the point before it, and new ones. So a pack that a confirmed
 //!    catalogue does not need is never needed again, and may be deleted however late.
+//!
+//! Terms do not order a cluster and a copy of it. So a new leader also stores a *claim* before its
+//! last search, and a leader that finds a later claim in a listing leaves the series.
 
 mod inventory;
 mod point;
@@ -21,6 +24,7 @@ mod series;
 mod succession;
 mod sweep;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,20 +90,46 @@ impl Archiver {
     /// Runs until it is dropped. It needs a `LocalSet`.
     pub async fn run(self) {
         loop {
-            if let Some(term) = self.term().await {
-                let deposed = async {
-                    while self.term().await == Some(term) {
-                        sleep(ROLE_INTERVAL).await;
+            let elected = async {
+                loop {
+                    match self.term().await {
+                        Some(term) => return term,
+                        None => sleep(ROLE_INTERVAL).await,
                     }
-                };
-                tokio::select! {
-                    biased;
-                    () = deposed => {}
-                    () = self.lead(term) => {}
                 }
-                self.progress.0.send_modify(|state| state.leads = None);
+            };
+            let term = tokio::select! {
+                biased;
+                term = elected => term,
+                never = self.follow() => match never {},
+            };
+            let deposed = async {
+                while self.term().await == Some(term) {
+                    sleep(ROLE_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = deposed => {}
+                () = self.lead(term) => {}
             }
-            sleep(ROLE_INTERVAL).await;
+            self.progress.0.send_modify(|state| state.leads = None);
+        }
+    }
+
+    /// Looks for the last point in each interval, so that the server can tell how old that is if it
+    /// is elected while the store is down.
+    async fn follow(&self) -> Infallible {
+        let mut known = None;
+        loop {
+            match succession::last_point(self, &mut known).await {
+                Ok(new) => self.progress.0.send_modify(|state| {
+                    state.current_at = Some(Instant::now());
+                    state.status.last_point = new.or(state.status.last_point.take());
+                }),
+                Err(error) => log::debug!("the last point of the archive is unknown: {error}"),
+            }
+            sleep(self.plan.interval).await;
         }
     }
 
@@ -126,9 +156,11 @@ impl Archiver {
     async fn lead(&self, term: u64) {
         let (Plan { interval, .. }, state) = (self.plan.clone(), &self.progress.0);
         state.send_modify(|state| {
-            state.leads = Some((term, Instant::now()));
-            state.status =
-                ArchiveStatus { interval_seconds: interval.as_secs(), ..Default::default() };
+            let (last_point, interval_seconds) =
+                (state.status.last_point.take(), interval.as_secs());
+            state.status = ArchiveStatus { last_point, interval_seconds, ..Default::default() };
+            state.leads = Some(term);
+            state.current_at.get_or_insert_with(Instant::now);
         });
         let (mut series, mut retry) = (None, FIRST_RETRY);
         loop {
@@ -159,7 +191,7 @@ impl Archiver {
             }
             state.send_modify(|state| {
                 if error.is_none() {
-                    state.leads = Some((term, began));
+                    state.current_at = Some(began);
                 }
                 (state.status.error, state.ended) = (error, state.begun);
                 (state.status.sent_chunks, state.status.total_chunks) = (0, 0);

@@ -16,8 +16,10 @@ pub struct Progress(pub(super) Arc<watch::Sender<State>>);
 
 #[derive(Default)]
 pub(super) struct State {
-    /// The term in which the server leads, if it does, and when the archive last had all changes.
-    pub(super) leads: Option<(u64, Instant)>,
+    /// The term in which the server leads, if it does.
+    pub(super) leads: Option<u64>,
+    /// When the archive last had all changes. A follower knows only when the store has answered.
+    pub(super) current_at: Option<Instant>,
     pub(super) status: ArchiveStatus,
     /// The numbers of the last round that was asked for, that has begun, and that has ended.
     pub(super) asked: u64,
@@ -34,7 +36,7 @@ impl Default for Progress {
 impl State {
     fn status(&self) -> Option<ArchiveStatus> {
         Some(ArchiveStatus {
-            lag_seconds: self.leads?.1.elapsed().as_secs(),
+            lag_seconds: self.leads.and(self.current_at)?.elapsed().as_secs(),
             ..self.status.clone()
         })
     }
@@ -49,7 +51,7 @@ impl Progress {
     /// Asks for a round, unless the `ticket` names one, and waits a little for its end, but no
     /// longer than `wait`. Returns `None` if the server does not lead.
     pub async fn ask(&self, ticket: Option<&str>, wait: Option<Duration>) -> Option<PointProgress> {
-        let (term, _) = self.0.borrow().leads?;
+        let term = self.0.borrow().leads?;
         let known = ticket.and_then(|it| it.strip_prefix(&format!("{term}."))?.parse().ok());
         let mut round = known.unwrap_or(u64::MAX);
         self.0.send_modify(|state| {
@@ -78,7 +80,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_is_answered_before_its_own_timeout() {
         let progress = Progress::default();
-        progress.0.send_modify(|state| state.leads = Some((7, Instant::now())));
+        progress
+            .0
+            .send_modify(|state| (state.leads, state.current_at) = (Some(7), Some(Instant::now())));
         for (preferred, expected) in [(Some(0), 0), (Some(1), 1), (Some(9), 2), (None, 2)] {
             let began = Instant::now();
             let answer = progress.ask(None, preferred.map(Duration::from_secs)).await.unwrap();

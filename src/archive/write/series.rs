@@ -28,8 +28,6 @@ pub(super) struct Series<'a> {
     pub(super) catalogue: Catalogue,
     /// Whether that has changes that no confirmed catalogue has.
     pub(super) is_dirty: bool,
-    /// The earlier leader's catalogue that this one was made from.
-    base: Option<Version>,
     /// Whether the series has been [taken over](Self::take_over).
     pub(super) is_taken_over: bool,
     /// The last catalogue of this term, with its bytes.
@@ -63,13 +61,14 @@ impl<'a> Series<'a> {
         if is_on(Bug::PackNamesRepeat) {
             next_pack = PackId::default();
         }
-        let mut series = Self {
+        let machine = archiver.machine.as_ref().map(|it| it.0.clone());
+        let catalogue = Catalogue { machine, ..latest.unwrap_or_default() };
+        let series = Self {
             archiver,
             name,
-            opened: (Instant::now(), 0),
-            catalogue: Catalogue::default(),
+            opened: (Instant::now(), catalogue.elapsed),
+            catalogue,
             is_dirty: true,
-            base: latest.as_ref().map(|it| it.0),
             is_taken_over: false,
             version: Version { term, sequence: 0 },
             sealed: None,
@@ -83,35 +82,16 @@ impl<'a> Series<'a> {
             exported: None,
             is_abandoned: false,
         };
-        series.build_on(latest.map(|it| it.1).unwrap_or_default());
+        series.report_last_point();
         Ok(series)
     }
 
-    fn build_on(&mut self, catalogue: Catalogue) {
-        let machine = self.archiver.machine.as_ref().map(|it| it.0.clone());
-        (self.opened, self.is_dirty) = ((Instant::now(), catalogue.elapsed), true);
-        self.catalogue = Catalogue { machine, ..catalogue };
-        self.report_last_point();
-    }
-
-    /// Publishes the catalogue in this term, and reads the indexes of the packs that the next point
-    /// may use.
-    ///
-    /// If this cluster runs on copies of another's disks, that one confirms points until it sees
-    /// this term's catalogue. So the search is repeated once that is stored.
+    /// Reads the indexes of the packs that the next point may use.
     pub(super) async fn take_over(&mut self) -> Result {
         if self.is_taken_over {
             return Ok(());
         }
         let (archive, name) = (&self.archiver.archive, self.name.clone());
-        while let Some(base) = self.base {
-            self.publish().await?;
-            let latest = archive.latest(&name, self.version.term - 1, base).await?;
-            if latest > base {
-                self.build_on(archive.catalogue_at(&name, latest).await?);
-            }
-            self.base = Some(latest).filter(|it| *it > base);
-        }
         let read = async |pack: PackId| (pack, archive.pack_index(&pack.name_in(&name)).await);
         let usable = self.catalogue.packs_of(self.catalogue.next_number());
         let mut indexes = stream::iter(usable).map(&read).buffered(PARALLEL);

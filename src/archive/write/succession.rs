@@ -5,7 +5,9 @@
 //! that the store shows only later, and it has a mark of the cluster's identity. Only a cluster
 //! that runs on copies of this one's disks has the same identity.
 
-use jangada_client::Error;
+use std::collections::{BTreeMap, BTreeSet};
+
+use jangada_client::{ArchivePoint, Error};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 
@@ -14,39 +16,36 @@ use crate::Result;
 use crate::format::Version;
 use crate::format::catalogue::{Catalogue, SHORT_DIGITS};
 
+const CLAIM: &str = "claim\n";
 pub(super) const RIVAL: &str = "a copy of this cluster may have written to its series";
 
 /// Returns the name of the series, and its latest catalogue unless it is new.
-pub(super) async fn find(
-    archiver: &Archiver,
-    term: u64,
-) -> Result<(String, Option<(Version, Catalogue)>)> {
+pub(super) async fn find(archiver: &Archiver, term: u64) -> Result<(String, Option<Catalogue>)> {
     let (archive, identity) = (&archiver.archive, (archiver.identity)());
     let (mut own, first) = (archive.all_series().await?, Version { term, sequence: 1 });
     let mut trusts_any = false;
     if is_on(Bug::RestoredClusterKeepsSeries) {
         trusts_any = true;
     }
-    own.retain(|name, _| {
-        trusts_any || *name == archive.series_name(&name[..SHORT_DIGITS], &identity)
-    });
+    own.retain(|name, _| trusts_any || archive.is_series_of(name, &identity));
     let lasts = own.iter().filter_map(|(name, listed)| Some((*listed.last()?, name)));
     if let Some((known, name)) = lasts.filter(|(last, _)| *last < first).max() {
-        let version = archive.latest(name, term - 1, known).await?;
-        let catalogue = archive.catalogue_at(name, version).await?;
-        let mut is_doubtful = archive.has(&first.name_in(name)).await?;
-        // If two series were written at the same time, either may be the copy's.
-        let began = catalogue.points.first().map_or(u64::MAX, |it| it.time);
-        for (other, listed) in own.iter().filter(|(other, _)| *other != name) {
-            match archive.listed_catalogue(other, listed).await {
-                Err(Error::Damaged(_)) => {}
-                other => is_doubtful |= other?.points.last().is_some_and(|it| it.time > began),
+        let (mut version, mut is_claimed) = (archive.latest(name, term - 1, known).await?, false);
+        loop {
+            let catalogue = archive.catalogue_at(name, version).await?;
+            if is_doubtful(archiver, first, name, &catalogue, &own).await? && !trusts_any {
+                break;
             }
-        }
-        let index = archiver.confirm(term).await?;
-        is_doubtful |= catalogue.points.last().is_some_and(|it| it.index > index.0);
-        if !is_doubtful || trusts_any {
-            return Ok((name.clone(), Some((version, catalogue))));
+            if std::mem::replace(&mut is_claimed, true) || is_on(Bug::CopyHidesPoint) {
+                return Ok((name.clone(), Some(catalogue)));
+            }
+            // If this cluster is a copy, the original confirms points until it sees the claim.
+            archive.bucket.put(&Version::claim(term).name_in(name), CLAIM.into()).await?;
+            let before = version;
+            version = archive.latest(name, term - 1, before).await?;
+            if version == before {
+                return Ok((name.clone(), Some(catalogue)));
+            }
         }
     }
     if !own.is_empty() {
@@ -56,4 +55,43 @@ pub(super) async fn find(
     }
     let random = (archiver.random)().to_string();
     Ok((archive.series_name(&random[..SHORT_DIGITS], &identity), None))
+}
+
+/// Whether a copy of this cluster may have written the catalogue that this leader's `first` one is to
+/// follow. `own` lists all series with the cluster's identity.
+async fn is_doubtful(
+    archiver: &Archiver,
+    first: Version,
+    name: &str,
+    catalogue: &Catalogue,
+    own: &BTreeMap<String, BTreeSet<Version>>,
+) -> Result<bool> {
+    let archive = &archiver.archive;
+    let mut is_doubtful = archive.has(&first.name_in(name)).await?;
+    // If two series were written at the same time, either may be the copy's.
+    let began = catalogue.points.first().map_or(u64::MAX, |it| it.time);
+    for (other, listed) in own.iter().filter(|(other, _)| *other != name) {
+        match archive.listed_catalogue(other, listed).await {
+            Err(Error::Damaged(_)) => {}
+            other => is_doubtful |= other?.points.last().is_some_and(|it| it.time > began),
+        }
+    }
+    let index = archiver.confirm(first.term).await?;
+    Ok(is_doubtful || catalogue.points.last().is_some_and(|it| it.index > index.0))
+}
+
+/// Returns the last point of this cluster that a listing shows, unless its catalogue is the `known`
+/// one. The point is only for reports.
+pub(super) async fn last_point(
+    archiver: &Archiver,
+    known: &mut Option<Version>,
+) -> Result<Option<ArchivePoint>> {
+    let (archive, identity) = (&archiver.archive, (archiver.identity)());
+    let all = archive.all_series().await?;
+    let own = all.iter().filter(|(name, _)| archive.is_series_of(name, &identity));
+    let latest = own.filter_map(|(name, listed)| Some((*listed.last()?, name))).max();
+    let Some((version, name)) = latest.filter(|it| Some(it.0) != *known) else { return Ok(None) };
+    let catalogue = archive.catalogue_at(name, version).await?;
+    *known = Some(version);
+    Ok(catalogue.points.last().map(|it| it.describe(name)))
 }

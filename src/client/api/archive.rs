@@ -28,7 +28,7 @@ pub struct ArchivePoint {
 pub struct ArchiveStatus {
     /// The latest point that is known to be stored.
     pub last_point: Option<ArchivePoint>,
-    /// How long ago the archive had all changes, or else this server became the leader.
+    /// How long ago the archive had all changes. A new leader counts from the store's last answer.
     pub lag_seconds: u64,
     /// The time between two points.
     pub interval_seconds: u64,

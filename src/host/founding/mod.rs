@@ -100,6 +100,12 @@ pub(crate) fn cluster_of(settings: &Settings) -> Result<Uuid, ServerError> {
     Ok(cluster.ok_or_else(|| ConfigError(why.to_owned()))?)
 }
 
+/// Whether a server has yet to get its first entry.
+pub(crate) fn is_empty(directory: &DataDir) -> bool {
+    let storage = directory.storage();
+    storage.snapshot().is_none() && storage.read(Index(0), Index(1), u64::MAX).is_empty()
+}
+
 /// Reads which founding of its cluster a server belongs to, before the server starts.
 pub(crate) fn of_directory(
     environment: &Environment,
@@ -108,9 +114,7 @@ pub(crate) fn of_directory(
     let (id, write) = (directory.identity().server, directory.charter_writer());
     let keep = move |record: &str| write(record).map_err(|error| error.to_string());
     let storage = directory.storage();
-    let is_empty =
-        storage.snapshot().is_none() && storage.read(Index(0), Index(1), u64::MAX).is_empty();
-    let empty = is_empty.then(|| storage.load().persistent);
+    let empty = is_empty(directory).then(|| storage.load().persistent);
     // An older release may have served a salvaged directory since, and left the record as it was.
     // That cluster has been founded without an id, and its other servers know none.
     let is_current = |term: &str| term.parse() == Ok(storage.load().persistent.current_term.0);

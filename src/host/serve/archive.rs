@@ -1,7 +1,6 @@
 //! Checks the settings of the archive, and runs the archiver on a thread of its own, so that no
 //! request waits for its encryption.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 
@@ -9,19 +8,25 @@ use jangada_archive::internal::{Archive, Archiver, Export, Plan, Progress};
 use jangada_client::Error;
 use jangada_engine::Consistency;
 use jangada_net::internal::Founding;
+use jangada_raft::MachineName;
+use jangada_storage::DataDir;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
+use super::sole_founder::is_called;
 use crate::admin::AdminService;
 use crate::config::archive::{ArchiveSettingsExt, OpenArchive};
 use crate::config::{Config, ConfigError};
 use crate::environment::Environment;
 use crate::error::ServerError;
+use crate::founding;
 use crate::hosted::Hosted;
 
 /// This file of the data directory has a hash of the URL, the key and the credentials that have
 /// worked. With those, a server starts even while the store is down.
 const CHECKED: &str = "archive-checked";
+/// This follows the hash if the server has joined its cluster while the store was down.
+const UNTRIED: &str = " untried";
 
 /// The archive of a server that is starting.
 pub(super) struct Archiving {
@@ -57,20 +62,38 @@ impl Archiving {
         }))
     }
 
-    /// Tries the store, unless this server has used it with these settings before.
+    /// Tries the store, unless this server has used it with these settings before. A store that is
+    /// down must not keep a cluster from getting a member, so a new member needs no answer.
     pub(super) async fn check_once(
         &self,
         environment: &Environment,
-        data: &Path,
+        config: &Config,
+        directory: &DataDir,
+        machine: MachineName,
     ) -> Result<(), ServerError> {
-        let checked = environment.files.locate(data).join(CHECKED);
-        if !checked.read_to_string().is_ok_and(|it| it == self.access) {
-            self.archive.check().await.map_err(|it| refusal(&it))?;
-            if let Err(error) = checked.replace(&self.access) {
-                log::warn!(
-                    "`{CHECKED}` cannot be written, so the next start needs the archive: {error}"
-                );
+        let file = environment.files.locate(directory.path()).join(CHECKED);
+        let (record, untried) = (file.read_to_string().ok(), format!("{}{UNTRIED}", self.access));
+        if record.as_ref() == Some(&self.access) {
+            return Ok(());
+        }
+        let cluster = directory.identity().cluster;
+        let record = match self.archive.check().await {
+            Ok(()) => &self.access,
+            Err(Error::Unavailable(why))
+                if record.as_ref() == Some(&untried)
+                    || founding::is_empty(directory)
+                        && (directory.founders().is_empty()
+                            || is_called(environment, config, machine, cluster).await?) =>
+            {
+                log::warn!("this server joins its cluster, although its archive fails: {why}");
+                &untried
             }
+            Err(error) => return Err(refusal(&error)),
+        };
+        if let Err(error) = file.replace(record) {
+            log::warn!(
+                "`{CHECKED}` cannot be written, so the next start needs the archive: {error}"
+            );
         }
         Ok(())
     }

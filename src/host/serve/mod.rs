@@ -126,7 +126,7 @@ impl Process {
             .map(|path| AuditLog::open(&environment, path, directory.path()))
             .transpose()?;
         if let Some(archiving) = &archiving {
-            archiving.check_once(&environment, directory.path()).await?;
+            archiving.check_once(&environment, &config, &directory, machine.name()).await?;
         }
         to_listen_at(network, &settings.listen).await?;
         let api = to_listen_at(network, &settings.http).await?;

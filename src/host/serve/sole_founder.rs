@@ -8,6 +8,7 @@ use std::time::Duration;
 use jangada_net::{Delivery, Peers, PeersConfig, Role, Security};
 use jangada_raft::{MachineName, Message, Position};
 use tokio::sync::Notify;
+use uuid::Uuid;
 
 use super::addresses::to_listen_at;
 use super::credentials::Credentials;
@@ -35,7 +36,17 @@ pub(super) async fn hears_from_cluster(
     {
         return Ok(false);
     }
-    let cluster = cluster_of(settings)?;
+    is_called(environment, config, machine, cluster_of(settings)?).await
+}
+
+/// Listens for a while, and returns whether a server with entries has called.
+pub(super) async fn is_called(
+    environment: &Environment,
+    config: &Config,
+    machine: MachineName,
+    cluster: Uuid,
+) -> Result<bool, ServerError> {
+    let (settings, id) = (&config.settings, config.settings.id);
     let security = Credentials::load(&*environment.files, config, cluster)?
         .tls
         .map_or(Security::Insecure, Security::Tls);

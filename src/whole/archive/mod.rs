@@ -1,6 +1,7 @@
 //! Checks the archive. Each point that is kept must restore to the state at its index. A point that
 //! was reported stays for as long as the rule says, and its packs for the grace period after that.
 
+pub(crate) mod drill;
 mod store;
 
 use std::cell::{Cell, RefCell};
@@ -18,7 +19,7 @@ use self::store::{MOST_DELAY, ObjectStore};
 use crate::cluster::Cluster;
 use crate::faults::duration;
 use crate::history::{History, State};
-use crate::operator::eventually;
+use crate::operator::{chores, eventually};
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
@@ -41,8 +42,8 @@ const STAYS: &str = "reported_point_stays";
 #[derive(Default)]
 struct Audit {
     store: ObjectStore,
-    /// The history of each cluster that writes to it.
-    histories: RefCell<Vec<History>>,
+    /// The history of each cluster that writes to it, followed by those of its copies.
+    histories: RefCell<Vec<Vec<History>>>,
     changes: Cell<u64>,
     /// The points that were restored, by their names and times, with their packs.
     restored: RefCell<BTreeMap<(String, i64), Vec<String>>>,
@@ -63,7 +64,7 @@ pub(crate) fn bucket(cluster: &Cluster, rng: &mut Rng) -> Arc<dyn Bucket> {
         if histories.is_empty() {
             spawn_local(keep_auditing(cluster.clone()));
         }
-        histories.push(cluster.history.clone());
+        histories.push(vec![cluster.history.clone()]);
         histories.len() - 1
     });
     audit.store.connect(number, rng.fork())
@@ -76,11 +77,19 @@ async fn keep_auditing(cluster: Cluster) {
     }
 }
 
-/// Makes the store slow, and lets some or all of its requests fail, for a while.
+/// Makes the store slow, and lets some or all of its requests fail, for a while. Or its proxy loses
+/// a route, perhaps just when the leader changes.
 pub(crate) async fn disturb_store(cluster: &Cluster, rng: &mut Rng) -> Check {
     let (failures, time) = (*rng.pick(&[0.0, 0.1, 0.1, 0.3, 1.0]), duration(rng) + KEPT);
-    cluster.note(format_args!("{failures} of the requests to the store fail for {time:?}"));
-    cluster.lasting::<Audit>().store.disturb(failures, time);
+    let (audit, names) = (cluster.lasting::<Audit>(), *rng.pick(&["catalogues", "packs", ""]));
+    if rng.chance(0.7) && audit.store.deny(names, time) {
+        cluster.note(format_args!("the objects `{names}*` are denied for {time:?}"));
+        cluster.count("false 404");
+        chores::transfer(cluster, rng).await?;
+    } else {
+        cluster.note(format_args!("{failures} of the requests to the store fail for {time:?}"));
+        audit.store.disturb(failures, time);
+    }
     sleep(time).await;
     Ok(())
 }
@@ -123,10 +132,14 @@ pub(crate) async fn catch_up(cluster: &Cluster, rng: &mut Rng) -> Check<Option<A
 
 /// Checks that an idle cluster ends up with one point, and only the packs of that.
 pub(crate) async fn check_garbage(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let Some(last) = catch_up(cluster, rng).await? else { return Ok(()) };
+    if catch_up(cluster, rng).await?.is_none() {
+        return Ok(());
+    }
     eventually("nothing_leaks", async || {
         sleep(MOST_DELAY).await;
-        take_point(cluster, rng).await.map_err(|it| it.to_string())?;
+        // After a drill, a new leader may begin another series.
+        let last = take_point(cluster, rng).await.map_err(|it| it.to_string())?;
+        let Some(last) = last else { return Ok(()) };
         let copy = cluster.lasting::<Audit>().store.copy();
         let points = points_in(copy.clone()).await.map_err(|it| it.text)?;
         let own = points
@@ -176,21 +189,23 @@ impl Audit {
                 .is_none()
             {
                 cluster.count("points restored");
-                let state = self.histories.borrow()[self.store.owner_of(point.series())]
-                    .state_at(summary.index);
-                let difference =
-                    difference(point, &state).await.unwrap_or_else(|it| Some(it.to_string()));
-                difference.map_or(Ok(()), |it| {
-                    Err(Violation::new(RESTORES, format!("{summary:?}: {it}")))
-                })?;
+                let writers = self.histories.borrow()[self.store.owner_of(point.series())].clone();
+                let mut differences = Vec::new();
+                for state in writers.iter().map(|it| it.state_at(summary.index)) {
+                    let found = difference(point, &state).await;
+                    differences.push(found.unwrap_or_else(|it| Some(it.to_string())));
+                }
+                ensure!(differences.contains(&None), RESTORES, "{summary:?}: {differences:?}");
             }
         }
         for (reported, current_at) in &*self.reported.borrow() {
             if points.named(&reported.id).is_some_and(|it| it.summary == *reported) {
                 continue;
             }
+            let number = |id: &str| id.split_once('.').and_then(|it| it.1.parse::<u64>().ok());
             let is_replaced = points.iter().any(|it| {
-                reported.id.starts_with(it.series()) && it.summary.index > reported.index
+                reported.id.starts_with(it.series())
+                    && number(&it.summary.id) > number(&reported.id)
             });
             let age = cluster.now() - *current_at;
             ensure!(is_replaced && age >= KEPT, STAYS, "{reported:?} is gone after {age:?}");

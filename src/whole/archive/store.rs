@@ -1,5 +1,8 @@
 //! An object store that fails, delays and lists stale by the seed. A change that has failed, or
 //! whose sender has gone, may still take effect seconds later.
+//!
+//! In some runs it lists exactly, but is behind a proxy that at times denies that objects exist. No
+//! archive could work with a store whose listings and reads both hide an object.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -39,6 +42,11 @@ struct State {
     owners: BTreeMap<String, usize>,
     /// How often requests fail, and until when.
     trouble: Option<(f64, Instant)>,
+    /// Whether there is a proxy, which is drawn at the first connection.
+    has_proxy: Option<bool>,
+    lists_exactly: bool,
+    /// The beginning of the names that the proxy denies, and until when.
+    denied: Option<(&'static str, Instant)>,
     overwritten: Option<String>,
 }
 
@@ -46,12 +54,24 @@ struct State {
 struct Connection(Arc<Inner>, usize, Mutex<Rng>);
 
 impl ObjectStore {
-    pub(crate) fn connect(&self, cluster: usize, rng: Rng) -> Arc<dyn Bucket> {
+    pub(crate) fn connect(&self, cluster: usize, mut rng: Rng) -> Arc<dyn Bucket> {
+        lock(&self.0.state).has_proxy.get_or_insert_with(|| rng.chance(0.3));
         Arc::new(Connection(self.0.clone(), cluster, Mutex::new(rng)))
     }
 
     pub(super) fn disturb(&self, failures: f64, time: Duration) {
         lock(&self.0.state).trouble = Some((failures, Instant::now() + time));
+    }
+
+    pub(super) fn list_exactly(&self) {
+        lock(&self.0.state).lists_exactly = true;
+    }
+
+    /// Has the proxy answer 404 for the names that begin so. Returns whether there is a proxy.
+    pub(super) fn deny(&self, names: &'static str, time: Duration) -> bool {
+        let mut state = lock(&self.0.state);
+        state.denied = (state.has_proxy == Some(true)).then(|| (names, Instant::now() + time));
+        state.denied.is_some()
     }
 
     /// Returns the number of changes so far, and an object that one of them has altered.
@@ -75,6 +95,12 @@ impl ObjectStore {
             .find(|it| it.0.starts_with(series))
             .expect("invariant: it was written")
             .1
+    }
+}
+
+impl State {
+    fn denies(&self, name: &str) -> bool {
+        self.denied.is_some_and(|(names, end)| name.starts_with(names) && Instant::now() < end)
     }
 }
 
@@ -109,7 +135,9 @@ impl Connection {
             let longest = if trouble.is_some() && rng.chance(0.1) { 1500 } else { 8 };
             let (answered, fails) =
                 (now + rng.millis(1..longest), trouble.is_some_and(|it| rng.chance(it)));
-            if let Some((name, bytes)) = change.filter(|_| !fails || rng.chance(0.5)) {
+            let is_denied = change.as_ref().is_some_and(|(name, _)| state.denies(name));
+            let change = change.filter(|_| !is_denied && (!fails || rng.chance(0.5)));
+            if let Some((name, bytes)) = change {
                 let series = name.split('/').nth(1).unwrap_or_default();
                 state.owners.entry(series.to_owned()).or_insert(self.1);
                 let arrives = if fails {
@@ -119,7 +147,7 @@ impl Connection {
                 };
                 state.pending.entry(arrives).or_default().push((name.to_owned(), bytes));
             }
-            (answered, fails)
+            (answered, fails || is_denied)
         };
         sleep_until(answered).await;
         drop(self.0.settled());
@@ -135,7 +163,8 @@ impl Bucket for Connection {
     fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>> {
         Box::pin(async {
             self.request(None).await?;
-            self.0.objects.get(name, range).await
+            let is_denied = lock(&self.0.state).denies(name);
+            Ok(self.0.objects.get(name, range).await?.filter(|_| !is_denied))
         })
     }
 
@@ -143,10 +172,10 @@ impl Bucket for Connection {
         Box::pin(async move {
             self.request(None).await?;
             let mut names = BTreeSet::from_iter(self.0.objects.list(folder).await?);
-            let missed = *lock(&self.2).pick(&[0.0, 0.5, 1.0]);
-            for (_, name) in
-                lock(&self.0.state).recent.iter().filter(|_| lock(&self.2).chance(missed))
-            {
+            let state = lock(&self.0.state);
+            let is_exact = state.lists_exactly || state.has_proxy == Some(true);
+            let missed = if is_exact { 0.0 } else { *lock(&self.2).pick(&[0.0, 0.5, 1.0]) };
+            for (_, name) in state.recent.iter().filter(|_| lock(&self.2).chance(missed)) {
                 if let Some(name) = name.strip_prefix(&format!("{folder}/"))
                     && !names.remove(name)
                 {

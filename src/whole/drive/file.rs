@@ -11,7 +11,7 @@ const PAGE: usize = 4096;
 const SECTOR: usize = 512;
 static ZEROS: [u8; PAGE] = [0; PAGE];
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct File {
     size: usize,
     durable_size: usize,

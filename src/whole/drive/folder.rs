@@ -66,6 +66,23 @@ impl Node {
         }
     }
 
+    /// Returns a durable copy of it, and of all that is below it.
+    pub(super) fn copy(&self) -> Self {
+        match self {
+            Self::File(file) => {
+                let mut file = lock(file).clone();
+                file.sync();
+                Self::File(Arc::new(file.into()))
+            }
+            Self::Folder(folder) => {
+                let names: Names =
+                    lock(folder).names.iter().map(|(name, it)| (name.clone(), it.copy())).collect();
+                let folder = Folder { durable: names.clone(), names, changes: Vec::new() };
+                Self::Folder(Arc::new(folder.into()))
+            }
+        }
+    }
+
     pub(super) fn sync(&self) {
         match self {
             Self::File(file) => lock(file).sync(),

@@ -86,6 +86,16 @@ impl Drive {
         })))
     }
 
+    /// Returns another drive with all that a process can read on this one.
+    pub(crate) fn copy(&self, rng: Rng) -> Self {
+        let (from, copy) = (self.state(), Self::new(rng, 0));
+        let mut to = copy.state();
+        (to.root, to.texts) = (from.root.copy(), from.texts.clone());
+        (to.capacity, to.segment_bytes) = (from.capacity, from.segment_bytes);
+        drop(to);
+        copy
+    }
+
     /// Returns the files of a process, which can write until the next `kill` or `crash`.
     pub(crate) fn files(&self) -> Arc<dyn FileSystem> {
         Arc::new(Mount::new(self))

@@ -91,6 +91,11 @@ impl History {
         });
     }
 
+    /// Commits all that another cluster has committed since its founding.
+    pub(crate) fn repeat(&self, other: &Self) {
+        other.0.borrow().log.values().for_each(|entry| self.0.borrow_mut().append(entry));
+    }
+
     /// Opens the window of a call, which is about to make its first attempt.
     pub(crate) fn begin(&self, what: impl Into<String>) -> Call<'_> {
         Call { history: self, what: what.into(), began: self.committed() }

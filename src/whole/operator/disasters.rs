@@ -65,7 +65,7 @@ pub(crate) async fn found_again(old: &Cluster, rng: &mut Rng) -> Check<Cluster> 
     Ok(new)
 }
 
-async fn write_a_file(cluster: &Cluster, rng: &mut Rng) -> Check {
+pub(crate) async fn write_a_file(cluster: &Cluster, rng: &mut Rng) -> Check {
     let (name, content) = ("hello", rng.bytes(8));
     let call = cluster.history.begin(format!("PUT {name}"));
     let put = cluster.client(rng).put_bytes(name, content.clone(), Attributes::default()).await;
@@ -82,7 +82,7 @@ fn has_level(setup: &Setup, needed: FeatureLevel) -> bool {
     setup.init_level.is_none_or(|level| FeatureLevel::new(level) >= needed)
 }
 
-pub(super) async fn switch_off(cluster: &Cluster) {
+pub(crate) async fn switch_off(cluster: &Cluster) {
     for machine in cluster.machines() {
         machine.retire(Signal::PowerOff).await;
     }

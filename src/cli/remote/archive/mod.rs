@@ -255,7 +255,7 @@ fn not_found(why: impl std::fmt::Display) -> Failure {
 /// Describes the archive of a leader whose clock shows this time, for `jangada status`.
 pub(super) fn status_line(status: &ArchiveStatus, clock_ms: i64) -> String {
     let span = |seconds| HumanDuration(Duration::from_secs(seconds));
-    // A new leader knows neither the points nor the age of an outage until the store answers.
+    // A server that has started during an outage knows neither the points nor its age.
     let last = status.last_point.as_ref().map_or("no point is known yet".to_owned(), |it| {
         format!(
             "the last point, {}, is {} old",

@@ -63,6 +63,12 @@ impl ClientCommand for Restore {
         let restored = match &self.to {
             Some(dir) => self.extract(&found, dir, screen).await,
             None => {
+                if found.lacks_settings {
+                    print_error(
+                        &"jangada: this bucket had settings, which come back only with a restore \
+                         of all files; see `jangada bucket show`",
+                    );
+                }
                 let infos = found.files.iter().map(|it| &it.details.info);
                 let unhashed = infos.filter(|it| !it.hash.is_known()).map(|it| it.size).sum();
                 let bar = screen.bytes("hash", unhashed);

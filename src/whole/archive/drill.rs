@@ -1,0 +1,60 @@
+//! In a drill, the operator starts copies of all disks on another network, and forgets to switch
+//! their archive off. Both clusters then have one identity, but neither may spoil the other's points.
+//!
+//! The original learns of the copy only from a listing, so the store lists exactly from here on.
+
+use futures_util::future::try_join;
+use tokio::time::sleep;
+
+use super::{Audit, Number, take_point};
+use crate::cluster::Cluster;
+use crate::machine::Machine;
+use crate::operator::disasters::{restore_anew, switch_off, write_a_file};
+use crate::operator::heal;
+use crate::random::Rng;
+use crate::violation::Check;
+
+/// Runs a drill. The original is the cluster of the second era, too.
+pub(crate) async fn drill(original: &Cluster, rng: &mut Rng) -> Check<Cluster> {
+    if !original.setup.has_archive {
+        return restore_anew(original, rng).await;
+    }
+    let copy = original.copy(rng);
+    let (audit, number) = (original.lasting::<Audit>(), original.shared::<Number>());
+    let number = *number.0.get().expect("invariant: its servers have connected");
+    copy.shared::<Number>().0.get_or_init(|| number);
+    audit.histories.borrow_mut()[number].push(copy.history.clone());
+    for machine in original.machines() {
+        let data = machine.data.to_str().expect("invariant: it was a text");
+        let twin = Machine::add(&copy, machine.id, machine.drive.copy(rng.fork()), data, rng);
+        twin.is_damaged.set(machine.is_damaged.get());
+    }
+    original.count("disks copied");
+    audit.store.list_exactly();
+    audit.store.disturb(0.0, rng.millis(0..4000));
+    let own = &mut rng.fork();
+    let of_copy = async {
+        heal(&copy, own).await?;
+        work(&copy, own).await
+    };
+    // A copy that finds later entries than its own in the series leaves it alone.
+    let of_original = async {
+        while !copy.machines().iter().any(|it| it.leads()) {
+            sleep(rng.millis(1..300)).await;
+        }
+        work(original, rng).await
+    };
+    try_join(of_original, of_copy).await?;
+    switch_off(&copy).await;
+    Ok(original.clone())
+}
+
+async fn work(cluster: &Cluster, rng: &mut Rng) -> Check {
+    for _ in 0..rng.range(4..12) {
+        write_a_file(cluster, rng).await?;
+        let taken = take_point(cluster, rng).await;
+        cluster.note(format_args!("archive now: {taken:?}"));
+        sleep(rng.millis(0..20)).await;
+    }
+    Ok(())
+}
