@@ -67,7 +67,8 @@ impl ObjectStore {
         lock(&self.0.state).lists_exactly = true;
     }
 
-    /// Has the proxy answer 404 for the names that begin so. Returns whether there is a proxy.
+    /// Has the proxy answer 404 to all reads and some changes of the names that begin so. Returns
+    /// whether there is a proxy.
     pub(super) fn deny(&self, names: &'static str, time: Duration) -> bool {
         let mut state = lock(&self.0.state);
         state.denied = (state.has_proxy == Some(true)).then(|| (names, Instant::now() + time));
@@ -135,7 +136,8 @@ impl Connection {
             let longest = if trouble.is_some() && rng.chance(0.1) { 1500 } else { 8 };
             let (answered, fails) =
                 (now + rng.millis(1..longest), trouble.is_some_and(|it| rng.chance(it)));
-            let is_denied = change.as_ref().is_some_and(|(name, _)| state.denies(name));
+            let is_denied =
+                change.as_ref().is_some_and(|(name, _)| state.denies(name)) && rng.chance(0.5);
             let change = change.filter(|_| !is_denied && (!fails || rng.chance(0.5)));
             if let Some((name, bytes)) = change {
                 let series = name.split('/').nth(1).unwrap_or_default();
