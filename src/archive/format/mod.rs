@@ -187,15 +187,20 @@ impl Archive {
     /// Reads the catalogue that was found to be the [latest](Self::latest).
     pub(crate) async fn catalogue_at(&self, series: &str, version: Version) -> Result<Catalogue> {
         let name = version.name_in(series);
-        let gone = || Error::Unavailable(format!("the object {name} has just vanished: try again"));
         match self.catalogue(&name).await {
             // The damaged one is a copy of the one before it, or was never confirmed.
             Err(damage @ Error::Damaged(_)) if version.sequence > 1 => {
                 let before = Version { sequence: version.sequence - 1, ..version };
                 self.catalogue(&before.name_in(series)).await?.ok_or(damage)
             }
-            Ok(None) if is_on(Bug::FalseNotFoundEmptiesSeries) => Ok(Catalogue::default()),
-            found => found?.ok_or_else(gone),
+            Ok(None) => {
+                if is_on(Bug::FalseNotFoundEmptiesSeries) {
+                    return Ok(Catalogue::default());
+                }
+                Err(Error::Unavailable(format!("the object {name} has just vanished: try again")))
+            }
+            Ok(Some(found)) => Ok(found),
+            Err(error) => Err(error),
         }
     }
 

@@ -36,7 +36,10 @@ pub(super) async fn find(archiver: &Archiver, term: u64) -> Result<(String, Opti
             if is_doubtful(archiver, first, name, &catalogue, &own).await? && !trusts_any {
                 break;
             }
-            if std::mem::replace(&mut is_claimed, true) || is_on(Bug::CopyHidesPoint) {
+            if is_on(Bug::CopyHidesPoint) {
+                is_claimed = true;
+            }
+            if std::mem::replace(&mut is_claimed, true) {
                 return Ok((name.clone(), Some(catalogue)));
             }
             // If this cluster is a copy, the original confirms points until it sees the claim.
