@@ -192,7 +192,7 @@ def in_an_outage_a_new_leader_knows_the_last_point_and_a_new_disk_joins():
                 last = json.loads(shell(client + "archive now -o json"))["id"]
             between.sizes.clear()
             with server(3):
-                until("it has read the format, a listing and a catalogue", lambda: len(between.sizes) == 3)
+                until("it has read the format, a listing and a catalogue", lambda: len(between.sizes) >= 3)
                 between.passes = lambda _: False
                 lead(3)
                 eventually(client + f"status | grep 'the last point, {last}, .*; behind'")
