@@ -6,4 +6,4 @@ pub use crate::read::{Chunks, Files, Point, Points, Verdict, batches};
 pub use crate::store::{
     Bucket, Credentials, Location, MemoryBucket, Pending, SILENCE, open_bucket,
 };
-pub use crate::write::{Archiver, Export, Plan, Progress, Retention};
+pub use crate::write::{Archiver, BLOB_BYTES, Export, Plan, Progress, Retention};

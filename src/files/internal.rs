@@ -26,7 +26,9 @@ pub use crate::protocol::tokens::TokenId;
 pub use crate::snapshot::restore::RestoreExt;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::snapshot::snapshot;
-pub use crate::snapshot::{Damage, FileStoreSnapshotExt, begins_snapshot};
+pub use crate::snapshot::{
+    Damage, DescribedPieces, FileStoreSnapshotExt, begins_snapshot, pieces_of_large_contents,
+};
 pub use crate::store::FileStoreExt;
 pub use crate::store::archived::{ArchivedFile, FileStoreArchiveExt};
 pub use crate::store::cleanup::FileStoreCleanupExt;

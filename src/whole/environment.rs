@@ -69,6 +69,7 @@ impl Computer {
             random,
             threads,
             buckets: Arc::new(move |_, _| Ok(bucket.clone())),
+            blob_bytes: 8 << 10,
         }
     }
 }

@@ -3,6 +3,7 @@
 import hmac
 import io
 import struct
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -32,6 +33,20 @@ class Postcard(io.BytesIO):
         return value() if self.number() else None
 
 
+class Chunks:
+    """The contents of some packs."""
+
+    def __init__(self) -> None:
+        self.stored: dict[bytes, bytes] = {}
+        self.spliced: defaultdict[bytes, list[list[tuple[bytes, slice]]]] = defaultdict(list)
+
+    def __getitem__(self, chunk: bytes) -> bytes:
+        if chunk in self.stored:
+            return self.stored[chunk]
+        slices = next(way for way in self.spliced[chunk] if all(blob in self.stored for blob, _ in way))
+        return b"".join(self.stored[blob][part] for blob, part in slices)
+
+
 @dataclass
 class File:
     name: str
@@ -44,7 +59,7 @@ class File:
 class Archive:
     def __init__(self, folder: Path, key: Path) -> None:
         self.folder, self.secret = folder, "".join(key.read_text().split()).encode()
-        assert (folder / "format").read_text() == "jangada-archive-1\n"
+        assert (folder / "format").read_text() in ("jangada-archive-1\n", "jangada-archive-2\n")
 
     def key(self, info: bytes) -> bytes:
         return HKDF(SHA256(), 32, b"jangada-archive-1", info).derive(self.secret)
@@ -55,11 +70,16 @@ class Archive:
         cipher = AESGCM(self.key(stored.read(16) + name.encode()))
         return stored, lambda part, sealed: cipher.decrypt(part.to_bytes(12, "little"), sealed, None)
 
-    def pack(self, name: str) -> dict[bytes, bytes]:
+    def add_pack(self, name: str, chunks: Chunks) -> None:
         stored, unseal = self.open(name)
         (count,) = struct.unpack("<I", stored.read(4))
-        index = struct.iter_unpack("<32sI", unseal(0, stored.read(36 * count + TAG)))
-        return {chunk: unseal(part, stored.read(length + TAG)) for part, (chunk, length) in enumerate(index, 1)}
+        index, part = Postcard(unseal(0, stored.read(36 * count + TAG))), 1
+        while any(entry := index.read(36)):
+            chunk, length = struct.unpack("<32sI", entry)
+            chunks.stored[chunk], part = unseal(part, stored.read(length + TAG)), part + 1
+        for _ in range(index.number() if entry else 0):
+            ways = chunks.spliced[index.read(32)]
+            ways.append([(index.read(32), slice(*index.numbers(2))) for _ in range(index.number())])
 
     def chunks(self, point: str) -> Iterator[bytes]:
         """Returns the plain chunks of the point with this name."""
@@ -71,13 +91,13 @@ class Archive:
         read = Postcard(unseal(0, stored.read()))
         _machine, _elapsed, _checksum = read.optional(read.sized), read.number(), read.optional(read.number)
         roots = {read.numbers(6)[0]: read.read(32) for _ in range(read.number())}
-        chunks: dict[bytes, bytes] = {}
+        chunks = Chunks()
         for _ in range(read.number()):
             term, writer, number, count, first = read.numbers(5)
             end, _unneeded_since = read.optional(read.number), read.optional(read.number)
             if first <= wanted and (end is None or wanted < end):
                 for each in range(number, number + count):
-                    chunks |= self.pack(f"packs/{series.name}/{term}-{writer}-{each}")
+                    self.add_pack(f"packs/{series.name}/{term}-{writer}-{each}", chunks)
         return leaves(roots[wanted], chunks)
 
     def files(self, point: str) -> Iterator[File]:
@@ -95,7 +115,7 @@ class Archive:
                 yield file
 
 
-def leaves(chunk: bytes, chunks: dict[bytes, bytes]) -> Iterator[bytes]:
+def leaves(chunk: bytes, chunks: Chunks) -> Iterator[bytes]:
     if chunk.endswith(b"jangada list"):
         for (listed,) in struct.iter_unpack("32s", chunks[chunk]):
             yield from leaves(listed, chunks)

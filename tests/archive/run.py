@@ -5,6 +5,7 @@ Runs docs/archive.md against SeaweedFS and Garage, in a network that has only lo
 `scripts/check archive` installs what it needs.
 """
 
+import io
 import json
 import os
 import random
@@ -280,6 +281,71 @@ def only_what_is_new_is_sent_and_the_store_can_read_none_of_it():
     assert attempt("grep -rE 'secret|photos' archive").returncode == 1
 
 
+def cost_of_a_point():
+    before = packs()
+    point()
+    return sum(it.stat().st_size for it in packs() if it not in before)
+
+
+def assert_archive_has(name, content):
+    shell(ENV + f"jangada archive verify; jangada archive restore --replace --to out {name}")
+    described = photos_by_description("cluster/archive-key", kept()[-1])
+    assert Path("out", name).read_bytes() == described[name][0] == content
+
+
+@test
+def a_replaced_file_costs_what_has_changed_although_its_bytes_have_moved():
+    content = random.Random(1).randbytes(40 << 20)
+    for edit in range(3):
+        # Each edit moves all bytes after it, and a new leader has to find their blobs.
+        content = content[: edit << 20] + b"inserted" + content[edit << 20 :]
+        Path("large").write_bytes(content)
+        with cluster(IN_FOLDER):
+            shell(ENV + "jangada archive now; jangada put large")
+            cost = cost_of_a_point()
+            assert cost > 40 << 20 if edit == 0 else cost < 3 << 20, cost
+    assert_archive_has("large", content)
+
+
+@test
+def other_pieces_between_equal_ones_cost_nothing():
+    content = random.Random(1).randbytes(6 << 20)
+    with cluster(IN_FOLDER):
+        shell(ENV + "jangada archive now")
+        # Each of these appends becomes one piece.
+        for name, sizes in ("one", [256] * 24), ("other", [256] * 10 + [128] * 8 + [256] * 10):
+            rest = io.BytesIO(content)
+            shell(ENV + f"jangada put - {name}", "")
+            for size in sizes:
+                Path("piece").write_bytes(rest.read(size << 10))
+                shell(ENV + f"jangada append piece {name}")
+            cost = cost_of_a_point()
+        assert cost < 20_000, cost
+        shell(ENV + "head -c 100000 /dev/urandom > piece; jangada append piece one")
+        assert cost_of_a_point() < 120_000
+    assert_archive_has("other", content)
+
+
+@test
+def a_pack_that_is_mostly_unused_is_rewritten_or_else_replaced():
+    contents = {name: random.Random(name).randbytes(size << 20) for name, size in (("kept", 3), ("deleted", 9))}
+    for is_altered in False, True:
+        shell("rm -rf cluster archive")
+        with cluster(IN_FOLDER):
+            shell(ENV + "jangada archive now")
+            for name, content in contents.items():
+                Path(name).write_bytes(content)
+                shell(ENV + f"jangada put {name}")
+            point()
+            (pack,) = packs()
+            if is_altered:
+                shell(f"dd if=/dev/zero of={pack} bs=1M seek=1 count=1 conv=notrunc")
+            shell(ENV + "jangada rm deleted")
+            eventually(ENV + "jangada archive now")
+        pack.unlink()
+        assert photos_by_description("cluster/archive-key", kept()[-1])["kept"][0] == contents["kept"]
+
+
 @test
 def damage_is_named_and_the_cluster_mends_it():
     with cluster(IN_FOLDER):
@@ -427,17 +493,30 @@ def servers_on_other_machines_get_the_key_and_clients_do_not():
 
 
 @test
-def the_golden_archive_is_read_by_the_program_and_by_its_description():
-    shell(f"tar -xf '{ROOT}/tests/golden/archive/1.tar'")
-    make_photos(70_000)
+def the_golden_archives_are_read_by_the_program_and_by_their_description():
     os.environ.update(JANGADA_ARCHIVE=Path("archive").resolve().as_uri(), JANGADA_ARCHIVE_KEY="key")
-    first, second = kept("")
-    shell(f"jangada archive verify; jangada archive restore --at {first} --to first")
-    assert photos_in("first") == photos_by_description("key", first) == photos_in(".")
-    # The key is saved again, as by an editor on Windows.
-    Path("saved").write_text(Path("key").read_text(), encoding="utf-16", newline="\r\n")
-    shell("rm -r photos/small; jangada archive restore --archive-key saved --to second")
-    assert photos_in("second") == photos_by_description("key", second) == photos_in(".")
+    # The second was written with blobs of 8 KiB, so that it has spliced chunks and is small.
+    for number in 1, 2:
+        shell(f"rm -rf archive first second; tar -xf '{ROOT}/tests/golden/archive/{number}.tar'")
+        make_photos(70_000)
+        first, second = kept("")
+        shell(f"jangada archive verify; jangada archive restore --at {first} --to first")
+        assert photos_in("first") == photos_by_description("key", first) == photos_in(".")
+        # The key is saved again, as by an editor on Windows.
+        Path("saved").write_text(Path("key").read_text(), encoding="utf-16", newline="\r\n")
+        shell("rm -r photos/small; jangada archive restore --archive-key saved --to second")
+        assert photos_in("second") == photos_by_description("key", second) == photos_in(".")
+
+
+@test
+def a_leader_raises_the_format_of_an_archive_before_it_adds_to_it():
+    with cluster(IN_FOLDER):
+        write("one")
+        Path("archive/format").write_text("jangada-archive-1\n")
+        write("two")
+        assert Path("archive/format").read_text() == "jangada-archive-2\n"
+        Path("archive/format").write_text("jangada-archive-3\n")
+        refused(ENV + "jangada archive now", "upgrade jangada")
 
 
 def main():

@@ -271,3 +271,40 @@ fn a_lost_machine_is_rebuilt_from_any_point_of_its_archive() {
     fs::write(folder.join("key"), "another key that has more than thirty-two characters").unwrap();
     assert!(start("third").unwrap_err().to_string().contains("another key"));
 }
+
+/// A text of hashes, which grows at its beginning.
+#[derive(Default, Serialize, Deserialize)]
+struct Pile(String);
+
+impl Machine for Pile {
+    const NAME: &str = "pile";
+    type Command = usize;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, count: usize) {
+        let hash = |number: usize| blake3::hash(&(number as u64).to_le_bytes()).to_string();
+        let numbers = (0..count).map(|number| self.0.len() + number);
+        self.0 = String::from_iter(numbers.map(hash)) + &self.0;
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+#[test]
+fn a_point_does_not_store_again_what_has_only_moved_within_a_state() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    fs::write(folder.join("key"), "a key that has more than thirty-two characters").unwrap();
+    let builder = Node::<Pile>::builder(1, folder.join("data")).cluster(folder.display());
+    let archive = format!("file://{}/archive", folder.display());
+    let builder = builder.members([(1, ANY)]).archive(archive, folder.join("key"));
+    let node = builder.start_blocking().unwrap();
+    let [before, after] = [100_000, 1].map(|count| {
+        node.client().with_timeout(PATIENCE).blocking().propose(count).unwrap();
+        good(&["archive", "now", "--endpoints", &format!("http://{}", node.admin_address())]);
+        output_of(shell("cat archive/packs/*/* | wc -c", folder)).trim().parse::<usize>().unwrap()
+    });
+    assert!(before > 6_400_000 && after - before < 2 << 20, "{before}, {after}");
+}

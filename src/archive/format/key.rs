@@ -51,6 +51,14 @@ impl Key {
         tag.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
+    /// Returns the key for the hashes of blobs.
+    pub(super) fn for_blobs(&self) -> [u8; blake3::KEY_LEN] {
+        let mut key = [0; blake3::KEY_LEN];
+        let derived = self.0.expand(&[b"blobs"], HKDF_SHA256).and_then(|it| it.fill(&mut key));
+        derived.expect("invariant: it is as long as a hash");
+        key
+    }
+
     pub(crate) fn cipher(&self, salt: &[u8], name: &str) -> Cipher {
         let info = [salt, name.as_bytes()];
         let key = self.0.expand(&info, &AES_256_GCM).expect("invariant: it is short");

@@ -3,6 +3,7 @@
 pub(crate) mod catalogue;
 pub(crate) mod key;
 pub(crate) mod pack;
+pub(crate) mod splice;
 #[cfg(test)]
 mod tests;
 
@@ -22,8 +23,10 @@ use crate::Result;
 use crate::store::Bucket;
 
 /// The one object that is not encrypted, and its text.
-pub(crate) const FORMAT_NAME: &str = "format";
-pub(crate) const FORMAT: &str = "jangada-archive-1\n";
+const FORMAT_NAME: &str = "format";
+pub(crate) const FORMAT: &str = "jangada-archive-2\n";
+/// An archive of this format has no spliced chunks, and is otherwise the same.
+const FIRST_FORMAT: &str = "jangada-archive-1\n";
 pub(crate) const MAX_CATALOGUE_BYTES: u64 = 64 << 20;
 /// A catalogue is stored under two numbers before it is confirmed. Nothing else refers to the last
 /// one, so its loss would take a point away unnoticed.
@@ -87,6 +90,11 @@ impl Archive {
         self.bucket.put(FORMAT_NAME, FORMAT.into()).await
     }
 
+    /// Reads the object that names the format.
+    pub(crate) async fn format(&self) -> Result<Option<Bytes>> {
+        self.bucket.get(FORMAT_NAME, 0..64).await
+    }
+
     /// Returns the whole name of a series. It shows who has begun it, and with which key.
     pub(crate) fn series_name(&self, short: &str, owner: &str) -> String {
         let id = format!("{short}{:.8}", self.key.mark(&format!("{short} {owner}")));
@@ -100,8 +108,7 @@ impl Archive {
 
     /// Lists the catalogues of each series that has this key.
     pub(crate) async fn all_series(&self) -> Result<BTreeMap<String, BTreeSet<Version>>> {
-        let format = self.bucket.get(FORMAT_NAME, 0..64).await?;
-        if let Some(other) = format.filter(|it| it != FORMAT) {
+        if let Some(other) = self.format().await?.filter(|it| it != FORMAT && it != FIRST_FORMAT) {
             return Err(Error::InvalidRequest(format!(
                 "the object `{FORMAT_NAME}` of the archive says `{}`, and this program reads `{}`: \
                  upgrade jangada, or delete that object if it is damaged",

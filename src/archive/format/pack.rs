@@ -1,5 +1,5 @@
 //! A pack is an index and some chunks. Each is encrypted by itself, so that it can be read by
-//! range.
+//! range. The index also has the chunks that are [spliced](super::splice).
 
 use std::fmt;
 
@@ -10,16 +10,22 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::key::{SALT_BYTES, TAG_BYTES};
+use super::splice::{Splice, size_in_index};
 use super::{Archive, altered};
 use crate::Result;
 
-/// A pack begins with its salt and the number of its chunks.
+/// A pack begins with its salt and the number of entries in its index.
 const HEADER_BYTES: usize = SALT_BYTES + 4;
 /// The index has the ID and the length of each chunk.
 const ENTRY_BYTES: usize = 36;
 /// The first request for an index reads this much, which is enough for large chunks.
 const FIRST_READ: u64 = 4096;
-pub(crate) const MAX_CHUNKS: usize = 1 << 16;
+/// A pack is full when its chunks, or else its index, have this many bytes.
+const FULL: (usize, usize) = (16 << 20, 2 << 20);
+/// No index has more entries.
+const MAX_ENTRIES: usize = 1 << 16;
+/// After this entry, the rest of the index is the spliced chunks, in postcard.
+const SPLICED_FOLLOW: [u8; ENTRY_BYTES] = [0; ENTRY_BYTES];
 
 /// Names a pack within its series. No name is used twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
@@ -32,10 +38,40 @@ pub(crate) struct PackId {
 }
 
 /// What is in a pack.
+#[derive(Default, PartialEq, Debug)]
 pub(crate) struct PackIndex {
     pub(crate) salt: [u8; SALT_BYTES],
-    /// The ID and the length of each chunk.
+    /// The offset at which the first chunk begins.
+    pub(crate) start: usize,
+    /// The ID and the length of each chunk or blob.
     pub(crate) chunks: Vec<(ChunkId, u32)>,
+    pub(crate) spliced: Vec<(ChunkId, Splice)>,
+}
+
+/// What will be in a pack.
+#[derive(Default)]
+pub(crate) struct OpenPack {
+    chunks: Vec<(ChunkId, Bytes)>,
+    spliced: Vec<(ChunkId, Splice)>,
+    bytes: usize,
+    index_bytes: usize,
+}
+
+impl OpenPack {
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes >= FULL.0 || self.index_bytes >= FULL.1
+    }
+
+    pub(crate) fn add(&mut self, id: ChunkId, chunk: Bytes) {
+        self.bytes += chunk.len();
+        self.index_bytes += ENTRY_BYTES;
+        self.chunks.push((id, chunk));
+    }
+
+    pub(crate) fn add_spliced(&mut self, id: ChunkId, splice: Splice) {
+        self.index_bytes += size_in_index(&splice);
+        self.spliced.push((id, splice));
+    }
 }
 
 impl PackId {
@@ -59,32 +95,29 @@ impl fmt::Display for PackId {
     }
 }
 
-/// Returns the offset at which the first of so many chunks begins.
-pub(crate) fn first_offset(count: usize) -> usize {
-    HEADER_BYTES + count * ENTRY_BYTES + TAG_BYTES
+/// Returns the offset at which an index with so many entries ends.
+fn end_of_index(entries: usize) -> usize {
+    HEADER_BYTES + entries * ENTRY_BYTES + TAG_BYTES
 }
 
 impl Archive {
-    pub(crate) fn seal_pack(
-        &self,
-        name: &str,
-        salt: Uuid,
-        chunks: Vec<(ChunkId, Bytes)>,
-    ) -> (Bytes, PackIndex) {
-        let (salt, lengths) =
-            (salt.into_bytes(), chunks.iter().map(|(id, it)| (*id, it.len() as u32)));
-        let index = PackIndex { salt, chunks: lengths.collect() };
-        let size: usize = chunks.iter().map(|(_, it)| it.len() + TAG_BYTES).sum();
-        let mut pack = Vec::with_capacity(first_offset(chunks.len()) + size);
-        pack.extend(salt.into_iter().chain((chunks.len() as u32).to_le_bytes()));
-        let entries = index
-            .chunks
-            .iter()
-            .flat_map(|(id, length)| id.0.into_iter().chain(length.to_le_bytes()));
-        let cipher = self.key.cipher(&salt, name);
-        cipher.seal(0, &Vec::from_iter(entries), &mut pack);
+    pub(crate) fn seal_pack(&self, name: &str, salt: Uuid, open: OpenPack) -> (Bytes, PackIndex) {
+        let (salt, OpenPack { chunks, spliced, bytes, .. }) = (salt.into_bytes(), open);
+        let lengths = Vec::from_iter(chunks.iter().map(|(id, it)| (*id, it.len() as u32)));
+        let entry = |(id, length): &(ChunkId, u32)| id.0.into_iter().chain(length.to_le_bytes());
+        let mut index = Vec::from_iter(lengths.iter().flat_map(entry));
+        if !spliced.is_empty() {
+            index.extend(SPLICED_FOLLOW);
+            index = postcard::to_extend(&spliced, index).expect("invariant: slices serialize");
+            index.resize(index.len().next_multiple_of(ENTRY_BYTES), 0);
+        }
+        let entries = index.len() / ENTRY_BYTES;
+        let (start, cipher) = (end_of_index(entries), self.key.cipher(&salt, name));
+        let mut pack = Vec::with_capacity(start + bytes + chunks.len() * TAG_BYTES);
+        pack.extend(salt.into_iter().chain((entries as u32).to_le_bytes()));
+        cipher.seal(0, &index, &mut pack);
         (1..).zip(chunks).for_each(|(number, (_, chunk))| cipher.seal(number, &chunk, &mut pack));
-        (pack.into(), index)
+        (pack.into(), PackIndex { salt, start, chunks: lengths, spliced })
     }
 
     /// Reads the index of a pack.
@@ -96,18 +129,22 @@ impl Archive {
         let mut front = self.bucket.get(name, 0..FIRST_READ).await?.ok_or_else(missing)?;
         let [salt @ .., a, b, c, d] =
             *front.first_chunk::<HEADER_BYTES>().ok_or_else(|| altered(name))?;
-        let end = first_offset(MAX_CHUNKS.min(u32::from_le_bytes([a, b, c, d]) as usize));
+        let end = end_of_index(MAX_ENTRIES.min(u32::from_le_bytes([a, b, c, d]) as usize));
         if end > front.len() {
             front = self.bucket.get(name, 0..end as u64).await?.ok_or_else(missing)?;
         }
-        let entries =
-            front.get(HEADER_BYTES..end).and_then(|it| self.key.cipher(&salt, name).open(0, it));
+        let index = front.get(HEADER_BYTES..end);
+        let index = index.and_then(|it| self.key.cipher(&salt, name).open(0, it));
+        let index = index.ok_or_else(|| altered(name))?;
+        let entries = index.as_chunks().0.iter().take_while(|it| **it != SPLICED_FOLLOW);
         let entry = |&[id @ .., a, b, c, d]: &[u8; ENTRY_BYTES]| {
             (ChunkId(id), u32::from_le_bytes([a, b, c, d]))
         };
-        Ok(PackIndex {
-            salt,
-            chunks: entries.ok_or_else(|| altered(name))?.as_chunks().0.iter().map(entry).collect(),
-        })
+        let chunks = Vec::from_iter(entries.map(entry));
+        let spliced = match index.get((chunks.len() + 1) * ENTRY_BYTES..) {
+            Some(rest) => postcard::from_bytes(rest).map_err(|_| altered(name))?,
+            None => Vec::new(),
+        };
+        Ok(PackIndex { salt, start: end, chunks, spliced })
     }
 }

@@ -78,6 +78,6 @@ fn another_key_and_a_later_format_are_refused() {
         |key: &str| now(Archive::new(bucket.clone(), key.repeat(32).parse().unwrap()).check());
     check("k\r\n").unwrap();
     assert!(check("q").unwrap_err().to_string().contains("another key"));
-    bucket.objects().insert(FORMAT_NAME.into(), "jangada-archive-2\n".into());
+    bucket.objects().insert(FORMAT_NAME.into(), "jangada-archive-3\n".into());
     assert!(check("k").unwrap_err().to_string().contains("upgrade"));
 }

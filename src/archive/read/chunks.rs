@@ -13,7 +13,7 @@ use jangada_storage::internal::{ChunkWalk, is_list, listed, matches_id};
 use super::Point;
 use crate::Result;
 use crate::format::key::{SALT_BYTES, TAG_BYTES};
-use crate::format::pack::first_offset;
+use crate::format::splice::{Slice, Splice, is_blob};
 use crate::format::{Archive, altered};
 use crate::store::PARALLEL;
 
@@ -30,6 +30,8 @@ pub struct Chunks {
     /// The name and the salt of each pack.
     packs: Vec<(String, [u8; SALT_BYTES])>,
     places: BTreeMap<ChunkId, Place>,
+    /// The ways in which chunks are spliced. The blobs of an outdated one may be in no pack.
+    splices: BTreeMap<ChunkId, Vec<Splice>>,
     /// Why packs could not be opened.
     pub(super) faults: Vec<String>,
     cache: (BTreeMap<ChunkId, Bytes>, usize),
@@ -67,12 +69,12 @@ impl Point {
 }
 
 impl Chunks {
-    pub(super) fn new(archive: Archive) -> Self {
-        let (packs, places, faults, cache) = Default::default();
-        Self { archive, packs, places, faults, cache }
+    pub(crate) fn new(archive: Archive) -> Self {
+        let (packs, places, splices, faults, cache) = Default::default();
+        Self { archive, packs, places, splices, faults, cache }
     }
 
-    pub(super) async fn add_packs(&mut self, names: &[String]) -> Result {
+    pub(crate) async fn add_packs(&mut self, names: &[String]) -> Result {
         let archive = &self.archive;
         let read =
             |name: String| async move { archive.pack_index(&name).await.map(|it| (name, it)) };
@@ -85,25 +87,41 @@ impl Chunks {
                 }
                 read => read?,
             };
-            let (pack, mut start) =
-                (self.packs.len() as u32, first_offset(index.chunks.len()) as u32);
+            let (pack, mut start) = (self.packs.len() as u32, index.start as u32);
             for (number, (id, length)) in (1..).zip(index.chunks) {
                 let end = start + length + TAG_BYTES as u32;
                 self.places.insert(id, Place { pack, number, start, end });
                 start = end;
+            }
+            for (id, splice) in index.spliced {
+                self.splices.entry(id).or_insert_with(|| Vec::with_capacity(1)).push(splice);
             }
             self.packs.push((name, index.salt));
         }
         Ok(())
     }
 
+    /// Returns the chunks and blobs that are stored as they are.
     pub(super) fn ids(&self) -> Vec<ChunkId> {
         self.places.keys().copied().collect()
     }
 
-    /// Returns the length of a chunk, if a pack has it.
+    /// Returns the slices of a chunk that is not stored as it is, if the packs have their blobs.
+    fn splice_of(&self, id: &ChunkId) -> Option<&[Slice]> {
+        let is_whole = |it: &&Splice| it.iter().all(|it| self.places.contains_key(&it.blob));
+        let splices = self.splices.get(id).filter(|_| !self.places.contains_key(id))?;
+        splices.iter().find(is_whole).map(|it| &**it)
+    }
+
+    /// Returns what has to be read for a chunk: its blobs, or itself.
+    pub(super) fn sources(&self, id: ChunkId) -> Vec<ChunkId> {
+        self.splice_of(&id).map_or_else(|| vec![id], |it| it.iter().map(|it| it.blob).collect())
+    }
+
+    /// Returns the length of a chunk, if the packs have it.
     pub(super) fn length(&self, id: &ChunkId) -> Option<usize> {
-        self.places.get(id).map(|it| (it.end - it.start) as usize - TAG_BYTES)
+        let stored = self.places.get(id).map(|it| (it.end - it.start) as usize - TAG_BYTES);
+        stored.or_else(|| Some(self.splice_of(id)?.iter().map(|it| it.range().len()).sum()))
     }
 
     /// Keeps a chunk for later fetches, if there is room.
@@ -135,12 +153,15 @@ impl Chunks {
     }
 
     /// Fetches and verifies chunks. It fails only if the store does.
-    pub(super) async fn fetch(&self, ids: Vec<ChunkId>) -> Result<Fetched<'_>> {
+    pub(crate) async fn fetch(&self, ids: Vec<ChunkId>) -> Result<Fetched<'_>> {
         let (mut found, mut wanted) = (BTreeMap::new(), BTreeMap::new());
-        for id in ids {
-            match self.cache.0.get(&id) {
-                Some(bytes) => drop(found.insert(id, bytes.clone())),
-                None => wanted.extend(self.places.get(&id).map(|place| (*place, id))),
+        for id in &ids {
+            match self.cache.0.get(id) {
+                Some(bytes) => drop(found.insert(*id, bytes.clone())),
+                None => {
+                    let sources = self.sources(*id).into_iter();
+                    wanted.extend(sources.filter_map(|id| Some((*self.places.get(&id)?, id))));
+                }
             }
         }
         let mut runs: Vec<Vec<(Place, ChunkId)>> = Vec::new();
@@ -159,10 +180,23 @@ impl Chunks {
         while let Some(read) = reads.next().await {
             found.extend(read?);
         }
+        for id in ids {
+            if !found.contains_key(&id) {
+                found.extend(self.join(&id, &found).map(|chunk| (id, chunk)));
+            }
+        }
         Ok(Fetched { chunks: self, found })
     }
 
-    /// Reads some chunks of one pack with one request, and returns the sound ones.
+    /// Joins a spliced chunk from its blobs, and verifies it.
+    fn join(&self, id: &ChunkId, blobs: &BTreeMap<ChunkId, Bytes>) -> Option<Bytes> {
+        let slices = self.splice_of(id)?.iter().map(|it| blobs.get(&it.blob)?.get(it.range()));
+        Some(slices.collect::<Option<Vec<_>>>()?.concat().into())
+            .filter(|it: &Bytes| matches_id(id, it))
+    }
+
+    /// Reads some chunks of one pack with one request, and returns the sound ones. Blobs are
+    /// only authenticated, because the chunks that are joined from them are hashed.
     async fn read(&self, run: Vec<(Place, ChunkId)>) -> Result<Vec<(ChunkId, Bytes)>> {
         let ((first, _), (last, _)) = (run[0], run[run.len() - 1]);
         let (name, salt) = &self.packs[first.pack as usize];
@@ -171,7 +205,8 @@ impl Chunks {
         let open = |(place, id): (Place, _)| {
             let sealed = bytes
                 .get((place.start - first.start) as usize..(place.end - first.start) as usize)?;
-            Some((id, cipher.open(place.number, sealed).filter(|it| matches_id(&id, it))?))
+            let chunk = cipher.open(place.number, sealed)?;
+            (is_blob(&id) || matches_id(&id, &chunk)).then_some((id, chunk))
         };
         Ok(run.into_iter().filter_map(open).collect())
     }
@@ -205,8 +240,11 @@ impl Chunks {
 }
 
 impl Fetched<'_> {
-    pub(super) fn chunk(&self, id: &ChunkId) -> Result<&Bytes> {
-        self.found.get(id).ok_or_else(|| self.chunks.fault(id))
+    pub(crate) fn chunk(&self, id: &ChunkId) -> Result<&Bytes> {
+        self.found.get(id).ok_or_else(|| {
+            let lost = self.chunks.sources(*id).into_iter().find(|it| !self.found.contains_key(it));
+            self.chunks.fault(&lost.unwrap_or(*id))
+        })
     }
 
     /// Returns the bytes of these extents, or why one is lost.

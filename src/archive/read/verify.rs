@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::{Chunks, Point};
 use crate::Result;
+use crate::format::splice::is_blob;
 use crate::format::{Archive, missing};
 
 const PACKS_AT_ONCE: usize = 4;
@@ -39,6 +40,13 @@ impl Verdict {
             }
             other => other.map(Some),
         }
+    }
+}
+
+impl Chunks {
+    /// Whether the packs have a chunk, and nothing that it is read from is `bad`.
+    fn has_sound(&self, id: &ChunkId, bad: &BTreeSet<ChunkId>) -> bool {
+        self.length(id).is_some() && !self.sources(*id).iter().any(|it| bad.contains(it))
     }
 }
 
@@ -96,8 +104,7 @@ impl Archive {
                 verdict.faults.extend(files.loss);
                 for file in files.files {
                     let ids = file.extents.iter().map(|(id, _)| ChunkId(id.0));
-                    let doubtful = ids
-                        .filter(|id| bad_chunks.contains(id) || files.chunks.length(id).is_none());
+                    let doubtful = ids.filter(|id| !files.chunks.has_sound(id, &bad_chunks));
                     for id in doubtful {
                         if verdict.note(files.chunks.fetch(vec![id]).await?.chunk(&id))?.is_none() {
                             verdict.damaged_files.push(file.details.info.name.to_string());
@@ -120,7 +127,7 @@ impl Archive {
         loop {
             let is_there = |id| match is_list(&id) {
                 true => whole.contains_key(&id),
-                false => chunks.length(&id).is_some() && !bad.contains(&id),
+                false => chunks.has_sound(&id, bad),
             };
             let broken =
                 whole.iter().filter(|(id, list)| bad.contains(id) || !listed(list).all(is_there));
@@ -142,7 +149,7 @@ impl Archive {
         let mut chunks = Chunks::new(self.clone());
         chunks.add_packs(&[name.to_owned()]).await?;
         let (mut ids, found) = (chunks.ids(), chunks.fetch(chunks.ids()).await?.found);
-        ids.retain(|id| !found.contains_key(id));
+        ids.retain(|id| found.get(id).is_none_or(|it| is_blob(id) && self.key.blob_id(it) != *id));
         Ok((chunks, ids))
     }
 }

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use jangada_raft::ChunkId;
 use jangada_storage::internal::listed;
 
-use crate::format::pack::PackId;
+use crate::format::pack::{PackId, PackIndex};
+use crate::format::splice::{Slice, Splice, size_in_index};
 
 /// A point stores at most so many bytes again in order to be rid of old packs.
 const MAX_REPACKED: u64 = 32 << 20;
@@ -20,6 +21,8 @@ const MERGED: usize = 8;
 pub(super) struct Inventory {
     chunks: BTreeMap<ChunkId, Chunk>,
     packs: BTreeMap<PackId, Pack>,
+    /// The chunks that are spliced. One that is referenced has a reference to each of its blobs.
+    splices: BTreeMap<ChunkId, Splice>,
     /// The lists that are referenced.
     lists: BTreeMap<ChunkId, Bytes>,
     root: Option<ChunkId>,
@@ -52,29 +55,83 @@ impl Chunk {
 }
 
 impl Inventory {
-    pub(super) fn pack_of(&self, id: &ChunkId) -> Option<PackId> {
-        Some(self.chunks.get(id)?.place?.0)
+    fn place_of(&self, id: &ChunkId) -> Option<(PackId, u32)> {
+        self.chunks.get(id)?.place
+    }
+
+    fn is_in(&self, pack: PackId, id: &ChunkId) -> bool {
+        self.place_of(id).is_some_and(|it| it.0 == pack)
+    }
+
+    pub(super) fn splice_of(&self, id: &ChunkId) -> Option<&[Slice]> {
+        self.splices.get(id).map(|it| &**it)
+    }
+
+    fn blobs_of(&self, id: &ChunkId) -> Vec<ChunkId> {
+        self.splice_of(id).unwrap_or_default().iter().map(|it| it.blob).collect()
+    }
+
+    /// Whether the packs have a chunk, with all its blobs if it is spliced.
+    pub(super) fn has(&self, id: &ChunkId) -> bool {
+        self.blobs_of(id).iter().chain([id]).all(|it| self.place_of(it).is_some())
+    }
+
+    /// If a spliced chunk ends within a blob, returns how many bytes of that come before the end.
+    pub(super) fn unfinished_blob(&self, id: &ChunkId) -> usize {
+        let last = self.splice_of(id).and_then(<[_]>::last);
+        last.filter(|it| Some(it.end) < self.length_of(&it.blob)).map_or(0, |it| it.end as usize)
+    }
+
+    /// If a spliced chunk begins within a blob, returns how many bytes of that follow the beginning.
+    pub(super) fn rest_of_blob(&self, id: &ChunkId) -> usize {
+        let first = self.splice_of(id).and_then(<[_]>::first).filter(|it| it.start > 0);
+        first.and_then(|it| self.length_of(&it.blob)?.checked_sub(it.start)).unwrap_or(0) as usize
+    }
+
+    fn length_of(&self, blob: &ChunkId) -> Option<u32> {
+        self.place_of(blob).map(|(_, bytes)| bytes - 1)
+    }
+
+    /// Notes that a chunk is being stored anew, as these slices or else as it is. Until its new pack
+    /// is [added](Self::add_pack), no pack counts as having it.
+    pub(super) fn begin_to_store(&mut self, id: ChunkId, splice: Option<Splice>) {
+        let (before, chunk) = (self.blobs_of(&id), self.chunks.entry(id).or_default());
+        let is_referenced = chunk.references > 0;
+        chunk.count(&mut self.packs, -i64::from(is_referenced));
+        chunk.place = None;
+        match splice {
+            Some(splice) => self.splices.insert(id, splice),
+            None => self.splices.remove(&id),
+        };
+        if is_referenced {
+            self.blobs_of(&id).into_iter().for_each(|blob| _ = self.refer(blob));
+            self.release(before);
+        }
     }
 
     /// Adds a pack that is stored. It takes over the chunks that other packs have, too.
-    pub(super) fn add_pack(&mut self, pack: PackId, chunks: &[(ChunkId, u32)]) {
-        let bytes = chunks.iter().map(|(_, length)| u64::from(length + 1)).sum();
-        self.packs
-            .insert(pack, Pack { chunks: chunks.iter().map(|it| it.0).collect(), bytes, live: 0 });
-        for &(id, length) in chunks {
-            let chunk = self.chunks.entry(id).or_default();
-            let sign = i64::from(chunk.references > 0);
-            chunk.count(&mut self.packs, -sign);
-            chunk.place = Some((pack, length + 1));
-            chunk.count(&mut self.packs, sign);
+    pub(super) fn add_pack(&mut self, id: PackId, index: PackIndex) {
+        let plain = index.chunks.into_iter().map(|(chunk, length)| (chunk, length + 1, None));
+        let spliced = index.spliced.into_iter();
+        let spliced = spliced.map(|(chunk, it)| (chunk, size_in_index(&it) as u32, Some(it)));
+        for (name, bytes, splice) in plain.chain(spliced) {
+            self.begin_to_store(name, splice);
+            let pack = self.packs.entry(id).or_default();
+            pack.chunks.push(name);
+            pack.bytes += u64::from(bytes);
+            let chunk = self.chunks.entry(name).or_default();
+            chunk.place = Some((id, bytes));
+            chunk.count(&mut self.packs, (chunk.references > 0).into());
         }
+        self.packs.entry(id).or_default().chunks.shrink_to_fit();
     }
 
     /// Forgets a pack, none of whose chunks may be referenced.
     pub(super) fn remove_pack(&mut self, pack: PackId) {
         for id in self.packs.remove(&pack).unwrap_or_default().chunks {
-            if self.pack_of(&id) == Some(pack) {
+            if self.is_in(pack, &id) {
                 self.chunks.remove(&id);
+                self.splices.remove(&id);
             }
         }
     }
@@ -84,8 +141,17 @@ impl Inventory {
     pub(super) fn refer(&mut self, id: ChunkId) -> bool {
         let chunk = self.chunks.entry(id).or_default();
         chunk.references += 1;
-        chunk.count(&mut self.packs, (chunk.references == 1).into());
-        chunk.references == 1
+        if chunk.references > 1 {
+            return false;
+        }
+        chunk.count(&mut self.packs, 1);
+        let is_placed = chunk.place.is_some();
+        self.blobs_of(&id).into_iter().for_each(|blob| _ = self.refer(blob));
+        if is_placed && self.splices.contains_key(&id) && !self.has(&id) {
+            // Its pack has outlived that of a blob.
+            self.begin_to_store(id, None);
+        }
+        true
     }
 
     /// Remembers a list. The caller must [refer](Self::refer) to all that is in it.
@@ -95,13 +161,22 @@ impl Inventory {
 
     /// Drops the references of the tree before this one.
     pub(super) fn replace_root(&mut self, root: ChunkId) {
-        let mut dropped = Vec::from_iter(self.root.replace(root));
+        let before = Vec::from_iter(self.root.replace(root));
+        self.release(before);
+    }
+
+    /// Drops one reference to each of these chunks.
+    fn release(&mut self, mut dropped: Vec<ChunkId>) {
         while let Some(id) = dropped.pop() {
             let chunk = self.chunks.get_mut(&id).expect("invariant: it is referenced");
             chunk.references -= 1;
             if chunk.references == 0 {
                 chunk.count(&mut self.packs, -1);
+                if chunk.place.is_none() {
+                    self.chunks.remove(&id);
+                }
                 dropped.extend(listed(&self.lists.remove(&id).unwrap_or_default()));
+                dropped.extend(self.blobs_of(&id));
             }
         }
     }
@@ -114,6 +189,7 @@ impl Inventory {
             chunk.references = 0;
             chunk.place.is_some()
         });
+        self.splices.retain(|id, _| self.chunks.contains_key(id));
     }
 
     pub(super) fn unused_packs(&self) -> Vec<PackId> {
@@ -122,7 +198,7 @@ impl Inventory {
 
     /// Returns the referenced chunks that are worth storing again: those of packs that are more
     /// than half unused, and of small packs that have become many.
-    pub(super) fn worth_repacking(&self) -> Vec<ChunkId> {
+    pub(super) fn worth_repacking(&self) -> Vec<(PackId, Vec<ChunkId>)> {
         let used = || self.packs.iter().filter(|(_, pack)| pack.live > 0);
         let class = |pack: &Pack| pack.live.ilog(MERGED as u64) as usize;
         let mut counts = [0; u64::BITS as usize];
@@ -132,9 +208,8 @@ impl Inventory {
             let is_one_of_many = pack.live < SMALL_PACK && counts[class(pack)] >= MERGED;
             if (is_one_of_many || 2 * pack.live < pack.bytes) && pack.live <= budget {
                 budget -= pack.live;
-                let is_live =
-                    |it: &&ChunkId| self.pack_of(it) == Some(*id) && self.chunks[it].references > 0;
-                chunks.extend(pack.chunks.iter().filter(is_live));
+                let is_live = |it: &ChunkId| self.is_in(*id, it) && self.chunks[it].references > 0;
+                chunks.push((*id, pack.chunks.iter().copied().filter(is_live).collect()));
             }
         }
         chunks
@@ -145,17 +220,58 @@ impl Inventory {
 mod tests {
     use super::*;
 
+    const CHUNK: ChunkId = ChunkId([1; 32]);
+    const BLOB: ChunkId = ChunkId([2; 32]);
+
+    fn pack(number: u32) -> PackId {
+        PackId { number, ..PackId::default() }
+    }
+
+    /// Has a blob in pack 0, and a chunk that is its middle in pack 1.
+    fn with_spliced_chunk() -> Inventory {
+        let mut inventory = Inventory::default();
+        let spliced = vec![(CHUNK, [Slice { blob: BLOB, start: 10, end: 70 }].into())];
+        inventory.add_pack(pack(0), PackIndex { chunks: vec![(BLOB, 99)], ..PackIndex::default() });
+        inventory.add_pack(pack(1), PackIndex { spliced, ..PackIndex::default() });
+        inventory
+    }
+
+    #[test]
+    fn a_spliced_chunk_keeps_the_packs_of_its_blobs_in_use() {
+        let mut inventory = with_spliced_chunk();
+        assert_eq!((inventory.unfinished_blob(&CHUNK), inventory.rest_of_blob(&CHUNK)), (70, 89));
+        inventory.refer(CHUNK);
+        assert!(inventory.has(&CHUNK) && inventory.unused_packs().is_empty());
+        inventory.release(vec![CHUNK]);
+        assert_eq!(inventory.unused_packs(), [pack(0), pack(1)]);
+    }
+
+    #[test]
+    fn a_chunk_whose_blob_is_gone_is_missing_and_is_not_repacked() {
+        let mut inventory = with_spliced_chunk();
+        inventory.remove_pack(pack(0));
+        inventory.refer(CHUNK);
+        assert!(!inventory.has(&CHUNK) && inventory.unused_packs() == [pack(1)]);
+    }
+
+    #[test]
+    fn slices_that_a_failed_point_has_not_stored_are_forgotten() {
+        let mut inventory = with_spliced_chunk();
+        inventory.begin_to_store(CHUNK, Some([Slice { blob: BLOB, start: 0, end: 60 }].into()));
+        inventory.forget_references();
+        assert!(!inventory.has(&CHUNK) && inventory.splices.is_empty());
+    }
+
     #[test]
     fn many_small_points_leave_few_packs_and_store_little_again() {
         let (mut inventory, mut stored) = (Inventory::default(), 0);
         for number in 0..2000_u32 {
             let new = ChunkId(blake3::hash(&number.to_le_bytes()).into());
             assert!(inventory.refer(new));
-            let chunks = Vec::from_iter(
-                inventory.worth_repacking().into_iter().chain([new]).map(|id| (id, 999)),
-            );
+            let again = inventory.worth_repacking().into_iter().flat_map(|it| it.1);
+            let chunks = Vec::from_iter(again.chain([new]).map(|id| (id, 999)));
             stored += chunks.len();
-            inventory.add_pack(PackId { number, ..PackId::default() }, &chunks);
+            inventory.add_pack(pack(number), PackIndex { chunks, ..PackIndex::default() });
             inventory.unused_packs().into_iter().for_each(|it| inventory.remove_pack(it));
         }
         assert_eq!(inventory.packs.values().map(|it| it.live).sum::<u64>(), 2000 * 1000);

@@ -16,11 +16,14 @@
 //! Terms do not order a cluster and a copy of it. So a new leader also stores a *claim* before its
 //! last search, and a leader that finds a later claim in a listing leaves the series.
 
+mod contents;
 mod inventory;
+mod packer;
 mod point;
 mod progress;
 mod retention;
 mod series;
+mod splicer;
 mod succession;
 mod sweep;
 
@@ -31,8 +34,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use jangada_client::Error;
 use jangada_client::internal::api::ArchiveStatus;
+use jangada_engine::internal::ReplicaHandleArchiveExt;
 use jangada_engine::{Consistency, ReplicaHandle};
-use jangada_raft::{Index, RoleKind};
+use jangada_raft::{ChunkId, Index, RoleKind};
 pub use progress::Progress;
 pub use retention::Retention;
 use tokio::sync::mpsc;
@@ -41,8 +45,10 @@ use uuid::Uuid;
 
 use self::series::Series;
 use crate::Result;
-use crate::format::{Archive, FORMAT_NAME};
+use crate::format::{Archive, FORMAT};
 
+/// The usual size of a blob. Smaller ones would share more, and take more of the leader's memory.
+pub const BLOB_BYTES: usize = 512 << 10;
 /// How often the archiver looks whether its server leads.
 const ROLE_INTERVAL: Duration = Duration::from_millis(200);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -72,6 +78,8 @@ pub struct Archiver {
     pub archive: Archive,
     /// Its settings.
     pub plan: Plan,
+    /// The usual size of a blob: [`BLOB_BYTES`], except in a simulation.
+    pub blob_bytes: usize,
     /// The server.
     pub server: ReplicaHandle,
     /// The name of the state machine and how it is saved, unless it is the file store.
@@ -152,6 +160,11 @@ impl Archiver {
         }
     }
 
+    /// Reads the first of these chunks of a snapshot, and perhaps some that follow.
+    async fn read_chunks(&self, ids: &[ChunkId]) -> Result<Vec<Bytes>> {
+        self.server.read_chunks(ids).await.map_err(unavailable)
+    }
+
     /// Makes a round in each interval, and whenever it is asked to, until the server is deposed.
     async fn lead(&self, term: u64) {
         let (Plan { interval, .. }, state) = (self.plan.clone(), &self.progress.0);
@@ -211,11 +224,10 @@ impl Archiver {
         is_asked: bool,
     ) -> Result {
         // A server has written that object at its first start.
-        if !self.archive.has(FORMAT_NAME).await? {
-            if !is_asked {
-                return Err(unavailable(GONE));
-            }
-            self.archive.check().await?;
+        match self.archive.format().await? {
+            Some(format) if format == FORMAT => {}
+            None if !is_asked => return Err(unavailable(GONE)),
+            _ => self.archive.check().await?,
         }
         kept.take_if(|it| it.is_abandoned);
         let series = match kept {

@@ -1,38 +1,22 @@
 //! Takes a point: finds the chunks of the present state that no usable pack has, and uploads them.
 
 use std::collections::BTreeSet;
-use std::mem;
 
 use bytes::Bytes;
 use jangada_client::internal::FrameReader;
 use jangada_engine::internal::{ReplicaHandleArchiveExt, StateSummary};
 use jangada_files::internal::checksum;
-use jangada_museum::Bug;
-use jangada_museum::internal::is_on;
 use jangada_raft::{ChunkId, Index};
 use jangada_storage::internal::{is_list, list_id, listed};
-use tokio::task::JoinSet;
 
+use super::contents::Visited;
+use super::packer::Packer;
 use super::series::Series;
 use super::{Export, unavailable};
 use crate::Result;
-use crate::format::catalogue::{Lifetime, PointRecord};
-use crate::format::pack::{MAX_CHUNKS, PackId, PackIndex};
-
-/// A pack is sent when it has this many bytes.
-const PACK_BYTES: usize = 16 << 20;
-const MAX_UPLOADS: usize = 3;
-/// After so many packs, a catalogue records them, so that another leader can go on from there.
-const CHECKPOINT_PACKS: usize = 16;
-
-/// A point that is being taken.
-struct Draft<'a, 'b> {
-    series: &'a mut Series<'b>,
-    /// The chunks of the next pack, and their size.
-    open: (Vec<(ChunkId, Bytes)>, usize),
-    uploads: JoinSet<Result<(PackId, PackIndex)>>,
-    stored: usize,
-}
+use crate::format::catalogue::PointRecord;
+use crate::format::splice::is_blob;
+use crate::read::Chunks;
 
 impl Series<'_> {
     /// Adds a point to the next catalogue, if the state has changed. After a failure, the packs
@@ -43,17 +27,16 @@ impl Series<'_> {
     pub(super) async fn add_point(&mut self) -> Result {
         let archiver = self.archiver;
         let index = archiver.confirm(self.version.term).await?;
-        let mut draft =
-            Draft { series: self, open: Default::default(), uploads: JoinSet::new(), stored: 0 };
+        let mut packer = Packer::new(self);
         let taken = match &archiver.machine {
-            None => draft.of_snapshot(index).await,
-            Some((_, export)) => draft.of_export(index, export).await,
+            None => packer.of_snapshot(index).await,
+            Some((_, export)) => packer.of_export(index, export).await,
         };
-        taken.inspect_err(|_| draft.series.inventory.forget_references())
+        taken.inspect_err(|_| packer.series.inventory.forget_references())
     }
 }
 
-impl Draft<'_, '_> {
+impl Packer<'_, '_> {
     /// Takes a point of the file store, which includes the entry at `index`.
     async fn of_snapshot(&mut self, index: Index) -> Result {
         let (archiver, catalogue) = (self.series.archiver, &self.series.catalogue);
@@ -67,17 +50,15 @@ impl Draft<'_, '_> {
         }
         let snapshot = archiver.server.borrow_snapshot(state.index).await.map_err(unavailable)?;
         let point = self.begin();
-        let (root, mut wanted) = self.walk(&snapshot.chunks).await?;
-        wanted.extend(self.series.inventory.worth_repacking().into_iter().filter(|it| *it != root));
-        // A reader needs all lists first, and gets them with few requests if they lie together.
-        wanted.sort_by_key(|id| !is_list(id));
+        let (root, visited) = self.walk(&snapshot.chunks).await?;
+        let mut last = self.add_missing(&visited).await?;
+        last.extend(self.repack(root, |id| !is_blob(id)).await?);
+        // A reader needs all lists first.
+        last.sort_by_key(|id| !is_list(id));
         let mut sent = 0;
-        while sent < wanted.len() {
-            archiver.progress.report(|it| {
-                (it.sent_chunks, it.total_chunks) = (sent as u64, wanted.len() as u64);
-            });
-            for chunk in archiver.server.read_chunks(&wanted[sent..]).await.map_err(unavailable)? {
-                self.add(wanted[sent], chunk).await?;
+        while sent < last.len() {
+            for chunk in archiver.read_chunks(&last[sent..]).await? {
+                self.add(last[sent], chunk).await?;
                 sent += 1;
             }
         }
@@ -91,7 +72,6 @@ impl Draft<'_, '_> {
         if self.series.exported >= Some(index) {
             return Ok(());
         }
-        let repacked = BTreeSet::from_iter(self.series.inventory.worth_repacking());
         let (mut pieces, mut frames) = (export(), FrameReader::default());
         let (mut point, mut ids, mut added) = (None, Vec::new(), BTreeSet::new());
         while let Some(piece) = pieces.recv().await {
@@ -103,26 +83,28 @@ impl Draft<'_, '_> {
                 }
                 let id = ChunkId(blake3::hash(&frame).into());
                 ids.push(id);
-                if (self.series.inventory.pack_of(&id).is_none() || repacked.contains(&id))
-                    && added.insert(id)
-                {
-                    self.add(id, frame).await?;
-                }
+                let is_new = !self.series.inventory.has(&id) && added.insert(id);
+                self.splicer.push(is_new.then_some(id), &frame);
+                // The first frame describes the others, and differs at each index.
+                self.add_cuts(ids.len() == 1).await?;
             }
         }
+        self.add_cuts(true).await?;
         let backup =
             frames.finish().map_err(|why| unavailable(format!("the export has failed: {why}")))?;
-        // The first frame describes the others, and differs at each index.
         let checksum = checksum::of(&list_of(&ids[1..])) ^ u64::from(backup.version);
         let index = Index(backup.index);
         if let Some(point) = point.filter(|_| Some(checksum) != self.series.catalogue.checksum) {
             let (root, _) = self.walk(&ids).await?;
+            self.repack(root, |_| false).await?;
             self.finish(
                 point,
                 root,
                 StateSummary { index, items: 0, bytes: backup.bytes, checksum },
             )
             .await?;
+        } else {
+            self.series.inventory.forget_references();
         }
         self.series.exported = Some(index);
         Ok(())
@@ -138,82 +120,73 @@ impl Draft<'_, '_> {
         }
     }
 
-    /// Stores the list at the `top` of a tree, and counts the references of that tree in place of
-    /// the last. Returns the ID of the list, and the chunks below it that no pack has, in order.
-    async fn walk(&mut self, top: &[ChunkId]) -> Result<(ChunkId, Vec<ChunkId>)> {
-        let top = list_of(top);
-        let (root, Series { archiver, inventory, .. }) = (list_id(&top), &mut *self.series);
-        let (mut pending, mut missing) = (vec![root], Vec::new());
+    /// Counts the references of the tree below the list `top` in place of the last, and stores its
+    /// new lists. A reader needs these first, and gets them with few requests as they lie together.
+    /// Returns the ID of `top`, and the other chunks that were met.
+    async fn walk(&mut self, top: &[ChunkId]) -> Result<(ChunkId, Visited)> {
+        let (top, archiver) = (list_of(top), self.series.archiver);
+        let root = list_id(&top);
+        let (mut pending, mut visited) = (vec![root], Visited::default());
+        self.add(root, top.clone()).await?;
         while let Some(id) = pending.pop() {
-            if !inventory.refer(id) {
-                continue;
-            }
-            missing.extend(Some(id).filter(|id| *id != root && inventory.pack_of(id).is_none()));
-            if is_list(&id) {
+            let is_first = self.series.inventory.refer(id);
+            let is_missing = is_first && id != root && !self.series.inventory.has(&id);
+            if is_first && is_list(&id) {
                 let list = match id == root {
                     true => top.clone(),
-                    false => {
-                        archiver.server.read_chunks(&[id]).await.map_err(unavailable)?.remove(0)
-                    }
+                    false => archiver.read_chunks(&[id]).await?.remove(0),
                 };
                 pending.extend(listed(&list).rev());
-                inventory.enter(id, list);
+                self.series.inventory.enter(id, list.clone());
+                if is_missing {
+                    self.add(id, list).await?;
+                }
+            } else {
+                visited.missing.extend(is_missing.then_some(visited.ids.len()));
+                visited.ids.push(id);
             }
         }
-        inventory.replace_root(root);
-        self.add(root, top).await?;
-        Ok((root, missing))
+        self.series.inventory.replace_root(root);
+        Ok((root, visited))
     }
 
-    async fn add(&mut self, id: ChunkId, chunk: Bytes) -> Result {
-        if self.open.1 >= PACK_BYTES || self.open.0.len() == MAX_CHUNKS {
-            self.send().await?;
-        }
-        self.open.1 += chunk.len();
-        self.open.0.push((id, chunk));
-        Ok(())
-    }
-
-    /// Begins to upload the open pack.
-    async fn send(&mut self) -> Result {
-        self.wait_until_at_most(MAX_UPLOADS - 1).await?;
-        let (pack, archiver) = (self.series.next_pack, self.series.archiver);
-        self.series.next_pack.number += 1;
-        let (name, bucket) = (pack.name_in(&self.series.name), archiver.archive.bucket.clone());
-        let (sealed, index) =
-            archiver.archive.seal_pack(&name, (archiver.random)(), mem::take(&mut self.open).0);
-        self.uploads.spawn_local(async move {
-            let mut stored = bucket.put(&name, sealed).await;
-            if is_on(Bug::PointBeforePacks) {
-                stored = Ok(());
+    /// Stores again what keeps sparse or small packs in use. Returns those chunks among that which
+    /// the caller has `at_hand`, and has to add. The others are fetched from their packs.
+    async fn repack(
+        &mut self,
+        root: ChunkId,
+        at_hand: fn(&ChunkId) -> bool,
+    ) -> Result<Vec<ChunkId>> {
+        let mut returned = Vec::new();
+        for (pack, ids) in self.series.inventory.worth_repacking() {
+            let mut wanted = Vec::new();
+            for id in ids.into_iter().filter(|id| *id != root) {
+                match self.series.inventory.splice_of(&id) {
+                    Some(splice) => self.add_spliced(id, splice.into()).await?,
+                    None if at_hand(&id) => returned.push(id),
+                    None => wanted.push(id),
+                }
             }
-            stored.map(|()| (pack, index))
-        });
-        Ok(())
-    }
-
-    async fn wait_until_at_most(&mut self, uploads: usize) -> Result {
-        while self.uploads.len() > uploads
-            && let Some(ended) = self.uploads.join_next().await
-        {
-            let (pack, index) = ended.map_err(|it| unavailable(it.to_string()))??;
-            let series = &mut *self.series;
-            let life =
-                Lifetime { first: series.catalogue.next_number(), end: None, unneeded_since: None };
-            series.catalogue.packs.insert(pack, life);
-            series.inventory.add_pack(pack, &index.chunks);
-            (series.is_dirty, self.stored) = (true, self.stored + 1);
-            if self.stored.is_multiple_of(CHECKPOINT_PACKS) {
-                series.publish().await?;
+            if wanted.is_empty() {
+                continue;
+            }
+            let mut chunks = Chunks::new(self.series.archiver.archive.clone());
+            chunks.add_packs(&[pack.name_in(&self.series.name)]).await?;
+            let fetched = chunks.fetch(wanted.clone()).await?;
+            for id in wanted {
+                let chunk = fetched.chunk(&id).inspect_err(|_| {
+                    self.series.inventory.forget_references();
+                    self.series.note_lost(pack);
+                })?;
+                self.add(id, chunk.clone()).await?;
             }
         }
-        Ok(())
+        Ok(returned)
     }
 
     /// Waits until all chunks are stored, and adds the point to the next catalogue.
     async fn finish(&mut self, point: PointRecord, root: ChunkId, state: StateSummary) -> Result {
-        self.send().await?;
-        self.wait_until_at_most(0).await?;
+        self.flush().await?;
         let (StateSummary { index, items, bytes, checksum }, series) = (state, &mut *self.series);
         series.inventory.unused_packs().into_iter().for_each(|pack| series.close(pack));
         series.catalogue.points.push(PointRecord {

@@ -98,7 +98,7 @@ impl<'a> Series<'a> {
         while let Some((pack, index)) = indexes.next().await {
             match index {
                 Err(Error::Damaged(_)) => self.note_lost(pack),
-                index => self.inventory.add_pack(pack, &index?.chunks),
+                index => self.inventory.add_pack(pack, index?),
             }
         }
         self.is_taken_over = true;

@@ -45,6 +45,7 @@ mod frozen;
 mod fuzzing;
 mod order;
 mod parts;
+mod pieces;
 mod record;
 pub(crate) mod restore;
 mod tree;
@@ -66,6 +67,7 @@ pub use damage::Damage;
 pub use frozen::FrozenStore;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use fuzzing::snapshot;
+pub use pieces::{DescribedPieces, pieces_of_large_contents};
 pub use record::begins_snapshot;
 pub use restore::{Restore, RestoreError};
 

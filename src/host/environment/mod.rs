@@ -37,6 +37,9 @@ pub struct Environment {
     pub threads: Arc<dyn Threads>,
     /// Leads to the store of an archive.
     pub buckets: Arc<OpenBucket>,
+    /// The usual size of the blobs into which an archive cuts large contents. A simulation has
+    /// small contents, and so needs small blobs.
+    pub blob_bytes: usize,
 }
 
 type OpenBucket =

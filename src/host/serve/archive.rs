@@ -128,6 +128,7 @@ impl Archiving {
         let archiver = Archiver {
             archive: self.archive,
             plan: self.plan,
+            blob_bytes: environment.blob_bytes,
             server: admin.handle.clone(),
             machine,
             identity: Box::new(move || format!("{cluster} {}", founding.id().unwrap_or_default())),

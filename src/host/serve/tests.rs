@@ -64,12 +64,12 @@ fn a_process_uses_the_environment_that_it_is_given() {
 fn found_a_cluster(random: u64) -> Uuid {
     let (folder, fake) = (tempfile::tempdir().unwrap(), Fake::default());
     let environment = Environment {
-        buckets: Environment::system().buckets,
         network: Arc::new(fake.clone()),
         files: Arc::new(fake.clone()),
         clock: Arc::new(|| Duration::from_secs(86_400)),
         random: Arc::new(move || Uuid::from_u64_pair(42, random)),
         threads: Arc::new(fake.clone()),
+        ..Environment::system()
     };
     let data = folder.path().join("S1");
     let mut settings = Settings::new(ServerId(1), &data, None).unwrap();

@@ -9,16 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::TryStreamExt;
 use jangada_archive::internal::{Archive, Bucket, Point, Points};
 use jangada_client::{ArchivePoint, Error};
+use jangada_files::Attributes;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use self::store::{MOST_DELAY, ObjectStore};
 use crate::cluster::Cluster;
 use crate::faults::duration;
-use crate::history::{History, State};
+use crate::history::{History, State, Transition};
 use crate::operator::{chores, eventually};
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
@@ -94,13 +96,42 @@ pub(crate) async fn disturb_store(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Runs `jangada archive now` from time to time.
+/// Runs `jangada archive now` from time to time, and may keep editing a large file.
 pub(crate) async fn take_points(cluster: &Cluster, rng: &mut Rng) -> Check {
-    for _ in (0..20).filter(|_| cluster.setup.has_archive) {
+    let mut document = None;
+    for round in (0..20).filter(|_| cluster.setup.has_archive) {
         sleep(rng.millis(0..800)).await;
+        if round == 0 && rng.chance(0.5) {
+            document = Some(rng.bytes(400 << 10));
+        }
+        if let Some(document) = &mut document {
+            *document = edited(document, rng);
+            save(cluster, document.clone(), rng).await?;
+        }
         let taken = take_point(cluster, rng).await;
         cluster.note(format_args!("archive now: {taken:?}"));
     }
+    Ok(())
+}
+
+/// Overwrites, inserts or removes some bytes.
+fn edited(document: &[u8], rng: &mut Rng) -> Bytes {
+    let (at, length) = (rng.below(document.len() as u64) as usize, *rng.pick(&[1, 5000, 100_000]));
+    let (added, removed) = *rng.pick(&[(length, length), (length, 0), (1, length)]);
+    let rest = document.get(at + removed..).unwrap_or_default();
+    [&document[..at], &rng.bytes(added), rest].concat().into()
+}
+
+async fn save(cluster: &Cluster, content: Bytes, rng: &mut Rng) -> Check {
+    let (name, client) = ("document", cluster.client(rng));
+    let call = cluster.history.begin(format!("PUT {name}"));
+    let put = client.put_bytes(name, content.clone(), Attributes::default()).await;
+    let is_meant = move |change: &Transition| change.writes(name, &content).is_some();
+    if put.is_ok() {
+        cluster.count("documents edited");
+        return call.changed(&put, is_meant);
+    }
+    call.may_change(is_meant);
     Ok(())
 }
 

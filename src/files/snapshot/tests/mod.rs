@@ -338,6 +338,20 @@ fn many_pieces() -> Harness {
 }
 
 #[test]
+fn blocks_alone_tell_the_pieces_of_a_large_content_and_the_last_of_them() {
+    let (chunks, mut described) = (bytes_of(&many_pieces().store), Vec::new());
+    described.extend(chunks.iter().filter_map(|it| pieces_of_large_contents(it, 20_001)));
+    assert_eq!(Vec::from_iter(described.iter().map(|it| it.is_run)), [false, true, true]);
+    let is_last = |chunk: &[u8]| {
+        described.iter().find_map(|it| it.pieces.get(&crate::content::checksum::of(chunk)).copied())
+    };
+    let pieces = Vec::from_iter(chunks.iter().filter_map(|it| is_last(it)));
+    assert_eq!(pieces.len(), 2 * (crate::content::pieces::RUN_PIECES + 50));
+    assert_eq!((pieces.last(), is_last(&pattern(20_000, 1))), (Some(&true), None));
+    assert_eq!(is_last(&pattern(16 << 10, 0)), Some(false));
+}
+
+#[test]
 fn pieces_of_large_files_span_lists() {
     let mut harness = many_pieces();
     let names =

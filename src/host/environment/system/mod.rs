@@ -14,7 +14,7 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{io, thread};
 
-use jangada_archive::internal::{SILENCE, open_bucket};
+use jangada_archive::internal::{BLOB_BYTES, SILENCE, open_bucket};
 use jangada_engine::internal::{Spawner, spawn_thread};
 use jangada_net::BoxFuture;
 use uuid::Uuid;
@@ -33,6 +33,7 @@ impl Environment {
             random: Arc::new(Uuid::new_v4),
             threads: Arc::new(OperatingSystem),
             buckets: Arc::new(|location, credentials| open_bucket(location, credentials, SILENCE)),
+            blob_bytes: BLOB_BYTES,
         }
     }
 }

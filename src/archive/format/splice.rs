@@ -1,0 +1,48 @@
+//! A chunk may be *spliced*: it is not stored as it is, but as slices of *blobs*. Where a blob ends
+//! is decided by its bytes, so contents share blobs however they were cut into chunks.
+
+use std::ops::Range;
+
+use jangada_raft::ChunkId;
+use serde::{Deserialize, Serialize};
+
+use super::Key;
+
+/// The ID of a blob ends with this.
+const TAG: &[u8; 12] = b"jangada blob";
+
+/// Some consecutive bytes of a blob.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Slice {
+    pub(crate) blob: ChunkId,
+    pub(crate) start: u32,
+    pub(crate) end: u32,
+}
+
+/// The slices that make up a chunk, in order.
+pub(crate) type Splice = Box<[Slice]>;
+
+impl Slice {
+    pub(crate) fn range(&self) -> Range<usize> {
+        self.start as usize..self.end as usize
+    }
+}
+
+/// Returns the most bytes that a spliced chunk takes in the index of a pack.
+pub(crate) fn size_in_index(splice: &[Slice]) -> usize {
+    size_of::<ChunkId>() + size_of::<u32>() + size_of_val(splice)
+}
+
+pub(crate) fn is_blob(id: &ChunkId) -> bool {
+    id.0.ends_with(TAG)
+}
+
+impl Key {
+    /// Returns the ID of a blob. The tag leaves it 160 bits, so the hash has a key, without which
+    /// nobody can search for a collision.
+    pub(crate) fn blob_id(&self, blob: &[u8]) -> ChunkId {
+        let mut id = *blake3::keyed_hash(&self.for_blobs(), blob).as_bytes();
+        id[blake3::OUT_LEN - TAG.len()..].copy_from_slice(TAG);
+        ChunkId(id)
+    }
+}

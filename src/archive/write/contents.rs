@@ -1,0 +1,118 @@
+//! Stores the new chunks of a snapshot, and splices those that are pieces of large contents.
+//!
+//! A cluster cuts an upload by the speed of its links, so a file that is replaced has other pieces
+//! even where it has not changed. Its blobs are the same there.
+//!
+//! Whatever this module takes a chunk for, the chunk can be read back. A mistake only costs space.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use jangada_files::internal::{DescribedPieces, checksum, pieces_of_large_contents};
+use jangada_raft::ChunkId;
+use jangada_storage::internal::is_list;
+
+use super::packer::Packer;
+use crate::Result;
+
+/// The chunks of a snapshot that a walk has met, in order. Known lists stand for what is in them.
+#[derive(Default)]
+pub(super) struct Visited {
+    pub(super) ids: Vec<ChunkId>,
+    /// The places of those that the archive lacks.
+    pub(super) missing: Vec<usize>,
+}
+
+/// The pieces that blocks have described, by their checksums, and whether each ends its content.
+/// There is a table for the last block of each kind.
+#[derive(Default)]
+struct Expected {
+    in_run: BTreeMap<u64, bool>,
+    others: BTreeMap<u64, bool>,
+}
+
+impl Expected {
+    /// If a chunk is a piece of a large content, returns whether it is the last.
+    fn ends_content(&self, chunk: &[u8]) -> Option<bool> {
+        let checksum = checksum::of(chunk);
+        self.in_run.get(&checksum).or(self.others.get(&checksum)).copied()
+    }
+
+    /// Returns whether a chunk is a block that describes such pieces, and if so, expects them.
+    fn learn(&mut self, chunk: &[u8], large: usize) -> bool {
+        match pieces_of_large_contents(chunk, large as u64) {
+            Some(DescribedPieces { is_run: true, pieces }) => self.in_run = pieces,
+            Some(DescribedPieces { is_run: false, pieces }) => self.others = pieces,
+            None => return false,
+        }
+        true
+    }
+}
+
+impl Packer<'_, '_> {
+    /// Stores the missing chunks, except for the blocks that describe large contents, which it
+    /// returns. These must come last, so that the attempt after a failure reads them again.
+    pub(super) async fn add_missing(&mut self, visited: &Visited) -> Result<Vec<ChunkId>> {
+        let (mut expected, mut blocks) = (Expected::default(), Vec::new());
+        let wanted = Vec::from_iter(visited.missing.iter().map(|place| visited.ids[*place]));
+        // While a content is being cut, this is the place at which it goes on.
+        let (mut next, mut sent) = (None, 0);
+        while sent < wanted.len() {
+            self.series.archiver.progress.report(|it| {
+                (it.sent_chunks, it.total_chunks) = (sent as u64, wanted.len() as u64);
+            });
+            for chunk in self.series.archiver.read_chunks(&wanted[sent..]).await? {
+                let (id, place) = (wanted[sent], visited.missing[sent]);
+                if let Some(next) = next.take_if(|next| *next != place) {
+                    self.end_before(&visited.ids[next..]).await?;
+                }
+                if let Some(is_last) = expected.ends_content(&chunk) {
+                    if next.is_none() {
+                        self.begin_after(&visited.ids[..place]).await?;
+                    }
+                    self.splicer.push(Some(id), &chunk);
+                    self.add_cuts(is_last).await?;
+                    next = (!is_last).then_some(place + 1);
+                } else if expected.learn(&chunk, self.splicer.largest()) {
+                    blocks.push(id);
+                    next = next.map(|_| place + 1);
+                } else {
+                    self.add(id, chunk).await?;
+                }
+                sent += 1;
+            }
+        }
+        self.end_before(next.map_or(&[], |next| &visited.ids[next..])).await?;
+        Ok(blocks)
+    }
+
+    /// If these chunks end within a blob, begins to cut where that blob begins.
+    async fn begin_after(&mut self, before: &[ChunkId]) -> Result {
+        let wanted = before.last().map_or(0, |id| self.series.inventory.unfinished_blob(id));
+        let bytes = Vec::from_iter(self.read(before.iter().rev(), wanted).await?.into_iter().rev());
+        let bytes = bytes.concat();
+        self.splicer.push(None, &bytes[bytes.len().saturating_sub(wanted)..]);
+        Ok(())
+    }
+
+    /// Ends the cutting. If these chunks begin within a blob, that is where the blob ends.
+    async fn end_before(&mut self, after: &[ChunkId]) -> Result {
+        let wanted = after.first().map_or(0, |id| self.series.inventory.rest_of_blob(id));
+        let bytes = self.read(after.iter(), wanted).await?.concat();
+        self.splicer.push(None, &bytes[..wanted.min(bytes.len())]);
+        self.add_cuts(true).await
+    }
+
+    /// Reads chunks until they have so many bytes, or up to a list.
+    async fn read(&self, ids: impl Iterator<Item = &ChunkId>, wanted: usize) -> Result<Vec<Bytes>> {
+        let (mut ids, mut chunks, mut bytes) = (ids.take_while(|id| !is_list(id)), Vec::new(), 0);
+        while bytes < wanted
+            && let Some(id) = ids.next()
+        {
+            let chunk = self.series.archiver.read_chunks(&[*id]).await?.remove(0);
+            bytes += chunk.len();
+            chunks.push(chunk);
+        }
+        Ok(chunks)
+    }
+}

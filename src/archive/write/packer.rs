@@ -1,0 +1,117 @@
+//! Gathers the new chunks of a point in packs, and uploads these.
+
+use std::collections::BTreeSet;
+use std::mem;
+
+use bytes::Bytes;
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+use jangada_raft::ChunkId;
+use tokio::task::JoinSet;
+
+use super::series::Series;
+use super::splicer::{Cut, Splicer};
+use super::unavailable;
+use crate::Result;
+use crate::format::catalogue::Lifetime;
+use crate::format::pack::{OpenPack, PackId, PackIndex};
+use crate::format::splice::Splice;
+
+const MAX_UPLOADS: usize = 3;
+/// After so many packs, a catalogue records them, so that another leader can go on from there.
+const CHECKPOINT_PACKS: usize = 16;
+
+/// The packs of a point that is being taken.
+pub(super) struct Packer<'a, 'b> {
+    pub(super) series: &'a mut Series<'b>,
+    pub(super) splicer: Splicer,
+    open: OpenPack,
+    uploads: JoinSet<Result<(PackId, PackIndex)>>,
+    /// The blobs in the open pack and in the uploads.
+    under_way: BTreeSet<ChunkId>,
+    stored: usize,
+}
+
+impl<'a, 'b> Packer<'a, 'b> {
+    pub(super) fn new(series: &'a mut Series<'b>) -> Self {
+        let splicer = Splicer::new(series.archiver.archive.key.clone(), series.archiver.blob_bytes);
+        let (open, uploads, under_way) = Default::default();
+        Self { series, splicer, open, uploads, under_way, stored: 0 }
+    }
+
+    /// Stores a chunk or a blob as it is.
+    pub(super) async fn add(&mut self, id: ChunkId, chunk: Bytes) -> Result {
+        self.make_room().await?;
+        self.open.add(id, chunk);
+        Ok(())
+    }
+
+    /// Stores a chunk as slices of blobs that have been added.
+    pub(super) async fn add_spliced(&mut self, id: ChunkId, splice: Splice) -> Result {
+        self.make_room().await?;
+        self.series.inventory.begin_to_store(id, Some(splice.clone()));
+        self.open.add_spliced(id, splice);
+        Ok(())
+    }
+
+    /// Stores what the splicer has cut, or at the end of a content, all that it has.
+    pub(super) async fn add_cuts(&mut self, has_ended: bool) -> Result {
+        while let Some(Cut { id, bytes, spliced }) = self.splicer.next(has_ended) {
+            if !self.series.inventory.has(&id) && self.under_way.insert(id) {
+                let blob = Bytes::copy_from_slice(bytes);
+                self.add(id, blob).await?;
+            }
+            for (id, splice) in spliced {
+                self.add_spliced(id, splice).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until everything is stored.
+    pub(super) async fn flush(&mut self) -> Result {
+        self.send().await?;
+        self.wait_until_at_most(0).await
+    }
+
+    async fn make_room(&mut self) -> Result {
+        if self.open.is_full() { self.send().await } else { Ok(()) }
+    }
+
+    /// Begins to upload the open pack.
+    async fn send(&mut self) -> Result {
+        self.wait_until_at_most(MAX_UPLOADS - 1).await?;
+        let (pack, archiver) = (self.series.next_pack, self.series.archiver);
+        self.series.next_pack.number += 1;
+        let (name, bucket) = (pack.name_in(&self.series.name), archiver.archive.bucket.clone());
+        let (sealed, index) =
+            archiver.archive.seal_pack(&name, (archiver.random)(), mem::take(&mut self.open));
+        self.uploads.spawn_local(async move {
+            let mut stored = bucket.put(&name, sealed).await;
+            if is_on(Bug::PointBeforePacks) {
+                stored = Ok(());
+            }
+            stored.map(|()| (pack, index))
+        });
+        Ok(())
+    }
+
+    async fn wait_until_at_most(&mut self, uploads: usize) -> Result {
+        while self.uploads.len() > uploads
+            && let Some(ended) = self.uploads.join_next().await
+        {
+            let (pack, index) = ended.map_err(|it| unavailable(it.to_string()))??;
+            let series = &mut *self.series;
+            let life =
+                Lifetime { first: series.catalogue.next_number(), end: None, unneeded_since: None };
+            series.catalogue.packs.insert(pack, life);
+            index.chunks.iter().for_each(|(id, _)| _ = self.under_way.remove(id));
+            series.inventory.add_pack(pack, index);
+            (series.is_dirty, self.stored) = (true, self.stored + 1);
+            if self.stored.is_multiple_of(CHECKPOINT_PACKS) {
+                series.publish().await?;
+            }
+        }
+        Ok(())
+    }
+}
