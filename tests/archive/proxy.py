@@ -23,7 +23,7 @@ class Request(BaseHTTPRequestHandler):
         self.server.sizes.append(len(body))
         self.send_response_only(response.status)
         for name, value in response.getheaders():
-            if name.lower() != "transfer-encoding":
+            if name.lower() not in self.server.withheld:
                 self.send_header(name, value)
         self.end_headers()
         self.wfile.write(body)
@@ -42,6 +42,8 @@ class Proxy(ThreadingHTTPServer):
         self.store = store
         # A request that does not pass gets the 404 of a proxy that has lost its route.
         self.passes: Callable[[Request], bool] = lambda _: True
+        # These headers of the store do not reach the client.
+        self.withheld = {"transfer-encoding"}
         # The size of each response of the store.
         self.sizes: list[int] = []
 

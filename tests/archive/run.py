@@ -208,8 +208,6 @@ def in_an_outage_a_new_leader_knows_the_last_point_and_a_new_disk_joins():
 @test
 def a_proxy_that_loses_its_route_takes_no_point_away():
     with garage(), proxy() as between:
-        # Amazon refuses other puts in a bucket with object lock.
-        between.passes = lambda it: it.command != "PUT" or "x-amz-checksum-sha256" in it.headers
         with cluster(TURN_ON.strip() + " --servers 1"):
             before = [write("one"), write("two")]
         between.passes = lambda it: "/catalogues/" not in it.path
@@ -220,6 +218,26 @@ def a_proxy_that_loses_its_route_takes_no_point_away():
             between.passes = lambda _: True
             assert [*before, write("three")] == kept()
             shell(ENV + "jangada archive verify")
+
+
+@test
+def each_put_has_a_checksum_and_that_is_a_crc_if_the_store_checks_one():
+    """Amazon refuses a put without a checksum in a bucket with object lock."""
+    crc, sha, refused_header, packs_had = "x-amz-checksum-crc64nvme", "x-amz-checksum-sha256", "none", set()
+
+    def passes(request):
+        if request.command == "PUT" and "/packs/" in request.path:
+            packs_had.add(tuple(it for it in (crc, sha) if it in request.headers))
+        return refused_header not in request.headers
+
+    with garage(), proxy() as between:
+        between.passes = passes
+        for refused_header, withheld, expected in ("none", "none", crc), (crc, "none", sha), ("none", crc, sha):
+            between.withheld.add(withheld)
+            packs_had.clear()
+            with cluster(TURN_ON.strip() + " --servers 1"):
+                write(refused_header + withheld)
+            assert packs_had == {(expected,)}, packs_had
 
 
 @test

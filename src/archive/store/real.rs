@@ -5,6 +5,8 @@ use std::iter::successors;
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +15,7 @@ use futures_util::future::BoxFuture;
 use http_body::Body;
 use jangada_client::internal::OtherServer;
 use jangada_client::{Endpoint, Error};
-use object_store::aws::{AmazonS3Builder, Checksum};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
@@ -44,12 +46,26 @@ struct Real {
     prefix: Path,
     /// Its name in messages.
     what: String,
-    is_s3: bool,
+    /// What only a bucket has.
+    crc: Option<Crc>,
+}
+
+/// Puts objects with a CRC in place of SHA-256, which takes half of a point's time on a processor
+/// without instructions for it. Not every store knows that checksum, so the first put tries it.
+struct Crc {
+    store: AmazonS3,
+    /// Whether the store has repeated such a checksum in an answer, and so has checked it.
+    is_known: Arc<AtomicBool>,
+    /// Whether a put has succeeded only with SHA-256.
+    is_given_up: AtomicBool,
 }
 
 /// Carries the requests of `object_store` to the one server of the archive.
 #[derive(Clone, Debug)]
-struct Transport(OtherServer);
+struct Transport {
+    server: OtherServer,
+    knows_crc: Arc<AtomicBool>,
+}
 
 /// Prepares the client of a store, without contacting it. A request fails after this much
 /// `silence`.
@@ -65,7 +81,7 @@ pub fn open_bucket(
                 store: Box::new(LocalFileSystem::new().with_fsync(true)),
                 prefix: Path::from_absolute_path(folder).map_err(invalid)?,
                 what: what.clone(),
-                is_s3: false,
+                crc: None,
             };
             Arc::new(Folder::new(Arc::new(files), what, silence))
         }
@@ -102,6 +118,7 @@ pub fn open_bucket(
                 retry_timeout: silence / 2,
                 ..RetryConfig::default()
             };
+            let is_known = Arc::<AtomicBool>::default();
             let builder = AmazonS3Builder::new()
                 .with_access_key_id(id)
                 .with_secret_access_key(secret)
@@ -113,13 +130,16 @@ pub fn open_bucket(
                 .with_checksum_algorithm(Checksum::SHA256)
                 .with_disable_bulk_delete(true)
                 .with_retry(retry)
-                .with_http_connector(Transport(server));
+                .with_http_connector(Transport { server, knows_crc: is_known.clone() });
             let builder = token.into_iter().fold(builder, AmazonS3Builder::with_token);
+            let with_crc = builder.clone().with_checksum_algorithm(Checksum::CRC64NVME);
+            let store = with_crc.with_unsigned_payload(true).build().map_err(invalid)?;
+            let crc = Crc { store, is_known, is_given_up: false.into() };
             Arc::new(Real {
                 store: Box::new(builder.build().map_err(invalid)?),
                 prefix: Path::parse(prefix).map_err(invalid)?,
                 what: format!("the bucket `{bucket}` at {endpoint}"),
-                is_s3: true,
+                crc: Some(crc),
             })
         }
     })
@@ -134,11 +154,24 @@ impl Real {
         self.prefix.parts().chain(name.split('/').map(Into::into)).collect()
     }
 
+    async fn put_at(&self, path: &Path, bytes: Bytes) -> object_store::Result<()> {
+        let crc = self.crc.as_ref().filter(|it| !it.is_given_up.load(Relaxed));
+        if let Some(crc) = crc {
+            let stored = crc.store.put(path, bytes.clone().into()).await;
+            if crc.is_known.load(Relaxed) {
+                return stored.map(drop);
+            }
+        }
+        self.store.put(path, bytes.into()).await?;
+        crc.inspect(|it| it.is_given_up.store(true, Relaxed));
+        Ok(())
+    }
+
     /// Whether the store itself says that it has no such object. A proxy that has lost the store
     /// may answer with 404, too.
     fn is_missing(&self, error: &object_store::Error) -> bool {
         matches!(error, object_store::Error::NotFound { .. })
-            && (!self.is_s3 || error.to_string().contains("NoSuchKey"))
+            && (self.crc.is_none() || error.to_string().contains("NoSuchKey"))
     }
 
     /// Says in one line why the store could not be read, written or listed.
@@ -170,8 +203,8 @@ impl Real {
 impl Bucket for Real {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()> {
         Box::pin(async move {
-            let stored = self.store.put(&self.path(name), bytes.into()).await;
-            stored.map(drop).map_err(|error| self.explain("written", &error))
+            let stored = self.put_at(&self.path(name), bytes).await;
+            stored.map_err(|error| self.explain("written", &error))
         })
     }
 
@@ -229,8 +262,14 @@ impl HttpService for Transport {
             }
             let body =
                 if let [whole] = &pieces[..] { whole.clone() } else { pieces.concat().into() };
-            match self.0.exchange(http::Request::from_parts(head, body)).await {
-                Ok(response) => Ok(response.map(Into::into)),
+            let is_put = head.method == http::Method::PUT;
+            match self.server.exchange(http::Request::from_parts(head, body)).await {
+                Ok(response) => {
+                    let has_crc = response.headers().contains_key("x-amz-checksum-crc64nvme");
+                    self.knows_crc
+                        .fetch_or(is_put && has_crc && response.status().is_success(), Relaxed);
+                    Ok(response.map(Into::into))
+                }
                 // This kind is retried, which is safe for each request of an archive.
                 Err(why) => Err(HttpError::new(HttpErrorKind::Request, std::io::Error::other(why))),
             }
