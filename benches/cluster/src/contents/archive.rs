@@ -1,13 +1,15 @@
 //! Measures the archive of three servers beside restic, which saves the same files from a local
 //! folder to the same MinIO, and how much a point slows small writes.
 
+use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use jangada_cluster_bench::figures::number;
 use jangada_cluster_bench::http::Http;
 use jangada_cluster_bench::usage;
@@ -24,12 +26,22 @@ const RESTIC: &str = "restic";
 const STEPS: [&str; 3] = ["the first point", "a point after 1 % has changed", "a restore"];
 const SMALL_BYTES: usize = 1024;
 const WRITERS: usize = 64;
-const WRITES: [&str; 2] = ["writes a second, without a point", "writes a second, with one point"];
+const WRITES: [&str; 4] = [
+    "writes a second, between points",
+    "writes a second, during a point",
+    "a point under load, s",
+    "writes lost to points, %",
+];
+/// The benchmark decides when there is a point. A new leader would take one by itself, so a disk
+/// that restic keeps busy must not cause an election.
+const SETTINGS: [(&str, &str); 2] =
+    [("JANGADA_ARCHIVE_INTERVAL", "1d"), ("JANGADA_ELECTION_TIMEOUT", "4s..8s")];
 
 /// An empty store, with a cluster and a repository of restic that use it.
 struct Rig {
     cluster: Processes,
     leader: u16,
+    term: u64,
     store: Store,
     variables: Vec<(&'static str, String)>,
 }
@@ -45,7 +57,7 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
     for (round, (case, count, size)) in
         (0..rounds).flat_map(|round| cases.iter().map(move |it| (round, it)))
     {
-        let rig = Rig::start(arguments).await?;
+        let rig = Rig::start(arguments, &arguments.dir).await?;
         let commands = [
             ["jangada archive now", "restic backup source"],
             ["jangada archive now", "restic backup source"],
@@ -61,13 +73,14 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
             }
         }
         output(&mut rig.command("diff -rq --from-file source by-jangada/source by-restic/source"))?;
-        if *count > 1 {
-            let time = Duration::from_secs(if arguments.quick { 10 } else { 60 });
-            for turn in [round % 2, 1 - round % 2] {
-                table.add(WRITES[turn], JANGADA, rig.write_rate(*count, time, turn == 1).await?);
-            }
-        }
+        rig.check_term().await?;
     }
+    // An archive is on another machine, and takes nothing from the disks of the servers.
+    let memory = tempfile::tempdir_in("/dev/shm")?;
+    let interval = Duration::from_secs(if arguments.quick { 20 } else { 60 });
+    let rig = Rig::start(arguments, memory.path()).await?;
+    rig.write_through_points(files, interval, rounds, &mut table).await?;
+    rig.check_term().await?;
     println!(
         "\n### The archive\n\n\
          | | {JANGADA}, s | {RESTIC}, s | {JANGADA}, MiB | {RESTIC}, MiB |\n\
@@ -79,9 +92,10 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
         };
         println!("| {row} | {} |", ["s", "MiB"].map(cells).concat().join(" | "));
     }
-    let [without, with] = WRITES.map(|row| number(table.median(row, JANGADA)));
+    let [between, during, seconds, lost] = WRITES.map(|row| number(table.median(row, JANGADA)));
     println!(
-        "\n{WRITERS} clients make {without} writes a second without a point, and {with} with one."
+        "\n{WRITERS} clients make {between} writes a second between points, and {during} in the \
+         {seconds} s of one. With a point every {interval:?}, they lose {lost} %."
     );
     Ok(table)
 }
@@ -104,10 +118,22 @@ fn rewrite(dir: &Path, count: usize, size: usize, percent: usize) -> io::Result<
     Ok(())
 }
 
+async fn connect(server: u16) -> Result<Http> {
+    Http::connect(&format!("127.0.0.1:{}", 3000 + server)).await
+}
+
+async fn term_of(server: u16) -> Result<u64> {
+    let mut http = connect(server).await?;
+    let (_, status) = http.ask("GET", "/v1/cluster", None).await?;
+    let term = serde_json::from_slice::<serde_json::Value>(&status)?["term"].as_u64();
+    term.context("the status has no term")
+}
+
 impl Rig {
-    async fn start(Arguments { dir, jangada, .. }: &Arguments) -> Result<Self> {
+    async fn start(Arguments { dir, jangada, .. }: &Arguments, of_store: &Path) -> Result<Self> {
         fs::remove_dir_all(dir)?;
-        let store = Store::start(MINIO, jangada, dir).await?;
+        fs::create_dir(dir)?;
+        let store = Store::start(MINIO, jangada, of_store).await?;
         let bucket = format!("http://{}{OBJECTS}", store.endpoint.address);
         let mut variables = vec![
             ("AWS_ACCESS_KEY_ID", store.endpoint.key.clone()),
@@ -117,7 +143,7 @@ impl Rig {
         fs::write(dir.join("archive-credentials"), String::from_iter(credentials))?;
         fs::write(dir.join("key"), &store.endpoint.secret)?;
         let flags = format!("--archive {bucket}/jangada --archive-key key");
-        let (cluster, leader) = stores::jangada(jangada, dir, &flags).await?;
+        let (cluster, leader) = stores::jangada(jangada, dir, &flags, &SETTINGS).await?;
         variables.extend([
             ("JANGADA_ARCHIVE", format!("{bucket}/jangada")),
             ("JANGADA_ARCHIVE_KEY", "key".to_owned()),
@@ -127,9 +153,14 @@ impl Rig {
             ("RESTIC_COMPRESSION", "off".to_owned()),
             ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),
         ]);
-        let rig = Self { cluster, leader, store, variables };
+        let rig = Self { cluster, leader, term: term_of(leader).await?, store, variables };
         output(&mut rig.command("restic init"))?;
         Ok(rig)
+    }
+
+    async fn check_term(&self) -> Result<()> {
+        ensure!(term_of(self.leader).await? == self.term, "an election has spoilt the measurement");
+        Ok(())
     }
 
     fn command(&self, line: &str) -> Command {
@@ -167,32 +198,45 @@ impl Rig {
         Ok((began.elapsed().as_secs_f64(), most))
     }
 
-    /// Replaces the small files for some time, perhaps with a point halfway.
-    async fn write_rate(&self, files: usize, time: Duration, has_point: bool) -> Result<f64> {
-        self.settle().await?;
-        let (began, mut writers) = (Instant::now(), JoinSet::new());
+    /// Replaces small files without a pause, and takes a point after each interval. The rate drifts
+    /// by more than a point costs, so each point is compared with the time just before it.
+    async fn write_through_points(
+        &self,
+        files: usize,
+        interval: Duration,
+        points: usize,
+        table: &mut Table,
+    ) -> Result<()> {
+        let (done, mut writers) = (Rc::new(Cell::new(0)), JoinSet::<Result<()>>::new());
         for writer in 0..WRITERS {
-            let mut http = Http::connect(&format!("127.0.0.1:{}", 3000 + self.leader)).await?;
+            let (mut http, done) = (connect(self.leader).await?, done.clone());
             writers.spawn_local(async move {
-                let mut done = 0;
-                while began.elapsed() < time {
-                    let path =
-                        format!("/v1/files/source/{}", name_of((writer + done * WRITERS) % files));
+                for file in (writer..).step_by(WRITERS) {
+                    let path = format!("/v1/files/{}", name_of(file % files));
                     let (status, _) =
-                        http.ask("PUT", &path, Some(&[done as u8; SMALL_BYTES])).await?;
+                        http.ask("PUT", &path, Some(&[done.get() as u8; SMALL_BYTES])).await?;
                     ensure!(status < 300, "a write is answered with {status}");
-                    done += 1;
+                    done.set(done.get() + 1);
                 }
-                Ok(done)
+                Ok(())
             });
         }
-        if has_point {
-            sleep(time / 2).await;
+        let now = || (Instant::now(), done.get());
+        let rate_since = |(began, before): (Instant, u64)| {
+            (done.get() - before) as f64 / began.elapsed().as_secs_f64()
+        };
+        for _ in 0..points {
+            let began = now();
+            sleep(interval).await;
+            let (between, began) = (rate_since(began), now());
             let mut command = self.command("jangada archive now");
             spawn_blocking(move || output(&mut command)).await??;
-            ensure!(began.elapsed() < time, "the point has taken longer than the writes");
+            let (during, took) = (rate_since(began), began.0.elapsed());
+            let lost = 100.0 * (1.0 - during / between) * took.div_duration_f64(interval);
+            for (row, value) in WRITES.iter().zip([between, during, took.as_secs_f64(), lost]) {
+                table.add(row, JANGADA, value);
+            }
         }
-        let done: Result<usize> = writers.join_all().await.into_iter().sum();
-        Ok(done? as f64 / began.elapsed().as_secs_f64())
+        writers.try_join_next().map_or(Ok(()), |ended| ended?)
     }
 }

@@ -26,7 +26,7 @@ const PATH: &str = "/v1/files/large";
 
 pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
     let (dir, size) = (&arguments.dir, arguments.mib * MIB);
-    let (cluster, leader) = stores::jangada(&arguments.jangada, dir, "").await?;
+    let (cluster, leader) = stores::jangada(&arguments.jangada, dir, "", &[]).await?;
     let (address, pids) = (format!("127.0.0.1:{}", 3000 + leader), &cluster.servers);
     let command = |words: &str| {
         let mut command = cluster.command(words);

@@ -47,7 +47,7 @@ impl Store {
             GARAGE => (garage(dir).await?, at(5901)),
             MINIO => (minio(dir)?, at(9000)),
             _ => {
-                let (processes, leader) = jangada(program, dir, "--s3 --insecure").await?;
+                let (processes, leader) = jangada(program, dir, "--s3 --insecure", &[]).await?;
                 let value = async |name: &str| {
                     let variables = processes.run("cluster env")?;
                     let found = variables.lines().find_map(|line| line.split_once(name));
@@ -99,11 +99,15 @@ impl Store {
 }
 
 /// Starts three servers of jangada. Returns the number of the leader, too.
-pub(crate) async fn jangada(program: &Path, dir: &Path, flags: &str) -> Result<(Processes, u16)> {
+pub(crate) async fn jangada(
+    program: &Path,
+    dir: &Path,
+    flags: &str,
+    variables: &[(&str, &str)],
+) -> Result<(Processes, u16)> {
     let mut processes = Processes::new(program, dir, Signal::TERM)?;
     let mut up = processes.command(&format!("cluster up --servers 3 {flags}"));
-    // If there is an archive, the benchmark decides when it gets a point.
-    processes.spawn(up.env("JANGADA_ARCHIVE_INTERVAL", "1d"))?;
+    processes.spawn(up.envs(variables.iter().copied()))?;
     let find_leader = async || {
         let mut leader = None;
         for server in SERVERS {
