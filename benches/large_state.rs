@@ -1,5 +1,5 @@
-//! `cargo bench --bench large_state -- MIB` measures what a large state in memory costs three nodes
-//! in one process.
+//! `cargo bench --bench large_state -- MIB [clone]` measures what a large state in memory costs
+//! three nodes in one process. With `clone`, they encode clones of it.
 //!
 //! It fills a map with values of 1 KiB. Then one client writes while every node takes two snapshots, and a
 //! follower starts again. It needs some eight times the state in memory, and as much in `TMPDIR`.
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 const PATIENCE: Duration = Duration::from_secs(600);
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Map(BTreeMap<u64, Bytes>);
 
 #[derive(Serialize, Deserialize)]
@@ -67,10 +67,12 @@ async fn write(client: &Client<Map>, nodes: &[Node<Map>]) -> Result<Vec<Duration
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mebibytes = std::env::args().find_map(|word| word.parse().ok()).unwrap_or(1024);
+    let clones = std::env::args().any(|word| word == "clone");
     let folder = tempfile::tempdir()?;
     let mut members = BTreeMap::from([1, 2, 3].map(|id| (id, "127.0.0.1:0".to_owned())));
     let builder = |id: u64, members: &BTreeMap<u64, String>| -> Builder<Map> {
         let builder = Node::builder(id, folder.path().join(id.to_string())).cluster("large");
+        let builder = if clones { builder.clone_for_snapshots() } else { builder };
         builder.members(members.clone()).snapshot_after(20_000, u64::MAX).shutdown_timeout(PATIENCE)
     };
     let mut nodes = Vec::new();

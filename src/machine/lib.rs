@@ -56,6 +56,7 @@ mod controls;
 mod describe;
 mod disk;
 mod error;
+mod export;
 mod fields;
 mod hash;
 mod instance;

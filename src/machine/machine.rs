@@ -30,7 +30,8 @@ use crate::{threaded, value};
 /// **It applies one command at a time**, so commands and queries should take microseconds. The
 /// whole state is encoded for each snapshot, and now and then hashed, and commands wait meanwhile.
 /// In a `Node` the machine has a thread of its own, so that heartbeats do not. In a sandbox or a
-/// `Replica` it shares the thread of its server, which suits up to some 10 MiB.
+/// `Replica` it shares the thread of its server, which suits up to some 10 MiB. A `Node` can also
+/// encode a clone on another thread, with `Builder::clone_for_snapshots`.
 ///
 /// **A panic** of a query is an error for its caller. A panic of a command stops the server, and
 /// names the command.

@@ -2,6 +2,7 @@
 //! what it needs for that: the program's constructor and setup function, the controls, and the
 //! observer that a simulation may add.
 
+use std::borrow::Borrow;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -17,6 +18,8 @@ pub(crate) type Observer<S> = Arc<dyn Fn(&S) + Send + Sync>;
 /// Makes the state that a machine begins with. One on disk is given its directory.
 type Make<S> = Arc<dyn Fn(&Path) -> DiskResult<S> + Send + Sync>;
 type Setup<S> = Arc<dyn Fn(&mut S) + Send + Sync>;
+/// Returns a clone of a state, which another thread may have.
+type Cloner<S> = fn(&S) -> Box<dyn Borrow<S> + Send>;
 /// Creates a temporary file for the machine with this directory.
 pub(crate) type TemporaryFiles =
     Arc<dyn Fn(&Path) -> io::Result<Box<dyn TemporaryFile>> + Send + Sync>;
@@ -27,6 +30,8 @@ pub struct Arguments<S> {
     pub make: Option<Make<S>>,
     /// Is called for each state that was made or restored.
     pub setup: Option<Setup<S>>,
+    /// Lets a machine in memory go on while a clone of its state is encoded.
+    pub cloner: Option<Cloner<S>>,
 }
 
 /// All that one server needs to make its machine. Clones share the controls.
@@ -36,7 +41,7 @@ pub struct Recipe<M: AnyMachine> {
     /// Whether a machine on disk begins from the snapshot, as one in memory does, so that its
     /// replay can be compared with what was acknowledged.
     pub rebuilds: bool,
-    /// Starts the thread that checks a large snapshot. Without it, the machine does that itself.
+    /// Starts the threads that encode and check snapshots. Without it, the machine does that itself.
     pub spawner: Option<Spawner>,
     /// Creates the files in which an import is collected.
     pub temporary_files: TemporaryFiles,
@@ -88,13 +93,13 @@ fn temporary_file(directory: &Path) -> io::Result<Box<dyn TemporaryFile>> {
 
 impl<S> Default for Arguments<S> {
     fn default() -> Self {
-        Self { make: None, setup: None }
+        Self { make: None, setup: None, cloner: None }
     }
 }
 
 impl<S> Clone for Arguments<S> {
     fn clone(&self) -> Self {
-        Self { make: self.make.clone(), setup: self.setup.clone() }
+        Self { make: self.make.clone(), setup: self.setup.clone(), cloner: self.cloner }
     }
 }
 

@@ -93,16 +93,21 @@ impl<M: Machine> Replicated<M> {
     /// Returns a snapshot, and the encoded state in it. The caller must [read that state
     /// back](read_back) before the log is dropped, or an unreadable snapshot would show too late.
     pub(crate) fn encode(&self) -> Result<(Snapshot, Bytes), String> {
-        let Instance { state, sessions, recipe, .. } = &self.instance;
-        let setting = self.instance.setting();
-        let state = Bytes::from(recipe.controls.pause_for(|| write(state, setting.version))?);
-        let head = Head {
-            machine: M::NAME.to_owned(),
-            hash: self.hash,
-            sessions: sessions.save_all(),
-            state_bytes: state.len() as u64,
-        };
-        Ok((Snapshot::new(&head, setting, state.clone()), state))
+        self.instance.recipe.controls.pause_for(|| self.encoder()(&self.instance.state))
+    }
+
+    /// Returns what [encodes](Self::encode) the present state, or later a clone of it.
+    pub(crate) fn encoder(
+        &self,
+    ) -> impl FnOnce(&M) -> Result<(Snapshot, Bytes), String> + Send + use<M> {
+        let (hash, setting) = (self.hash, self.instance.setting());
+        let sessions = self.instance.sessions.save_all();
+        move |state| {
+            let state = Bytes::from(write(state, setting.version)?);
+            let (machine, state_bytes) = (M::NAME.to_owned(), state.len() as u64);
+            let head = Head { machine, hash, sessions, state_bytes };
+            Ok((Snapshot::new(&head, setting, state.clone()), state))
+        }
     }
 
     pub(crate) fn restorer(&self) -> Restorer<M> {

@@ -2,25 +2,19 @@
 //! heartbeats while the state is encoded, decoded or hashed. To the server, it is a machine on disk
 //! that begins empty at each start.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::sync::mpsc;
 
 use bytes::Bytes;
-use jangada_engine::internal::{
-    Checkpoint, ExportedChunks, MachineOpener, OpenMachine, panic_text,
-};
+use jangada_engine::internal::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine};
 use jangada_raft::Index;
 use uuid::Uuid;
 
 use crate::backup::{Portable, Replaceable};
+use crate::export::export;
 use crate::instance::Instance;
 use crate::machine::Machine;
 use crate::recipe::Recipe;
-use crate::replicated::{Replicated, Restorer, read_back};
-
-/// A larger state is read back on yet another thread, while the machine goes on.
-const READ_BACK_AT_ONCE: usize = 1 << 20;
+use crate::replicated::{Replicated, Restorer};
 
 pub(crate) struct Opener<M: Machine>(pub(crate) Recipe<M>);
 
@@ -100,27 +94,7 @@ impl<M: Machine> OpenMachine for Open<M> {
     }
 
     fn export(&self) -> Result<ExportedChunks, String> {
-        let (mut snapshot, state) = self.machine.encode()?;
-        let (version, is_small) =
-            (self.machine.instance.setting().version, state.len() <= READ_BACK_AT_ONCE);
-        let controls = self.machine.instance.recipe.controls.clone();
-        controls.pause_for(|| controls.examples.in_states::<M>(version).look_at(&state));
-        let check = move || read_back::<M>(&state, version).map(drop);
-        let chunks = std::iter::from_fn(move || snapshot.next_bytes().map(Ok));
-        let Some(spawn) = self.machine.instance.recipe.spawner.filter(|_| !is_small) else {
-            return check().map(|()| Box::new(chunks) as ExportedChunks);
-        };
-        let (done, checking) = mpsc::sync_channel(1);
-        let check = move || drop(done.send(catch_unwind(AssertUnwindSafe(check))));
-        spawn("jangada-check", Box::new(check))
-            .map_err(|error| format!("it cannot have a thread: {error}"))?;
-        // The result of the check is the last item of the snapshot, so the log is kept until the
-        // check has passed.
-        let verdict = std::iter::once_with(move || {
-            let checked = controls.pause_for(|| checking.recv()).expect("invariant: it reports");
-            checked.unwrap_or_else(|panic| Err(panic_text(&*panic))).err().map(Err)
-        });
-        Ok(Box::new(chunks.chain(verdict.flatten())))
+        export(&self.machine)
     }
 
     fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {

@@ -180,8 +180,7 @@ impl<M: AnyMachine> Builder<M> {
     /// In each minute with a command, the leader [exports](Node::export) its state, and sends the
     /// parts that are new. `jangada archive restore` brings a state back.
     ///
-    /// A machine in memory applies no command while it is encoded, which takes seconds for a GiB.
-    /// So give a large one a longer `archive-interval`, or make it a `DiskMachine`.
+    /// For a large machine in memory, also call [`clone_for_snapshots`](Self::clone_for_snapshots).
     pub fn archive(self, url: impl Display, key: impl AsRef<Path>) -> Self {
         self.setting("archive", url).setting("archive-key", key.as_ref().display())
     }
@@ -246,6 +245,22 @@ impl<M: Machine> Builder<M> {
     /// and lacks its fields with `#[serde(skip)]`: fill those in [`setup`](Self::setup).
     pub fn initial_state(self, make: impl Fn() -> M + Send + Sync + 'static) -> Self {
         let arguments = Arguments { make: Some(Arc::new(move |_| Ok(make()))), ..self.arguments() };
+        Self { arguments: AssertUnwindSafe(Arc::new(arguments)), ..self }
+    }
+
+    /// Lets another thread encode a clone of the state, for snapshots, backups and the archive.
+    /// Commands then wait only for `clone`, and not for the encoding, which takes seconds for a GiB.
+    /// A clone is cheap if the values are `Bytes` or in an `Arc`, and costs nothing with persistent
+    /// collections such as those of `imbl`.
+    ///
+    /// **No later command may change the clone.** So the state must keep nothing that is stored
+    /// behind a shared lock or atomic, as in `Arc<Mutex<T>>`.
+    pub fn clone_for_snapshots(self) -> Self
+    where
+        M: Clone + Send,
+    {
+        let arguments =
+            Arguments { cloner: Some(|it: &M| Box::new(it.clone())), ..self.arguments() };
         Self { arguments: AssertUnwindSafe(Arc::new(arguments)), ..self }
     }
 }

@@ -12,6 +12,7 @@ pub(crate) use actor::Owner;
 pub use actor::StateMachineActor;
 pub use controls::{Gate, MachineControls};
 pub use disk::{
-    Checkpoint, ExportedChunks, MachineOpener, OpenMachine, Spawner, TemporaryFile, spawn_thread,
+    Checkpoint, EXPORT_PAUSE, ExportedChunks, MachineOpener, OpenMachine, Spawner, TemporaryFile,
+    spawn_thread,
 };
 pub(crate) use disk::{MachineHome, SandboxHome};

@@ -2,9 +2,11 @@
 //! side: it asks the machine to begin an export, and fetches the state chunk by chunk.
 
 use bytes::Bytes;
+use jangada_engine::internal::EXPORT_PAUSE;
 use jangada_engine::{Consistency, Proposer};
 use jangada_raft::Index;
 use serde::de::DeserializeOwned;
+use tokio::time::sleep;
 
 use super::description::Description;
 use super::messages::{Question, parse_answer};
@@ -35,7 +37,12 @@ impl Export {
 
     /// Returns the next part of the state, of at most 1 MiB; `None` after the last.
     pub async fn next(&self) -> Result<Option<Bytes>, String> {
-        Ok(self.ask(Question::NextChunk).await?.1)
+        loop {
+            match self.ask::<Option<Bytes>>(Question::NextChunk).await?.1 {
+                Some(chunk) if chunk.is_empty() => sleep(EXPORT_PAUSE).await,
+                chunk => return Ok(chunk),
+            }
+        }
     }
 
     /// Ends the export, so that the machine can release the state that it has kept for it.

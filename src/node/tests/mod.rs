@@ -4,6 +4,7 @@
 //! tests/daemon/nodes.rs has the commands of the admin port, and TLS.
 
 mod backups;
+mod clones;
 mod panics;
 mod replays;
 mod shapes;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::violation::{Check, ensure};
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Ledger(Vec<u64>);
 
 impl Machine for Ledger {

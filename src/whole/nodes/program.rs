@@ -62,6 +62,7 @@ impl Program {
             .setting("archive-interval", "1s")
             .snapshot_after(*rng.pick(&[8, 1000]), 1 << 20)
             .setting("snapshot-keep", 1);
+        let builder = if id % 2 == 1 { builder.clone_for_snapshots() } else { builder };
         let others = (1..=founders).map(|id| (id, peer_address(id)));
         let builder = if id <= founders { builder.members(others) } else { builder.join(others) };
         Self { id, drive, builder, bucket, process: RefCell::default() }

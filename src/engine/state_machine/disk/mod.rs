@@ -11,6 +11,7 @@ mod worker;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_raft::{Entry, Index, Payload};
@@ -94,8 +95,12 @@ pub trait OpenMachine {
     fn import(&mut self, chunk: &Bytes) -> Result<(), String>;
 }
 
-/// The chunks of a snapshot, of at most 1 MiB each.
+/// The chunks of a snapshot, of at most 1 MiB each. An empty one says that another thread is still
+/// at work: the reader lets the machine go on, and asks again after [`EXPORT_PAUSE`].
 pub type ExportedChunks = Box<dyn Iterator<Item = Result<Bytes, String>>>;
+
+/// How long the reader of [`ExportedChunks`] waits after an empty chunk.
+pub const EXPORT_PAUSE: Duration = Duration::from_millis(10);
 
 /// How much of the log a machine has applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

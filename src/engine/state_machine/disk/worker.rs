@@ -44,6 +44,8 @@ pub(crate) enum Report {
     Exporting,
     /// The next chunk of the snapshot; `None` after the last.
     Chunk(Option<(ChunkId, Bytes)>),
+    /// The next chunk is not ready.
+    NoChunkYet,
     /// The machine has the state after this entry, which has this hash.
     Imported(Index, u64),
     /// The job is done.
@@ -114,7 +116,10 @@ impl Worker {
                 if chunk.is_none() {
                     self.export = None;
                 }
-                report(Report::Chunk(chunk.map(|it| (ChunkId(blake3::hash(&it).into()), it))));
+                report(match chunk {
+                    Some(it) if it.is_empty() => Report::NoChunkYet,
+                    _ => Report::Chunk(chunk.map(|it| (ChunkId(blake3::hash(&it).into()), it))),
+                });
             }
             Job::Clear => {
                 (self.export, self.applied, self.uncommitted) = (None, Index(0), None);

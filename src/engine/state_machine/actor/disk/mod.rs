@@ -347,6 +347,7 @@ impl OnDisk {
                 self.is_check_due |= self.base.shared.has_gate();
                 self.send_chunk(chunk);
             }
+            Report::NoChunkYet => self.ask_again_later(ctx),
             Report::Imported(index, hash) => {
                 self.base.shared.record_state_hash(index, hash);
                 self.on_imported(index);

@@ -8,7 +8,7 @@ use jangada_raft::{ChunkId, Index};
 
 use super::{Context, OnDisk};
 use crate::messages::{SnapshotReply, SnapshotRequest};
-use crate::state_machine::disk::Job;
+use crate::state_machine::disk::{EXPORT_PAUSE, Job};
 
 /// What the server has requested, and the worker has not done yet.
 #[derive(Default)]
@@ -16,6 +16,8 @@ pub(super) struct Snapshots {
     /// A snapshot is to begin once this entry is applied.
     take_after: Option<Index>,
     wants_chunk: bool,
+    /// Whether the machine has just said that the chunk is not ready.
+    is_paused: bool,
     restore: Option<Restore>,
 }
 
@@ -137,7 +139,8 @@ impl OnDisk {
     pub(super) fn export_job(&mut self) -> Option<Job> {
         let (snapshots, at) = (&mut self.snapshots, self.at);
         let Some(after) = snapshots.take_after else {
-            return std::mem::take(&mut snapshots.wants_chunk).then_some(Job::NextChunk);
+            let is_due = !snapshots.is_paused && std::mem::take(&mut snapshots.wants_chunk);
+            return is_due.then_some(Job::NextChunk);
         };
         if self.base.shared.applied() < at.max(after) {
             return None;
@@ -154,6 +157,18 @@ impl OnDisk {
     pub(super) fn begin_export(&self) {
         let began = SnapshotReply::Began { index: Some(self.at), in_use: BTreeSet::new() };
         self.base.server.snapshots.do_send(began);
+    }
+
+    /// Repeats the request for a chunk after a pause, unless the snapshot has been given up.
+    pub(super) fn ask_again_later(&mut self, ctx: &mut Context) {
+        let snapshots = &mut self.snapshots;
+        if snapshots.take_after.is_none() && !snapshots.is_restoring() {
+            (snapshots.wants_chunk, snapshots.is_paused) = (true, true);
+            Self::run_later(ctx, EXPORT_PAUSE, |this, ctx| {
+                this.snapshots.is_paused = false;
+                this.work(ctx);
+            });
+        }
     }
 
     pub(super) fn send_chunk(&self, chunk: Option<(ChunkId, Bytes)>) {
