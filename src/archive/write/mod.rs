@@ -26,8 +26,11 @@ mod series;
 mod splicer;
 mod succession;
 mod sweep;
+#[cfg(test)]
+mod tests;
 
 use std::convert::Infallible;
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -189,7 +192,9 @@ impl Archiver {
             if error.is_some() && self.term().await != Some(term) {
                 return;
             }
-            let due = if error.is_some() {
+            // An export may make commands wait, so a store that fails must not cause more of them.
+            let has_exported = series.as_mut().is_some_and(|it| mem::take(&mut it.has_exported));
+            let due = if error.is_some() && !has_exported {
                 Instant::now() + retry.min(interval)
             } else {
                 began + interval

@@ -77,6 +77,7 @@ impl Packer<'_, '_> {
         while let Some(piece) = pieces.recv().await {
             point = point.or_else(|| Some(self.begin()));
             frames.feed(&piece.map_err(unavailable)?);
+            self.series.has_exported = true;
             while let Some(frame) = frames.next_frame().map_err(unavailable)? {
                 if ids.is_empty() && self.series.catalogue.points.is_empty() && is_unused(&frame) {
                     return Ok(());

@@ -49,6 +49,8 @@ pub(super) struct Series<'a> {
     pub(super) missing: Vec<PackId>,
     /// The index up to which a program's own machine is known to be archived.
     pub(super) exported: Option<Index>,
+    /// Whether the machine has been exported in this round.
+    pub(super) has_exported: bool,
     /// Whether this leader must neither write to it nor delete from it any more.
     pub(super) is_abandoned: bool,
 }
@@ -80,6 +82,7 @@ impl<'a> Series<'a> {
             surveyed: None,
             missing: Vec::new(),
             exported: None,
+            has_exported: false,
             is_abandoned: false,
         };
         series.report_last_point();
