@@ -242,15 +242,18 @@ impl Client {
                 if manifest.has_layouts() && parts as usize != manifest.layout(&entry.name).len() {
                     lacks.push("layout");
                 }
-                if (replace && !lacks.is_empty()) || !self.has_content(&file, entry).await? {
-                    // An undo meets a store that has gone on, and brings back what it can.
-                    if !replace && matches!(place, Place::Remote(_)) {
-                        let why = format!("`{}` has changed; --replace overwrites it", file.name);
-                        report
-                            .failed
-                            .push(FailedFile { name: file.name, error: Error::Conflict(why) });
-                        continue;
-                    }
+                let is_other =
+                    (replace && !lacks.is_empty()) || !self.has_content(&file, entry).await?;
+                // An undo meets a store that has gone on, and brings back what it can.
+                if !replace
+                    && matches!(place, Place::Remote(_))
+                    && let Some(what) = change(&file.name, is_other, &lacks)
+                {
+                    let why = format!("it has changed its {what}; --replace overwrites it");
+                    report.failed.push(FailedFile { name: file.name, error: Error::Conflict(why) });
+                    continue;
+                }
+                if is_other {
                     let seen = Precondition::Version(file.uuid, file.revision);
                     missing.insert(&entry.name, (entry, seen));
                     continue;
@@ -544,6 +547,17 @@ fn differences(saved: &Attributes, found: &Attributes) -> Vec<&'static str> {
         ("s3_checksum", saved.checksum != found.checksum),
     ];
     all.into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect()
+}
+
+/// Says what somebody has changed in a file, if anything. To store the same content again is no
+/// change, although it gives the file another time, and perhaps another layout and other checksums.
+/// Nor is it one to make a folder or a bucket again.
+fn change(name: &str, has_other_content: bool, lacks: &[&str]) -> Option<String> {
+    let incidental = ["modified", "layout", "s3_etag", "s3_checksum"];
+    let attributes =
+        lacks.iter().copied().filter(|it| !incidental.contains(it) && !name.ends_with('/'));
+    let changed = if has_other_content { vec!["content"] } else { attributes.collect() };
+    (!changed.is_empty()).then(|| changed.join(" and "))
 }
 
 /// Returns the headers of a file without its tags and its ACL.
