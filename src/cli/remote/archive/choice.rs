@@ -151,13 +151,31 @@ fn by_time<'a>(
     let is_stub = earlier
         .iter()
         .any(|(_, Point { summary, .. })| summary.files / 2 > files || summary.bytes / 2 > bytes);
+    // A cluster is rebuilt once it has had as much as the one before it. The size of a program's
+    // own state does not tell that.
+    let is_rebuilt = have_ended
+        && Some(point.series()) == own
+        && point.machine().is_none()
+        && earlier.last().is_some_and(|(_, Point { summary, .. })| {
+            summary.files <= files && summary.bytes <= bytes
+        })
+        && !is_stub;
     let first_own = points.iter().find(|it| Some(it.series()) == own);
     let is_predecessor =
         first_own.is_none_or(|own| latest.last().map(time_of) < Some(time_of(own)));
     match candidates.iter().find(|(_, it)| Some(it.series()) == own) {
-        Some((_, own)) if time.is_some() || earlier.is_empty() => Ok(own),
+        Some((_, own)) if time.is_some() || earlier.is_empty() || is_rebuilt => Ok(own),
         None if have_ended && is_predecessor && !is_stub => Ok(point),
         // The cluster's own latest point may be what an interrupted restore has left.
+        Some((_, own)) if have_ended && own.series() == point.series() && earlier.len() == 1 => {
+            Err(Error::Conflict(format!(
+                "this cluster may not be rebuilt yet. To bring back the one before it, give --at \
+                 {}; for its own last point, give --at {}",
+                describe(earlier[0].1),
+                describe(own)
+            ))
+            .into())
+        }
         _ => {
             let whose = |it: &Point| if Some(it.series()) == own { " by this cluster" } else { "" };
             let each = Vec::from_iter(candidates.iter().map(|(_, it)| describe(it) + whose(it)))
