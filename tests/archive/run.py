@@ -265,15 +265,18 @@ def a_copy_of_the_disks_replaces_no_point_of_the_original():
 
 
 @test
-def names_are_read_without_the_contents():
-    Path("files").mkdir()
+def names_are_read_without_the_contents_and_one_file_without_the_others():
     for number in range(200):
-        Path(f"files/{number}").write_bytes(random.Random(number).randbytes(40 << 10))
+        for folder, size in ("large", 40 << 10), (f"small/{number % 50}", 15 << 10):
+            Path("files", folder).mkdir(parents=True, exist_ok=True)
+            Path("files", folder, str(number)).write_bytes(random.Random(number).randbytes(size))
     with garage(), proxy() as between, cluster(TURN_ON.strip() + " --servers 1"):
         shell(ENV + "jangada sync files files/; jangada archive now")
-        between.sizes.clear()
-        shell(ENV + "jangada archive ls files/0")
-        assert sum(between.sizes) < 3 << 20, between.sizes
+        for command, most in ("ls", 6 << 20), ("restore --to out files/small/7/57", 200_000):
+            between.sizes.clear()
+            shell(ENV + "jangada archive " + command)
+            assert sum(between.sizes) < most, between.sizes
+        shell(ENV + "jangada archive restore --to out files/small/7; diff -r {.,out}/files/small/7")
 
 
 @test
@@ -456,9 +459,13 @@ def a_rebuild_that_was_given_up_is_not_taken_for_the_cluster():
     shell("cp cluster/archive-key key; rm -r cluster")
     with cluster(IN_FOLDER + " --archive-key key"):
         write("hello")
-    refused(ENV + "jangada archive restore --to out", whole)
-    shell(ENV + f"jangada archive restore --to out --series {whole[:8]} s3://photos/")
-    assert photos_in("out") == photos_in(".")
+        refused(ENV + "jangada archive restore --to out", whole)
+        shell(ENV + f"jangada archive restore --to out --series {whole[:8]} s3://photos/")
+        assert photos_in("out") == photos_in(".")
+        refused(ENV + "jangada archive restore", f"the one before it, give --at {whole}")
+        shell(ENV + f"jangada archive restore --at {whole}")
+        write("rebuilt")
+        assert shell(ENV + "jangada rm -q note; jangada archive restore -q note; jangada cat note") == "rebuilt"
 
 
 @test
@@ -483,6 +490,11 @@ def a_changed_file_is_replaced_only_if_that_is_asked_for():
             assert shell(ENV + show) == "new\nsecret 1"
             shell(restore + where + " --replace")
             assert shell(ENV + show) == "secret 1"
+        shell(ENV + "touch photos/empty photos/small; jangada sync photos photos/")
+        shell(restore)
+        shell(ENV + "chmod 666 photos/empty; jangada sync photos photos/")
+        refused(restore, "`photos/empty`: it has changed its mode")
+        shell(f"{restore} --replace; {restore}")
 
 
 @test
@@ -514,12 +526,14 @@ def servers_on_other_machines_get_the_key_and_clients_do_not():
 def the_golden_archives_are_read_by_the_program_and_by_their_description():
     os.environ.update(JANGADA_ARCHIVE=Path("archive").resolve().as_uri(), JANGADA_ARCHIVE_KEY="key")
     # The second was written with blobs of 8 KiB, so that it has spliced chunks and is small.
-    for number in 1, 2:
-        shell(f"rm -rf archive first second; tar -xf '{ROOT}/tests/golden/archive/{number}.tar'")
+    for number in "1", "2", "2-hints":
+        shell(f"rm -rf archive first second part; tar -xf '{ROOT}/tests/golden/archive/{number}.tar'")
         make_photos(70_000)
         first, second = kept("")
         shell(f"jangada archive verify; jangada archive restore --at {first} --to first")
         assert photos_in("first") == photos_by_description("key", first) == photos_in(".")
+        for name in "photos/large", "photos/small":
+            shell(f"jangada archive restore --at {first} {name} --to part; diff -r {name} part/{name}")
         # The key is saved again, as by an editor on Windows.
         Path("saved").write_text(Path("key").read_text(), encoding="utf-16", newline="\r\n")
         shell("rm -r photos/small; jangada archive restore --archive-key saved --to second")

@@ -1,6 +1,7 @@
 //! Names the objects of an archive, and finds the latest catalogue of a series.
 
 pub(crate) mod catalogue;
+pub(crate) mod hint;
 pub(crate) mod key;
 pub(crate) mod pack;
 pub(crate) mod splice;

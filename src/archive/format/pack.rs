@@ -1,5 +1,6 @@
 //! A pack is an index and some chunks. Each is encrypted by itself, so that it can be read by
-//! range. The index also has the chunks that are [spliced](super::splice).
+//! range. The index also has the chunks that are [spliced](super::splice), and
+//! [hints](super::hint).
 
 use std::fmt;
 
@@ -9,6 +10,7 @@ use jangada_raft::ChunkId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::hint::Hint;
 use super::key::{SALT_BYTES, TAG_BYTES};
 use super::splice::{Splice, size_in_index};
 use super::{Archive, altered};
@@ -24,7 +26,7 @@ const FIRST_READ: u64 = 4096;
 const FULL: (usize, usize) = (16 << 20, 2 << 20);
 /// No index has more entries.
 const MAX_ENTRIES: usize = 1 << 16;
-/// After this entry, the rest of the index is the spliced chunks, in postcard.
+/// After this entry, the rest of the index is the spliced chunks and the hints, in postcard.
 const SPLICED_FOLLOW: [u8; ENTRY_BYTES] = [0; ENTRY_BYTES];
 
 /// Names a pack within its series. No name is used twice.
@@ -46,6 +48,8 @@ pub(crate) struct PackIndex {
     /// The ID and the length of each chunk or blob.
     pub(crate) chunks: Vec<(ChunkId, u32)>,
     pub(crate) spliced: Vec<(ChunkId, Splice)>,
+    /// The hints, each after the number of its chunk. They ascend, and count from 1.
+    pub(crate) hints: Vec<(u32, Hint)>,
 }
 
 /// What will be in a pack.
@@ -53,6 +57,7 @@ pub(crate) struct PackIndex {
 pub(crate) struct OpenPack {
     chunks: Vec<(ChunkId, Bytes)>,
     spliced: Vec<(ChunkId, Splice)>,
+    hints: Vec<(u32, Hint)>,
     bytes: usize,
     index_bytes: usize,
 }
@@ -65,6 +70,10 @@ impl OpenPack {
     pub(crate) fn add(&mut self, id: ChunkId, chunk: Bytes) {
         self.bytes += chunk.len();
         self.index_bytes += ENTRY_BYTES;
+        if let Some(hint) = Hint::of(&chunk) {
+            self.index_bytes += hint.size_in_index();
+            self.hints.push((self.chunks.len() as u32 + 1, hint));
+        }
         self.chunks.push((id, chunk));
     }
 
@@ -102,13 +111,14 @@ fn end_of_index(entries: usize) -> usize {
 
 impl Archive {
     pub(crate) fn seal_pack(&self, name: &str, salt: Uuid, open: OpenPack) -> (Bytes, PackIndex) {
-        let (salt, OpenPack { chunks, spliced, bytes, .. }) = (salt.into_bytes(), open);
+        let (salt, OpenPack { chunks, spliced, hints, bytes, .. }) = (salt.into_bytes(), open);
         let lengths = Vec::from_iter(chunks.iter().map(|(id, it)| (*id, it.len() as u32)));
         let entry = |(id, length): &(ChunkId, u32)| id.0.into_iter().chain(length.to_le_bytes());
         let mut index = Vec::from_iter(lengths.iter().flat_map(entry));
-        if !spliced.is_empty() {
+        if !spliced.is_empty() || !hints.is_empty() {
             index.extend(SPLICED_FOLLOW);
-            index = postcard::to_extend(&spliced, index).expect("invariant: slices serialize");
+            index = postcard::to_extend(&(&spliced, &hints), index)
+                .expect("invariant: lists serialize");
             index.resize(index.len().next_multiple_of(ENTRY_BYTES), 0);
         }
         let entries = index.len() / ENTRY_BYTES;
@@ -117,7 +127,7 @@ impl Archive {
         pack.extend(salt.into_iter().chain((entries as u32).to_le_bytes()));
         cipher.seal(0, &index, &mut pack);
         (1..).zip(chunks).for_each(|(number, (_, chunk))| cipher.seal(number, &chunk, &mut pack));
-        (pack.into(), PackIndex { salt, start, chunks: lengths, spliced })
+        (pack.into(), PackIndex { salt, start, chunks: lengths, spliced, hints })
     }
 
     /// Reads the index of a pack.
@@ -141,10 +151,9 @@ impl Archive {
             (ChunkId(id), u32::from_le_bytes([a, b, c, d]))
         };
         let chunks = Vec::from_iter(entries.map(entry));
-        let spliced = match index.get((chunks.len() + 1) * ENTRY_BYTES..) {
-            Some(rest) => postcard::from_bytes(rest).map_err(|_| altered(name))?,
-            None => Vec::new(),
-        };
-        Ok(PackIndex { salt, start: end, chunks, spliced })
+        // Each list is empty if the index ends before it.
+        let rest = [index.get((chunks.len() + 1) * ENTRY_BYTES..).unwrap_or_default(), &[0, 0]];
+        let (spliced, hints) = postcard::from_bytes(&rest.concat()).map_err(|_| altered(name))?;
+        Ok(PackIndex { salt, start: end, chunks, spliced, hints })
     }
 }

@@ -12,6 +12,7 @@ use jangada_storage::internal::{ChunkWalk, is_list, listed, matches_id};
 
 use super::Point;
 use crate::Result;
+use crate::format::hint::{Hint, Mark};
 use crate::format::key::{SALT_BYTES, TAG_BYTES};
 use crate::format::splice::{Slice, Splice, is_blob};
 use crate::format::{Archive, altered};
@@ -27,14 +28,19 @@ const MAX_CACHED: usize = 256 << 20;
 /// Says where each chunk of some packs is.
 pub struct Chunks {
     archive: Archive,
-    /// The name and the salt of each pack.
-    packs: Vec<(String, [u8; SALT_BYTES])>,
+    packs: Vec<Pack>,
     places: BTreeMap<ChunkId, Place>,
     /// The ways in which chunks are spliced. The blobs of an outdated one may be in no pack.
     splices: BTreeMap<ChunkId, Vec<Splice>>,
     /// Why packs could not be opened.
     pub(super) faults: Vec<String>,
     cache: (BTreeMap<ChunkId, Bytes>, usize),
+}
+
+struct Pack {
+    name: String,
+    salt: [u8; SALT_BYTES],
+    hints: Vec<(u32, Hint)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,7 +102,7 @@ impl Chunks {
             for (id, splice) in index.spliced {
                 self.splices.entry(id).or_insert_with(|| Vec::with_capacity(1)).push(splice);
             }
-            self.packs.push((name, index.salt));
+            self.packs.push(Pack { name, salt: index.salt, hints: index.hints });
         }
         Ok(())
     }
@@ -124,6 +130,28 @@ impl Chunks {
         stored.or_else(|| Some(self.splice_of(id)?.iter().map(|it| it.range().len()).sum()))
     }
 
+    fn hint_of(&self, id: &ChunkId) -> Option<&Hint> {
+        let place = self.places.get(id)?;
+        let hints = &self.packs[place.pack as usize].hints;
+        Some(&hints[hints.binary_search_by_key(&place.number, |it| it.0).ok()?].1)
+    }
+
+    /// Returns the chunks of a snapshot without those that the hints show to have nothing of a file
+    /// or a folder. Returns `None` if there are no such chunks, or a list is lost.
+    pub(super) fn only_for(&self, name: &str, leaves: &[ChunkId]) -> Option<Vec<ChunkId>> {
+        let (header, mut rest) = leaves.split_first().filter(|_| !leaves.iter().any(is_list))?;
+        let (mark, mut needed) = (Mark::of(name), vec![*header]);
+        while let Some(hint) = self.hint_of(rest.first()?) {
+            let with_contents =
+                rest.split_off(..usize::try_from(hint.chunks).ok()?.checked_add(1)?)?;
+            if hint.may_have(mark) {
+                needed.extend(with_contents);
+            }
+        }
+        needed.extend(rest);
+        (needed.len() < leaves.len()).then_some(needed)
+    }
+
     /// Keeps a chunk for later fetches, if there is room.
     pub(super) fn remember(&mut self, id: ChunkId, bytes: Bytes) {
         if self.cache.1 + bytes.len() <= MAX_CACHED {
@@ -135,7 +163,7 @@ impl Chunks {
     /// Says why a chunk could not be fetched.
     pub(super) fn fault(&self, id: &ChunkId) -> Error {
         match (self.places.get(id), &self.faults[..]) {
-            (Some(place), _) => altered(&self.packs[place.pack as usize].0),
+            (Some(place), _) => altered(&self.packs[place.pack as usize].name),
             (None, []) => Error::Damaged("no pack of the point has one of its chunks".to_owned()),
             (None, [only]) => Error::Damaged(only.clone()),
             (None, [first, more @ ..]) => {
@@ -199,7 +227,7 @@ impl Chunks {
     /// only authenticated, because the chunks that are joined from them are hashed.
     async fn read(&self, run: Vec<(Place, ChunkId)>) -> Result<Vec<(ChunkId, Bytes)>> {
         let ((first, _), (last, _)) = (run[0], run[run.len() - 1]);
-        let (name, salt) = &self.packs[first.pack as usize];
+        let Pack { name, salt, .. } = &self.packs[first.pack as usize];
         let bytes = self.archive.bucket.get(name, first.start.into()..last.end.into()).await?;
         let (bytes, cipher) = (bytes.unwrap_or_default(), self.archive.key.cipher(salt, name));
         let open = |(place, id): (Place, _)| {

@@ -1,7 +1,7 @@
-//! Opens a point as a file store without contents, which verifies the checksum of its state, and
-//! then reads the contents that are wanted.
+//! Opens a point as a file store without contents, and then reads the contents that are wanted. If
+//! those are all, that also verifies the checksum of the state.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -95,7 +95,16 @@ impl Point {
             return Err(Error::InvalidRequest(why));
         }
         let mut chunks = self.chunks().await?;
-        let (store, loss) = self.store(&mut chunks, progress).await?;
+        let leaves = Vec::from_iter(chunks.leaves(ChunkId(self.record.root)).await?);
+        let part = match chunks.only_for(name, &leaves).filter(|_| !name.is_empty()) {
+            Some(needed) => Some(self.store(&mut chunks, &needed, true, progress).await?),
+            None => None,
+        };
+        // Only the whole state tells how many files are lost.
+        let (store, loss) = match part {
+            Some(sound @ (_, None)) => sound,
+            _ => self.store(&mut chunks, &leaves, false, progress).await?,
+        };
         // If a file and a folder have one name, only a `/` at its end selects the folder.
         let is_file = !name.ends_with('/')
             && store
@@ -116,17 +125,18 @@ impl Point {
         Ok(Files { files, chunks, settings, lacks_settings, loss, index: self.record.index })
     }
 
+    /// Restores a store from the `leaves` of its snapshot, which lack some blocks of files if it
+    /// `is_partial`. Also says what is lost.
     async fn store(
         &self,
         chunks: &mut Chunks,
+        leaves: &[ChunkId],
+        is_partial: bool,
         progress: &dyn Fn(u64),
     ) -> Result<(FileStore, Option<String>)> {
         let mut empty = FileStore::default();
         empty.set_chunk_store(Box::new(Elsewhere));
-        let (mut restore, mut leaves) =
-            (empty.restore(), chunks.leaves(ChunkId(self.record.root)).await?);
-        let (mut next, mut fetched) =
-            (VecDeque::from_iter(leaves.by_ref().take(LOOKAHEAD)), BTreeMap::new());
+        let (mut restore, mut fetched) = (empty.restore(), BTreeMap::new());
         let (mut passed, mut fault) = (0, None);
         let unusable = |why: &dyn ToString| {
             Error::Damaged(format!(
@@ -137,15 +147,19 @@ impl Point {
         };
         let invalid = |error: RestoreError| unusable(&error);
         let mut guess = Guess::default();
-        while let Some(id) = next.pop_front() {
-            next.extend(leaves.next());
+        for (place, &id) in leaves.iter().enumerate() {
+            // The blocks of files begin after the header.
+            if is_partial && place == 1 {
+                restore.skip_lost();
+            }
             let length = chunks.length(&id).unwrap_or(0);
             let is_needed = is_list(&id) || !restore.skip(ContentHash(id.0)).map_err(invalid)?;
             guess.learn(length, is_needed);
             passed += length as u64;
             if is_needed && !fetched.contains_key(&id) {
                 let likely = |id: &ChunkId| chunks.length(id).filter(|it| guess.is_likely(*it));
-                let batch = batches(next.make_contiguous(), |id| likely(id).unwrap_or(0)).next();
+                let next = &leaves[place + 1..leaves.len().min(place + LOOKAHEAD)];
+                let batch = batches(next, |id| likely(id).unwrap_or(0)).next();
                 let ahead = batch.into_iter().flatten().filter(|id| likely(id).is_some());
                 let mut wanted = Vec::from_iter(ahead.copied().chain([id]));
                 wanted.retain(|id| !fetched.contains_key(id));
@@ -165,7 +179,8 @@ impl Point {
                 }
             }
         }
-        let loss = fault.map(|fault| match restore.accept_losses() {
+        let damage = (is_partial || fault.is_some()).then(|| restore.accept_losses()).flatten();
+        let loss = fault.map(|fault| match damage {
             Some(damage) => Ok(format!(
                 "{} files are lost with their names, because {fault}",
                 damage.missing_files

@@ -67,7 +67,7 @@ pub use damage::Damage;
 pub use frozen::FrozenStore;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use fuzzing::snapshot;
-pub use pieces::{DescribedPieces, pieces_of_large_contents};
+pub use pieces::{DescribedPieces, files_of_block, pieces_of_large_contents};
 pub use record::begins_snapshot;
 pub use restore::{Restore, RestoreError};
 

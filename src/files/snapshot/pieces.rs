@@ -1,8 +1,10 @@
-//! Tells an archive which chunks of a snapshot are pieces of large contents, without a restore.
+//! Tells an archive what a block of a snapshot describes, without a restore.
 
 use std::collections::BTreeMap;
 
-use super::record::{PieceSummary, Record, records};
+use super::record::{ContentSummary, PieceSummary, Record, records};
+use crate::content::pieces::RUN_PIECES;
+use crate::protocol::name::FileName;
 
 /// Some pieces that follow a block.
 #[derive(Debug, PartialEq, Eq)]
@@ -32,4 +34,22 @@ pub fn pieces_of_large_contents(block: &[u8], large: u64) -> Option<DescribedPie
         }
     }
     (!pieces.is_empty()).then_some(DescribedPieces { is_run: size.is_none(), pieces })
+}
+
+/// Returns the names in a block of files, and the number of chunks between it and the next block.
+/// Returns `None` for any other chunk.
+pub fn files_of_block(block: &[u8]) -> Option<(Vec<FileName>, u64)> {
+    let (mut names, mut chunks) = (Vec::new(), 0_u64);
+    for read in records(block) {
+        match read.ok()?.0 {
+            Record::File { name, content: ContentSummary { pieces, .. }, .. } => {
+                names.push(name);
+                chunks = chunks.checked_add(pieces)?.checked_add(pieces / RUN_PIECES as u64)?;
+            }
+            Record::Pieces { .. } | Record::Attributes { .. } | Record::Stamp { .. }
+                if !names.is_empty() => {}
+            _ => return None,
+        }
+    }
+    (!names.is_empty()).then_some((names, chunks))
 }

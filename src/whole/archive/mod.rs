@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use jangada_archive::internal::{Archive, Bucket, Point, Points};
+use jangada_archive::internal::{Archive, Bucket, Files, Point, Points};
 use jangada_client::{ArchivePoint, Error};
 use jangada_files::Attributes;
 use tokio::task::spawn_local;
@@ -271,6 +271,18 @@ async fn difference(point: &Point, state: &State) -> Result<Option<String>, Erro
         });
         if !is_same || !expected.remove(name) {
             return Ok(Some(format!("it has another `{name}`")));
+        }
+    }
+    // The hints must lead to the same files, for a name and for its first folder.
+    let name = found.files.get(point.summary.index as usize % found.files.len().max(1));
+    let name = name.map_or("absent", |it| it.details.info.name.as_str());
+    for name in name.split_inclusive('/').take(1).chain([name]) {
+        let is_in = |it: &str| it == name || name.ends_with('/') && it.starts_with(name);
+        let (alone, among_all) = (point.files(name, &|_| {}).await?, found.only(&is_in));
+        let described =
+            |it: Files| Vec::from_iter(it.files.into_iter().map(|it| (it.details, it.extents)));
+        if alone.loss.is_some() || described(alone) != described(among_all) {
+            return Ok(Some(format!("it has another `{name}` if only that is read")));
         }
     }
     let is_whole = expected.is_empty()

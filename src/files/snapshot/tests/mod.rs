@@ -352,6 +352,18 @@ fn blocks_alone_tell_the_pieces_of_a_large_content_and_the_last_of_them() {
 }
 
 #[test]
+fn a_block_of_files_tells_their_names_and_where_the_next_block_is() {
+    let (chunks, mut names, mut place) = (bytes_of(&many_pieces().store), Vec::new(), 1);
+    while let Some((files, contents)) = files_of_block(&chunks[place]) {
+        names.extend(files.iter().map(ToString::to_string));
+        place += 1 + contents as usize;
+    }
+    assert_eq!(names, ["few", "many"]);
+    assert_eq!(place, 1 + 1 + 1 + 2 * (crate::content::pieces::RUN_PIECES + 50) + 2);
+    assert_eq!(files_of_block(&chunks[0]), None);
+}
+
+#[test]
 fn pieces_of_large_files_span_lists() {
     let mut harness = many_pieces();
     let names =

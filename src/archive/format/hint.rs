@@ -1,0 +1,57 @@
+//! A snapshot has its files in the order of their last change, and small ones with their contents.
+//! A *hint* in the index of a pack lets the reader of one file or folder pass a block unread.
+
+use std::collections::BTreeSet;
+
+use jangada_files::internal::files_of_block;
+use serde::{Deserialize, Serialize};
+
+/// A block with more names and folders than this is read by everyone.
+const MAX_MARKS: usize = 1024;
+
+/// The short hash of the name of a file or a folder.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) struct Mark([u8; 2]);
+
+/// What a block of files has.
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct Hint {
+    /// How many chunks with the contents of its files follow it.
+    pub(crate) chunks: u64,
+    /// The marks of its files, and of all folders above them; empty if there are too many.
+    marks: Box<[Mark]>,
+}
+
+impl Mark {
+    /// Returns the mark of a file, or of a folder with or without its last `/`.
+    pub(crate) fn of(name: &str) -> Self {
+        let [first, second, ..] = *blake3::hash(name.trim_end_matches('/').as_bytes()).as_bytes();
+        Self([first, second])
+    }
+}
+
+impl Hint {
+    /// Returns the hint for a chunk, if that is a block of files.
+    pub(crate) fn of(chunk: &[u8]) -> Option<Self> {
+        let ((names, chunks), mut marks) = (files_of_block(chunk)?, BTreeSet::new());
+        for name in names.iter().map(|it| it.as_str()) {
+            let folders = name.match_indices('/').map(|(slash, _)| &name[..slash]);
+            marks.extend(folders.chain([name]).map(Mark::of));
+            if marks.len() > MAX_MARKS {
+                marks.clear();
+                break;
+            }
+        }
+        Some(Self { chunks, marks: marks.into_iter().collect() })
+    }
+
+    /// Whether the block may have the file with this mark, or one in that folder.
+    pub(crate) fn may_have(&self, mark: Mark) -> bool {
+        self.marks.is_empty() || self.marks.contains(&mark)
+    }
+
+    /// Returns the most bytes that it takes in the index of a pack.
+    pub(crate) fn size_in_index(&self) -> usize {
+        2 * size_of::<u64>() + size_of_val(&*self.marks)
+    }
+}
