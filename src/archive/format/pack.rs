@@ -22,8 +22,8 @@ const HEADER_BYTES: usize = SALT_BYTES + 4;
 const ENTRY_BYTES: usize = 36;
 /// The first request for an index reads this much, which is enough for large chunks.
 const FIRST_READ: u64 = 4096;
-/// A pack is full when its chunks, or else its index, have this many bytes.
-const FULL: (usize, usize) = (16 << 20, 2 << 20);
+/// A pack is full when its index has this many bytes, however small its chunks are.
+const FULL_INDEX: usize = 2 << 20;
 /// No index has more entries.
 const MAX_ENTRIES: usize = 1 << 16;
 /// After this entry, the rest of the index is the spliced chunks and the hints, in postcard.
@@ -63,8 +63,8 @@ pub(crate) struct OpenPack {
 }
 
 impl OpenPack {
-    pub(crate) fn is_full(&self) -> bool {
-        self.bytes >= FULL.0 || self.index_bytes >= FULL.1
+    pub(crate) fn is_full(&self, pack_bytes: usize) -> bool {
+        self.bytes >= pack_bytes || self.index_bytes >= FULL_INDEX
     }
 
     pub(crate) fn add(&mut self, id: ChunkId, chunk: Bytes) {

@@ -8,12 +8,17 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use jangada_files::internal::{DescribedPieces, checksum, pieces_of_large_contents};
+use jangada_files::internal::{
+    DescribedPieces, checksum, files_of_block, pieces_of_large_contents,
+};
 use jangada_raft::ChunkId;
 use jangada_storage::internal::is_list;
 
 use super::packer::Packer;
 use crate::Result;
+
+/// A lost chunk is taken for a piece of a large content if so many of its size would make one.
+const LOST_PIECES: usize = 32;
 
 /// The chunks of a snapshot that a walk has met, in order. Known lists stand for what is in them.
 #[derive(Default)]
@@ -55,6 +60,15 @@ impl Packer<'_, '_> {
     pub(super) async fn add_missing(&mut self, visited: &Visited) -> Result<Vec<ChunkId>> {
         let (mut expected, mut blocks) = (Expected::default(), Vec::new());
         let wanted = Vec::from_iter(visited.missing.iter().map(|place| visited.ids[*place]));
+        // After the loss of a pack, the blocks that describe its pieces need not be among the chunks.
+        let (catalogue, large) = (&self.series.catalogue, self.splicer.largest());
+        let is_mending = catalogue.checksum.is_none() && !catalogue.points.is_empty();
+        let is_lost_piece = |chunk: &[u8]| {
+            is_mending
+                && chunk.len() >= large / LOST_PIECES
+                && files_of_block(chunk).is_none()
+                && pieces_of_large_contents(chunk, 0).is_none()
+        };
         // While a content is being cut, this is the place at which it goes on.
         let (mut next, mut sent) = (None, 0);
         while sent < wanted.len() {
@@ -66,14 +80,16 @@ impl Packer<'_, '_> {
                 if let Some(next) = next.take_if(|next| *next != place) {
                     self.end_before(&visited.ids[next..]).await?;
                 }
-                if let Some(is_last) = expected.ends_content(&chunk) {
+                let described = expected.ends_content(&chunk);
+                if let Some(is_last) = described.or_else(|| is_lost_piece(&chunk).then_some(false))
+                {
                     if next.is_none() {
                         self.begin_after(&visited.ids[..place]).await?;
                     }
                     self.splicer.push(Some(id), &chunk);
                     self.add_cuts(is_last).await?;
                     next = (!is_last).then_some(place + 1);
-                } else if expected.learn(&chunk, self.splicer.largest()) {
+                } else if expected.learn(&chunk, large) {
                     blocks.push(id);
                     next = next.map(|_| place + 1);
                 } else {

@@ -10,10 +10,9 @@ use jangada_storage::internal::listed;
 use crate::format::pack::{PackId, PackIndex};
 use crate::format::splice::{Slice, Splice, size_in_index};
 
-/// A point stores at most so many bytes again in order to be rid of old packs.
-const MAX_REPACKED: u64 = 32 << 20;
-/// Packs below this size are merged when there are so many of about one size.
-const SMALL_PACK: u64 = 2 << 20;
+/// A point stores at most so many full packs again in order to be rid of old ones.
+const MAX_REPACKED: u64 = 2;
+/// Small packs are merged when there are so many of about one size, and that many fit into one.
 const MERGED: usize = 8;
 
 /// The chunks of the packs that the next point may use.
@@ -198,14 +197,15 @@ impl Inventory {
 
     /// Returns the referenced chunks that are worth storing again: those of packs that are more
     /// than half unused, and of small packs that have become many.
-    pub(super) fn worth_repacking(&self) -> Vec<(PackId, Vec<ChunkId>)> {
+    pub(super) fn worth_repacking(&self, pack_bytes: u64) -> Vec<(PackId, Vec<ChunkId>)> {
         let used = || self.packs.iter().filter(|(_, pack)| pack.live > 0);
         let class = |pack: &Pack| pack.live.ilog(MERGED as u64) as usize;
         let mut counts = [0; u64::BITS as usize];
         used().for_each(|(_, pack)| counts[class(pack)] += 1);
-        let (mut chunks, mut budget) = (Vec::new(), MAX_REPACKED);
+        let (mut chunks, mut budget) = (Vec::new(), MAX_REPACKED * pack_bytes);
         for (id, pack) in used() {
-            let is_one_of_many = pack.live < SMALL_PACK && counts[class(pack)] >= MERGED;
+            let is_one_of_many =
+                pack.live < pack_bytes / MERGED as u64 && counts[class(pack)] >= MERGED;
             if (is_one_of_many || 2 * pack.live < pack.bytes) && pack.live <= budget {
                 budget -= pack.live;
                 let is_live = |it: &ChunkId| self.is_in(*id, it) && self.chunks[it].references > 0;
@@ -268,7 +268,7 @@ mod tests {
         for number in 0..2000_u32 {
             let new = ChunkId(blake3::hash(&number.to_le_bytes()).into());
             assert!(inventory.refer(new));
-            let again = inventory.worth_repacking().into_iter().flat_map(|it| it.1);
+            let again = inventory.worth_repacking(16 << 20).into_iter().flat_map(|it| it.1);
             let chunks = Vec::from_iter(again.chain([new]).map(|id| (id, 999)));
             stored += chunks.len();
             inventory.add_pack(pack(number), PackIndex { chunks, ..PackIndex::default() });

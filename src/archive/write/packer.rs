@@ -17,6 +17,8 @@ use crate::format::catalogue::Lifetime;
 use crate::format::pack::{OpenPack, PackId, PackIndex};
 use crate::format::splice::Splice;
 
+/// A pack has the size of so many usual blobs, so a simulation with small blobs fills many packs.
+const BLOBS_PER_PACK: usize = 32;
 const MAX_UPLOADS: usize = 3;
 /// After so many packs, a catalogue records them, so that another leader can go on from there.
 const CHECKPOINT_PACKS: usize = 16;
@@ -37,6 +39,11 @@ impl<'a, 'b> Packer<'a, 'b> {
         let splicer = Splicer::new(series.archiver.archive.key.clone(), series.archiver.blob_bytes);
         let (open, uploads, under_way) = Default::default();
         Self { series, splicer, open, uploads, under_way, stored: 0 }
+    }
+
+    /// Returns the size of a full pack.
+    pub(super) fn pack_bytes(&self) -> usize {
+        BLOBS_PER_PACK * self.series.archiver.blob_bytes
     }
 
     /// Stores a chunk or a blob as it is.
@@ -75,7 +82,7 @@ impl<'a, 'b> Packer<'a, 'b> {
     }
 
     async fn make_room(&mut self) -> Result {
-        if self.open.is_full() { self.send().await } else { Ok(()) }
+        if self.open.is_full(self.pack_bytes()) { self.send().await } else { Ok(()) }
     }
 
     /// Begins to upload the open pack.
@@ -96,7 +103,7 @@ impl<'a, 'b> Packer<'a, 'b> {
         Ok(())
     }
 
-    async fn wait_until_at_most(&mut self, uploads: usize) -> Result {
+    pub(super) async fn wait_until_at_most(&mut self, uploads: usize) -> Result {
         while self.uploads.len() > uploads
             && let Some(ended) = self.uploads.join_next().await
         {

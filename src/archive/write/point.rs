@@ -64,7 +64,7 @@ impl Packer<'_, '_> {
         }
         let summary = snapshot.summary;
         drop(snapshot);
-        self.finish(point, root, summary).await
+        self.finish(PointRecord { root: root.0, ..point }, &visited, summary).await
     }
 
     /// Takes a point of a program's own machine. Its chunks are the frames of a backup.
@@ -76,8 +76,8 @@ impl Packer<'_, '_> {
         let (mut point, mut ids, mut added) = (None, Vec::new(), BTreeSet::new());
         while let Some(piece) = pieces.recv().await {
             point = point.or_else(|| Some(self.begin()));
-            frames.feed(&piece.map_err(unavailable)?);
             self.series.has_exported = true;
+            frames.feed(&piece.map_err(unavailable)?);
             while let Some(frame) = frames.next_frame().map_err(unavailable)? {
                 if ids.is_empty() && self.series.catalogue.points.is_empty() && is_unused(&frame) {
                     return Ok(());
@@ -96,14 +96,12 @@ impl Packer<'_, '_> {
         let checksum = checksum::of(&list_of(&ids[1..])) ^ u64::from(backup.version);
         let index = Index(backup.index);
         if let Some(point) = point.filter(|_| Some(checksum) != self.series.catalogue.checksum) {
-            let (root, _) = self.walk(&ids).await?;
+            // Uploads end in any order, and the walk would take a blob that is under way for lost.
+            self.wait_until_at_most(0).await?;
+            let (root, visited) = self.walk(&ids).await?;
             self.repack(root, |_| false).await?;
-            self.finish(
-                point,
-                root,
-                StateSummary { index, items: 0, bytes: backup.bytes, checksum },
-            )
-            .await?;
+            let state = StateSummary { index, items: 0, bytes: backup.bytes, checksum };
+            self.finish(PointRecord { root: root.0, ..point }, &visited, state).await?;
         } else {
             self.series.inventory.forget_references();
         }
@@ -159,7 +157,7 @@ impl Packer<'_, '_> {
         at_hand: fn(&ChunkId) -> bool,
     ) -> Result<Vec<ChunkId>> {
         let mut returned = Vec::new();
-        for (pack, ids) in self.series.inventory.worth_repacking() {
+        for (pack, ids) in self.series.inventory.worth_repacking(self.pack_bytes() as u64) {
             let mut wanted = Vec::new();
             for id in ids.into_iter().filter(|id| *id != root) {
                 match self.series.inventory.splice_of(&id) {
@@ -186,17 +184,21 @@ impl Packer<'_, '_> {
     }
 
     /// Waits until all chunks are stored, and adds the point to the next catalogue.
-    async fn finish(&mut self, point: PointRecord, root: ChunkId, state: StateSummary) -> Result {
+    async fn finish(
+        &mut self,
+        point: PointRecord,
+        visited: &Visited,
+        state: StateSummary,
+    ) -> Result {
         self.flush().await?;
+        if !visited.ids.iter().all(|id| self.series.inventory.has(id)) {
+            return Err(unavailable(
+                "a new point lacks a chunk: please report this bug of jangada",
+            ));
+        }
         let (StateSummary { index, items, bytes, checksum }, series) = (state, &mut *self.series);
         series.inventory.unused_packs().into_iter().for_each(|pack| series.close(pack));
-        series.catalogue.points.push(PointRecord {
-            index: index.0,
-            files: items,
-            bytes,
-            root: root.0,
-            ..point
-        });
+        series.catalogue.points.push(PointRecord { index: index.0, files: items, bytes, ..point });
         (series.catalogue.checksum, series.is_dirty) = (Some(checksum), true);
         Ok(())
     }
