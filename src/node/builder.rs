@@ -249,7 +249,8 @@ impl<M: Machine> Builder<M> {
     }
 
     /// Lets another thread encode a clone of the state, for snapshots, backups and the archive.
-    /// Commands then wait only for `clone`, and not for the encoding, which takes seconds for a GiB.
+    /// Commands then wait for `clone` in place of the encoding, which takes seconds for a GiB. They
+    /// still wait whenever the state is [hashed](Machine::state_hash).
     /// A clone is cheap if the values are `Bytes` or in an `Arc`, and costs nothing with persistent
     /// collections such as those of `imbl`.
     ///

@@ -33,6 +33,11 @@ impl Description {
         Self { machine: M::NAME.to_owned(), on_disk, index: 0, unused: false, setting, shapes }
     }
 
+    /// Traces the types again, with the examples that are known by now.
+    pub(super) fn retraced<M: AnyMachine>(self, examples: &Examples) -> Self {
+        Self { shapes: Shapes::traced_with::<M>(self.setting.version, examples.all()), ..self }
+    }
+
     pub(super) fn check_size(json: &[u8]) -> Result<(), String> {
         let too_large = || format!("its description has more than {MAX_BYTES} bytes");
         (json.len() <= MAX_BYTES).then_some(()).ok_or_else(too_large)

@@ -32,7 +32,12 @@ impl Export {
         }
         let mut description = Description::parse(&json)?;
         description.index = index.0;
-        Ok(description.to_json().into())
+        loop {
+            match self.ask(Question::Describe(description.to_json().into())).await?.1 {
+                Some(complete) => return Ok(complete),
+                None => sleep(EXPORT_PAUSE).await,
+            }
+        }
     }
 
     /// Returns the next part of the state, of at most 1 MiB; `None` after the last.

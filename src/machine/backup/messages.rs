@@ -59,6 +59,9 @@ pub(super) enum Question {
     /// Asks for the next chunk of the export. After the last chunk, the answer is `None`.
     NextChunk,
     EndExport,
+    /// Asks for this description with the types that the state has shown since the export began. The
+    /// answer is `None` until the first chunk is ready.
+    Describe(Bytes),
 }
 
 impl Step {

@@ -3,7 +3,7 @@
 //! passes all others on.
 
 use std::cell::{Cell, Ref, RefCell};
-use std::iter;
+use std::iter::{self, Peekable};
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 
@@ -65,7 +65,7 @@ impl Home {
 /// declared before it, so that they are dropped first.
 pub(crate) struct Portable<R> {
     /// The export that is being read.
-    backup: RefCell<Option<ExportedChunks>>,
+    backup: RefCell<Option<Peekable<ExportedChunks>>>,
     staging: Option<Staging<R>>,
     /// The wrapped machine. It is in a cell because an export, which is a query, must commit it. It
     /// is absent only while its state is exchanged.
@@ -294,6 +294,7 @@ impl<R: Replaceable> Portable<R> {
                 Some(chunks) => chunks.next().transpose(),
                 None => Err("its state was replaced during the backup: repeat it".to_owned()),
             }),
+            Question::Describe(description) => answer(&self.describe(&description)),
             Question::EndExport => {
                 self.backup.take();
                 answer(&Ok(()))
@@ -306,12 +307,23 @@ impl<R: Replaceable> Portable<R> {
         let sessions = std::mem::take(&mut machine.instance().sessions);
         let chunks = machine.export();
         machine.instance().sessions = sessions;
-        self.backup.replace(Some(chunks?));
+        self.backup.replace(Some(chunks?.peekable()));
         let instance = machine.instance();
         let (setting, examples) = (instance.setting(), &instance.recipe.controls.examples);
         let mut description = Description::of::<R::Machine>(R::IS_ON_DISK, setting, examples);
         description.unused = instance.sessions.are_unused();
         Ok(description.to_json().into())
+    }
+
+    /// Answers [`Question::Describe`]. The examples in a clone are found while it is encoded.
+    fn describe(&self, description: &[u8]) -> Result<Option<Bytes>, String> {
+        let is_empty = |chunk: &Result<Bytes, String>| chunk.as_ref().is_ok_and(Bytes::is_empty);
+        if self.backup.borrow_mut().as_mut().and_then(|it| it.next_if(is_empty)).is_some() {
+            return Ok(None);
+        }
+        let controls = self.with_machine(|machine| machine.instance().recipe.controls.clone());
+        let description = Description::parse(description)?;
+        Ok(Some(description.retraced::<R::Machine>(&controls.examples).to_json().into()))
     }
 }
 

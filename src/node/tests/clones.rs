@@ -97,3 +97,54 @@ fn a_clone_that_cannot_be_encoded_fails_the_export_and_loses_nothing() {
     assert!(error.contains("that cannot be written"), "{error}");
     assert_eq!(sum.propose(1), Ok(14));
 }
+
+/// No made-up value is an ID, so only a real one shows the types after it.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+struct Id(String);
+
+impl TryFrom<String> for Id {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.starts_with("user-").then_some(Self(text)).ok_or("it is no ID")
+    }
+}
+
+macro_rules! users {
+    ($module:ident: $($role:ident),*) => {
+        mod $module {
+            use super::*;
+            #[derive(Clone, Serialize, Deserialize)]
+            enum Role { $($role),* }
+            #[derive(Clone, Default, Serialize, Deserialize)]
+            pub(super) struct Users(Vec<u64>, Vec<(Id, Role)>);
+            impl Machine for Users {
+                const NAME: &str = "users";
+                type Command = ();
+                type Reply = ();
+                type Query = ();
+                type Answer = ();
+                fn apply(&mut self, (): ()) {
+                    *self = Self(vec![1; 100_000], vec![(Id("user-1".into()), Role::Guest)]);
+                }
+                fn query(&self, (): ()) {}
+            }
+        }
+    };
+}
+
+users!(old: Guest, Admin);
+users!(swapped: Admin, Guest);
+
+#[test]
+fn the_first_backup_of_a_clone_describes_the_types_that_only_its_state_shows() {
+    let (site, copy) = (Site::new(), Site::new());
+    let old = site.alone::<old::Users>().clone_for_snapshots().start_blocking().unwrap();
+    old.client().with_timeout(PATIENCE).blocking().propose(()).unwrap();
+    let file = site.0.path().join("backup");
+    wait(old.export(&file)).unwrap();
+    let new = copy.alone::<swapped::Users>().start_blocking().unwrap();
+    let error = wait(new.import(&file)).unwrap_err().to_string();
+    assert!(error.contains("`Admin` where `Guest` was"), "{error}");
+}
