@@ -223,6 +223,9 @@ impl Client {
         let mut folders = first.rmatch_indices('/').map(|(slash, _)| &first[..=slash]);
         let folder = folders.find(|it| last.starts_with(it)).unwrap_or_default();
         let (mut list, mut steps) = (self.list(folder, Consistency::Linearizable), Vec::new());
+        // An undo meets a store that has gone on, and brings back what it can.
+        let is_undo = !replace && matches!(place, Place::Remote(_));
+        let keeps_all = is_undo && self.level().await?.level >= FeatureLevel::BUCKET_SETTINGS.get();
         while let Some(page) = list.next_page().await? {
             for FileDetails { file, attributes, parts, ttl_ms, .. } in page.files {
                 let Some((entry, _)) = missing.remove(file.name.as_str()) else { continue };
@@ -244,11 +247,13 @@ impl Client {
                 }
                 let is_other =
                     (replace && !lacks.is_empty()) || !self.has_content(&file, entry).await?;
-                // An undo meets a store that has gone on, and brings back what it can.
-                if !replace
-                    && matches!(place, Place::Remote(_))
-                    && let Some(what) = change(&file.name, is_other, &lacks)
-                {
+                let changes = match is_other {
+                    true => vec!["content"],
+                    false if keeps_all => changed_attributes(&file.name, &lacks, &attributes),
+                    false => Vec::new(),
+                };
+                if is_undo && !changes.is_empty() {
+                    let what = changes.join(" and ").replace('_', " ");
                     let why = format!("it has changed its {what}; --replace overwrites it");
                     report.failed.push(FailedFile { name: file.name, error: Error::Conflict(why) });
                     continue;
@@ -549,15 +554,12 @@ fn differences(saved: &Attributes, found: &Attributes) -> Vec<&'static str> {
     all.into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect()
 }
 
-/// Says what somebody has changed in a file, if anything. To store the same content again is no
-/// change, although it gives the file another time, and perhaps another layout and other checksums.
-/// Nor is it one to make a folder or a bucket again.
-fn change(name: &str, has_other_content: bool, lacks: &[&str]) -> Option<String> {
-    let incidental = ["modified", "layout", "s3_etag", "s3_checksum"];
-    let attributes =
-        lacks.iter().copied().filter(|it| !incidental.contains(it) && !name.ends_with('/'));
-    let changed = if has_other_content { vec!["content"] } else { attributes.collect() };
-    (!changed.is_empty()).then(|| changed.join(" and "))
+/// Returns those of the attributes that a file `lacks` which somebody has changed. The others follow
+/// from how and when it was stored. A folder or a bucket that was only made again has no changes.
+fn changed_attributes(name: &str, lacks: &[&'static str], found: &Attributes) -> Vec<&'static str> {
+    let is_chosen = |it: &&str| !["modified", "layout", "s3_etag", "s3_checksum"].contains(it);
+    let is_bare = !differences(&Attributes::default(), found).iter().any(is_chosen);
+    lacks.iter().copied().filter(|it| is_chosen(it) && !(is_bare && name.ends_with('/'))).collect()
 }
 
 /// Returns the headers of a file without its tags and its ACL.

@@ -34,7 +34,7 @@ const LEAST_BYTES: usize = 8 << 10;
 /// What an extraction has done.
 #[derive(Default)]
 pub struct Extracted {
-    /// The number of files that were written.
+    /// The number of files that were written, or given their time or mode.
     pub stored: usize,
     /// The number of files that were there already, with the same content.
     pub present: usize,
@@ -154,14 +154,17 @@ impl Extraction<'_> {
         let targets =
             Vec::from_iter(batch.iter().map(|it| Target::new(self.dir, it, self.replace)));
         let examined =
-            on_thread(|| Vec::from_iter(targets.into_iter().map(|it| (it.is_needed(), it)))).await;
+            on_thread(|| Vec::from_iter(targets.into_iter().map(|mut it| (it.is_needed(), it))))
+                .await;
         let needed = batch.iter().zip(&examined).filter(|(_, (it, _))| matches!(it, Ok(true)));
         let extents = Vec::from_iter(needed.flat_map(|(file, _)| file.extents.iter().cloned()));
         let fetched = self.chunks.fetch_extents(&extents).await?;
         let jobs = Vec::from_iter(batch.iter().zip(examined).map(|(file, (is_needed, target))| {
             let pieces =
                 is_needed.and_then(|it| it.then(|| fetched.pieces(&file.extents)).transpose());
-            move || pieces?.map_or(Ok(false), |pieces| target.write(&pieces).map(|()| true))
+            move || {
+                pieces?.map_or(Ok(target.is_mended), |pieces| target.write(&pieces).map(|()| true))
+            }
         }));
         let outcomes = on_thread(|| Vec::from_iter(jobs.into_iter().map(|job| job()))).await;
         batch.iter().zip(outcomes).for_each(|(file, outcome)| self.record(name_of(file), outcome));
@@ -177,12 +180,13 @@ impl Extraction<'_> {
         {
             target.set_last_extent(&self.chunks.fetch_extents(last).await?.pieces(last)?[0]);
         }
-        let resumed =
-            on_thread(|| Ok::<_, Error>(target.is_needed()?.then(|| (target.resume(), target))))
-                .await?;
-        let Some((resumed, target)) = resumed else {
+        let resume = |mut target: Target| {
+            target.is_needed().map(|is_needed| (is_needed.then(|| target.resume()), target))
+        };
+        let (resumed, target) = on_thread(move || resume(target)).await?;
+        let Some(resumed) = resumed else {
             (self.progress)(file.details.info.size);
-            return Ok(false);
+            return Ok(target.is_mended);
         };
         let (mut draft, kept) = resumed.map_err(|it| target.error(it))?;
         (self.progress)(file.extents[..kept].iter().map(|(_, range)| range.len() as u64).sum());

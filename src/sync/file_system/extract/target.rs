@@ -30,6 +30,8 @@ pub(super) struct Target {
     hash: ContentHash,
     extents: Vec<(ContentHash, Range<usize>)>,
     replace: bool,
+    /// Whether it had the right content, and has been given its time or its mode.
+    pub(super) is_mended: bool,
 }
 
 impl Target {
@@ -46,6 +48,7 @@ impl Target {
             hash: info.hash,
             extents: file.extents.clone(),
             replace,
+            is_mended: false,
         }
     }
 
@@ -60,7 +63,7 @@ impl Target {
     }
 
     /// Returns whether it has to be written, or why it must not be.
-    pub(super) fn is_needed(&self) -> Result<bool, Error> {
+    pub(super) fn is_needed(&mut self) -> Result<bool, Error> {
         let conflict = |why: &str| Err(Error::Conflict(why.to_owned()));
         if self.kind == Kind::Link && self.size > MAX_TARGET {
             return conflict("it is marked as a link, but is too long for one");
@@ -72,11 +75,12 @@ impl Target {
         if (found.kind, found.size) == (Some(self.kind), self.size)
             && self.has_content().unwrap_or(false)
         {
-            let set =
-                self.replace.then(|| self.time_and_mode.apply_to(&RealFileSystem, &self.path));
-            return if_supported(set.unwrap_or(Ok(())))
-                .map(|()| false)
-                .map_err(|it| self.error(it));
+            if self.replace && !self.time_and_mode.holds_for(TimeAndMode::of_local(&found)) {
+                let set = self.time_and_mode.apply_to(&RealFileSystem, &self.path);
+                self.is_mended = set.is_ok();
+                if_supported(set).map_err(|it| self.error(it))?;
+            }
+            return Ok(false);
         }
         match (found.is_dir(), self.replace) {
             (true, _) => conflict("a folder has its name; restore it alone to another place"),
