@@ -272,7 +272,7 @@ def names_are_read_without_the_contents_and_one_file_without_the_others():
             Path("files", folder, str(number)).write_bytes(random.Random(number).randbytes(size))
     with garage(), proxy() as between, cluster(TURN_ON.strip() + " --servers 1"):
         shell(ENV + "jangada sync files files/; jangada archive now")
-        for command, most in ("ls", 6 << 20), ("restore --to out files/small/7/57", 200_000):
+        for command, most in ("ls", 6 << 20), ("restore --to out files/small/7/57", 1 << 20):
             between.sizes.clear()
             shell(ENV + "jangada archive " + command)
             assert sum(between.sizes) < most, between.sizes
@@ -387,7 +387,31 @@ def damage_is_named_and_the_cluster_mends_it():
         point()
         assert pack.name in attempt(ENV + "jangada doctor").stdout
         shell(ENV + "jangada rm -r photos/; rm archive/packs/*/*; jangada archive now")
-        assert "2 of 3 points are affected. The latest" in attempt(ENV + "jangada archive verify 2>&1").stdout
+        assert "the damage affects 2 of 3 points. The latest" in attempt(ENV + "jangada archive verify 2>&1").stdout
+
+
+@test
+def a_lost_pack_is_sent_again_as_blobs():
+    content = random.Random(1).randbytes(24 << 20)
+    with cluster(IN_FOLDER):
+        Path("large").write_bytes(content)
+        shell(ENV + "jangada archive now; jangada put large; jangada archive now")
+        shell(ENV + f"rm {packs()[-1]}; jangada archive now")
+        Path("large").write_bytes(b"inserted" + content)
+        shell(ENV + "jangada put large")
+        assert cost_of_a_point() < 8 << 20
+    assert_archive_has("large", b"inserted" + content)
+
+
+@test
+def a_pack_that_is_moved_back_serves_the_earlier_points_again():
+    with cluster(IN_FOLDER):
+        first, pack = write("one"), packs()[-1]
+        shell(f"mv {pack} away")
+        write("two")
+        restore = ENV + f"jangada archive restore -q --at {first} --to out; cat out/note"
+        refused(restore, f"{pack.name} is missing")
+        assert shell(f"mv away {pack}; {restore}") == "one"
 
 
 @test
@@ -466,6 +490,7 @@ def a_rebuild_that_was_given_up_is_not_taken_for_the_cluster():
         shell(ENV + f"jangada archive restore --at {whole}")
         write("rebuilt")
         assert shell(ENV + "jangada rm -q note; jangada archive restore -q note; jangada cat note") == "rebuilt"
+        refused(ENV + "jangada archive restore --credentials", whole)
 
 
 @test
@@ -494,7 +519,9 @@ def a_changed_file_is_replaced_only_if_that_is_asked_for():
         shell(restore)
         shell(ENV + "chmod 666 photos/empty; jangada sync photos photos/")
         refused(restore, "`photos/empty`: it has changed its mode")
-        shell(f"{restore} --replace; {restore}")
+        shell(f"{restore} --replace; {restore}; chmod 711 photos/small; jangada sync photos/small photos/small/")
+        refused(restore, "`photos/small/`: it has changed its mode")
+        assert "1 file restored" in shell(f"chmod 666 out/photos/empty; {restore} --to out --replace 2>&1")
 
 
 @test

@@ -110,9 +110,14 @@ impl Archive {
     /// Lists the catalogues of each series that has this key.
     pub(crate) async fn all_series(&self) -> Result<BTreeMap<String, BTreeSet<Version>>> {
         if let Some(other) = self.format().await?.filter(|it| it != FORMAT && it != FIRST_FORMAT) {
+            let number = other.trim_ascii().strip_prefix(b"jangada-archive-");
+            let advice = match number.and_then(|it| str::from_utf8(it).ok()?.parse::<u32>().ok()) {
+                Some(3..) => "upgrade jangada",
+                _ => "delete that object if it is damaged",
+            };
             return Err(Error::InvalidRequest(format!(
                 "the object `{FORMAT_NAME}` of the archive says `{}`, and this program reads `{}`: \
-                 upgrade jangada, or delete that object if it is damaged",
+                 {advice}",
                 other.trim_ascii().escape_ascii(),
                 FORMAT.trim()
             )));

@@ -79,5 +79,7 @@ fn another_key_and_a_later_format_are_refused() {
     check("k\r\n").unwrap();
     assert!(check("q").unwrap_err().to_string().contains("another key"));
     bucket.objects().insert(FORMAT_NAME.into(), "jangada-archive-3\n".into());
-    assert!(check("k").unwrap_err().to_string().contains("upgrade"));
+    assert!(check("k").unwrap_err().to_string().ends_with("upgrade jangada"));
+    bucket.objects().insert(FORMAT_NAME.into(), "jangada-arch".into());
+    assert!(check("k").unwrap_err().to_string().contains("delete that object"));
 }

@@ -59,18 +59,20 @@ pub struct Fetched<'a> {
 }
 
 impl Point {
-    /// Reads the indexes of its packs.
-    pub(super) async fn chunks(&self) -> Result<Chunks> {
+    /// Reads the indexes of its packs. Also returns its plain chunks, in order.
+    pub(super) async fn chunks(&self) -> Result<(Chunks, Vec<ChunkId>)> {
         let (archive, series, catalogue) = &*self.series;
-        let (mut chunks, own) = (Chunks::new(archive.clone()), self.packs());
-        chunks.add_packs(&own).await?;
-        if !chunks.faults.is_empty() {
+        let (mut chunks, root) = (Chunks::new(archive.clone()), ChunkId(self.record.root));
+        chunks.add_packs(&self.packs()).await?;
+        let mut leaves = chunks.leaves(root).await?;
+        if leaves.iter().any(|id| chunks.length(id).is_none()) {
             // A leader may have sent the lost chunks again.
             let kept = catalogue.packs.iter().filter(|(_, it)| it.serves_any(&catalogue.points));
             let others = kept.filter(|(_, it)| !it.includes(self.record.number));
             chunks.add_packs(&Vec::from_iter(others.map(|(id, _)| id.name_in(series)))).await?;
+            leaves = chunks.leaves(root).await?;
         }
-        Ok(chunks)
+        Ok((chunks, leaves))
     }
 }
 
@@ -126,8 +128,13 @@ impl Chunks {
 
     /// Returns the length of a chunk, if the packs have it.
     pub(super) fn length(&self, id: &ChunkId) -> Option<usize> {
-        let stored = self.places.get(id).map(|it| (it.end - it.start) as usize - TAG_BYTES);
-        stored.or_else(|| Some(self.splice_of(id)?.iter().map(|it| it.range().len()).sum()))
+        let spliced = || Some(self.splice_of(id)?.iter().map(|it| it.range().len()).sum());
+        self.stored_length(id).or_else(spliced)
+    }
+
+    /// Returns the length of a chunk that is stored as it is.
+    pub(super) fn stored_length(&self, id: &ChunkId) -> Option<usize> {
+        self.places.get(id).map(|it| (it.end - it.start) as usize - TAG_BYTES)
     }
 
     fn hint_of(&self, id: &ChunkId) -> Option<&Hint> {
@@ -251,19 +258,16 @@ impl Chunks {
     }
 
     /// Returns the chunks below a list, in order. A list that cannot be read stands for its own.
-    pub(super) async fn leaves(
-        &self,
-        root: ChunkId,
-    ) -> Result<impl Iterator<Item = ChunkId> + use<>> {
+    async fn leaves(&self, root: ChunkId) -> Result<Vec<ChunkId>> {
         let lists = self.lists(vec![root]).await?;
-        let mut walk = ChunkWalk::new([root].into());
-        Ok(std::iter::from_fn(move || {
-            loop {
-                let id = walk.advance()?;
-                let Some(list) = lists.get(&id) else { return Some(id) };
-                walk.enter(list, 0);
+        let (mut walk, mut leaves) = (ChunkWalk::new([root].into()), Vec::new());
+        while let Some(id) = walk.advance() {
+            match lists.get(&id) {
+                Some(list) => walk.enter(list, 0),
+                None => leaves.push(id),
             }
-        }))
+        }
+        Ok(leaves)
     }
 }
 

@@ -36,6 +36,8 @@ pub struct Files {
     pub settings: Option<StoreSettings>,
     /// Whether the files are those of a bucket that had settings, which they come without.
     pub lacks_settings: bool,
+    /// Whether the name that was asked for is that of a lock.
+    pub is_lock: bool,
     /// Says how many files are lost with their names, and why, if any are.
     pub loss: Option<String>,
     pub(super) index: u64,
@@ -94,8 +96,7 @@ impl Point {
                 format!("the point is a state of `{}`, which has no files", machine.escape_debug());
             return Err(Error::InvalidRequest(why));
         }
-        let mut chunks = self.chunks().await?;
-        let leaves = Vec::from_iter(chunks.leaves(ChunkId(self.record.root)).await?);
+        let (mut chunks, leaves) = self.chunks().await?;
         let part = match chunks.only_for(name, &leaves).filter(|_| !name.is_empty()) {
             Some(needed) => Some(self.store(&mut chunks, &needed, true, progress).await?),
             None => None,
@@ -116,13 +117,23 @@ impl Point {
             .take(if is_file { 1 } else { usize::MAX })
             .filter(|it| is_in(it, name))
             .partition(|it| it.details.lock.is_some());
+        // The loss of other files does not concern the reader of this one.
+        let (loss, is_lock) = (loss.filter(|_| !is_file), is_file && !locks.is_empty());
         let settings = Some(settings_of(&store, &locks));
         let bucket = name.strip_suffix('/').unwrap_or(name);
         let mut buckets = settings.iter().flat_map(|it| &it.buckets);
         let lacks_settings =
             buckets.any(|(it, saved)| it == bucket && *saved != Default::default());
         let (chunks, settings) = (Arc::new(chunks), settings.filter(|_| name.is_empty()));
-        Ok(Files { files, chunks, settings, lacks_settings, loss, index: self.record.index })
+        Ok(Files {
+            files,
+            chunks,
+            settings,
+            lacks_settings,
+            is_lock,
+            loss,
+            index: self.record.index,
+        })
     }
 
     /// Restores a store from the `leaves` of its snapshot, which lack some blocks of files if it
@@ -157,7 +168,8 @@ impl Point {
             guess.learn(length, is_needed);
             passed += length as u64;
             if is_needed && !fetched.contains_key(&id) {
-                let likely = |id: &ChunkId| chunks.length(id).filter(|it| guess.is_likely(*it));
+                let likely =
+                    |id: &ChunkId| chunks.stored_length(id).filter(|it| guess.is_likely(*it));
                 let next = &leaves[place + 1..leaves.len().min(place + LOOKAHEAD)];
                 let batch = batches(next, |id| likely(id).unwrap_or(0)).next();
                 let ahead = batch.into_iter().flatten().filter(|id| likely(id).is_some());
@@ -180,14 +192,13 @@ impl Point {
             }
         }
         let damage = (is_partial || fault.is_some()).then(|| restore.accept_losses()).flatten();
-        let loss = fault.map(|fault| match damage {
-            Some(damage) => Ok(format!(
-                "{} files are lost with their names, because {fault}",
-                damage.missing_files
+        let loss = match (fault, damage.map(|it| it.missing_files)) {
+            (None, _) | (_, Some(0)) => None,
+            (Some(fault), Some(count)) => Some(format!(
+                "the whole point has lost {count} of its files with their names, because {fault}"
             )),
-            None => Err(unusable(&fault)),
-        });
-        let loss = loss.transpose()?;
+            (Some(fault), None) => return Err(unusable(&fault)),
+        };
         Ok((restore.finish(self.record.index).map_err(invalid)?, loss))
     }
 }
@@ -261,6 +272,7 @@ impl Files {
             chunks: self.chunks.clone(),
             settings: None,
             lacks_settings: self.lacks_settings,
+            is_lock: false,
             loss: self.loss.clone(),
             index: self.index,
         }

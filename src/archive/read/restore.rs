@@ -8,7 +8,6 @@ use std::sync::Arc;
 use futures_util::TryStreamExt;
 use jangada_client::internal::{FrameWriter, RemoteContents, remote_backup, spooled_content};
 use jangada_client::{BackupSource, Content, Error};
-use jangada_raft::ChunkId;
 
 use super::chunks::BATCH_BYTES;
 use super::{Files, Point, batches};
@@ -73,8 +72,7 @@ impl fmt::Debug for Contents {
 impl Point {
     /// Passes the point of a program's own machine to `write`, as the file of `jangada backup`.
     pub async fn write_backup(&self, write: &mut dyn FnMut(&[u8]) -> Result) -> Result {
-        let (chunks, mut frames) = (self.chunks().await?, FrameWriter::default());
-        let leaves = Vec::from_iter(chunks.leaves(ChunkId(self.record.root)).await?);
+        let ((chunks, leaves), mut frames) = (self.chunks().await?, FrameWriter::default());
         for batch in batches(&leaves, |id| chunks.length(id).unwrap_or(0)) {
             let fetched = chunks.fetch(batch.to_vec()).await?;
             batch.iter().try_for_each(|id| write(&frames.frame(fetched.chunk(id)?)))?;

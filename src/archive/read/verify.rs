@@ -86,10 +86,15 @@ impl Archive {
             }
             bad_chunks.extend(bad);
         }
-        let mut suspects = points.to_vec();
-        suspects.retain(|point| point.packs().iter().any(|it| bad_packs.contains(it)));
-        for of_series in suspects.chunk_by(|one, other| one.series() == other.series()) {
-            verdict.damaged_points.extend(self.incomplete(of_series, &bad_chunks).await?);
+        for of_series in points.chunk_by(|one, other| one.series() == other.series()) {
+            let (suspects, others): (Vec<_>, Vec<_>) = of_series
+                .iter()
+                .partition(|point| point.packs().iter().any(|it| bad_packs.contains(it)));
+            verdict.damaged_points.extend(self.incomplete(&suspects, &bad_chunks).await?);
+            for id in self.incomplete(&others, &BTreeSet::new()).await? {
+                verdict.faults.insert(format!("the point {id} needs a chunk that no pack has"));
+                verdict.damaged_points.push(id);
+            }
         }
         if verdict.damaged_points.is_empty() {
             // The leader has sent again all that the missing packs had.
@@ -119,9 +124,14 @@ impl Archive {
 
     /// Names those of some points of one series that need a `bad` chunk, or one that no pack has.
     async fn incomplete(&self, points: &[&Point], bad: &BTreeSet<ChunkId>) -> Result<Vec<String>> {
-        let ((_, series, catalogue), mut chunks) = (&*points[0].series, Chunks::new(self.clone()));
-        let kept = catalogue.packs.iter().filter(|(_, it)| it.serves_any(&catalogue.points));
-        chunks.add_packs(&Vec::from_iter(kept.map(|(id, _)| id.name_in(series)))).await?;
+        let Some(first) = points.first() else { return Ok(Vec::new()) };
+        let ((_, series, catalogue), mut chunks) = (&*first.series, Chunks::new(self.clone()));
+        let records = Vec::from_iter(points.iter().map(|it| it.record));
+        let mut kept = Vec::from_iter(catalogue.packs.iter());
+        kept.retain(|(_, it)| it.serves_any(&catalogue.points));
+        // Of a chunk that several packs have, the last copy is read.
+        kept.sort_by_cached_key(|(_, it)| it.serves_any(&records));
+        chunks.add_packs(&Vec::from_iter(kept.iter().map(|(id, _)| id.name_in(series)))).await?;
         let root = |point: &&Point| ChunkId(point.record.root);
         let mut whole = chunks.lists(points.iter().map(root).collect()).await?;
         loop {

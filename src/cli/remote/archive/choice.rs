@@ -41,6 +41,14 @@ pub(super) struct Choice {
     pub(super) source: Source,
 }
 
+/// The cluster that is to get a point, if it has points of its own.
+#[derive(Clone, Copy)]
+pub(super) struct Own<'a> {
+    pub(super) series: &'a str,
+    /// Whether it is to get only a file or a folder.
+    pub(super) wants_part: bool,
+}
+
 impl Source {
     pub(in crate::cli) fn is_given(&self) -> bool {
         self.archive.as_ref().is_some_and(|url| !url.is_empty() && url != "off")
@@ -85,11 +93,11 @@ impl Choice {
         }
     }
 
-    /// Chooses a point, and says which. `own` is the series of the cluster that is to get it.
+    /// Chooses a point, and says which.
     pub(super) fn choose(
         &self,
         points: &Points,
-        own: Option<&str>,
+        own: Option<Own<'_>>,
         screen: &Screen,
     ) -> Result<Point, Failure> {
         let at =
@@ -131,7 +139,7 @@ pub(super) fn check_complete(points: &Points) -> Result<(), Failure> {
 fn by_time<'a>(
     points: &'a Points,
     time: Option<i64>,
-    own: Option<&str>,
+    own: Option<Own<'_>>,
 ) -> Result<&'a Point, Failure> {
     let time_of = |point: &Point| point.summary.time_ms;
     let last_in = |series: &'a Vec<Point>| {
@@ -151,28 +159,25 @@ fn by_time<'a>(
     let is_stub = earlier
         .iter()
         .any(|(_, Point { summary, .. })| summary.files / 2 > files || summary.bytes / 2 > bytes);
-    // A cluster is rebuilt once it has had as much as the one before it. The size of a program's
-    // own state does not tell that.
-    let is_rebuilt = have_ended
-        && Some(point.series()) == own
-        && point.machine().is_none()
-        && earlier.last().is_some_and(|(_, Point { summary, .. })| {
-            summary.files <= files && summary.bytes <= bytes
-        })
-        && !is_stub;
+    // Sizes only suggest that a cluster is rebuilt. A wrong guess would make the restore of everything
+    // end without an error, and without the files or the credentials that it was to bring back.
+    let is_undo = own.is_some_and(|it| it.wants_part && it.series == point.series())
+        && have_ended
+        && earlier.iter().all(|(_, it)| it.summary.files <= files && it.summary.bytes <= bytes);
+    let own = own.map(|it| it.series);
     let first_own = points.iter().find(|it| Some(it.series()) == own);
     let is_predecessor =
         first_own.is_none_or(|own| latest.last().map(time_of) < Some(time_of(own)));
     match candidates.iter().find(|(_, it)| Some(it.series()) == own) {
-        Some((_, own)) if time.is_some() || earlier.is_empty() || is_rebuilt => Ok(own),
+        Some((_, own)) if time.is_some() || earlier.is_empty() || is_undo => Ok(own),
         None if have_ended && is_predecessor && !is_stub => Ok(point),
         // The cluster's own latest point may be what an interrupted restore has left.
         Some((_, own)) if have_ended && own.series() == point.series() && earlier.len() == 1 => {
             Err(Error::Conflict(format!(
-                "this cluster may not be rebuilt yet. To bring back the one before it, give --at \
-                 {}; for its own last point, give --at {}",
-                describe(earlier[0].1),
-                describe(own)
+                "two clusters have used this archive. For the last point of this one, give --at {}; \
+                 for that of the one before it, give --at {}",
+                describe(own),
+                describe(earlier[0].1)
             ))
             .into())
         }

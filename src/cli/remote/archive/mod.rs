@@ -25,7 +25,8 @@ use super::failure::{FAILED, NOT_FOUND};
 use super::{ClientCommand, Failure, Fenced, Screen, WithOptions, print_error};
 
 const RESEND: &str = "Move the damaged objects away, and run `jangada archive now`: the cluster \
-                      sends again what it still has";
+                      sends again what it still has. Then move them back, because earlier points \
+                      need what is sound in them";
 
 #[derive(Subcommand)]
 pub(crate) enum ArchiveCommand {
@@ -210,10 +211,10 @@ impl ClientCommand for Verify {
         } else {
             let advice = match verdict.damaged_points.contains(&last.id) {
                 true => RESEND.to_owned(),
-                false => format!("The latest, {}, is not", last.id),
+                false => format!("The latest, {}, is whole", last.id),
             };
             let affected = verdict.damaged_points.len();
-            format!("the archive is not sound: {affected} of {count} are affected. {advice}")
+            format!("the archive is not sound: the damage affects {affected} of {count}. {advice}")
         };
         let mut summary = json!(verdict);
         (summary["sound"], summary["points"]) = (is_sound.into(), points.len().into());
@@ -234,6 +235,7 @@ async fn files_of(point: &Point, prefix: Option<&str>, screen: &Screen) -> Resul
         found if found.files.is_empty() && found.loss.is_none() && !name.is_empty() => {
             let advice = match name.contains(['*', '?']) {
                 true => "name a folder, without a pattern",
+                false if found.is_lock => "that was a lock, and locks are not restored",
                 false => "if that was deleted, give an earlier time with --at",
             };
             let id = &point.summary.id;

@@ -14,6 +14,7 @@ use tempfile::NamedTempFile;
 
 use super::super::backup::RestoreRules;
 use super::super::failure::code_of;
+use super::choice::Own;
 use super::{
     Choice, ClientCommand, FAILED, Failure, Screen, fail_for, files, files_of, print_error,
 };
@@ -53,7 +54,8 @@ impl ClientCommand for Restore {
         } else {
             None
         };
-        let point = self.choice.choose(&points, own.as_deref(), screen)?;
+        let own = own.as_deref().map(|series| Own { series, wants_part: self.prefix.is_some() });
+        let point = self.choice.choose(&points, own, screen)?;
         self.chosen.get_or_init(|| point.summary.id.clone());
         if point.machine().is_some() && self.prefix.is_none() {
             return self.restore_machine(&point, client, screen).await;
