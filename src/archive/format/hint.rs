@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use jangada_files::FileName;
 use jangada_files::internal::files_of_block;
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +35,7 @@ impl Hint {
     /// Returns the hint for a chunk, if that is a block of files.
     pub(crate) fn of(chunk: &[u8]) -> Option<Self> {
         let ((names, chunks), mut marks) = (files_of_block(chunk)?, BTreeSet::new());
-        for name in names.iter().map(|it| it.as_str()) {
+        for name in names.iter().map(FileName::as_str) {
             let folders = name.match_indices('/').map(|(slash, _)| &name[..slash]);
             marks.extend(folders.chain([name]).map(Mark::of));
             if marks.len() > MAX_MARKS {

@@ -105,7 +105,11 @@ fn each_export_is_a_point_that_restores_in_whatever_order_its_packs_arrive() {
             assert_eq!(points.iter().count(), 6, "seed {seed}");
             for (round, point) in points.iter().enumerate() {
                 let mut read = Vec::new();
-                point.write_backup(&mut |it| Ok(read.extend_from_slice(it))).await.unwrap();
+                let mut append = |bytes: &[u8]| {
+                    read.extend_from_slice(bytes);
+                    Ok(())
+                };
+                point.write_backup(&mut append).await.unwrap();
                 assert!(read == backup(seed, round), "seed {seed}, round {round}");
             }
         };
