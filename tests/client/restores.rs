@@ -194,6 +194,8 @@ fn a_restore_names_what_it_does_not_bring_back() {
     assert_eq!(names_in(&report["failed"]), [format!("bucket/{:01024}", 7)]);
     assert_eq!(report["losses"], json!([{ "name": "a", "lacks": ["modified", "metadata"] }]));
     assert_eq!(report["skipped_markers"], json!(["bucket/"]));
+    let causes = |said: &str| ["feature level", "--replace"].map(|it| said.contains(it));
+    assert_eq!(causes(&ran.error), [true, false], "{}", ran.error);
     let left_out = json!({ "locks": ["master"], "uploads": ["big"], "keys": ["ci"], "limits": { "files": 77 } });
     assert_eq!(report["left_out"], left_out);
     let said = jangada(&place, &http(&older, 1), "restore saved").error;
@@ -204,6 +206,9 @@ fn a_restore_names_what_it_does_not_bring_back() {
     }
 
     jangada(&place, &http(&older, 1), "upgrade --raise").good();
+    let ran = jangada(&place, &http(&older, 1), "restore saved -o json").good();
+    assert_eq!((&ran.json()["stored"], causes(&ran.error)), (&json!(2), [false, true]));
+    assert_eq!(ran.json()["losses"][0]["was_present"], true);
     let report = jangada(&place, &http(&older, 1), "restore saved --replace -o json").good().json();
-    assert_eq!((&report["stored"], &report["losses"]), (&json!(3), &json!([])));
+    assert_eq!((&report["stored"], &report["losses"]), (&json!(1), &json!([])));
 }

@@ -76,6 +76,9 @@ pub struct Loss {
     /// Some of `modified`, `mode`, `content_type`, `metadata`, `s3_headers`, `s3_etag`,
     /// `s3_checksum`, `tags`, `acl`, `layout` and `part_checksums`.
     pub lacks: Vec<&'static str>,
+    /// Whether the file existed already, and was left as it is. Otherwise, the cluster is too old.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_present: bool,
 }
 
 /// What a file has besides its name and its content.
@@ -264,9 +267,9 @@ impl Client {
                     continue;
                 }
                 report.present += 1;
-                report
-                    .losses
-                    .extend((!lacks.is_empty()).then_some(Loss { name: file.name, lacks }));
+                if !lacks.is_empty() {
+                    report.losses.push(Loss { name: file.name, lacks, was_present: true });
+                }
             }
         }
         let mut others = missing.values().filter(|(_, replaced)| *replaced != Precondition::Absent);
@@ -514,7 +517,9 @@ impl RestoreReport {
         match outcome {
             Ok(Some(lacks)) => {
                 self.stored += 1;
-                self.losses.extend((!lacks.is_empty()).then_some(Loss { name, lacks }));
+                if !lacks.is_empty() {
+                    self.losses.push(Loss { name, lacks, was_present: false });
+                }
             }
             Ok(None) => self.skipped_markers.push(name),
             Err(error) => {

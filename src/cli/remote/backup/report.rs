@@ -70,10 +70,13 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
             some_of(skipped_markers)
         ));
     }
-    if !lacking.is_empty() || !skipped_markers.is_empty() {
+    if report.losses.iter().any(|it| it.was_present) {
+        warn("a file that was already there gets its saved attributes only with --replace");
+    }
+    if report.losses.iter().any(|it| !it.was_present) || !skipped_markers.is_empty() {
         warn(
-            "a file that was already there gets its saved attributes only with --replace. \
-             A cluster keeps attributes and markers from feature level 3 on, and tags from 4",
+            "a cluster keeps attributes and markers from feature level 3 on, and tags from 4; \
+             see `jangada upgrade`",
         );
     }
     if !screen.is_json() {
