@@ -486,11 +486,27 @@ def a_rebuild_that_was_given_up_is_not_taken_for_the_cluster():
         refused(ENV + "jangada archive restore --to out", whole)
         shell(ENV + f"jangada archive restore --to out --series {whole[:8]} s3://photos/")
         assert photos_in("out") == photos_in(".")
-        refused(ENV + "jangada archive restore", f"the one before it, give --at {whole}")
+        refused(ENV + "jangada archive restore", f"--at {whole}")
         shell(ENV + f"jangada archive restore --at {whole}")
         write("rebuilt")
         assert shell(ENV + "jangada rm -q note; jangada archive restore -q note; jangada cat note") == "rebuilt"
         refused(ENV + "jangada archive restore --credentials", whole)
+
+
+@test
+def all_commands_ask_until_a_rebuilt_cluster_has_been_as_large_as_the_one_before():
+    commands = [ENV + "jangada archive " + it for it in ("ls note", "restore note", "restore note --to out")]
+    with cluster(IN_FOLDER):
+        whole = store_photos(70_000)
+    shell("cp cluster/archive-key key; rm -r cluster")
+    with cluster(IN_FOLDER + " --archive-key key"):
+        shell(ENV + f"jangada archive restore --at {whole}; jangada rm photos/small/1.txt photos/small/2.txt")
+        write("x")
+        for command in commands:
+            refused(command, "never been as large")
+        shell(ENV + f"jangada archive restore --at {whole}")
+        latest = point()
+        assert all(latest in shell(command + " 2>&1") for command in commands)
 
 
 @test

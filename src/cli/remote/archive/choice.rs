@@ -156,37 +156,31 @@ fn by_time<'a>(
     // A rebuild that was given up leaves a later series with a part of the files.
     let most = |size: fn(&Point) -> u64| latest.iter().map(size).max().unwrap_or_default();
     let (files, bytes) = (most(|it| it.summary.files), most(|it| it.summary.bytes));
-    let is_stub = earlier
-        .iter()
-        .any(|(_, Point { summary, .. })| summary.files / 2 > files || summary.bytes / 2 > bytes);
+    let is_partial =
+        earlier.iter().any(|(_, it)| it.summary.files > files || it.summary.bytes > bytes);
+    let is_successor = have_ended && !is_partial;
     // Sizes only suggest that a cluster is rebuilt. A wrong guess would make the restore of everything
     // end without an error, and without the files or the credentials that it was to bring back.
-    let is_undo = own.is_some_and(|it| it.wants_part && it.series == point.series())
-        && have_ended
-        && earlier.iter().all(|(_, it)| it.summary.files <= files && it.summary.bytes <= bytes);
+    let is_undo =
+        is_successor && own.is_some_and(|it| it.wants_part && it.series == point.series());
     let own = own.map(|it| it.series);
     let first_own = points.iter().find(|it| Some(it.series()) == own);
     let is_predecessor =
         first_own.is_none_or(|own| latest.last().map(time_of) < Some(time_of(own)));
     match candidates.iter().find(|(_, it)| Some(it.series()) == own) {
         Some((_, own)) if time.is_some() || earlier.is_empty() || is_undo => Ok(own),
-        None if have_ended && is_predecessor && !is_stub => Ok(point),
-        // The cluster's own latest point may be what an interrupted restore has left.
-        Some((_, own)) if have_ended && own.series() == point.series() && earlier.len() == 1 => {
-            Err(Error::Conflict(format!(
-                "two clusters have used this archive. For the last point of this one, give --at {}; \
-                 for that of the one before it, give --at {}",
-                describe(own),
-                describe(earlier[0].1)
-            ))
-            .into())
-        }
+        None if is_successor && is_predecessor => Ok(point),
         _ => {
+            let doubt = match have_ended && is_partial {
+                true => ", and the last has never been as large as one before it",
+                false => "",
+            };
             let whose = |it: &Point| if Some(it.series()) == own { " by this cluster" } else { "" };
-            let each = Vec::from_iter(candidates.iter().map(|(_, it)| describe(it) + whose(it)))
-                .join("; ");
+            let each =
+                candidates.iter().map(|(_, it)| format!("--at {}{}", describe(it), whose(it)));
             Err(Error::Conflict(format!(
-                "several clusters have used this archive: give --series, or --at one of {each}"
+                "several clusters have used this archive{doubt}. Give --series, or one of {}",
+                Vec::from_iter(each).join("; ")
             ))
             .into())
         }
