@@ -32,11 +32,17 @@ def running(command: str, end: signal.Signals = signal.SIGKILL) -> Iterator[subp
 
 
 @contextmanager
-def cluster(command: str) -> Iterator[None]:
-    """Runs a `jangada cluster up`."""
+def cluster(command: str, asks_for_point: bool = True) -> Iterator[None]:
+    """Runs a `jangada cluster up`.
+
+    A new leader takes a point on its own, soon after its election. That could catch the first changes of a test at any
+    stage, so this asks for a point and waits for it.
+    """
     with running(command, signal.SIGTERM) as process:
         until(command, lambda: process.poll() is not None or "up; " in Path("jangada.log").read_text())
         assert process.poll() is None, command
+        if asks_for_point:
+            shell(ENV + "jangada archive now")
         yield
 
 

@@ -119,7 +119,7 @@ def follow_the_manual():
         jangada archive restore --to alone""")
     assert photos_in("alone") == photos_in(".")
 
-    with cluster(START_ANEW.strip() + " --s3"):
+    with cluster(START_ANEW.strip() + " --s3", asks_for_point=False):
         shell(REBUILD)
         assert_cluster_has_photos()
         shell(ENV + "jangada limits -o json | grep 7777; jangada bucket list -o json | grep 1048576")
@@ -158,7 +158,7 @@ def writes_and_restarts_do_not_wait_for_the_store():
             assert re.search("archive: the last point.* old; behind", shell(ENV + "jangada status"))
             assert "archive_behind" in attempt(ENV + "jangada doctor -o json").stdout
             assert "jangada_archive_failing 1" in shell("curl -fsS http://127.0.0.1:3001/metrics")
-        with cluster("jangada cluster up"):
+        with cluster("jangada cluster up", asks_for_point=False):
             assert_cluster_has_photos()
             eventually(ENV + "jangada status | grep 'no point is known yet; behind for at least'")
         refused("AWS_ACCESS_KEY_ID=new " + TURN_ON.strip() + "2", "not from the variables")
@@ -211,7 +211,7 @@ def a_proxy_that_loses_its_route_takes_no_point_away():
         with cluster(TURN_ON.strip() + " --servers 1"):
             before = [write("one"), write("two")]
         between.passes = lambda it: "/catalogues/" not in it.path
-        with cluster("jangada cluster up"):
+        with cluster("jangada cluster up", asks_for_point=False):
             refused(ENV + "jangada archive now", "404")
             between.passes = lambda it: "/packs/" not in it.path
             refused(ENV + "jangada archive verify", "404")
@@ -255,7 +255,7 @@ def a_copy_of_the_disks_replaces_no_point_of_the_original():
         shell("""mkdir drill; cp -a cluster drill; cd drill/cluster; rm up 1/pid
             sed -i 's/:3001/:3101/; s/:4001/:4101/' 1/config.toml""")
         between.passes = hold_first_put
-        with chdir("drill"), cluster("jangada cluster up"):
+        with chdir("drill"), cluster("jangada cluster up", asks_for_point=False):
             until("the copy has read the catalogue", is_held.is_set)
             with chdir(".."):
                 precious = write("precious")
@@ -322,7 +322,7 @@ def a_replaced_file_costs_what_has_changed_although_its_bytes_have_moved():
         content = content[: edit << 20] + b"inserted" + content[edit << 20 :]
         Path("large").write_bytes(content)
         with cluster(IN_FOLDER):
-            shell(ENV + "jangada archive now; jangada put large")
+            shell(ENV + "jangada put large")
             cost = cost_of_a_point()
             assert cost > 40 << 20 if edit == 0 else cost < 3 << 20, cost
     assert_archive_has("large", content)
@@ -332,7 +332,6 @@ def a_replaced_file_costs_what_has_changed_although_its_bytes_have_moved():
 def other_pieces_between_equal_ones_cost_nothing():
     content = random.Random(1).randbytes(6 << 20)
     with cluster(IN_FOLDER):
-        shell(ENV + "jangada archive now")
         # Each of these appends becomes one piece.
         for name, sizes in ("one", [256] * 24), ("other", [256] * 10 + [128] * 8 + [256] * 10):
             rest = io.BytesIO(content)
@@ -353,7 +352,6 @@ def a_pack_that_is_mostly_unused_is_rewritten_or_else_replaced():
     for is_altered in False, True:
         shell("rm -rf cluster archive")
         with cluster(IN_FOLDER):
-            shell(ENV + "jangada archive now")
             for name, content in contents.items():
                 Path(name).write_bytes(content)
                 shell(ENV + f"jangada put {name}")
@@ -384,7 +382,6 @@ def damage_is_named_and_the_cluster_mends_it():
         assert "1 file restored, 44 already there" in shell(ENV + "jangada archive restore --to out 2>&1")
         assert photos_in("out") == photos_in(".")
     with cluster("jangada cluster up"):
-        point()
         assert pack.name in attempt(ENV + "jangada doctor").stdout
         shell(ENV + "jangada rm -r photos/; rm archive/packs/*/*; jangada archive now")
         assert "the damage affects 2 of 3 points. The latest" in attempt(ENV + "jangada archive verify 2>&1").stdout
@@ -395,7 +392,7 @@ def a_lost_pack_is_sent_again_as_blobs():
     content = random.Random(1).randbytes(24 << 20)
     with cluster(IN_FOLDER):
         Path("large").write_bytes(content)
-        shell(ENV + "jangada archive now; jangada put large; jangada archive now")
+        shell(ENV + "jangada put large; jangada archive now")
         shell(ENV + f"rm {packs()[-1]}; jangada archive now")
         Path("large").write_bytes(b"inserted" + content)
         shell(ENV + "jangada put large")
@@ -438,7 +435,7 @@ def a_disk_that_is_mounted_late_keeps_its_points():
     with cluster(IN_FOLDER):
         before = [write("one"), write("two")]
     shell("mv archive disk; mkdir archive")
-    with cluster("jangada cluster up"):
+    with cluster("jangada cluster up", asks_for_point=False):
         eventually(ENV + "jangada status | grep 'mount its disk'")
         assert not os.listdir("archive")
         hidden = write("three")
@@ -457,7 +454,7 @@ def a_cluster_is_not_restored_from_a_copy_of_its_disks():
     with cluster("jangada cluster up"):
         of_copy = [write(f"drill {number}") for number in range(3)]
     shell("rm -r cluster; mv original cluster")
-    with cluster("jangada cluster up --archive off"):
+    with cluster("jangada cluster up --archive off", asks_for_point=False):
         shell(ENV + "jangada cat note")
     with cluster(IN_FOLDER):
         assert point()[:8] != of_copy[0][:8] and set(of_copy) < set(kept())
