@@ -61,9 +61,9 @@ def seaweedfs() -> Iterator[subprocess.Popen[bytes]]:
     Path("s3.json").write_text(json.dumps({"identities": [identity]}))
     Path("weed").mkdir()
     with running(
-        "weed -logtostderr server -dir=weed -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false"
-        " -master.peers=none -master.volumeSizeLimitMB=256 -volume.max=50 -filer -filer.localSocket=weed/filer.sock"
-        " -s3 -s3.port=8333 -s3.port.iceberg=0 -s3.localSocket=weed/s3.sock -s3.config=s3.json"
+        "own-tmp weed -logtostderr server -dir=weed -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false"
+        " -master.peers=none -master.volumeSizeLimitMB=256 -volume.max=50 -filer"
+        " -s3 -s3.port=8333 -s3.port.iceberg=0 -s3.config=s3.json"
     ) as process:
         use_bucket(8333)
         yield process

@@ -598,6 +598,7 @@ def main():
     assert [name for _, name in socket.if_nameindex()] == ["lo"]
     shell("ip link set lo up")
     (folder / "jangada").symlink_to(Path(sys.argv[1]).resolve())
+    (folder / "own-tmp").symlink_to(ROOT / "scripts/own-tmp")
     variables = {"PATH": f"{folder}:{os.environ['PATH']}", "HOME": str(folder), "JANGADA_ELECTION_TIMEOUT": "1s..2s"}
     # Unless a test sets an interval, there are only the points that it asks for.
     variables["JANGADA_ARCHIVE_INTERVAL"] = "1d"

@@ -71,7 +71,7 @@ impl Store {
                 let script = processes.dir.join("script");
                 fs::write(&script, "fs.configure -locationPrefix=/buckets/ -fsync -apply\n")?;
                 let mut shell =
-                    processes.command("shell -master=127.0.0.1:9331 -filer=127.0.0.1:8881");
+                    processes.command("weed shell -master=127.0.0.1:9331 -filer=127.0.0.1:8881");
                 let said = output(shell.stdin(File::open(script)?))?;
                 ensure!(said.split_whitespace().collect::<String>().contains(r#""fsync":true"#));
             }
@@ -132,7 +132,8 @@ pub(crate) async fn jangada(
 /// Starts SeaweedFS as three processes, each with a master, a volume server, a filer and an S3
 /// port.
 fn seaweedfs(dir: &Path) -> Result<Processes> {
-    let mut processes = Processes::new("weed", dir, Signal::KILL)?;
+    let own_tmp = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/own-tmp");
+    let mut processes = Processes::new(own_tmp, dir, Signal::KILL)?;
     let identity = serde_json::json!({
         "name": "bench",
         "credentials": [{ "accessKey": KEY, "secretKey": SECRET }],
@@ -142,12 +143,12 @@ fn seaweedfs(dir: &Path) -> Result<Processes> {
     for n in SERVERS {
         fs::create_dir(dir.join(n.to_string()))?;
         processes.spawn(&mut processes.command(&format!(
-            "-logtostderr server -dir={n} -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false \
-             -master.port=933{n} -master.peers=127.0.0.1:9331,127.0.0.1:9332,127.0.0.1:9333 \
+            "weed -logtostderr server -dir={n} -ip=127.0.0.1 -ip.bind=127.0.0.1 \
+             -master.telemetry=false -master.port=933{n} \
+             -master.peers=127.0.0.1:9331,127.0.0.1:9332,127.0.0.1:9333 \
              -master.defaultReplication=002 -master.volumeSizeLimitMB=4096 \
              -volume.port=808{n} -volume.max=100 -filer -filer.port=888{n} \
-             -filer.localSocket={n}/filer.sock -s3 -s3.port=833{n} -s3.port.iceberg=0 \
-             -s3.localSocket={n}/s3.sock -s3.config=s3.json"
+             -s3 -s3.port=833{n} -s3.port.iceberg=0 -s3.config=s3.json"
         )))?;
     }
     Ok(processes)
