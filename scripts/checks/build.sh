@@ -23,7 +23,9 @@ seed_target_dir() {
     [[ ! -d $folder ]] || return 0
     build_program && mkdir -p "$folder" || return 1
     # Not every `cp` and not every file system can make hard links.
-    cp -al "${built[@]}" "$folder" 2>/dev/null || cp -Rp "${built[@]}" "$folder"
+    cp -al "${built[@]}" "$folder" 2>/dev/null || cp -Rp "${built[@]}" "$folder" || return 1
+    # Our own crates are built again there, and cargo would write through their links into target/debug.
+    rm -rf "$folder"/{.fingerprint,build,deps}/*jangada*
 }
 
 # The checks that compute for long use an optimized program. It contains the museum's bugs, all switched off.
