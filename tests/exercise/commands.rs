@@ -46,6 +46,18 @@ fn the_stages_pass_one_by_one_in_rust() {
     desk.expect("cd mine; cargo clippy --quiet --target-dir target -- -D warnings", 0, "");
 }
 
+/// Release 87e592b3 wrote these folders: both solutions, and a skeleton with its failed run.
+#[test]
+fn released_folders_get_the_same_verdicts() {
+    let desk = Desk::new();
+    let folders = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/87e592b3/exercises.tar.gz");
+    desk.expect(&format!("tar --no-same-owner -xzf '{folders}'"), 0, "");
+    desk.expect("jangada exercise show blank --trace", 1, "S1 < {");
+    desk.expect("jangada exercise show python blank/failure.jangada --trace", 0, "S1 < {");
+    let check = "jangada exercise check --seeds 2 blank python rust | cut -d, -f1-4";
+    desk.expect(check, 1, "blank,fail,0,election\npython,pass,4,\nrust,pass,4,\n");
+}
+
 #[test]
 fn the_manual_shows_what_the_commands_print() {
     let desk =

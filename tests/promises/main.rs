@@ -15,6 +15,7 @@ mod crates;
 mod exit_codes;
 mod facts;
 mod fingerprints;
+mod journals;
 mod language;
 mod log_filters;
 mod log_targets;

@@ -14,6 +14,17 @@ const FROM_A: Headers = &[("x-amz-copy-source", "/box/a")];
 const PARTS: &str = "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber>\
     <ETag>\"1cb251ec0d568de6a929b520c4aed8d1\"</ETag></Part></CompleteMultipartUpload>";
 const KEYS: &str = "<Delete><Object><Key>a</Key></Object><Object><Key>c</Key></Object></Delete>";
+const TAGS: &str = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
+const CORS: &str = "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin>\
+    <AllowedMethod>PUT</AllowedMethod></CORSRule></CORSConfiguration>";
+const PREFLIGHT: Headers =
+    &[("origin", "https://example.org"), ("access-control-request-method", "PUT")];
+const LIFECYCLE: &str = "<LifecycleConfiguration><Rule><Status>Enabled</Status>\
+    <Prefix>tmp/</Prefix><Expiration><Days>7</Days></Expiration></Rule></LifecycleConfiguration>";
+const OWNERSHIP: &str = "<OwnershipControls><Rule>\
+    <ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>";
+const POLICY: &str = r#"{"Version": "2012-10-17", "Statement": [{"Effect": "Allow",
+    "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::box/*"}]}"#;
 
 /// Calls in the order in which they are sent. `ID` stands for the latest upload.
 #[rustfmt::skip]
@@ -34,6 +45,27 @@ const CALLS: &[Call] = &[
     ("HeadObject", "HEAD /box/a", &[("if-none-match", "*")], "", 304),
     ("GetObjectAttributes", "GET /box/a?attributes=", &[("x-amz-object-attributes", "ETag")], "", 200),
     ("GetObjectTagging", "GET /box/a?tagging=", &[], "", 200),
+    ("PutObjectTagging", "PUT /box/a?tagging=", &[], TAGS, 200),
+    ("DeleteObjectTagging", "DELETE /box/a?tagging=", &[], "", 204),
+    ("GetObjectAcl", "GET /box/a?acl=", &[], "", 200),
+    ("GetBucketAcl", "GET /box?acl=", &[], "", 200),
+    ("PutBucketSetting", "PUT /box?cors=", &[], CORS, 200),
+    ("PutBucketSetting", "PUT /box?lifecycle=", &[], LIFECYCLE, 200),
+    ("PutBucketSetting", "PUT /box?ownershipControls=", &[], OWNERSHIP, 200),
+    ("PutBucketSetting", "PUT /box?policy=", &[], POLICY, 204),
+    ("PutBucketSetting", "PUT /box?tagging=", &[], TAGS, 204),
+    ("Preflight", "OPTIONS /box/a", PREFLIGHT, "", 200),
+    ("GetBucketSetting", "GET /box?cors=", &[], "", 200),
+    ("GetBucketSetting", "GET /box?lifecycle=", &[], "", 200),
+    ("GetBucketSetting", "GET /box?ownershipControls=", &[], "", 200),
+    ("GetBucketSetting", "GET /box?policy=", &[], "", 200),
+    ("GetBucketSetting", "GET /box?tagging=", &[], "", 200),
+    ("GetBucketSetting", "GET /box?policyStatus=", &[], "", 200),
+    ("DeleteBucketSetting", "DELETE /box?cors=", &[], "", 204),
+    ("DeleteBucketSetting", "DELETE /box?lifecycle=", &[], "", 204),
+    ("DeleteBucketSetting", "DELETE /box?ownershipControls=", &[], "", 204),
+    ("DeleteBucketSetting", "DELETE /box?policy=", &[], "", 204),
+    ("DeleteBucketSetting", "DELETE /box?tagging=", &[], "", 204),
     ("CopyObject", "PUT /box/b", FROM_A, "", 200),
     ("RenameObject", "PUT /box/c?renameObject=", &[("x-amz-rename-source", "/box/b")], "", 200),
     ("ListObjects", "GET /box?prefix=a&delimiter=-&encoding-type=url&max-keys=1&marker=0", &[], "", 200),

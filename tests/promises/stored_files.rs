@@ -1,9 +1,9 @@
-//! These tests read data directories, black boxes and backups that the program of release cfe76432
-//! has written.
+//! These tests read data directories, black boxes, backups and an archive that released programs
+//! have written.
 //!
-//! `tests/golden/cfe76432/files.tar.gz` holds them. `level-2` was begun by a9fd7c1e, and then raised.
-//! Both directories have a snapshot and a log after it, and their servers were killed. The transcripts
-//! beside the archive are what the release answered about them.
+//! `tests/golden/COMMIT/files.tar.gz` holds them. `level-2` was begun by a9fd7c1e, and then raised.
+//! All directories have a snapshot and a log after it, and their servers were killed. The transcripts
+//! beside each tar file are what the release answered about them.
 
 use std::fs;
 use std::process::Command;
@@ -11,30 +11,27 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::facts::golden;
-use crate::process::{Cluster, ClusterOptions, output_of, run, shell};
+use crate::process::{Cluster, ClusterOptions, output_of, run, shell, until};
 use crate::signer::Key;
 
-/// Unpacks an archive of `tests/golden/cfe76432` into a folder.
+/// Unpacks a tar file of `tests/golden` into a folder.
 pub(crate) fn unpack(archive: &str, folder: &std::path::Path) {
     let mut tar = Command::new("tar");
-    tar.arg("--no-same-owner")
-        .arg("-xzf")
-        .arg(golden("cfe76432").join(archive))
-        .current_dir(folder);
+    tar.arg("--no-same-owner").arg("-xzf").arg(golden(archive)).current_dir(folder);
     output_of(tar);
 }
 
-/// Starts a server on a directory of the archive, after checking it and its black box.
-fn serve(directory: &str) -> Cluster {
+/// Starts a server on a directory of a release, after checking it and its black box.
+fn serve(commit: &str, version: &str, directory: &str) -> Cluster {
     let mut cluster = Cluster::with_options(ClusterOptions { s3: true, ..Default::default() });
-    unpack("files.tar.gz", &cluster.path(""));
+    unpack(&format!("{commit}/files.tar.gz"), &cluster.path(""));
     fs::rename(cluster.path(directory), cluster.data(1)).unwrap();
     output_of(shell("jangada log verify 1", &cluster.path("")));
 
     // A later core may decide otherwise than the recorded one, so the verdict is not promised.
     let (_, report, error) = run(&["replay", cluster.data(1).to_str().unwrap()]);
     assert!(report.contains(" steps in ") && !report.contains("damaged"), "{report}{error}");
-    assert!(report.contains("recorded by version 0.1.0, replayed by "), "{report}");
+    assert!(report.contains(&format!("recorded by version {version}, replayed by ")), "{report}");
 
     cluster.serve(1, &[]);
     cluster.leader();
@@ -44,12 +41,15 @@ fn serve(directory: &str) -> Cluster {
 fn ask(cluster: &Cluster, command: &str) -> String {
     let mut shell = shell(command, &cluster.path(""));
     shell.env("JANGADA_ENDPOINTS", cluster.http(1));
+    if let Ok(token) = fs::read_to_string(cluster.path("admin.token")) {
+        shell.env("JANGADA_TOKEN", token.trim());
+    }
     output_of(shell)
 }
 
 /// Runs each command of a transcript, which has `$ COMMAND` and its output on alternate lines.
 fn assert_answers(cluster: &Cluster, transcript: &str) {
-    let text = fs::read_to_string(golden("cfe76432").join(transcript)).unwrap();
+    let text = fs::read_to_string(golden(transcript)).unwrap();
     for pair in text.lines().collect::<Vec<_>>().chunks(2) {
         let (command, then) = (pair[0].strip_prefix("$ ").unwrap(), pair[1]);
         let now = ask(cluster, command);
@@ -82,13 +82,17 @@ fn assert_opens_whole(cluster: &mut Cluster, transcript: &str) {
 
 #[test]
 fn a_directory_of_format_2_opens_whole() {
-    assert_opens_whole(&mut serve("level-2"), "level-2.txt");
+    assert_opens_whole(&mut serve("cfe76432", "0.1.0", "level-2"), "cfe76432/level-2.txt");
 }
 
 #[test]
 fn a_directory_of_format_3_opens_whole() {
-    let mut cluster = serve("level-3");
-    assert_opens_whole(&mut cluster, "level-3.txt");
+    let mut cluster = serve("cfe76432", "0.1.0", "level-3");
+    assert_opens_whole(&mut cluster, "cfe76432/level-3.txt");
+    assert_access_key_works(&cluster);
+}
+
+fn assert_access_key_works(cluster: &Cluster) {
     let key = Key::parse(&fs::read_to_string(cluster.path("key.json")).unwrap());
     let object = key.ask(&cluster.s3(1), "GET", "/box/page", "");
     assert_eq!((object.status, object.body.as_str()), (200, "over S3"));
@@ -99,8 +103,74 @@ fn a_directory_of_format_3_opens_whole() {
 fn backups_are_restored_whole() {
     for backup in ["backup", "backup.tar"] {
         let cluster = Cluster::alone(&[]);
-        unpack("files.tar.gz", &cluster.path(""));
+        unpack("cfe76432/files.tar.gz", &cluster.path(""));
         ask(&cluster, &format!("jangada restore {backup}"));
-        assert_answers(&cluster, "restored.txt");
+        assert_answers(&cluster, "cfe76432/restored.txt");
     }
+}
+
+#[test]
+fn a_directory_of_format_4_opens_whole() {
+    let mut cluster = serve("87e592b3", "0.1.1", "level-4");
+    assert_access_key_works(&cluster);
+    assert_opens_whole(&mut cluster, "87e592b3/level-4.txt");
+}
+
+#[test]
+fn tokens_and_the_position_of_the_audit_log_are_kept() {
+    let mut cluster = serve("87e592b3", "0.1.1", "level-4");
+    let [tokens, audit] = ["tokens", "audit"].map(|it| cluster.path(it).display().to_string());
+    cluster.kill(1);
+    cluster.serve(1, &["--tokens", &tokens, "--audit-log", &audit]);
+    ask(&cluster, "JANGADA_TOKEN=$(cat deploy.token) jangada put key.json new");
+    assert_eq!(ask(&cluster, "JANGADA_TOKEN=$(cat former.token) jangada ls || echo $?"), "1\n");
+    let logged = until("the change is logged", || {
+        fs::read_to_string(&audit).ok().filter(|text| text.contains(r#""name":"new""#))
+    });
+    assert_eq!(logged.lines().count(), 1, "the release has logged all earlier changes: {logged}");
+}
+
+/// Starts an empty server that demands tokens, with the files of release 87e592b3 in its folder.
+fn empty_cluster() -> Cluster {
+    let mut cluster = Cluster::with_options(ClusterOptions { s3: true, ..Default::default() });
+    unpack("87e592b3/files.tar.gz", &cluster.path(""));
+    cluster.make("init", 1, &["--voters", "1"]);
+    cluster.serve(1, &["--tokens", cluster.path("tokens").to_str().unwrap()]);
+    cluster
+}
+
+const ARCHIVE: &str =
+    r#"export JANGADA_ARCHIVE="file://$PWD/archive" JANGADA_ARCHIVE_KEY=s3-secret"#;
+
+#[test]
+fn a_backup_of_format_2_1_is_restored_whole() {
+    let cluster = empty_cluster();
+    ask(&cluster, "jangada restore backup-2.1");
+    assert_answers(&cluster, "87e592b3/restored-2.1.txt");
+}
+
+#[test]
+fn backups_of_format_2_2_and_the_archive_restore_settings_and_credentials() {
+    for command in ["restore backup-2.2", "restore backup-2.2.tar", "archive restore"] {
+        let cluster = empty_cluster();
+        ask(&cluster, &format!("{ARCHIVE}; jangada {command} --credentials"));
+        assert_answers(&cluster, "87e592b3/restored-2.2.txt");
+        assert_access_key_works(&cluster);
+    }
+}
+
+#[test]
+fn the_cluster_continues_its_archive_and_earlier_restore_points_stay() {
+    let mut cluster = Cluster::with_options(ClusterOptions { archive: true, ..Default::default() });
+    unpack("87e592b3/files.tar.gz", &cluster.path(""));
+    fs::rename(cluster.path("level-4"), cluster.data(1)).unwrap();
+    cluster.serve(1, &[]);
+    let script = "echo added | jangada put - new
+        jangada archive now
+        jangada archive verify
+        jangada archive restore --series 0fa28fe5 --to last
+        jangada archive restore --at 0fa28fe5.1 --to first
+        jangada cat twin | cmp - last/twin";
+    ask(&cluster, &format!("{ARCHIVE}; {script}"));
+    assert_eq!(ask(&cluster, "cat first/gone last/new"), "deleted later\nadded\n");
 }

@@ -13,6 +13,8 @@ pub(crate) enum Release {
     First,
     /// Commit cfe76432, which understands the feature levels up to 3.
     Second,
+    /// Commit 87e592b3, which understands the feature levels up to 4.
+    Third,
 }
 
 impl Release {
@@ -20,6 +22,7 @@ impl Release {
         match self {
             Self::First => "a9fd7c1e",
             Self::Second => "cfe76432",
+            Self::Third => "87e592b3",
         }
     }
 

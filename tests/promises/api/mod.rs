@@ -1,5 +1,5 @@
 //! A program that uses each public item of the releases. The files here are for commit a9fd7c1e,
-//! and the folder `cfe76432` has what that commit added.
+//! and each folder has what a later release added.
 //!
 //! It passes by compiling. **It is never edited to make it compile**: where it breaks, the programs
 //! of users break, too. A file lists the items of one module; `uses.rs` turns the lists into code.
@@ -27,6 +27,7 @@ mod net_frame;
 mod net_handshake;
 mod net_packet;
 mod net_tls;
+mod r87e592b3;
 mod raft;
 mod replay;
 mod script;

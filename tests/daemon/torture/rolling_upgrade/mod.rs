@@ -1,10 +1,10 @@
 //! A cluster of a released program is upgraded under load, as docs/upgrading.md says, but with
-//! kill -9 for every stop, and with a step back. Here it is the first release, and in `at_level_3.rs`
-//! the second.
+//! kill -9 for every stop, and with a step back. Here it is the first release, and in `from_level_3.rs`
+//! the later ones.
 //!
 //! Servers compare the hashes of their states all the time, and one that differs exits.
 
-mod at_level_3;
+mod from_level_3;
 
 use std::io::Write;
 use std::path::Path;

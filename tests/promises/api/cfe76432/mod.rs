@@ -27,35 +27,35 @@ mod web;
 mod why;
 
 /// The short names that the lists use.
-mod prelude {
-    pub(super) use std::borrow::{Borrow, Cow};
-    pub(super) use std::cell::RefCell;
-    pub(super) use std::collections::{BTreeMap, BTreeSet};
-    pub(super) use std::convert::Infallible;
-    pub(super) use std::error::Error as StdError;
-    pub(super) use std::fmt::{self, Debug, Display};
-    pub(super) use std::hash::Hash;
-    pub(super) use std::io;
-    pub(super) use std::net::SocketAddr;
-    pub(super) use std::ops::Range;
-    pub(super) use std::panic::{RefUnwindSafe, UnwindSafe};
-    pub(super) use std::path::{Path, PathBuf};
-    pub(super) use std::pin::Pin;
-    pub(super) use std::rc::Rc;
-    pub(super) use std::str::FromStr;
-    pub(super) use std::sync::Arc;
-    pub(super) use std::time::Duration;
+pub(super) mod prelude {
+    pub(crate) use std::borrow::{Borrow, Cow};
+    pub(crate) use std::cell::RefCell;
+    pub(crate) use std::collections::{BTreeMap, BTreeSet};
+    pub(crate) use std::convert::Infallible;
+    pub(crate) use std::error::Error as StdError;
+    pub(crate) use std::fmt::{self, Debug, Display};
+    pub(crate) use std::hash::Hash;
+    pub(crate) use std::io;
+    pub(crate) use std::net::SocketAddr;
+    pub(crate) use std::ops::Range;
+    pub(crate) use std::panic::{RefUnwindSafe, UnwindSafe};
+    pub(crate) use std::path::{Path, PathBuf};
+    pub(crate) use std::pin::Pin;
+    pub(crate) use std::rc::Rc;
+    pub(crate) use std::str::FromStr;
+    pub(crate) use std::sync::Arc;
+    pub(crate) use std::time::Duration;
 
-    pub(super) use bytes::Bytes;
-    pub(super) use serde::de::DeserializeOwned;
-    pub(super) use serde::{Deserialize, Serialize};
-    pub(super) use uuid::Uuid;
-    pub(super) use {
+    pub(crate) use bytes::Bytes;
+    pub(crate) use serde::de::DeserializeOwned;
+    pub(crate) use serde::{Deserialize, Serialize};
+    pub(crate) use uuid::Uuid;
+    pub(crate) use {
         jangada_actors as actors, jangada_client as client, jangada_daemon as daemon,
         jangada_files as files, jangada_invariants as invariants, jangada_lab as lab,
         jangada_machine as machine, jangada_net as net, jangada_raft as raft,
         jangada_script as script, jangada_storage as storage, jangada_why as why,
     };
 
-    pub(super) use crate::api::{Auto, Serde, Value};
+    pub(in crate::api) use crate::api::{Auto, Serde, Value};
 }

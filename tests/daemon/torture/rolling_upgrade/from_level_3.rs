@@ -1,5 +1,5 @@
-//! A cluster of release cfe76432 is upgraded, taken back and upgraded again, while it is used for
-//! all that feature level 3 has: locks, attributes, copies, uploads in parts, and S3.
+//! A cluster of release cfe76432 or later is upgraded, rolled back and upgraded again, while it is
+//! used for all that feature level 3 has: locks, attributes, copies, multipart uploads, and S3.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -40,8 +40,17 @@ const READ: &str = r#"
 
 #[test]
 #[ignore = "needs the released program: scripts/check upgrade"]
-fn a_cluster_is_upgraded_and_taken_back_without_a_stop() {
-    let old = &Release::Second.program();
+fn a_cluster_of_cfe76432_is_upgraded_and_rolled_back_without_downtime() {
+    upgrade_and_roll_back(&Release::Second.program(), 3);
+}
+
+#[test]
+#[ignore = "needs the released program: scripts/check upgrade"]
+fn a_cluster_of_87e592b3_is_upgraded_and_rolled_back_without_downtime() {
+    upgrade_and_roll_back(&Release::Third.program(), 4);
+}
+
+fn upgrade_and_roll_back(old: &Path, old_level: u64) {
     let flags = &["--snapshot-entries", "200", "--snapshot-keep", "20"];
     let mut cluster =
         Cluster::with_options(ClusterOptions { flags, s3: true, ..Default::default() });
@@ -77,7 +86,7 @@ fn a_cluster_is_upgraded_and_taken_back_without_a_stop() {
     (1..=3).for_each(|id| run.restart(id, Some(old)));
     upload.add_part(&run.cluster, 3);
     (1..=3).for_each(|id| run.restart(id, NEW));
-    assert_eq!(run.cluster.metric(1, "jangada_feature_level"), Some(3));
+    assert_eq!(run.cluster.metric(1, "jangada_feature_level"), Some(old_level));
 
     run.raise_to_the_newest_level();
     run.use_old_clients(old, "after");
