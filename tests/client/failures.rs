@@ -267,18 +267,6 @@ fn concurrent_changes_use_separate_idempotency_keys() {
     assert_eq!(serving.join().unwrap().len(), 2);
 }
 
-/// Otherwise each server that hangs would take its time.
-#[test]
-fn status_and_snapshot_ask_all_servers_at_the_same_time() {
-    for verb in ["status", "snapshot"] {
-        until("both are asked before one answers", || {
-            let (endpoint, _serving) = together(2);
-            let output = run_anywhere(&format!("{endpoint},{endpoint}"), &[verb], b"");
-            (output.error.matches("too_large").count() == 2).then_some(())
-        });
-    }
-}
-
 /// No more uploads are started once it is clear that all would fail.
 #[test]
 fn eight_files_of_a_folder_are_under_way_at_a_time() {
@@ -338,35 +326,6 @@ fn a_large_upload_that_is_refused_is_not_sent() {
     let put = ["put", "-", "a", "--timeout", "2s"];
     let output = run_anywhere(&endpoint, &put, &vec![7; 32 << 20]);
     assert_eq!((output.code, output.error.contains("unauthorized")), (1, true), "{}", output.error);
-}
-
-/// Some refuse to be asked, and some ignore it.
-#[test]
-fn a_large_upload_passes_a_proxy_that_does_not_say_continue() {
-    for refuses in [true, false] {
-        let (listener, endpoint) = listen();
-        thread::spawn(move || {
-            for mut client in listener.incoming().flatten() {
-                thread::spawn(move || {
-                    let mut head = [0; 1024];
-                    let length = client.peek(&mut head).unwrap();
-                    if refuses && String::from_utf8_lossy(&head[..length]).contains("100-continue")
-                    {
-                        let _ = client.write_all(b"HTTP/1.1 417 x\r\nConnection: close\r\n\r\n");
-                    }
-                    if message(&mut client).is_some() {
-                        refuse(&mut client, 404, "no_such_file");
-                    }
-                });
-            }
-        });
-        // After a silence, there is time only for another endpoint.
-        let (endpoints, append) =
-            (format!("{endpoint},{endpoint}"), ["append", "-", "a", "--timeout", "1s"]);
-        until("the proxy answers a probe in time", || {
-            (run_anywhere(&endpoints, &append, &vec![7; 2 << 20]).code == 3).then_some(())
-        });
-    }
 }
 
 /// A server that has been reinstalled has a shorter history than the others.

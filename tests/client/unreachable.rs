@@ -1,5 +1,5 @@
 //! These tests run the client commands when servers are down, hang, or are not of this cluster, or
-//! not servers at all.
+//! not servers at all. `src/client/probe/tests.rs` checks in virtual time how long the client waits.
 
 use std::io::{Read, Write};
 use std::sync::Arc;
@@ -12,9 +12,7 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, Stream};
 
-use crate::fake_servers::{
-    gone, message, mute, nobody, refuse, refusing, respond, server, website,
-};
+use crate::fake_servers::{gone, mute, nobody, refusing, server, website};
 use crate::process::{Cluster, PATIENCE, until};
 use crate::support::{http, listen, run_anywhere};
 
@@ -139,121 +137,14 @@ fn skips_server_that_hangs() {
     run(&["put", "-", "a"]).good();
     run(&["append", "-", "a"]).good();
     assert_eq!(run(&["cat", "a"]).good().text(), "xx");
-    // This has no idempotency key, so it is sent to one server only.
-    until("the leader takes it", || (run(&["transfer"]).code == 0).then_some(()));
-}
-
-/// A server that knows no leader when it is first asked for a change.
-fn electing() -> String {
-    let mut has_leader = false;
-    server(move |client, request| {
-        if request.starts_with(b"GET") {
-            refuse(client, 503, "not_ready");
-        } else if std::mem::replace(&mut has_leader, true) {
-            respond(client, "202 Accepted", "");
-        } else {
-            refuse(client, 503, "no_leader");
-        }
-    })
-}
-
-/// Without an idempotency key, it could not go on from there.
-#[test]
-fn a_refused_transfer_is_not_retried_at_a_server_that_hangs() {
-    until("the other server answers a probe in time", || {
-        let endpoints = [electing(), mute()].join(",");
-        (run_anywhere(&endpoints, &["transfer"], b"").code == 0).then_some(())
-    });
-}
-
-/// On a busy machine, even a server that works may be too slow for a probe.
-#[test]
-fn a_snapshot_does_not_wait_long_for_a_server_that_hangs() {
-    let endpoints = [mute(), refusing(0, 403, "forbidden")].join(",");
-    until("it is noticed", || {
-        let output = run_anywhere(&endpoints, &["snapshot"], b"");
-        assert_eq!((output.code, output.error.contains("forbidden")), (6, true), "{output:?}");
-        output.error.contains("accepts connections, but does not answer").then_some(())
-    });
-}
-
-/// Connecting to it would take 3 s.
-#[test]
-fn a_machine_that_is_off_is_skipped_early() {
-    let (gone, _socket, _waiting) = gone();
-    let endpoints = [gone, refusing(0, 404, "no_such_file")].join(",");
-    until("it is noticed", || {
-        let began = Instant::now();
-        let output = run_anywhere(&endpoints, &["rm", "a"], b"");
-        assert_eq!(output.code, 3, "{}", output.error);
-        (began.elapsed() < Duration::from_secs(3)).then_some(())
-    });
-}
-
-/// Each takes about a second.
-#[test]
-fn several_servers_that_hang_are_skipped_one_by_one() {
-    let endpoints = [mute(), mute(), mute(), refusing(0, 404, "no_such_file")].join(",");
-    until("it is noticed", || {
-        let began = Instant::now();
-        let output = run_anywhere(&endpoints, &["rm", "a"], b"");
-        assert_eq!(output.code, 3, "{}", output.error);
-        (began.elapsed() < Duration::from_secs(4)).then_some(())
-    });
-}
-
-/// A server that answers its first request, after this beginning, only after another connection has
-/// asked whether it hangs.
-fn slow(beginning: &'static [u8]) -> String {
-    let (listener, address) = listen();
-    thread::spawn(move || {
-        let mut client = listener.accept().unwrap().0;
-        client.write_all(beginning).unwrap();
-        let mut probe = listener.accept().unwrap().0;
-        message(&mut probe);
-        refuse(&mut probe, 503, "not_ready");
-        message(&mut client);
-        refuse(&mut client, 404, "no_such_file");
-    });
-    address
 }
 
 #[test]
-fn a_slow_server_that_does_not_hang_is_not_skipped() {
-    let endpoints = [slow(b""), mute()].join(",");
-    let output = run_anywhere(&endpoints, &["rm", "a"], b"");
-    assert_eq!(output.code, 3, "{}", output.error);
-}
-
-/// The system buffers all of it, which the cluster may take slowly.
-#[test]
-fn an_upload_waits_for_a_busy_server() {
-    let append = ["append", "-", "a", "--timeout", "500ms"];
-    for (beginning, size) in [(&b""[..], 100_000), (b"HTTP/1.1 100 Continue\r\n\r\n", 2 << 20)] {
-        until("the server answers a probe in time", || {
-            (run_anywhere(&slow(beginning), &append, &vec![7; size]).code == 3).then_some(())
-        });
-    }
-}
-
-/// On a slow link, a probe waits behind the content, and is answered too late.
-#[test]
-fn a_large_upload_that_goes_on_during_a_probe_is_not_cut_off() {
-    let append = ["append", "-", "a", "--timeout", "500ms"];
-    until("the client hears of it in time", || {
-        let (listener, address) = listen();
-        thread::spawn(move || {
-            let mut client = listener.accept().unwrap().0;
-            client.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").unwrap();
-            let mut probe = listener.accept().unwrap().0;
-            message(&mut client);
-            // Until the client gives up the probe.
-            while message(&mut probe).is_some() {}
-            refuse(&mut client, 404, "no_such_file");
-        });
-        // More than the system buffers.
-        (run_anywhere(&address, &append, &vec![7; 16 << 20]).code == 3).then_some(())
-    });
+fn a_snapshot_reports_each_server_that_fails() {
+    let endpoints = [server(|_, _| {}), refusing(0, 403, "forbidden")];
+    let output = run_anywhere(&endpoints.join(","), &["snapshot"], b"");
+    assert_eq!((output.code, output.error.contains("forbidden")), (6, true), "{output:?}");
+    assert!(endpoints.iter().all(|it| output.error.contains(it)), "{output:?}");
 }
 
 /// Even with a short timeout.

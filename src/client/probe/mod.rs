@@ -2,6 +2,9 @@
 //! until it times out: the system of a server that hangs accepts connections all the same, and a
 //! machine that is off does not refuse any.
 
+#[cfg(test)]
+mod tests;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
