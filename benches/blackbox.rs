@@ -17,6 +17,9 @@
     reason = "it measures how long real processes take"
 )]
 
+#[path = "support/debug_build.rs"]
+mod debug_build;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -39,6 +42,7 @@ struct Round {
 }
 
 fn main() -> Outcome<()> {
+    debug_build::warn();
     let given = std::env::var("BLACKBOX_BENCH").unwrap_or_else(|_| "60,0.5,32,64MiB".to_owned());
     let [rounds, seconds, clients, size] = given.split(',').collect::<Vec<_>>()[..] else {
         return Err("BLACKBOX_BENCH is ROUNDS,SECONDS,CLIENTS,SIZE".into());

@@ -4,6 +4,9 @@
 //! It fills a map with values of 1 KiB. Then one client writes while every node takes two snapshots, and a
 //! follower starts again. It needs some eight times the state in memory, and as much in `TMPDIR`.
 
+#[path = "support/debug_build.rs"]
+mod debug_build;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
@@ -66,6 +69,7 @@ async fn write(client: &Client<Map>, nodes: &[Node<Map>]) -> Result<Vec<Duration
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
+    debug_build::warn();
     let mebibytes = std::env::args().find_map(|word| word.parse().ok()).unwrap_or(1024);
     let clones = std::env::args().any(|word| word == "clone");
     let folder = tempfile::tempdir()?;

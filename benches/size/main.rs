@@ -17,6 +17,8 @@
 )]
 
 mod cluster;
+#[path = "../support/debug_build.rs"]
+mod debug_build;
 mod hollow;
 mod server;
 
@@ -84,6 +86,7 @@ fn parse(text: &str) -> Outcome<u64> {
 }
 
 fn measure(case: Case) -> Outcome<()> {
+    debug_build::warn();
     let mut cluster = Cluster::start(None)?;
     let empty = cluster.report()?.memory;
     let (unit, scale, rates) = match case {

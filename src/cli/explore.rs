@@ -71,6 +71,9 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         }
         jangada::museum::switch_on(bug);
     }
+    if !arguments.quiet {
+        super::note_debug_build();
+    }
     let clock = stopwatch();
     // A failed assertion in the Raft core is a finding, and reported as one.
     let hook = std::panic::take_hook();

@@ -59,6 +59,12 @@ Examples:
   jangada console --connect http://127.0.0.1:3001
                                       a prompt over that cluster";
 
+/// What the commands whose speed matters say in a build without optimizations.
+const DEBUG_BUILD_NOTE: Option<&str> = match cfg!(debug_assertions) {
+    true => Some("this is a debug build; one with `--release` is several times faster"),
+    false => None,
+};
+
 /// Raft on the actix actor framework, with a replicated file store on top.
 ///
 /// Without a command it opens a prompt over five live servers in this process.
@@ -253,6 +259,13 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
             false => arg,
         })
         .mut_subcommands(without_empty_variables)
+}
+
+/// Prints [`DEBUG_BUILD_NOTE`] on standard error.
+fn note_debug_build() {
+    if let Some(note) = DEBUG_BUILD_NOTE {
+        print_error(&format!("note: {note}"));
+    }
 }
 
 /// Starts a stopwatch. The returned function returns the elapsed real time.

@@ -118,6 +118,9 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
         if check {
             return config.check();
         }
+        if let Some(note) = super::DEBUG_BUILD_NOTE {
+            log::info!("{note}");
+        }
         let for_good = given.file.as_deref().is_some_and(is_stream).then(|| config.clone());
         config.serve(move || for_good.clone().map_or_else(|| given.config(), Ok))
     });

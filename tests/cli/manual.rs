@@ -103,7 +103,7 @@ fn documented_commands_succeed() {
             let output = jangada_in(directory.path(), &arguments.collect::<Vec<_>>());
             let stderr = text(&output.stderr);
             assert_eq!(output.status.code(), Some(success), "{command}: {stderr}");
-            assert_eq!(stderr, "", "{command}");
+            assert!(stderr.lines().all(|line| line.contains("debug build")), "{command}: {stderr}");
         }
     }
 }

@@ -3,6 +3,8 @@
 
 mod client;
 mod cluster;
+#[path = "../../support/debug_build.rs"]
+mod debug_build;
 mod etcd;
 mod load;
 mod locks;
@@ -110,6 +112,7 @@ impl Plan {
 }
 
 fn main() -> Result<()> {
+    debug_build::warn();
     let arguments = Arguments::parse();
     let results = run(ClockKind::Real, compare(&arguments))??;
     results.print();

@@ -121,6 +121,7 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
             if let Err(why) = s3::variables(&folder).await {
                 print_error(&why);
             }
+            crate::cli::note_debug_build();
             say(format_args!("up; Ctrl+C ends it. In another terminal:{next_steps}"));
             while is_claimed() {
                 // This collects the exit status of servers that have ended, which would otherwise

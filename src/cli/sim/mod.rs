@@ -93,6 +93,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     if !whole.whole && whole::enabled_bug().is_some_and(jangada_museum::Bug::needs_whole_server) {
         return Err(invalid(jangada_museum::internal::ONLY_IN_WHOLE_SERVER));
     }
+    super::note_debug_build();
     // If a file is written to standard output, messages must stay out of it.
     let say = |text: String| match arguments.piped_files() {
         0 => _ = is_read(&text),

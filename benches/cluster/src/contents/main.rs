@@ -3,6 +3,8 @@
 
 mod archive;
 mod content;
+#[path = "../../../support/debug_build.rs"]
+mod debug_build;
 mod large;
 mod objects;
 mod processes;
@@ -59,6 +61,7 @@ struct Arguments {
 }
 
 fn main() -> Result<()> {
+    debug_build::warn();
     let arguments = Arguments::parse();
     ensure!(is_isolated()?, "some of the servers report home: run this by scripts/bench-cluster");
     let runtime = Builder::new_current_thread().enable_all().build()?;

@@ -1,6 +1,8 @@
 //! The driver behind `scripts/bench`. It runs the programs that measure jangada and other Raft
 //! libraries (its peers) in turn, for several rounds, and compares the medians.
 
+#[path = "../../../../support/debug_build.rs"]
+mod debug_build;
 mod plan;
 mod results;
 mod studies;
@@ -122,5 +124,6 @@ fn compare(cli: &Cli) -> Result<(), String> {
 }
 
 fn main() -> ExitCode {
+    debug_build::warn();
     exit_code(compare(&Cli::parse()))
 }
