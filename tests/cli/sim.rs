@@ -5,6 +5,42 @@ use std::fs;
 
 use crate::{jangada, text};
 
+/// Runs the first seeds with all faults. `scripts/check simulation whole` runs hundreds.
+fn assert_seeds_pass(count: u64, flags: &[&str]) {
+    let seeds = format!("0..{count}");
+    let output = jangada(&[&["sim", "--seeds", &seeds, "--json", "-"], flags].concat());
+    assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["seeds"], count);
+}
+
+#[test]
+fn simulated_clusters_violate_no_property() {
+    assert_seeds_pass(20, &[]);
+}
+
+#[test]
+fn simulated_whole_servers_violate_no_property() {
+    assert_seeds_pass(6, &["--whole"]);
+}
+
+#[test]
+fn a_debug_build_mentions_release_once_where_speed_matters() {
+    for (command, matters) in [
+        ("sim --seeds 0..2 --minutes 0.01", true),
+        ("sim --whole --seeds 7 --steps 1", true),
+        ("explore --servers 1", true),
+        ("explore --servers 1 --quiet", false),
+        ("sim --seeds 1 --print", false),
+        ("console", false),
+    ] {
+        let output = jangada(&Vec::from_iter(command.split(' ')));
+        let notes =
+            [&output.stdout, &output.stderr].map(|it| text(it).matches("--release").count());
+        assert_eq!(notes, [0, usize::from(matters && cfg!(debug_assertions))], "{command}");
+    }
+}
+
 #[test]
 fn reports_simulated_seeds() {
     let directory = tempfile::tempdir().unwrap();

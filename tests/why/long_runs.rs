@@ -74,6 +74,7 @@ fn ends_without_leader(scenario: &str, deleted: usize) -> bool {
 }
 
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn names_the_causes_among_up_to_500_orders() {
     let incidents = std::env::var("JANGADA_INCIDENTS").map_or(6, |count| count.parse().unwrap());
     for seed in 0..incidents {
@@ -91,6 +92,7 @@ fn names_the_causes_among_up_to_500_orders() {
 }
 
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn the_other_questions_find_a_cause_that_lies_hundreds_of_orders_back() {
     for (cause, question) in [
         ("cut leader -> all", "why 3 lost leadership"),

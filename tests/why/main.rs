@@ -599,6 +599,7 @@ fn trace_and_scenario_give_same_answer() {
 }
 
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn answers_and_replays_are_bounded() {
     let options =
         WorldOptions { fault_duration: Some(Duration::from_secs(2)), ..WorldOptions::default() };

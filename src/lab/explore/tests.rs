@@ -2,6 +2,8 @@
 //! injected into the core.
 
 use jangada_invariants::Property;
+use jangada_museum::Bug;
+use jangada_museum::internal::replace_bug_of_run;
 use jangada_raft::{Effect, Message, ServerId};
 
 use super::report::{Bounds, Report, Verdict};
@@ -74,6 +76,7 @@ fn removes_one_of_two_servers() {
 
 /// The new server starts with an empty disk.
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn replaces_the_only_server() {
     let report = assert_complete(&changing(1, &[2], 0));
     for what in ["leader: Rejoin", "follower: RejoinReply", "follower: TimeoutNow"] {
@@ -83,6 +86,7 @@ fn replaces_the_only_server() {
 
 /// A server that is still recovering on disk must not count towards a quorum.
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn finds_recovery_that_is_not_saved() {
     let saves_none = |effect: &Effect| !matches!(effect, Effect::SaveRecovered);
     let (property, path) = find_violation(&changing(1, &[2], 0), saves_none);
@@ -90,15 +94,12 @@ fn finds_recovery_that_is_not_saved() {
 }
 
 /// docs/exploration.md names these bounds.
-#[cfg(feature = "museum")]
 #[test]
 fn bugs_of_membership_are_found() {
-    use jangada_museum::{Bug, switch_off, switch_on};
-
     let found = |bug, bounds: &Bounds| {
-        switch_on(bug);
+        replace_bug_of_run(Some(bug));
         let (property, path) = find_violation(bounds, |_| true);
-        switch_off();
+        replace_bug_of_run(None);
         (property, path.len())
     };
     let one_for_another = changing(1, &[2], 1);

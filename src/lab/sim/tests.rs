@@ -213,6 +213,7 @@ fn a_world_that_never_ends_is_reported_and_not_run_again() {
 }
 
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn shrinks_failing_scenario_to_its_cause() {
     let mut world = world(1, Profile::Everything);
     let statements = [

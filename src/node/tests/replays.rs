@@ -93,6 +93,7 @@ fn a_new_member_begins_from_the_snapshot_and_needs_no_rule_before_it() {
 }
 
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn adding_a_member_fails_if_its_replay_differs() {
     static MAY_REPLAY: OnceLock<()> = OnceLock::new();
     #[derive(Default, Serialize, Deserialize)]

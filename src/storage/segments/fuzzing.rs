@@ -167,6 +167,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
 
         #[test]
+        #[ignore = "slow: scripts/check slow_tests"]
         fn no_bytes_make_recovery_panic(data in proptest::collection::vec(any::<u8>(), 0..400)) {
             log_recovery(&data);
         }

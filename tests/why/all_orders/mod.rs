@@ -219,6 +219,7 @@ impl Incident {
 }
 
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn every_claim_about_incidents_from_all_orders_holds_when_it_is_run() {
     let incidents = std::env::var("JANGADA_INCIDENTS").map_or(0, |count| count.parse().unwrap());
     // Completion offers the orders of the language after `try`, and two calls. Only the servers of

@@ -97,6 +97,7 @@ fn work(seed: u64) -> TempDir {
 
 /// Whatever is missing, no invariant is violated.
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn gaps_cause_no_violation() {
     const SEEDS: u64 = 40;
     const CUTS: u64 = 4;

@@ -164,6 +164,7 @@ impl Sample {
 }
 
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn flipped_byte_is_refused_only_where_a_salvage_needs_the_record() {
     for sample in SEGMENT_SIZES.into_iter().flat_map(|size| SAMPLES.map(|sample| sample(size))) {
         for (place, (file, record)) in sample.protected().iter().enumerate() {

@@ -199,11 +199,13 @@ fn finds_a_clock_in_apply() {
 }
 
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn finds_a_clock_that_counts_seconds_and_only_changes_the_state() {
     assert_has(&find::<KEEPS_THE_SECOND>(), &["S1 has another state", "Freeze", "read a clock"]);
 }
 
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn finds_a_field_that_is_missing_from_the_snapshot() {
     assert_has(&find::<FORGETS>(), &["frozen", "\n    snapshot all\n", "#[serde(skip)]"]);
 }

@@ -83,6 +83,7 @@ fn correct_machine_on_disk_passes() {
 }
 
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn finds_what_an_export_leaves_out() {
     let report = find_in(&file_bank::<EXPORTS_TOO_LITTLE>(), &file_bank::<CORRECT>());
     assert_has(&report, &["inconsistent", "\n    propose {\"Freeze\"", "`export` leaves out"]);

@@ -163,6 +163,7 @@ fn finds_that_a_wrong_receipt_is_taken() {
 }
 
 #[test]
+#[ignore = "slow: scripts/check slow_tests"]
 fn finds_an_alarm_that_is_not_set_again() {
     let report = find_in(&queue::<FORGETS_THE_ALARM>(), &queue::<CORRECT>());
     assert_has(&report, &["\"no job is hidden for too long\" is broken"]);
