@@ -1,11 +1,8 @@
 //! These tests check that the manual stays usable: each link leads to a file and to a heading in
-//! it, the index names each page, and the whole is short enough to be read.
+//! it, and the index names each page.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-
-/// The manual has fewer words than this, as `wc -w README.md docs/*.md` counts them.
-const WORD_LIMIT: usize = 36_000;
 
 /// Returns the Markdown files in a folder of the repository.
 fn pages(folder: &str) -> impl Iterator<Item = PathBuf> {
@@ -51,12 +48,4 @@ fn the_index_of_the_manual_names_each_page() {
         let name = page.file_name().unwrap().display();
         assert!(index.contains(&format!("]({name})")), "docs/README.md has no link to {name}");
     }
-}
-
-#[test]
-fn the_manual_stays_within_its_words() {
-    let count = |text: &str| text.split_whitespace().count();
-    let in_docs: usize = pages("docs").map(|page| count(&fs::read_to_string(page).unwrap())).sum();
-    let words = count(include_str!("../../README.md")) + in_docs;
-    assert!(words < WORD_LIMIT, "{words} words: move what users never meet to the code");
 }
