@@ -39,7 +39,9 @@ async function lessons(paths, exam) {
   const [engine, found] = [await load(readFileSync(module)), new Map()];
   for (const path of paths) {
     const [{ name }, text] = [parse(path), decodeText(readFileSync(path))];
-    const { error, hello, output } = JSON.parse(engine(JSON.stringify({ op: "add_lesson", name, text })));
+    const { error, hello, output } = JSON.parse(
+      engine(JSON.stringify({ op: "add_lesson", name, text })),
+    );
     if (error) throw new Error(error);
     for (const doubt of output) console.error(`scripts/page: ${doubt.text}`);
     if (found.has(name.toLowerCase())) throw new Error(`${path}: another lesson has this name`);

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests what scripts/check installs, asks, skips and counts. Each case runs a copy of the scripts on a made-up
-# machine, whose PATH has only the basic utilities and mocks, so nothing is built or installed.
+# Tests what scripts/check selects, installs, caches, asks, skips and counts. Each case runs a copy of the scripts on
+# a made-up machine, whose PATH has only the basic utilities and mocks, so nothing is built or installed.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 . "$root/scripts/checks/report.sh"
@@ -15,17 +15,19 @@ mock() {
 # Makes the current folder a copy of the sources without git, on Linux, for a user who has only Rust.
 set_up_bare_machine() {
     local name
-    mkdir -p bin scripts .ci src/raft/tests tests/{client,daemon,http} && touch calls
+    mkdir -p bin scripts .ci src/raft/tests tests/{client,daemon,http} && touch calls Cargo.{toml,lock}
     cp -R "$root/scripts/checks" scripts && cp "$root/.ci/run" .ci
-    for name in check need; do
+    for name in cached check need; do
         sed 's,:/usr/sbin:/sbin,,' "$root/scripts/$name" >"scripts/$name" && chmod +x "scripts/$name"
     done
     for name in client daemon http; do cp "$root/tests/$name/main.rs" "tests/$name"; done
-    for name in awk basename bash cat cp cut dirname echo env grep mkdir mktemp rm sed sort tee xargs; do
+    for name in awk basename bash cat cksum cp cut dirname echo env find grep ln mkdir mktemp mv rm rmdir sed sort \
+        tar tee wc xargs; do
         ln -s "$(type -P "$name")" bin
     done
     mock bin/cargo '[ "$1" != test ] || echo "test result: ok. 3 passed; 0 failed"'
     mock bin/rustc 'echo rustc 1.92.0'
+    mock bin/date 'echo 0'
     mock bin/id 'echo 1000'
     mock bin/uname 'echo Linux'
     mock tests/check.sh
@@ -65,9 +67,9 @@ test_a_skip_fails_in_ci() {
     exits 1 CI=true scripts/check unit s3
     says '^s3  *FAILED'
     ends_with '3 passed, 1 failed'
-    mock scripts/check 'echo "$CI"'
+    mock scripts/check 'echo "$CI $*"'
     exits 0 .ci/run
-    ends_with true
+    ends_with 'true ci'
 }
 
 test_a_test_that_skips_itself_has_not_passed() {
@@ -87,8 +89,85 @@ test_a_failure_is_not_hidden_by_skips_and_stops_no_other_check() {
 test_quick_needs_only_cargo() {
     add_apt
     exits 0 CI=true scripts/check quick
-    has_called 'cargo test .* --lib'
+    has_called 'cargo test --locked --no-fail-fast$'
     has_not_called sudo
+}
+
+# Replaces the table of tiers, with checks that only run the mock of cargo.
+use_small_tiers() {
+    printf '%s\n' 'test: unit' 'always: a' 'first: b c' 'second: d' >scripts/checks/tiers.txt
+}
+
+has_run() { test "$(sed -n '/^== summary/q; s/^== //p' said | xargs)" = "$1"; }
+
+test_ci_runs_the_group_of_the_day_and_names_the_others() {
+    use_small_tiers
+    for second in 0 86399 172800; do
+        mock bin/date "echo $second"
+        exits 0 .ci/run
+        has_run 'test a b c'
+        test "$(grep '^scripts/check' said | xargs)" = 'scripts/check second # d'
+    done
+    mock bin/date 'echo 86400'
+    exits 0 .ci/run
+    has_run 'test a d'
+    says '^scripts/check first  *# b c$'
+    ends_with '9 passed, 0 failed'
+}
+
+test_all_tiers_run_by_default_and_no_check_runs_twice() {
+    use_small_tiers
+    exits 0 scripts/check
+    has_run 'test a b c d'
+    exits 0 scripts/check c first
+    has_run 'c b'
+    for name in 'b c' '.*' ''; do exits 2 scripts/check "$name"; done
+}
+
+# Adds a micromamba that installs one file, and fails afterwards if there is a file `interrupt`.
+add_conda() {
+    mock bin/micromamba 'mkdir "$5" && echo whole >"$5/tool" && [ ! -e interrupt ]'
+}
+
+has_installed() { test "$(grep -c ^micromamba calls) $(cat target/tools/restic/tool)" = "$1 whole"; }
+
+test_a_tool_is_installed_once_for_all_checkouts() {
+    add_conda
+    exits 0 scripts/need restic
+    rm -r target
+    exits 0 scripts/need restic
+    has_installed 1
+    sed -i.old 's/restic=[0-9.]*/restic=9/' scripts/need
+    exits 0 scripts/need restic
+    has_installed 2
+}
+
+test_a_missing_or_incomplete_cache_is_filled_again() {
+    local count=1 damage
+    add_conda && touch interrupt
+    exits 69 scripts/need restic
+    for damage in 'rm interrupt' ': >target/tools/restic/tool' 'rm target/tools/restic/tool' 'rm -r .cache' \
+        'rm -r .cache && touch .cache'; do
+        eval "$damage"
+        exits 0 scripts/need restic
+        has_installed $((++count))
+    done
+}
+
+test_the_cache_drops_what_is_not_used() {
+    add_conda
+    exits 0 scripts/need restic stores
+    touch -t 200001010000 .cache/jangada/*.lock
+    exits 0 scripts/need restic actionlint
+    test -e target/tools/restic/tool -a ! -e target/tools/stores/tool
+}
+
+test_a_fresh_clone_gets_the_libraries_but_not_our_crates() {
+    mock bin/cargo 'mkdir -p target/debug/deps && cd target/debug/deps && echo >libtokio.rlib >libjangada_raft.rlib'
+    exits 0 scripts/check unit
+    rm -r target && mock bin/cargo
+    exits 0 scripts/check unit
+    test "$(ls target/debug/deps)" = libtokio.rlib
 }
 
 test_macos_names_the_tests_that_need_linux() {

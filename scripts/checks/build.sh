@@ -1,16 +1,6 @@
 # shellcheck shell=bash
 # The builds of jangada that the checks share: for debugging, optimized, and installed from the last commit.
 
-# targets FOLDER: prints the names that cargo gives to FOLDER/NAME.rs and FOLDER/NAME/main.rs, in the main package
-# and in the Raft core. The other crates have unit tests only.
-targets() {
-    local file
-    for file in {src/raft/,}"$1"/{*.rs,*/main.rs}; do
-        file=${file%/main.rs}
-        basename "$file" .rs
-    done
-}
-
 # build_program OPTION...: builds jangada. Naming a test as well makes cargo give the libraries the features that
 # tests need. Otherwise, it would build most of them twice.
 build_program() {
@@ -31,7 +21,7 @@ seed_target_dir() {
 # The checks that compute for long use an optimized program. It contains the museum's bugs, all switched off.
 as_optimized=(--features museum --target-dir target/optimized)
 for crate in museum raft files storage net invariants engine script why lab exercise; do
-    for option in opt-level=2 codegen-units=1 debug=false debug-assertions=false overflow-checks=false; do
+    for option in opt-level=2 codegen-units=1 debug-assertions=false overflow-checks=false; do
         as_optimized+=(--config "profile.dev.package.jangada-$crate.$option")
     done
 done
@@ -42,13 +32,12 @@ build_optimized() {
 
 # Installs the last commit as somebody would who has only the repository's URL, but without optimizing it.
 install_last_commit() {
-    local options=(--config profile.dev.debug=false) crate commit
-    for crate in actix actix-rt tokio; do options+=(--config "profile.dev.package.$crate.opt-level=0"); done
+    local commit
     commit=$(git rev-parse HEAD) && seed_target_dir installed || return 1
     # Cargo would take what it has built from another commit for fresh.
     grep -qs "$commit" target/installed/.crates.toml || rm -rf target/installed/debug/.fingerprint/jangada-*
     cargo install --locked --git "file://$PWD" --rev "$commit" --debug \
-        --root target/installed --target-dir target/installed "${options[@]}" jangada
+        --root target/installed --target-dir target/installed jangada
 }
 
 # build_ahead FILE: builds at a low priority what the later checks need, while the tests of servers mostly wait.
@@ -57,7 +46,7 @@ install_last_commit() {
 build_ahead() {
     set +e
     renice -n 19 -g 0
-    build_optimized
+    is_selected simulation whole museum lessons solutions page && build_optimized
     is_selected page && scripts/need node && scripts/page --engine
     scripts/need linux history || return
     is_selected upgrade && scripts/released

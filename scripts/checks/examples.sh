@@ -49,10 +49,13 @@ own_console() {
 }
 
 check_examples() {
-    local name
-    cargo build --locked --examples && cargo_test --example bank --example ledger --example queue || return 1
-    own_console || return 1
-    for name in $(targets examples | grep -vx -e own_console -e queue); do
+    local name file tested=()
+    for file in $(grep -lE '^#\[(test|cfg\(test\))\]' examples/*.rs); do tested+=(--example "$(basename "$file" .rs)"); done
+    cargo build --locked --examples && cargo_test "${tested[@]}" && own_console || return 1
+    for file in examples/*.rs; do
+        name=$(basename "$file" .rs)
+        # This one is a service, which the check `guide` runs.
+        [[ $name != queue ]] || continue
         echo "'example $name' target/debug/examples/$name"
         echo "'example $name --real' target/debug/examples/$name --real"
     done | two_at_once

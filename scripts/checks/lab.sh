@@ -64,9 +64,14 @@ check_whole() {
 # The simulation must find every bug of the museum. The seed that found a bug before is tried first; scripts/museum
 # measures how many seeds a search takes.
 check_museum() {
+    local failed=0
     build_optimized || return 1
     as_test "every bug is caught" target/optimized/debug/jangada \
-        museum --runs 0 --seeds 2000 --known tests/golden/museum.md
+        museum --runs 0 --seeds 2000 --known tests/golden/museum.md || failed=1
+    # These tests assert more with the feature `museum`.
+    cargo_test "${as_optimized[@]:?}" --test promises commands_and_flags || failed=1
+    cargo_test -p jangada-museum --features museum --lib || failed=1
+    return "$failed"
 }
 
 # solve_bug_lesson NAME: the solution of a lesson about a bug breaks a property, but not once the bug is mended.
@@ -103,13 +108,10 @@ check_lessons() {
     return "$failed"
 }
 
-# Lints the page, and then tests it in browsers, both served by the program and as a single file.
+# Tests the page in browsers, both served by the program and as a single file.
 check_page() {
     local failed=0 said
-    needs node_modules
-    as_test "page: lint" npm run --silent lint || failed=1
-    as_test "page: types" npm run --silent types || failed=1
-    part_needs "the page in browsers" chromium firefox wasm || return "$failed"
+    needs node_modules chromium firefox wasm
     build_optimized && scripts/page || return 1
     said=$(mktemp)
     npm test --silent | tee "$said" || failed=1

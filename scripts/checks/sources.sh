@@ -12,17 +12,27 @@ warnings_are_errors() {
 }
 
 check_format() {
+    local manifest
     needs rustfmt
-    cargo fmt --all --check -- src/exercise/solutions/rust/main.rs
+    cargo fmt --all --check -- src/exercise/solutions/rust/main.rs || return 1
+    for manifest in benches/*/Cargo.toml fuzz/Cargo.toml; do
+        cargo fmt --check --manifest-path "$manifest" || return 1
+    done
+}
+
+# clippy OPTION...: lints Rust code.
+clippy() {
+    local level=-D
+    warnings_are_errors || level=-W
+    cargo clippy --locked "$@" -- "$level" warnings
 }
 
 check_lints() {
-    local level=-D
     needs clippy
-    warnings_are_errors || level=-W
-    cargo clippy --locked --all-targets --all-features -- "$level" warnings &&
+    # `--all-targets` leaves out the test programs that have `test = false`.
+    clippy --all-features --all-targets && clippy --all-features --test '*' &&
         # The laboratory alone builds the lower crates without their features for disks and TCP.
-        cargo clippy --locked -p jangada-lab -- "$level" warnings &&
+        clippy -p jangada-lab &&
         lock_files_are_current
 }
 
@@ -51,6 +61,7 @@ check_scripts() {
     fi
     if part_needs "the Python scripts" linters; then
         "$linters/ruff" check --no-cache --extend-exclude target || failed=1
+        written_in python3 scripts | xargs "$linters/ruff" check --no-cache || failed=1
         written_in python3 scripts |
             xargs "$linters/mypy" --strict --scripts-are-modules --cache-dir target/tools/mypy || failed=1
         "$linters/mypy" --strict --cache-dir target/tools/mypy src/exercise/solutions/python || failed=1
@@ -58,23 +69,39 @@ check_scripts() {
     return "$failed"
 }
 
-check_docs() {
-    local failed=0 level=-D
-    warnings_are_errors || level=-W
-    cargo test --locked --doc || failed=1
-    RUSTDOCFLAGS="$level warnings" cargo doc --locked --no-deps || failed=1
+check_javascript() {
+    local failed=0
+    needs node_modules
+    as_test "lint" npm run --silent lint || failed=1
+    as_test "types" npm run --silent types || failed=1
     return "$failed"
 }
 
-# Lints the cluster benchmark. This runs only if named, because it builds the clients of other systems.
+check_docs() {
+    local level=-D
+    warnings_are_errors || level=-W
+    RUSTDOCFLAGS="$level warnings" cargo doc --locked --no-deps
+}
+
+# Lints the benchmarks that have their own workspaces, and runs their unit tests, which need none of their features.
 check_benches() {
-    cargo clippy --locked --manifest-path benches/cluster/Cargo.toml --target-dir target -- -D warnings
+    local failed=0 manifest
+    needs clippy
+    for manifest in benches/*/Cargo.toml; do
+        clippy --manifest-path "$manifest" --target-dir target --all-targets || failed=1
+        cargo_test --manifest-path "$manifest" --target-dir target --no-default-features || failed=1
+    done
+    return "$failed"
+}
+
+check_fuzz() {
+    needs clippy cxx
+    clippy --manifest-path fuzz/Cargo.toml --target-dir target
 }
 
 # Type-checks the code for macOS. That needs no compiled C code, so `true` stands in for the cross compiler.
 check_macos() {
-    local target=aarch64-apple-darwin
-    rustup target add "$target" &&
-        CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true \
-            cargo check --locked --all-targets --target "$target"
+    needs macos_target
+    CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true \
+        scripts/cross aarch64-apple-darwin check --locked --all-targets --target-dir target/macos
 }

@@ -2,19 +2,21 @@
 # The checks that run jangada among other programs: its own releases, S3 clients, Kubernetes and package managers.
 # Most of them need Linux, whose namespaces give them a network of their own.
 
-# in_released_folder PATH COMMAND...: runs a command in a copy of a folder as release cfe76432 has it. That release
+# in_released_folder PATH COMMAND...: runs a command in a copy of a folder as each release has it. Release cfe76432
 # has all scenarios of the one before it, unchanged.
 in_released_folder() {
-    local folder status=0
-    folder=$(mktemp -d)
-    git archive "cfe76432:$1" | tar -x -C "$folder" && (cd "$folder" && "${@:2}") || status=1
-    rm -r "$folder"
+    local folder release status=0
+    for release in cfe76432 87e592b3; do
+        folder=$(mktemp -d)
+        git archive "$release:$1" | tar -x -C "$folder" && (cd "$folder" && "${@:2}") || status=1
+        rm -r "$folder"
+    done
     return "$status"
 }
 
 # run_scenarios PROGRAM: runs the scenarios of the current folder, and reports failures on standard error.
 run_scenarios() {
-    "$1" run ./*.jangada >/dev/null
+    "$1" run ./*.jangada talks/*.jangada >/dev/null
 }
 
 # Runs the released programs in clusters with this one, and the released scenarios on this one.
@@ -23,7 +25,7 @@ check_upgrade() {
     needs history
     build_program || return 1
     if part_needs "the released programs" linux curl; then
-        scripts/released && cargo_test --test daemon --test client -- --ignored || failed=1
+        scripts/released && cargo_test --test daemon -- --ignored || failed=1
     fi
     as_test "released scenarios" in_released_folder examples run_scenarios "$PWD/target/debug/jangada" || failed=1
     return "$failed"

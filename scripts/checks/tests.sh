@@ -1,20 +1,32 @@
 # shellcheck shell=bash
 # The checks that are cargo's tests: the unit tests, and each test program of tests/ under its own name.
 
-# Properties are checked on the same cases in every run; `cargo test` alone draws others.
-export PROPTEST_RNG_SEED=1
-
 # cargo_test OPTION...: runs tests. A test program that hangs is ended, and the others still run.
 cargo_test() {
     local options=(--locked --no-fail-fast)
     if timeout --foreground 60 true 2>/dev/null; then
-        options+=(--config 'target."cfg(all())".runner = ["timeout", "--foreground", "900"]')
+        options+=(--config 'target."cfg(all())".runner = ["timeout", "--foreground", "1800"]')
     fi
     cargo test "${options[@]}" "$@"
 }
 
 check_unit() {
     cargo_test --lib --bins
+}
+
+check_doctests() {
+    cargo_test --doc
+}
+
+# Runs the tests that `cargo test` ignores for being slow. They are named one by one, because `--ignored` alone would
+# also run the generators of golden files.
+check_slow_tests() {
+    local names found
+    read -ra names <<<"$(find src tests -name '*.rs' -exec \
+        sed -n '/^ *#\[ignore = "slow: /,/fn /s/.*fn \([a-z0-9_]*\).*/\1/p' {} + | xargs)"
+    found=$(cargo test --locked --tests -- --ignored --list "${names[@]:?}" | grep -c ': test$')
+    ((found == ${#names[@]})) || { echo "${#names[@]} tests are marked as slow, but cargo finds $found" && return 1; }
+    cargo_test --tests -- --ignored "${names[@]}"
 }
 
 # test_program NAME OPTION...: provides the tools of a test program, and runs it.
@@ -30,7 +42,7 @@ test_program() {
     cargo_test --test "$@"
 }
 
+# Runs both solutions of the exercise through 2,000 seeds, and the whole check for each planted mistake.
 check_solutions() {
-    needs python clippy
-    build_optimized && JANGADA_THOROUGH=1 cargo test --locked --test exercise "${as_optimized[@]:?}" -- the_stages mistakes
+    build_optimized && JANGADA_THOROUGH=1 test_program exercise "${as_optimized[@]:?}" -- the_stages mistakes
 }

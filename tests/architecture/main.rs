@@ -6,6 +6,7 @@ mod dependencies;
 mod internal;
 mod links;
 mod rooms;
+mod tiers;
 
 use std::collections::BTreeSet;
 use std::fs;

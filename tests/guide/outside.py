@@ -44,8 +44,18 @@ class Crate:
         shutil.copy(ROOT / "Cargo.lock", folder)
 
     def cargo(self, *arguments: str) -> str:
-        settings = {"CARGO_TARGET_DIR": str(TARGET), "CARGO_PROFILE_DEV_DEBUG": "false"}
-        command = ["cargo", *arguments]
+        return self.run("cargo", *arguments)
+
+    def build_once(self) -> None:
+        """Builds a program that depends on a release, or takes it from the cache."""
+        program, recipe = TARGET / "debug" / self.folder.name, 'cargo build && cp "$0" "$FOLDER"'
+        key = self.run("rustc", "-vV") + MANIFEST + (self.folder / "src/main.rs").read_text() + recipe
+        cached = self.run(ROOT / "scripts/cached", program.name, key, "sh", "-c", recipe, program)
+        shutil.copy(Path(cached.strip()) / program.name, program)
+
+    def run(self, *command: str | Path) -> str:
+        settings = {"CARGO_TARGET_DIR": str(TARGET), "CARGO_PROFILE_DEV_DEBUG": "false", "CARGO_INCREMENTAL": "0"}
+        settings["CARGO_PROFILE_DEV_CODEGEN_UNITS"] = "2"
         return subprocess.run(
             command, cwd=self.folder, env=os.environ | settings, check=True, text=True, stdout=subprocess.PIPE
         ).stdout

@@ -31,7 +31,8 @@ def main() -> None:
     os.environ["PATH"] = f"{Path(sys.argv[1]).resolve().parent}:{os.environ['PATH']}"
     shell("ip link set lo up")
     service.serve_and_kill(folder / "kv")
-    service.take_over_from_release(folder / "released")
+    for commit in service.RELEASES:
+        service.take_over_from_release(folder / commit, commit)
     upgrade.roll_out(folder / "queue")
 
 

@@ -11,6 +11,8 @@ from pathlib import Path
 from outside import COMMANDS, IDS, SOURCE, Crate, Nodes, request
 from system import shell, until
 
+RELEASES = ["cfe76432", "87e592b3"]
+
 
 def build_and_simulate(outside: Path) -> None:
     assert len(SOURCE.splitlines()) < 100
@@ -22,7 +24,8 @@ def build_and_simulate(outside: Path) -> None:
     assert not crates & {"jangada-console", "jangada-daemon", "jangada-s3", "quick-xml"}
     assert "survives_faults ... ok" in crate.cargo("test", "--bin", "kv")
     crate.cargo("build")
-    Crate(outside / "kv_released", {"src/main.rs": SOURCE}, "cfe76432").cargo("build")
+    for commit in RELEASES:
+        Crate(outside / f"kv_{commit}", {"src/main.rs": SOURCE}, commit).build_once()
 
 
 @contextmanager
@@ -77,8 +80,8 @@ def serve_and_kill(folder: Path) -> None:
     nodes.kill(*IDS)
 
 
-def take_over_from_release(folder: Path) -> None:
-    nodes = Nodes(folder, "kv_released")
+def take_over_from_release(folder: Path, commit: str) -> None:
+    nodes = Nodes(folder, f"kv_{commit}")
     assert request(8001, "/plan", "PUT", "set sail ")[0] == 200
     # The released leader is the only evidence, and nobody writes.
     first = nodes.leader() % 3 + 1
@@ -91,7 +94,7 @@ def take_over_from_release(folder: Path) -> None:
         wait_for_more()
         shell(f"jangada snapshot --endpoints http://127.0.0.1:300{first}")
         wait_for_more()
-        nodes.replace("kv_released", first)
+        nodes.replace(f"kv_{commit}", first)
         for number in IDS:
             wait_for_more()
             nodes.replace("kv", number)

@@ -211,7 +211,7 @@ fn a_server_that_is_cut_off_or_removed_sends_its_watchers_away() {
 fn eventsource_and_httpx_sse_miss_nothing() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let (tools, programs) = (root.join("target/tools/sse"), root.join("tests/http/followers"));
-    if !tools.join("python/installed").exists() {
+    if !tools.join("python/bin/python").exists() {
         skip::because("eventsource (Node.js) and httpx-sse (Python) are not installed");
         return;
     }
@@ -219,7 +219,7 @@ fn eventsource_and_httpx_sse_miss_nothing() {
     let url = format!("http://{}/v1/watch?prefix=a", cluster.http(1));
     let (mut node, mut python) =
         (Command::new("node"), Command::new(tools.join("python/bin/python")));
-    node.env("NODE_PATH", tools.join("node_modules")).arg(programs.join("follow.cjs"));
+    node.env("NODE_PATH", tools.join("javascript/node_modules")).arg(programs.join("follow.cjs"));
     python.arg(programs.join("follow.py"));
     let followers = [node, python].map(|mut command| Follower::start(command.arg(&url)));
     let wait_for = |text| followers.each_ref().map(|follower| follower.wait_for(text));

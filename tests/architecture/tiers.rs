@@ -1,0 +1,126 @@
+//! These tests make sure that every check runs somewhere: `scripts/checks/tiers.txt` assigns each to
+//! a tier, and no attribute hides a test from all of them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::Value;
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+/// The reasons for which a test may be ignored, with the folders in which something then runs it.
+const REASONS_TO_IGNORE: &[(&str, &[&str])] = &[
+    ("slow: scripts/check slow_tests", &["src", "tests"]),
+    ("needs the released program: scripts/check upgrade", &["tests/daemon"]),
+    // These are not tests, but generators and child processes.
+    ("writes the golden file of the current format, which is there", &["src/files"]),
+    ("writes a golden directory, which is there", &["src/storage"]),
+    ("it is the process that `survives_kill_9` kills", &["examples/ledger"]),
+    ("runs in a process of its own, until that is killed", &["tests/storage.rs"]),
+];
+
+/// Returns the files with this extension below a folder, each with its text.
+fn files(folder: impl AsRef<Path>, extension: &str) -> Vec<(PathBuf, String)> {
+    let entries = fs::read_dir(Path::new(ROOT).join(folder)).expect("the folder can be read");
+    let mut found = Vec::new();
+    for path in entries.map(|entry| entry.expect("the folder can be read").path()) {
+        if path.is_dir() {
+            found.extend(files(path, extension));
+        } else if path.extension().is_some_and(|it| it == extension) {
+            let text = fs::read_to_string(&path).expect("sources are UTF-8");
+            found.push((path, text));
+        }
+    }
+    found
+}
+
+/// Returns cargo's description of all targets of one kind.
+fn targets(kind: &str) -> Vec<Value> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["metadata", "--no-deps", "--format-version", "1"]).current_dir(ROOT);
+    let output = cargo.output().expect("cargo runs tests");
+    let metadata: Value = serde_json::from_slice(&output.stdout).expect("it was asked for JSON");
+    let list = |value: &Value| value.as_array().expect("it is a list").clone();
+    let (packages, tested) =
+        (list(&metadata["packages"]), list(&metadata["workspace_default_members"]));
+    assert_eq!(
+        packages.len(),
+        tested.len(),
+        "`cargo test` skips a crate: add it to default-members"
+    );
+    let targets = packages.iter().flat_map(|package| list(&package["targets"]));
+    targets.filter(|target| target["kind"][0] == kind).collect()
+}
+
+fn text<'a>(target: &'a Value, field: &str) -> &'a str {
+    target[field].as_str().expect("cargo prints this field")
+}
+
+/// Returns the checks in those lines of the table that have this beginning.
+fn listed(beginning: &str) -> Vec<&'static str> {
+    let lines = include_str!("../../scripts/checks/tiers.txt").lines();
+    let lines = lines.filter(|line| line.starts_with(beginning) && !line.starts_with('#'));
+    sorted(lines.flat_map(|line| line.split_whitespace().skip(1)))
+}
+
+fn sorted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut names = Vec::from_iter(names);
+    names.sort_unstable();
+    names
+}
+
+#[test]
+fn every_check_is_in_exactly_one_tier() {
+    let (scripts, programs) = (files("scripts/checks", "sh"), targets("test"));
+    let lines = scripts.iter().flat_map(|(_, script)| script.lines());
+    let functions = lines.filter_map(|line| Some(line.strip_prefix("check_")?.split_once('(')?.0));
+    let checks = sorted(functions.chain(programs.iter().map(|it| text(it, "name"))));
+    let listed = listed("");
+    for check in &checks {
+        assert!(listed.contains(check), "add `{check}` to a line of scripts/checks/tiers.txt");
+    }
+    assert_eq!(listed, checks, "scripts/checks/tiers.txt has an unknown or repeated name");
+}
+
+#[test]
+fn the_first_tier_is_what_cargo_test_runs() {
+    let programs = targets("test");
+    let run = programs.iter().filter(|it| it["test"] == true).map(|it| text(it, "name"));
+    let advice = "exactly the test programs of the other tiers need `test = false` in Cargo.toml";
+    assert_eq!(listed("test:"), sorted(run.chain(["unit", "doctests"])), "{advice}");
+}
+
+#[test]
+fn no_manifest_turns_off_existing_tests() {
+    for library in targets("lib") {
+        let folder = Path::new(text(&library, "src_path")).with_file_name("");
+        for (setting, mark) in [("test", "#[cfg(test)]"), ("doctest", "```")] {
+            if library[setting] == false {
+                let hidden = files(&folder, "rs").into_iter().find(|it| it.1.contains(mark));
+                assert_eq!(hidden.map(|it| it.0), None, "its crate has `{setting} = false`");
+            }
+        }
+    }
+}
+
+#[test]
+fn no_attribute_hides_a_test_from_all_checks() {
+    for (path, source) in ["src", "tests", "examples"].iter().flat_map(|it| files(it, "rs")) {
+        let path = path.strip_prefix(ROOT).expect("it is in the repository");
+        let lines = Vec::from_iter(source.lines().map(str::trim));
+        for attributes in lines.split(|line| !line.starts_with("#[")) {
+            let find = |start| attributes.iter().find(|it| it.starts_with(start));
+            if let Some(ignore) = find("#[ignore") {
+                let is_known = REASONS_TO_IGNORE.iter().any(|(reason, folders)| {
+                    ignore.contains(reason) && folders.iter().any(|it| path.starts_with(it))
+                });
+                assert!(is_known, "{path:?}: no check runs a test with {ignore}");
+            }
+            let is_test = find("#[test]").or(find("#[tokio::test")).is_some();
+            let feature =
+                find("#[cfg(feature = \"museum\"").or(find("#[cfg(feature = \"fuzzing\""));
+            assert!(!is_test || feature.is_none(), "{path:?}: `cargo test` lacks {feature:?}");
+        }
+    }
+}
