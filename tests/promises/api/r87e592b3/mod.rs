@@ -2,6 +2,7 @@
 //! fields, variants and traits. The crate `jangada-allocator` and the traits named `...Ext` are left
 //! out, because their documentation says that they are not for programs.
 #![allow(unused_imports, reason = "to import a name is to check that it exists")]
+#![allow(clippy::type_complexity, reason = "the signatures are those of the release")]
 
 mod actors;
 mod client;
