@@ -196,9 +196,8 @@ fn check_documented(method: &str, target: &str, answer: &Answer) {
         Some(_) => "/v1/files/{name}".to_owned(),
         None => match path.splitn(4, '/').collect::<Vec<_>>()[..] {
             ["", "v1", "upload", _] => "/v1/upload/{id}/{name}".to_owned(),
-            ["", "v1", kind @ ("locks" | "copy" | "attributes" | "uploads" | "keys"), _] => {
-                format!("/v1/{kind}/{{name}}")
-            }
+            ["", "v1", "cluster" | "lock" | "machine", _] => path.to_owned(),
+            ["", "v1", kind, _] => format!("/v1/{kind}/{{name}}"),
             _ => path.to_owned(),
         },
     };

@@ -1,8 +1,11 @@
 //! This test pins the operations of the S3 port, with their parameters. `tests/s3` has real
 //! clients.
 
-use crate::process::{Cluster, ClusterOptions, PATIENCE};
-use crate::signer::{Key, Request, connect};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::json;
+
+use crate::process::{Cluster, ClusterOptions, PATIENCE, request};
+use crate::signer::{Key, Request, connect, timestamp};
 
 /// The operation as the metrics name it, method and target, headers, body, and the answer's status.
 type Call = (&'static str, &'static str, Headers, &'static str, u16);
@@ -14,6 +17,8 @@ const FROM_A: Headers = &[("x-amz-copy-source", "/box/a")];
 const PARTS: &str = "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber>\
     <ETag>\"1cb251ec0d568de6a929b520c4aed8d1\"</ETag></Part></CompleteMultipartUpload>";
 const KEYS: &str = "<Delete><Object><Key>a</Key></Object><Object><Key>c</Key></Object></Delete>";
+const SUSPENDED: &str =
+    "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>";
 const TAGS: &str = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
 const CORS: &str = "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin>\
     <AllowedMethod>PUT</AllowedMethod></CORSRule></CORSConfiguration>";
@@ -48,6 +53,11 @@ const CALLS: &[Call] = &[
     ("PutObjectTagging", "PUT /box/a?tagging=", &[], TAGS, 200),
     ("DeleteObjectTagging", "DELETE /box/a?tagging=", &[], "", 204),
     ("GetObjectAcl", "GET /box/a?acl=", &[], "", 200),
+    ("GetObjectRetention", "GET /box/a?retention=", &[], "", 400),
+    ("GetObjectLegalHold", "GET /box/a?legal-hold=", &[], "", 400),
+    ("PutBucketVersioning", "PUT /box?versioning=", &[], SUSPENDED, 200),
+    ("GetBucketSetting", "GET /box?publicAccessBlock=", &[], "", 404),
+    ("DeleteBucketSetting", "DELETE /box?publicAccessBlock=", &[], "", 204),
     ("GetBucketAcl", "GET /box?acl=", &[], "", 200),
     ("PutBucketSetting", "PUT /box?cors=", &[], CORS, 200),
     ("PutBucketSetting", "PUT /box?lifecycle=", &[], LIFECYCLE, 200),
@@ -106,4 +116,36 @@ fn operations_of_s3_stay() {
     for (operation, ..) in CALLS {
         assert!(metrics.contains(&format!("operation=\"{operation}\"")), "{operation}");
     }
+}
+
+#[test]
+fn uploads_from_forms_stay() {
+    let cluster =
+        Cluster::with_options(ClusterOptions { servers: 1, s3: true, ..Default::default() });
+    let (key, address) = (Key::create(&cluster, cluster.leader(), "all --admin *"), cluster.s3(1));
+    assert_eq!(key.ask(&address, "PUT", "/box", "").status, 200);
+    let time = timestamp();
+    let scope = format!("{}/us-east-1/s3/aws4_request", &time[..8]);
+    let signed = [
+        ("bucket", "box"),
+        ("key", "a"),
+        ("x-amz-algorithm", "AWS4-HMAC-SHA256"),
+        ("x-amz-credential", &format!("{}/{scope}", key.id)),
+        ("x-amz-date", &time),
+    ];
+    let conditions = signed.map(|(name, value)| json!({ name: value }));
+    let policy = json!({ "expiration": "2200-01-01T00:00:00Z", "conditions": conditions });
+    let policy = &*BASE64_STANDARD.encode(policy.to_string());
+    let rest =
+        [("policy", policy), ("x-amz-signature", &key.sign(&scope, policy)), ("file", "text")];
+    let parts = signed.iter().chain(&rest).map(|(name, value)| {
+        format!("--end\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n")
+    });
+    let (kind, form) =
+        ("multipart/form-data; boundary=end", String::from_iter(parts) + "--end--\r\n");
+    assert_eq!(
+        request(&address, "POST", "/box", kind, &form, PATIENCE),
+        Some((204, String::new()))
+    );
+    assert_eq!(key.ask(&address, "GET", "/box/a", "").body, "text");
 }

@@ -58,6 +58,15 @@ impl Key {
         Response::read(stream, request.method == "HEAD")
     }
 
+    /// Signs a request's "string to sign", or the policy of a form.
+    pub(crate) fn sign(&self, scope: &str, text: &str) -> String {
+        let sign = |key: Vec<u8>, part: &str| {
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
+        };
+        let secret = format!("AWS4{}", self.secret).into_bytes();
+        hex(&scope.split('/').chain([text]).fold(secret, sign))
+    }
+
     /// All of a request but its body.
     pub(crate) fn head(&self, host: &str, request: Request<'_>) -> String {
         let Request { method, target, headers, body } = request;
@@ -75,11 +84,7 @@ impl Key {
         let canonical = [method, path, &query.join("&"), &lines("\n"), &names, &content].join("\n");
         let scope = format!("{}/us-east-1/s3/aws4_request", &time[..8]);
         let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", sha256(canonical.as_bytes()));
-        let sign = |key: Vec<u8>, part: &str| {
-            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
-        };
-        let secret = format!("AWS4{}", self.secret).into_bytes();
-        let signature = hex(&scope.split('/').chain([text.as_str()]).fold(secret, sign));
+        let signature = self.sign(&scope, &text);
         format!(
             "{method} {target} HTTP/1.1\r\n{}content-length: {}\r\nconnection: close\r\n\
              authorization: AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders={names}, \
@@ -138,7 +143,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// The time, as in `20260131T235959Z`.
-fn timestamp() -> String {
+pub(crate) fn timestamp() -> String {
     let now =
         rcgen::date_time_ymd(1970, 1, 1) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.to_hms());
