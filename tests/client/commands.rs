@@ -433,7 +433,7 @@ fn a_large_file_streams_through_bounded_memory() {
 
 #[test]
 fn operators_see_and_steer_the_cluster() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::steady(3);
     let endpoints = all_endpoints(&cluster);
     let run = |arguments: &[&str]| run_anywhere(&endpoints, arguments, b"x");
     let status = run(&["status"]).good();
@@ -444,12 +444,17 @@ fn operators_see_and_steer_the_cluster() {
     assert_eq!(members["members"].as_array().unwrap().len(), 3);
     let old = cluster.leader();
     let to = cluster.running().into_iter().find(|id| *id != old).unwrap();
-    crate::process::until("the other leads", || {
-        // The server may lag behind at first, or not be elected in time.
-        let transfer = run(&["transfer", &to.to_string(), "-o", "json"]);
-        assert!(transfer.code != 0 || transfer.json() == json!({ "to": to }), "{transfer:?}");
-        (cluster.leader() == to).then_some(())
-    });
+    let accepted = |arguments: &[&str]| {
+        crate::process::until("the leader accepts it", || {
+            let output = run(arguments);
+            if output.code != 0 {
+                crate::process::assert_transient(&output.error);
+            }
+            (output.code == 0).then(|| output.json())
+        })
+    };
+    assert_eq!(accepted(&["transfer", &to.to_string(), "-o", "json"]), json!({ "to": to }));
+    crate::process::until("the other leads", || (cluster.leader() == to).then_some(()));
     assert_eq!(run(&["snapshot", "-o", "json"]).good().text().lines().count(), 3);
     // A condition that does not hold, and a change of members through any server.
     let removed = cluster.running().into_iter().find(|id| *id != to).unwrap().to_string();
@@ -457,10 +462,8 @@ fn operators_see_and_steer_the_cluster() {
     let twice = run(&["member", "set", "1,2,1"]);
     assert_eq!((twice.code, twice.error.contains("S1 is named twice")), (2, true), "{twice:?}");
     assert_eq!(run(&["member", "add", "0"]).code, 2);
-    let change = crate::process::until("the leader may change members", || {
-        Some(run(&["member", "remove", &removed, "-o", "json"])).filter(|it| it.code == 0)
-    });
-    assert_eq!(change.json()["remove"].to_string(), removed);
+    let change = accepted(&["member", "remove", &removed, "-o", "json"]);
+    assert_eq!(change["remove"].to_string(), removed);
     crate::process::until("it is no member", || {
         let members = run(&["member", "list", "-o", "json"]);
         let members = (members.code == 0).then(|| members.json())?;

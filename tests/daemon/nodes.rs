@@ -57,9 +57,16 @@ fn send(node: &Node<Bank>, method: &str, path: &str) -> (u16, String) {
     request(node.admin_address(), method, path, "application/json", "", PATIENCE).unwrap()
 }
 
-/// Runs a command until it succeeds, and returns its output.
+/// Runs a command that must succeed once the cluster is available, and returns its output.
 pub(crate) fn good(arguments: &[&str]) -> String {
-    until(&arguments.join(" "), || Some(run(arguments)).filter(|it| it.0 == 0)).1
+    const UNAVAILABLE: i32 = 4;
+    until(&arguments.join(" "), || {
+        let (code, output, error) = run(arguments);
+        if !matches!(code, 0 | UNAVAILABLE) {
+            crate::process::assert_transient(&error);
+        }
+        (code == 0).then_some(output)
+    })
 }
 
 #[test]

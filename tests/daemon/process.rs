@@ -150,6 +150,23 @@ pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
+/// Fails unless this refusal of a leadership transfer or a membership change passes by itself. A
+/// test may repeat its request only after such a refusal.
+#[track_caller]
+pub(crate) fn assert_transient(refusal: &str) {
+    let causes = [
+        "has just been elected",
+        "change is in progress",
+        "already hands over",
+        "is already the leader",
+        "does not answer",
+        "would respond",
+        "no_leader",
+        "not_leader",
+    ];
+    assert!(causes.iter().any(|cause| refusal.contains(cause)), "{refusal}");
+}
+
 /// Reads from a socket, again if a signal interrupts that. The system does not restart a call that has a
 /// timeout.
 pub(crate) fn uninterrupted<T>(mut read: impl FnMut() -> std::io::Result<T>) -> std::io::Result<T> {

@@ -10,7 +10,7 @@ fn serving(servers: u64) -> Option<Cluster> {
     if skip::without("curl") {
         return None;
     }
-    let flags = &["--https"];
+    let flags = &["--https", "--election-timeout", "1500ms..2500ms"];
     Some(Cluster::with_options(ClusterOptions { servers, tls: true, flags, ..Default::default() }))
 }
 
@@ -89,18 +89,20 @@ fn admin_requests_are_forwarded_over_https() {
     let to_third = format!(r#"{{"to":{third}}}"#);
     let output = admin_request(other, "/v1/cluster/transfer?redirect=true", &to_third);
     assert!(output.contains("not_leader") && output.ends_with(" 307"), "{output}");
-    until("the third leads", || {
-        // The third may lag behind at first, or not be elected in time.
-        admin_request(other, "/v1/cluster/transfer", &to_third);
-        (leader(&cluster) == third).then_some(())
-    });
+    let is_accepted = |path: &str, body: &str| {
+        let output = admin_request(other, path, body);
+        if !output.ends_with(" 202") {
+            crate::process::assert_transient(&output);
+        }
+        output.ends_with(" 202")
+    };
+    until("the transfer begins", || is_accepted("/v1/cluster/transfer", &to_third).then_some(()));
+    until("the third leads", || (leader(&cluster) == third).then_some(()));
     // The answer comes from the leader.
     let output = admin_request(other, "/v1/cluster/members", r#"{"remove":1,"if":99999}"#);
     assert!(output.contains("\"refused\"") && output.ends_with(" 409"), "{output}");
     until("the leader may change members", || {
-        let output =
-            admin_request(other, "/v1/cluster/members", &format!(r#"{{"remove":{first}}}"#));
-        output.ends_with(" 202").then_some(())
+        is_accepted("/v1/cluster/members", &format!(r#"{{"remove":{first}}}"#)).then_some(())
     });
     until("two members are left", || {
         let output = curl(&cluster, other, &[], "/v1/cluster");
