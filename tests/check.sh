@@ -22,7 +22,7 @@ set_up_bare_machine() {
     done
     for name in client daemon http; do cp "$root/tests/$name/main.rs" "tests/$name"; done
     for name in awk basename bash cat cksum cp cut dirname echo env find grep ln mkdir mktemp mv rm rmdir sed sort \
-        tar tee wc xargs; do
+        tar tee xargs; do
         ln -s "$(type -P "$name")" bin
     done
     mock bin/cargo '[ "$1" != test ] || echo "test result: ok. 3 passed; 0 failed"'
@@ -119,8 +119,8 @@ test_all_tiers_run_by_default_and_no_check_runs_twice() {
     use_small_tiers
     exits 0 scripts/check
     has_run 'test a b c d'
-    exits 0 scripts/check c first
-    has_run 'c b'
+    exits 0 scripts/check test unit c first
+    has_run 'test c b'
     for name in 'b c' '.*' ''; do exits 2 scripts/check "$name"; done
 }
 
@@ -147,7 +147,7 @@ test_a_missing_or_incomplete_cache_is_filled_again() {
     add_conda && touch interrupt
     exits 69 scripts/need restic
     for damage in 'rm interrupt' ': >target/tools/restic/tool' 'rm target/tools/restic/tool' 'rm -r .cache' \
-        'rm -r .cache && touch .cache'; do
+        'echo whale >target/tools/restic/tool' 'rm -r .cache && touch .cache'; do
         eval "$damage"
         exits 0 scripts/need restic
         has_installed $((++count))
@@ -168,12 +168,17 @@ test_a_fresh_clone_gets_the_libraries_but_not_our_crates() {
     rm -r target && mock bin/cargo
     exits 0 scripts/check unit
     test "$(ls target/debug/deps)" = libtokio.rlib
+    rm -r target && echo 'checksum = "other"' >Cargo.lock
+    exits 0 scripts/check unit
+    test ! -e target/debug
 }
 
 test_macos_names_the_tests_that_need_linux() {
     mock bin/uname 'echo Darwin'
     exits 0 scripts/check daemon links kubernetes s3 packages guide
     test "$(grep -c ', everything: this runs only on Linux' said)" = 6
+    exits 0 scripts/check test
+    says '^test, processes and promises: this runs only on Linux'
 }
 
 test_a_shallow_clone_skips_the_releases() {

@@ -49,13 +49,11 @@ own_console() {
 }
 
 check_examples() {
-    local name file tested=()
-    for file in $(grep -lE '^#\[(test|cfg\(test\))\]' examples/*.rs); do tested+=(--example "$(basename "$file" .rs)"); done
+    local name tested=() sources=(examples/{*,*/main}.rs) to_name='s,^examples/\([^/.]*\).*,\1,'
+    for name in $(grep -lE '^#\[.*test' "${sources[@]}" | sed "$to_name"); do tested+=(--example "$name"); done
     cargo build --locked --examples && cargo_test "${tested[@]}" && own_console || return 1
-    for file in examples/*.rs; do
-        name=$(basename "$file" .rs)
-        # This one is a service, which the check `guide` runs.
-        [[ $name != queue ]] || continue
+    # `queue` is a service, which the check `guide` runs.
+    for name in $(printf '%s\n' "${sources[@]}" | sed "$to_name" | grep -vx -e own_console -e queue); do
         echo "'example $name' target/debug/examples/$name"
         echo "'example $name --real' target/debug/examples/$name --real"
     done | two_at_once

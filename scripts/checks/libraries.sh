@@ -15,14 +15,17 @@ pack_libraries() (
     done | tar -cf - --format=pax -T -
 )
 
-libraries_key() {
-    rustc -vV && cksum Cargo.toml Cargo.lock
+# The cache has one entry for each compiler. It starts over when this text changes, so that outdated libraries do not
+# pile up in it.
+versions_and_profiles() {
+    sed -n '/^checksum/p' Cargo.lock && sed -n '/^#/d; /^\[profile/,$p' Cargo.toml
 }
 
 # Fills a new target directory from the cache. Each folder is renamed into place when it is complete.
 restore_libraries() {
     local cached folder staged=target/restoring
-    cached=$(scripts/cached libraries "$(libraries_key)" false) || return 0
+    cached=$(scripts/cached libraries "$(rustc -vV)" false) || return 0
+    [[ $(cat "$cached/built-from") == "$(versions_and_profiles)" ]] || return 0
     rm -rf "$staged" && mkdir -p "$staged"
     if tar -xf "$cached/libraries.tar" -C "$staged"; then
         for folder in "$staged"/*; do [[ -e target/${folder##*/} ]] || mv "$folder" target; done
@@ -32,11 +35,12 @@ restore_libraries() {
 
 # Replaces the cached libraries with those that this run has restored and built.
 save_libraries() {
-    export -f pack_libraries pack_all_libraries
-    scripts/cached --replace libraries "$(libraries_key)" pack_all_libraries >/dev/null ||
+    export -f pack_libraries pack_all_libraries versions_and_profiles
+    scripts/cached --replace libraries "$(rustc -vV)" pack_all_libraries >/dev/null ||
         echo "scripts/check: the libraries could not be cached, so the next fresh clone builds them again"
 }
 
 pack_all_libraries() (
+    versions_and_profiles >"$FOLDER/built-from"
     cd target && pack_libraries . {.,*,*/*}/{debug,release} >"$FOLDER/libraries.tar"
 )

@@ -30,10 +30,14 @@ clippy() {
 check_lints() {
     needs clippy
     # `--all-targets` leaves out the test programs that have `test = false`.
-    clippy --all-features --all-targets && clippy --all-features --test '*' &&
-        # The laboratory alone builds the lower crates without their features for disks and TCP.
-        clippy -p jangada-lab &&
-        lock_files_are_current
+    clippy --all-features --all-targets && clippy --all-features --test '*' && lock_files_are_current
+}
+
+# Lints the code that is compiled only without some feature: the laboratory has neither disks nor TCP, and the server
+# by default has neither S3 nor object stores.
+check_features() {
+    needs clippy
+    clippy -p jangada-lab && clippy -p jangada-daemon
 }
 
 # The benchmarks and the fuzz targets have their own lock files, which must follow the workspace's dependencies.
@@ -101,7 +105,8 @@ check_fuzz() {
 
 # Type-checks the code for macOS. That needs no compiled C code, so `true` stands in for the cross compiler.
 check_macos() {
+    local check=(scripts/cross aarch64-apple-darwin check --locked --target-dir target/macos)
     needs macos_target
-    CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true \
-        scripts/cross aarch64-apple-darwin check --locked --all-targets --target-dir target/macos
+    export CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true
+    "${check[@]}" --all-targets && "${check[@]}" --test '*'
 }

@@ -25,7 +25,7 @@ fn files(folder: impl AsRef<Path>, extension: &str) -> Vec<(PathBuf, String)> {
     let entries = fs::read_dir(Path::new(ROOT).join(folder)).expect("the folder can be read");
     let mut found = Vec::new();
     for path in entries.map(|entry| entry.expect("the folder can be read").path()) {
-        if path.is_dir() {
+        if path.is_dir() && !path.is_symlink() && !path.ends_with("target") {
             found.extend(files(path, extension));
         } else if path.extension().is_some_and(|it| it == extension) {
             let text = fs::read_to_string(&path).expect("sources are UTF-8");
@@ -106,21 +106,25 @@ fn no_manifest_turns_off_existing_tests() {
 
 #[test]
 fn no_attribute_hides_a_test_from_all_checks() {
-    for (path, source) in ["src", "tests", "examples"].iter().flat_map(|it| files(it, "rs")) {
+    for (path, source) in
+        ["src", "tests", "examples", "benches"].iter().flat_map(|it| files(it, "rs"))
+    {
         let path = path.strip_prefix(ROOT).expect("it is in the repository");
         let lines = Vec::from_iter(source.lines().map(str::trim));
         for attributes in lines.split(|line| !line.starts_with("#[")) {
-            let find = |start| attributes.iter().find(|it| it.starts_with(start));
-            if let Some(ignore) = find("#[ignore") {
+            let find = |parts: &[&str]| {
+                attributes.iter().find(|it| parts.iter().any(|part| it.contains(part)))
+            };
+            if let Some(ignore) = find(&["#[ignore", ", ignore"]) {
                 let is_known = REASONS_TO_IGNORE.iter().any(|(reason, folders)| {
                     ignore.contains(reason) && folders.iter().any(|it| path.starts_with(it))
                 });
                 assert!(is_known, "{path:?}: no check runs a test with {ignore}");
             }
-            let is_test = find("#[test]").or(find("#[tokio::test")).is_some();
-            let feature =
-                find("#[cfg(feature = \"museum\"").or(find("#[cfg(feature = \"fuzzing\""));
-            assert!(!is_test || feature.is_none(), "{path:?}: `cargo test` lacks {feature:?}");
+            let is_test = find(&["#[test]", "::test", "cfg(test)", "all(test"]).is_some();
+            let feature = find(&["feature = \"museum\"", "feature = \"fuzzing\""]);
+            let is_hidden = is_test && feature.is_some_and(|it| !it.contains("not("));
+            assert!(!is_hidden, "{path:?}: `cargo test` lacks {feature:?}");
         }
     }
 }

@@ -1,6 +1,7 @@
 //! These tests ask `why` about incidents that are drawn from all orders of the scenario language.
 //! Whatever an answer claims is checked as a reader would check it: by deleting lines from the
-//! scenario, and running that. `JANGADA_INCIDENTS` sets their number.
+//! scenario, and running that. `JANGADA_INCIDENTS=N cargo test --test why -- --ignored` sets their
+//! number.
 
 mod draw;
 
