@@ -115,7 +115,7 @@ fn no_attribute_hides_a_test_from_all_checks() {
             let find = |parts: &[&str]| {
                 attributes.iter().find(|it| parts.iter().any(|part| it.contains(part)))
             };
-            if let Some(ignore) = find(&["#[ignore", ", ignore"]) {
+            if let Some(ignore) = find(&["#[ignore", ", ignore)", ", ignore ="]) {
                 let is_known = REASONS_TO_IGNORE.iter().any(|(reason, folders)| {
                     ignore.contains(reason) && folders.iter().any(|it| path.starts_with(it))
                 });

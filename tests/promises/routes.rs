@@ -40,7 +40,7 @@ const REQUESTS: &[(&str, &str, &str, u16)] = &[
     ("GET", "/v1/buckets/box", "", 200),
     ("DELETE", "/v1/buckets/box", "", 204),
     ("PUT", "/v1/files/g", "", 201),
-    ("PUT", "/v1/tags/g", r#"{"kind":"draft"}"#, 204),
+    ("PUT", "/v1/tags/g", r#"{"tags":{"kind":"draft"}}"#, 204),
     ("GET", "/v1/files/g/stat?author=true&layout=true", "", 200),
     ("GET", "/v1/size?prefix=a/&after=a/&consistency=stale", "", 200),
     ("GET", "/v1/overview", "", 200),
