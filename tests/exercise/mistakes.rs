@@ -8,7 +8,9 @@ fn assert_is_caught(stage: &str, [method, old, new]: [&str; 3], rule: &str, word
     let only = if is_thorough() { String::new() } else { format!("--stage {stage}") };
     let said = desk.expect(&format!("jangada exercise check raft {only}"), 1, words);
     let report: Vec<_> = said.lines().skip_while(|line| line.contains(" passes ")).collect();
-    assert!(report[0].starts_with(stage) && report[0].ends_with(&format!(": {rule}")), "{said}");
+    // Heartbeats alone can start a storm, so the whole check may catch one in an earlier stage.
+    assert!(report[0].starts_with(stage) || rule == "storm", "{said}");
+    assert!(report[0].ends_with(&format!(": {rule}")), "{said}");
     if let Some(blank) = blank_of(&desk.read("raft/raft.py"), method) {
         let named = report.iter().find(|line| line.starts_with("  look at ")).expect(&said);
         assert!(named.split([' ', ',']).any(|word| word == blank), "blank {blank}: {said}");
