@@ -13,14 +13,6 @@ use jangada::raft::{
 };
 use jangada::storage::{DataDir, DataDirError, ExpectedIdentity, Identity, Snapshot, inspect};
 
-#[path = "support/skip.rs"]
-#[expect(dead_code, reason = "these tests need no outside program")]
-mod skip;
-#[path = "support/small_disk.rs"]
-mod small_disk;
-
-use small_disk::SmallDisk;
-
 /// The environment variable that names the directory to the process that is killed.
 const CHILD: &str = "JANGADA_TEST_STORAGE_CHILD";
 const KILLS: usize = 12;
@@ -36,11 +28,7 @@ fn identity() -> Identity {
 
 /// Returns the entry at an index. It contains the index, and its length varies.
 fn entry(index: u64) -> Entry {
-    text(index, if index.is_multiple_of(LARGE) { 100 } else { 1 })
-}
-
-/// Returns an entry that is `times` as long as usual.
-fn text(index: u64, times: usize) -> Entry {
+    let times = if index.is_multiple_of(LARGE) { 100 } else { 1 };
     let text = format!("{index} ").repeat((1 + (index * 37 % 200) as usize) * times);
     Entry { term: Term(1), payload: Payload::Command(Bytes::from(text)) }
 }
@@ -162,50 +150,4 @@ fn durable_writes_survive_kill_9() {
     }
     assert!(acknowledged > 1000 && snapshots > 0, "{acknowledged} {snapshots} {torn}");
     println!("{KILLS} kills, {acknowledged} entries, {torn} torn tails");
-}
-
-/// Needs a small file system, which not everybody may mount.
-#[test]
-fn storage_waits_for_room_on_full_file_system() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("disk");
-    let Some(disk) = SmallDisk::mount(path.clone(), 64) else { return };
-    let path = path.join("data");
-    let founding = PersistentState::founding(Configuration::new([ServerId(1)]));
-    DataDir::create(&path, &identity(), &founding).unwrap();
-    let (woken, wakes) = channel();
-    let directory = DataDir::open(&path, ExpectedIdentity::default()).unwrap();
-    directory.on_progress(move || {
-        let _ = woken.send(());
-    });
-    let mut storage = directory.storage();
-    disk.fill(true);
-    let (mut next, mut moment) = (1, 0);
-    let mut write = storage.append(Index(next), vec![text(next, 1)].into());
-    while !storage.is_full() {
-        moment += 1;
-        let now = Time::from_nanos(moment);
-        storage.sync(now);
-        // In this order, because a full disk is reported together with the outcome of the write.
-        while storage.durable(now).unwrap().write < write && !storage.is_full() {
-            wakes.recv().unwrap();
-        }
-        if !storage.is_full() {
-            next += 1;
-            write = storage.append(Index(next), vec![text(next, 1)].into());
-        }
-    }
-    let durable = storage.durable(Time::default()).unwrap();
-    assert!(directory.is_full() && durable.last < Index(next) && next > 10_000, "{next}");
-    assert_eq!(storage.read(Index(next - 1), Index(next), u64::MAX).len(), 1, "reads go on");
-    disk.fill(false);
-    while storage.durable(Time::from_nanos(u64::MAX)).unwrap().write < write {
-        wakes.recv().unwrap();
-    }
-    assert!(!directory.is_full());
-    drop(storage);
-    directory.close().unwrap();
-    let directory = DataDir::open(&path, ExpectedIdentity::default()).unwrap();
-    let kept = directory.storage().load().persistent;
-    assert_eq!(kept.log.len() as u64, next);
 }

@@ -55,3 +55,4 @@ pub use crate::members::grace_period::expired;
 pub use crate::monitoring::logging::start_logging;
 pub use crate::run::embedded::{run_server, spawn};
 pub use crate::run::foreground::run_in_foreground;
+pub use crate::run::system::raise_file_limit;

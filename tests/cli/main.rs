@@ -6,6 +6,8 @@ mod cert;
 mod check_history;
 mod console;
 mod diagram;
+#[path = "../support/environment.rs"]
+mod environment;
 mod help;
 mod input;
 mod lesson;
@@ -19,6 +21,8 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use environment::isolate;
+
 /// Runs the program in the folder of the project.
 fn jangada(arguments: &[&str]) -> Output {
     jangada_in(Path::new("."), arguments)
@@ -30,10 +34,9 @@ fn jangada_in(directory: &Path, arguments: &[&str]) -> Output {
 
 /// Runs the program in a folder on these lines.
 fn console(directory: &Path, arguments: &[&str], lines: &(impl AsRef<[u8]> + ?Sized)) -> Output {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_jangada"))
+    let mut child = isolate(&mut Command::new(env!("CARGO_BIN_EXE_jangada")))
         .args(arguments)
         .current_dir(directory)
-        .env_remove("RUST_LOG")
         .env("HOME", directory.canonicalize().unwrap().join("home"))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::{jangada, text};
+use crate::{isolate, jangada, text};
 
 /// Runs the first seeds with all faults. `scripts/check simulation whole` runs hundreds.
 fn assert_seeds_pass(count: u64, flags: &[&str]) {
@@ -154,7 +154,7 @@ fn rejects_bug_without_museum_feature() {
     for arguments in
         [sim, &["run", "none.jangada"], &["replay", "7"], &["explore", "-q"], &["serve"], &[]]
     {
-        let output = std::process::Command::new(env!("CARGO_BIN_EXE_jangada"))
+        let output = isolate(&mut std::process::Command::new(env!("CARGO_BIN_EXE_jangada")))
             .env("JANGADA_BUG", "votes-twice")
             .args(arguments)
             .output()
@@ -196,7 +196,7 @@ fn printing_and_tracing_end_when_nobody_reads() {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
         let mut sim = std::process::Command::new(env!("CARGO_BIN_EXE_jangada"));
-        sim.args(["sim", "--whole", "--seeds", "0..1000000000", flag]).stdout(writer);
+        isolate(&mut sim).args(["sim", "--whole", "--seeds", "0..1000000000", flag]).stdout(writer);
         assert_eq!(sim.status().unwrap().code(), Some(code));
     }
 }

@@ -3,6 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
 
 mod all_orders;
+#[path = "../support/environment.rs"]
+mod environment;
 mod incidents;
 mod long_runs;
 mod overwritten;
@@ -11,6 +13,7 @@ mod replay;
 use std::path::Path;
 use std::time::Duration;
 
+use environment::isolate;
 use jangada::raft::Time;
 use jangada::replay::Timeline;
 use jangada::script::{Inquiry, Scenario};
@@ -510,7 +513,7 @@ fn documented_answers_match() {
     for block in learning.split("```").filter(|block| block.contains("$ jangada why")) {
         let (command, answer) = block.trim_start().split_once('\n').unwrap();
         let words = command.strip_prefix("$ jangada ").unwrap().split(' ');
-        let output = std::process::Command::new(env!("CARGO_BIN_EXE_jangada"))
+        let output = isolate(&mut std::process::Command::new(env!("CARGO_BIN_EXE_jangada")))
             .args(words)
             .current_dir(root)
             .output()
@@ -557,7 +560,7 @@ fn trace_and_scenario_give_same_answer() {
     let scenario = "servers 3\nseed 7\nwait leader\nwait 1s\nspeed leader slow\nwait 1s\n";
     std::fs::write(directory.path().join("slow.jangada"), scenario).unwrap();
     let jangada = |arguments: &str| {
-        let output = std::process::Command::new(env!("CARGO_BIN_EXE_jangada"))
+        let output = isolate(&mut std::process::Command::new(env!("CARGO_BIN_EXE_jangada")))
             .args(arguments.split(' '))
             .current_dir(directory.path())
             .output()

@@ -5,7 +5,7 @@
 pub(crate) mod embedded;
 pub(crate) mod foreground;
 mod signals;
-mod system;
+pub(crate) mod system;
 
 use jangada_engine::{ClockKind, run};
 

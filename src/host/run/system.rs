@@ -53,7 +53,7 @@ pub(super) fn exit_if_disk_hangs(patience: Duration, why: String, code: u8) -> S
 
 /// Raises the limit of open files to its maximum. Connections and contents being read take file
 /// descriptors, and the default limit is often 1,024.
-pub(super) fn raise_file_limit() {
+pub fn raise_file_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     // On macOS, the maximum is usually infinite, but no process may open that many. All may open
     // this many.

@@ -66,6 +66,8 @@ struct Site(TempDir);
 
 impl Site {
     fn new() -> Self {
+        // With many cores, more nodes run at once than the default limit allows.
+        jangada_host::internal::raise_file_limit();
         Self(tempfile::tempdir().unwrap())
     }
 

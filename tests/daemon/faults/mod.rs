@@ -1,6 +1,7 @@
 //! These tests inject faults into a cluster of processes and into its disks.
 
 mod room;
+mod storage;
 
 use std::time::Duration;
 
