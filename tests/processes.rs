@@ -46,7 +46,9 @@ impl Api {
                 Some((response.status, response.body))
             }
         };
-        until("the cluster responds", || attempt().filter(|(status, _)| *status < 500))
+        until("the cluster responds", || {
+            attempt().filter(|(status, _)| !matches!(status, 503 | 504))
+        })
     }
 
     /// Writes new files until the receiver is dropped. That gets the names of the acknowledged ones.

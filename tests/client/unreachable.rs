@@ -108,7 +108,11 @@ fn status_says_who_is_no_member_any_more() {
     let endpoints = [leader, removed].map(|id| http(&cluster, id)).join(",");
     let run = |arguments: &[&str]| run_anywhere(&endpoints, arguments, b"");
     until("it is removed", || {
-        (run(&["member", "remove", &removed.to_string()]).code == 0).then_some(())
+        let output = run(&["member", "remove", &removed.to_string()]);
+        if output.code != 0 {
+            crate::process::assert_transient(&output.error);
+        }
+        (output.code == 0).then_some(())
     });
     until("two are left", || {
         (cluster.status(leader)?["members"].as_array()?.len() == 2).then_some(())

@@ -235,7 +235,7 @@ fn the_directory_of_a_node_is_verified_salvaged_adopted_and_joined_again() {
     write(&nodes[0], 1);
     members.insert(3, ANY.to_owned());
     let again = builder::<1>(folder, "n", 3).members(members).start_blocking().unwrap();
-    until("it leads", || block_on(again.transfer_leadership(3)).ok());
+    block_on(again.transfer_leadership(3)).unwrap();
     assert_eq!(read(&again), (4, Some('a')));
 }
 

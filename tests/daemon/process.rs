@@ -15,11 +15,14 @@ use serde_json::{Value, json};
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
 
+#[path = "../support/environment.rs"]
+mod environment;
 #[path = "../support/skip.rs"]
 pub(crate) mod skip;
 #[path = "../support/small_disk.rs"]
 mod small_disk;
 
+use environment::isolate;
 pub(crate) use small_disk::SmallDisk;
 
 /// The time limit of every wait.
@@ -100,11 +103,7 @@ pub(crate) fn jangada(arguments: &[&str]) -> Command {
 /// Does the same for another program, if there is one.
 fn command_of(program: Option<&PathBuf>, arguments: &[&str]) -> Command {
     let mut command = program.map_or(Command::new(env!("CARGO_BIN_EXE_jangada")), Command::new);
-    // Settings from the environment must not affect the test.
-    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("JANGADA_")) {
-        command.env_remove(name);
-    }
-    command.env_remove("RUST_LOG").args(arguments).stdin(Stdio::null());
+    isolate(&mut command).args(arguments).stdin(Stdio::null());
     command
 }
 
@@ -125,7 +124,7 @@ pub(crate) fn shell(script: &str, folder: &Path) -> Command {
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").expect("a PATH"));
     let mut command = Command::new("bash");
     command.args(["-euo", "pipefail", "-c", script]).current_dir(folder).stdin(Stdio::null());
-    command.env("PATH", path);
+    isolate(&mut command).env("PATH", path);
     command
 }
 
@@ -443,10 +442,14 @@ impl Cluster {
 
     /// Repeats a POST request with a JSON body until it succeeds.
     pub(crate) fn post_until_accepted(&self, what: &str, id: u64, path: &str, body: &Value) {
-        until(what, || {
-            let (code, _) = self.post(id, path, body)?;
-            (200..300).contains(&code).then_some(())
-        });
+        until(what, || self.is_accepted(id, path, body).then_some(()));
+    }
+
+    /// Sends a POST request that may fail only because of the cluster's state at this moment.
+    fn is_accepted(&self, id: u64, path: &str, body: &Value) -> bool {
+        let Some((code, text)) = self.post(id, path, body) else { return false };
+        assert!(matches!(code, 200..300 | 409 | 503 | 504), "POST {path}: {code} {text}");
+        code < 300
     }
 
     /// Asks one server to transfer leadership to another, until that one leads. It may lag behind
@@ -455,7 +458,7 @@ impl Cluster {
         until("it leads", || {
             let leads = self.leader() == to;
             if !leads {
-                self.post(via, "/v1/cluster/transfer", &json!({ "to": to }));
+                self.is_accepted(via, "/v1/cluster/transfer", &json!({ "to": to }));
             }
             leads.then_some(())
         });

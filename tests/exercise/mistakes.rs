@@ -5,11 +5,12 @@ use crate::{Desk, is_thorough};
 
 fn assert_is_caught(stage: &str, [method, old, new]: [&str; 3], rule: &str, words: &str) {
     let desk = Desk::up_to(stage).edit(method, old, new);
-    let only = if is_thorough() { String::new() } else { format!("--stage {stage}") };
+    // Heartbeats alone can start a storm, so the whole check may catch one in an earlier stage.
+    let is_whole = is_thorough() && rule != "storm";
+    let only = if is_whole { String::new() } else { format!("--stage {stage}") };
     let said = desk.expect(&format!("jangada exercise check raft {only}"), 1, words);
     let report: Vec<_> = said.lines().skip_while(|line| line.contains(" passes ")).collect();
-    // Heartbeats alone can start a storm, so the whole check may catch one in an earlier stage.
-    assert!(report[0].starts_with(stage) || rule == "storm", "{said}");
+    assert!(report[0].starts_with(stage), "{said}");
     assert!(report[0].ends_with(&format!(": {rule}")), "{said}");
     if let Some(blank) = blank_of(&desk.read("raft/raft.py"), method) {
         let named = report.iter().find(|line| line.starts_with("  look at ")).expect(&said);

@@ -1,8 +1,8 @@
 //! These tests check that any server answers a request: on its own, by forwarding to the leader, or
 //! by redirecting to it.
 
-use crate::process::{Cluster, until};
-use crate::raw_client::{RawClient, ask, get};
+use crate::process::{Cluster, assert_transient, until};
+use crate::raw_client::{Answer, RawClient, ask, get};
 
 const CLIENT: &str = "4f4c0f3a-0000-4000-8000-000000000001";
 
@@ -49,7 +49,7 @@ fn any_server_answers_or_redirects_to_the_leader() {
 
 #[test]
 fn admin_requests_are_forwarded_to_the_leader() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::steady(3);
     let leader = cluster.leader();
     let other = follower(&cluster, leader);
     let third = 6 - leader - other;
@@ -57,7 +57,16 @@ fn admin_requests_are_forwarded_to_the_leader() {
     let to_leader =
         ask(&cluster, other, "POST", "/v1/cluster/transfer?redirect=true", &[], body.as_bytes());
     assert_eq!((to_leader.status, to_leader.problem().as_str()), (307, "not_leader"));
-    cluster.transfer_leadership(other, third);
+    let is_accepted = |answer: Answer| {
+        if answer.status != 202 {
+            assert_transient(&String::from_utf8_lossy(&answer.body));
+        }
+        (answer.status == 202).then_some(())
+    };
+    until("the transfer begins", || {
+        is_accepted(ask(&cluster, other, "POST", "/v1/cluster/transfer", &[], body.as_bytes()))
+    });
+    until("the third leads", || (cluster.leader() == third).then_some(()));
     let at = cluster.status(third).unwrap()["configuration_index"].as_u64().unwrap();
     let members =
         |id, body: String| ask(&cluster, id, "POST", "/v1/cluster/members", &[], body.as_bytes());
@@ -78,8 +87,7 @@ fn admin_requests_are_forwarded_to_the_leader() {
     }
     // A new leader may change the members once it has committed an entry of its own term.
     until("the third changes the members", || {
-        let answer = members(leader, format!(r#"{{"remove":{leader},"if":{at}}}"#));
-        (answer.status == 202).then_some(())
+        is_accepted(members(leader, format!(r#"{{"remove":{leader},"if":{at}}}"#)))
     });
     until("it has left", || {
         let status = cluster.status(third)?;

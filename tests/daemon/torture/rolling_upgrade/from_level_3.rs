@@ -152,7 +152,7 @@ impl Run {
             let request = Request { method: "PUT", target, headers, body: b"once" };
             let answer = until("the cluster answers", || {
                 let stream = connect(&self.cluster.s3(id), PATIENCE).unwrap();
-                key.send(stream, request).ok().filter(|answer| answer.status < 500)
+                key.send(stream, request).ok().filter(|answer| !matches!(answer.status, 503 | 504))
             });
             assert_eq!(answer.status, 200, "S{id}: {answer:?}");
         }
