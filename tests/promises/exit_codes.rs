@@ -29,6 +29,10 @@ fn exit_codes_of_the_tools_stay() {
         ("grade new-leader missing", 1),
         ("grade no-such-lesson calm.jangada", 2),
         ("adopt missing --machine bank", 3),
+        ("exercise new python new", 0),
+        ("exercise new cobol other", 2),
+        ("archive ls", 2),
+        ("archive verify", 2),
         ("cluster create a,b,c --dir calm.jangada", 1),
     ] {
         let arguments: Vec<_> = command.split(' ').collect();
@@ -38,7 +42,7 @@ fn exit_codes_of_the_tools_stay() {
 }
 
 #[test]
-fn exit_codes_of_copies_locks_and_keys_stay() {
+fn exit_codes_of_the_client_commands_stay() {
     let cluster = Cluster::alone(&[]);
     std::fs::write(cluster.path("text"), "text").unwrap();
     for (command, code) in [
@@ -59,6 +63,18 @@ fn exit_codes_of_copies_locks_and_keys_stay() {
         ("lock job -- ./text", 126),
         ("lock job -- ./missing", 127),
         ("key revoke missing", 3),
+        ("token list", 0),
+        ("token revoke missing", 3),
+        ("du", 0),
+        ("tag a kind=draft", 0),
+        ("tag missing kind=draft", 3),
+        ("bucket create box", 0),
+        ("bucket list", 0),
+        ("bucket delete box", 0),
+        ("bucket delete box", 3),
+        ("bucket show box", 3),
+        ("archive now", 5),
+        ("unlock not-a-token", 2),
         ("upgrade", 0),
         ("upgrade --raise --to 1", 5),
     ] {

@@ -3,6 +3,9 @@
 use crate::process::{Cluster, until};
 use crate::raw_client::{RawClient, ask, get};
 
+const NEW_TOKEN: &str = r#"{"name":"a","roles":["read"],"rate":1,
+    "hash":"sha256:0000000000000000000000000000000000000000000000000000000000000000"}"#;
+
 /// Requests in the order in which they are sent: method, target, body, and the answer's status.
 /// Unknown parameters are refused, so each one that is named here is known.
 const REQUESTS: &[(&str, &str, &str, u16)] = &[
@@ -45,7 +48,17 @@ const REQUESTS: &[(&str, &str, &str, u16)] = &[
     ("GET", "/v1/size?prefix=a/&after=a/&consistency=stale", "", 200),
     ("GET", "/v1/overview", "", 200),
     ("GET", "/v1/credentials", "", 200),
+    ("POST", "/v1/credentials", r#"{"keys":[],"tokens":[]}"#, 204),
     ("GET", "/v1/tokens", "", 200),
+    // The server has no tokens, no access keys, no archive and no custom state machine.
+    ("POST", "/v1/tokens", NEW_TOKEN, 409),
+    ("DELETE", "/v1/tokens/a", "", 404),
+    ("POST", "/v1/links", r#"{"name":"box/a","key":"a","seconds":1,"endpoint":"http://a"}"#, 409),
+    ("POST", "/v1/cluster/archive", r#"{"ticket":null}"#, 409),
+    ("GET", "/v1/machine", "", 409),
+    ("GET", "/v1/machine/backup?consistency=stale", "", 409),
+    ("POST", "/v1/machine/restore?replace=true", "x", 409),
+    ("POST", "/v1/machine/upgrade", r#"{"version":1}"#, 409),
     ("GET", "/v1/cluster/checkup", "", 200),
     ("GET", "/v1/cluster", "", 200),
     ("POST", "/v1/cluster/members?redirect=true", r#"{"add":{"id":2,"learner":true}}"#, 202),
