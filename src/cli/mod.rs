@@ -61,7 +61,7 @@ Examples:
 
 /// What the commands whose speed matters say in a build without optimizations.
 const DEBUG_BUILD_NOTE: Option<&str> = match cfg!(debug_assertions) {
-    true => Some("this is a debug build; one with `--release` is several times faster"),
+    true => Some("this is a debug build; `cargo build --release` makes a much faster one"),
     false => None,
 };
 
