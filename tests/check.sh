@@ -2,7 +2,7 @@
 # Tests what scripts/check selects, installs, caches, asks, skips and counts. Each case runs a copy of the scripts on
 # a made-up machine, whose PATH has only the basic utilities and mocks, so nothing is built or installed.
 set -euo pipefail
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(CDPATH='' cd "$(dirname "$0")/.." && pwd)
 . "$root/scripts/checks/report.sh"
 
 # mock PROGRAM [SCRIPT]: creates a program that notes its arguments in the file `calls`, and then runs the script.
@@ -21,8 +21,8 @@ set_up_bare_machine() {
         sed 's,:/usr/sbin:/sbin,,' "$root/scripts/$name" >"scripts/$name" && chmod +x "scripts/$name"
     done
     for name in client daemon http; do cp "$root/tests/$name/main.rs" "tests/$name"; done
-    for name in awk basename bash cat cksum cp cut dirname echo env find grep ln mkdir mktemp mv rm rmdir sed sort \
-        tar tee xargs; do
+    for name in awk basename bash cat cksum comm cp cut dirname echo env find grep ln mkdir mktemp mv readlink rm \
+        rmdir sed sort tar tee xargs; do
         ln -s "$(type -P "$name")" bin
     done
     mock bin/cargo '[ "$1" != test ] || echo "test result: ok. 3 passed; 0 failed"'
@@ -124,9 +124,18 @@ test_all_tiers_run_by_default_and_no_check_runs_twice() {
     for name in 'b c' '.*' ''; do exits 2 scripts/check "$name"; done
 }
 
-# Adds a micromamba that installs one file, and fails afterwards if there is a file `interrupt`.
+test_a_closed_pipe_starts_no_check() {
+    mock bin/fold 'exit 141'
+    exits 141 scripts/check --help
+    rm bin/xargs && mock bin/xargs "[ \$# = 0 ] || exit 141; exec $(type -P xargs)"
+    exits 141 scripts/check --list
+    has_not_called cargo
+}
+
+# Adds a micromamba that installs a file, a link and bytecode, and fails afterwards if there is a file `interrupt`.
 add_conda() {
-    mock bin/micromamba 'mkdir "$5" && echo whole >"$5/tool" && [ ! -e interrupt ]'
+    mock bin/micromamba 'mkdir "$5" && echo whole | tee "$5/a.pyc" >"$5/tool" && ln -s tool "$5/link" &&
+        [ ! -e interrupt ]'
 }
 
 has_installed() { test "$(grep -c ^micromamba calls) $(cat target/tools/restic/tool)" = "$1 whole"; }
@@ -134,7 +143,7 @@ has_installed() { test "$(grep -c ^micromamba calls) $(cat target/tools/restic/t
 test_a_tool_is_installed_once_for_all_checkouts() {
     add_conda
     exits 0 scripts/need restic
-    rm -r target
+    touch target/tools/restic/b.pyc && rm -r target
     exits 0 scripts/need restic
     has_installed 1
     sed -i.old 's/restic=[0-9.]*/restic=9/' scripts/need
@@ -147,11 +156,31 @@ test_a_missing_or_incomplete_cache_is_filled_again() {
     add_conda && touch interrupt
     exits 69 scripts/need restic
     for damage in 'rm interrupt' ': >target/tools/restic/tool' 'rm target/tools/restic/tool' 'rm -r .cache' \
-        'echo whale >target/tools/restic/tool' 'rm -r .cache && touch .cache'; do
+        'echo whale >target/tools/restic/tool' ': >target/tools/restic/a.pyc' \
+        'ln -sf nowhere target/tools/restic/link' 'rm -r .cache && touch .cache'; do
         eval "$damage"
         exits 0 scripts/need restic
         has_installed $((++count))
     done
+}
+
+test_a_moved_cache_is_filled_again() {
+    add_conda
+    exits 0 scripts/need restic
+    mv .cache moved
+    exits 0 XDG_CACHE_HOME="$PWD/moved" scripts/need restic
+    has_installed 2
+}
+
+test_the_lock_is_held_until_the_command_of_a_killed_run_ends() {
+    local held=0
+    type -P flock >/dev/null || { skip "test of the cache's lock" "flock is not installed" && return; }
+    ln -s "$(type -P flock)" bin && mkfifo started finish
+    env -i PATH="$PWD/bin" HOME="$PWD" scripts/cached a b bash -c 'echo >started; cat finish' &
+    { cat started && kill -9 $! && wait $!; } &>/dev/null || true
+    flock -n .cache/jangada/a-*.lock true || held=1
+    echo >finish && flock .cache/jangada/a-*.lock true
+    test "$held" = 1
 }
 
 test_the_cache_drops_what_is_not_used() {

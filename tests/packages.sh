@@ -2,7 +2,7 @@
 # Installs jangada outside the checkout in every way that the manual has, and uses each installation:
 # tests/packages.sh PROGRAM, where PROGRAM is what `cargo install` made. `scripts/check packages` runs it.
 set -euo pipefail
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(CDPATH='' cd "$(dirname "$0")/.." && pwd)
 
 fail() {
     echo "tests/packages.sh: $*" >&2

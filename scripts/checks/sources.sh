@@ -89,10 +89,16 @@ check_docs() {
 
 # Lints the benchmarks that have their own workspaces, and runs their unit tests, which need none of their features.
 check_benches() {
-    local failed=0 manifest
+    local failed=0 manifest features
     needs clippy
     for manifest in benches/*/Cargo.toml; do
-        clippy --manifest-path "$manifest" --target-dir target --all-targets || failed=1
+        features=--all-features
+        # The crate `raft` is built with a bundled `protoc`, which it lacks for recent Macs.
+        if [[ $manifest == */peers/* ]] && ! part_needs "the other Raft libraries" linux; then
+            features="--no-default-features --features ours"
+        fi
+        # shellcheck disable=SC2086 # The options are single words.
+        clippy --manifest-path "$manifest" --target-dir target --all-targets $features || failed=1
         cargo_test --manifest-path "$manifest" --target-dir target --no-default-features || failed=1
     done
     return "$failed"

@@ -42,6 +42,11 @@ test_program() {
     cargo_test --test "$@"
 }
 
+# Grades the exercise folders of a release. This is a promise, so it does not wait for the other tests of the exercise.
+check_old_exercises() {
+    test_program exercise released_folders
+}
+
 # Runs both solutions of the exercise through 2,000 seeds, and the whole check for each planted mistake.
 check_solutions() {
     build_optimized && JANGADA_THOROUGH=1 test_program exercise "${as_optimized[@]:?}" -- the_stages mistakes

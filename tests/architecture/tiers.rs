@@ -57,10 +57,15 @@ fn text<'a>(target: &'a Value, field: &str) -> &'a str {
     target[field].as_str().expect("cargo prints this field")
 }
 
+/// Returns the lines of the table that define a set of checks.
+fn sets() -> impl Iterator<Item = &'static str> {
+    let lines = include_str!("../../scripts/checks/tiers.txt").lines();
+    lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
 /// Returns the checks in those lines of the table that have this beginning.
 fn listed(beginning: &str) -> Vec<&'static str> {
-    let lines = include_str!("../../scripts/checks/tiers.txt").lines();
-    let lines = lines.filter(|line| line.starts_with(beginning) && !line.starts_with('#'));
+    let lines = sets().filter(|line| line.starts_with(beginning));
     sorted(lines.flat_map(|line| line.split_whitespace().skip(1)))
 }
 
@@ -81,6 +86,17 @@ fn every_check_is_in_exactly_one_tier() {
         assert!(listed.contains(check), "add `{check}` to a line of scripts/checks/tiers.txt");
     }
     assert_eq!(listed, checks, "scripts/checks/tiers.txt has an unknown or repeated name");
+}
+
+/// `scripts/check` would overlook a set with any other name, or take a check for that set.
+#[test]
+fn each_set_has_its_own_name_of_lowercase_letters() {
+    let sets = sorted(sets().map(|line| line.split(": ").next().expect("a line has a beginning")));
+    for set in &sets {
+        assert!(set.bytes().all(|it| it.is_ascii_lowercase()), "use only a to z in `{set}`");
+        let others = [listed(""), sets.clone(), vec!["ci", "quick"]].concat();
+        assert_eq!(others.iter().filter(|it| *it == set).count(), 1, "`{set}` has two meanings");
+    }
 }
 
 #[test]
