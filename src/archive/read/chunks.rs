@@ -1,6 +1,6 @@
 //! Reads the chunks of a point. Chunks that lie close together in a pack take one request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -157,6 +157,16 @@ impl Chunks {
         }
         needed.extend(rest);
         (needed.len() < leaves.len()).then_some(needed)
+    }
+
+    /// Returns the chunks of a snapshot that the hints attribute to the contents of files.
+    pub(super) fn contents_among(&self, leaves: &[ChunkId]) -> BTreeSet<ChunkId> {
+        let (mut contents, mut rest) = (BTreeSet::new(), leaves.iter());
+        while let Some(id) = rest.next() {
+            let count = self.hint_of(id).map_or(0, |hint| hint.chunks);
+            contents.extend(rest.by_ref().take(usize::try_from(count).unwrap_or(usize::MAX)));
+        }
+        contents
     }
 
     /// Keeps a chunk for later fetches, if there is room.

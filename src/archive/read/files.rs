@@ -1,7 +1,7 @@
 //! Opens a point as a file store without contents, and then reads the contents that are wanted. If
 //! those are all, that also verifies the checksum of the state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -47,16 +47,24 @@ pub struct Files {
 /// the chunks so far that had about the same length, so that many can be fetched at a time.
 #[derive(Default)]
 struct Guess {
-    /// For each power of two, how many chunks were skipped, and how many were needed.
-    counts: BTreeMap<u32, (u64, u64)>,
+    /// The chunks that hints attribute to the contents of files. Few of them are needed, so they
+    /// are counted apart from the blocks.
+    contents: BTreeSet<ChunkId>,
+    /// For each class of chunks, how many were skipped, and how many were needed.
+    counts: BTreeMap<(bool, u32), (u64, u64)>,
     /// How many chunks of any length were skipped, and the bytes of all that were needed.
     skipped: u64,
     needed_bytes: u64,
 }
 
 impl Guess {
-    fn learn(&mut self, length: usize, was_needed: bool) {
-        let (skipped, needed) = self.counts.entry(length.max(1).ilog2()).or_default();
+    /// Returns whether a chunk belongs to the contents, and its length as a power of two.
+    fn class(&self, id: &ChunkId, length: usize) -> (bool, u32) {
+        (self.contents.contains(id), length.max(1).ilog2())
+    }
+
+    fn learn(&mut self, id: &ChunkId, length: usize, was_needed: bool) {
+        let (skipped, needed) = self.counts.entry(self.class(id, length)).or_default();
         *if was_needed { needed } else { skipped } += 1;
         match was_needed {
             true => self.needed_bytes += length as u64,
@@ -65,9 +73,10 @@ impl Guess {
     }
 
     /// Whether it is worth fetching a chunk in advance.
-    fn is_likely(&self, length: usize) -> bool {
-        match self.counts.get(&length.max(1).ilog2()) {
+    fn is_likely(&self, id: &ChunkId, length: usize) -> bool {
+        match self.counts.get(&self.class(id, length)) {
             Some((skipped, needed)) => skipped * length as u64 <= needed * COST_OF_WAITING,
+            None if self.contents.contains(id) => false,
             // Among small files, blocks of all lengths are needed.
             None => (self.skipped + 1) * length as u64 <= self.needed_bytes,
         }
@@ -157,7 +166,7 @@ impl Point {
             ))
         };
         let invalid = |error: RestoreError| unusable(&error);
-        let mut guess = Guess::default();
+        let mut guess = Guess { contents: chunks.contents_among(leaves), ..Guess::default() };
         for (place, &id) in leaves.iter().enumerate() {
             // The blocks of files begin after the header.
             if is_partial && place == 1 {
@@ -165,11 +174,11 @@ impl Point {
             }
             let length = chunks.length(&id).unwrap_or(0);
             let is_needed = is_list(&id) || !restore.skip(ContentHash(id.0)).map_err(invalid)?;
-            guess.learn(length, is_needed);
+            guess.learn(&id, length, is_needed);
             passed += length as u64;
             if is_needed && !fetched.contains_key(&id) {
                 let likely =
-                    |id: &ChunkId| chunks.stored_length(id).filter(|it| guess.is_likely(*it));
+                    |id: &ChunkId| chunks.stored_length(id).filter(|it| guess.is_likely(id, *it));
                 let next = &leaves[place + 1..leaves.len().min(place + LOOKAHEAD)];
                 let batch = batches(next, |id| likely(id).unwrap_or(0)).next();
                 let ahead = batch.into_iter().flatten().filter(|id| likely(id).is_some());
@@ -303,15 +312,28 @@ impl Chunks {
 mod tests {
     use super::*;
 
+    const ANY: &ChunkId = &ChunkId([0; 32]);
+
     #[test]
     fn chunks_are_fetched_in_advance_if_their_like_was_needed_often_enough() {
         let mut guess = Guess::default();
-        guess.learn(200 << 10, true);
-        assert!(guess.is_likely(9 << 10) && !guess.is_likely(300 << 10));
-        guess.learn(40 << 10, true);
-        (0..10).for_each(|_| guess.learn(40 << 10, false));
-        assert!(guess.is_likely(150 << 10) && guess.is_likely(40 << 10));
-        (0..10).for_each(|_| guess.learn(40 << 10, false));
-        assert!(!guess.is_likely(40 << 10) && !guess.is_likely(1 << 20));
+        guess.learn(ANY, 200 << 10, true);
+        assert!(guess.is_likely(ANY, 9 << 10) && !guess.is_likely(ANY, 300 << 10));
+        guess.learn(ANY, 40 << 10, true);
+        (0..10).for_each(|_| guess.learn(ANY, 40 << 10, false));
+        assert!(guess.is_likely(ANY, 150 << 10) && guess.is_likely(ANY, 40 << 10));
+        (0..10).for_each(|_| guess.learn(ANY, 40 << 10, false));
+        assert!(!guess.is_likely(ANY, 40 << 10) && !guess.is_likely(ANY, 1 << 20));
+    }
+
+    #[test]
+    fn contents_are_not_fetched_in_advance_for_being_as_long_as_a_block() {
+        let content = ChunkId([1; 32]);
+        let mut guess = Guess { contents: [content].into(), ..Guess::default() };
+        guess.learn(ANY, 60 << 10, true);
+        assert!(!guess.is_likely(&content, 40 << 10) && !guess.is_likely(&content, 20 << 10));
+        // The lists of a large file's pieces are among the contents.
+        guess.learn(&content, 9 << 10, true);
+        assert!(guess.is_likely(&content, 9 << 10));
     }
 }
