@@ -44,10 +44,12 @@ install_last_commit() {
 # Creates FILE when `cargo install` is done. Errors are ignored, because each check builds its program again, which
 # waits for this build or reports what is wrong.
 build_ahead() {
+    local check
     set +e
     renice -n 19 -g 0
     is_selected simulation whole museum lessons solutions page && build_optimized
     is_selected page && scripts/need node && scripts/page --engine
+    for check in benches fuzz macos; do is_selected "$check" && ("check_$check"); done
     scripts/need linux history || return
     is_selected upgrade && scripts/released
     is_selected packages && install_last_commit

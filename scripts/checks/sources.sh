@@ -87,6 +87,9 @@ check_docs() {
     RUSTDOCFLAGS="$level warnings" cargo doc --locked --no-deps
 }
 
+# The benchmarks and the fuzz targets have their own target directory, so that `build_ahead` blocks no other build.
+as_separate=(--target-dir target/separate --config profile.dev.debug=false --config profile.dev.incremental=false)
+
 # Lints the benchmarks that have their own workspaces, and runs their unit tests, which need none of their features.
 check_benches() {
     local failed=0 manifest features
@@ -98,15 +101,15 @@ check_benches() {
             features="--no-default-features --features ours"
         fi
         # shellcheck disable=SC2086 # The options are single words.
-        clippy --manifest-path "$manifest" --target-dir target --all-targets $features || failed=1
-        cargo_test --manifest-path "$manifest" --target-dir target --no-default-features || failed=1
+        clippy --manifest-path "$manifest" "${as_separate[@]}" --all-targets $features || failed=1
+        cargo_test --manifest-path "$manifest" "${as_separate[@]}" --no-default-features || failed=1
     done
     return "$failed"
 }
 
 check_fuzz() {
     needs clippy cxx
-    clippy --manifest-path fuzz/Cargo.toml --target-dir target
+    clippy --manifest-path fuzz/Cargo.toml "${as_separate[@]}"
 }
 
 # Type-checks the code for macOS. That needs no compiled C code, so `true` stands in for the cross compiler.
