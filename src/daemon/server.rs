@@ -144,7 +144,8 @@ impl Config {
         self,
         read: impl Fn() -> Result<Self, ConfigError> + 'static,
     ) -> Result<(), ServerError> {
-        run_in_foreground(self.into_host(), file_store(), move || read().map(Self::into_host))
+        let read = Box::new(move || read().map(Self::into_host));
+        run_in_foreground(self.into_host(), file_store(), read)
     }
 }
 

@@ -108,7 +108,8 @@ impl<M: AnyMachine> Node<M> {
             spawned.map_err(NodeError::of_start)?.0
         } else {
             let (stop, stopped) = oneshot::channel();
-            let run = run_server(environment, config, machine, |_| {}, on_role, on_start, stopped);
+            let (on_role, on_start) = (Box::new(on_role), Box::new(on_start));
+            let run = run_server(environment, config, machine, &|_| {}, on_role, on_start, stopped);
             tokio::task::spawn_local(async move { on_end(run.await) });
             stop
         };

@@ -267,7 +267,8 @@ impl Machine {
         if id == ServerId(2) {
             config.check(&environment, &store)?;
         }
-        run_server(environment, config, store, observe, on_role, drop, stopped).await
+        let (on_role, on_start) = (Box::new(on_role), Box::new(drop));
+        run_server(environment, config, store, &observe, on_role, on_start, stopped).await
     }
 }
 

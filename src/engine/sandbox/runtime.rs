@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 
-use super::virtual_time::{VirtualTime, with_bug};
+use super::virtual_time::{Main, VirtualTime, block_on_with_bug, erase};
 use crate::caller::check_outside_runtime;
 
 /// The clock that drives a sandbox.
@@ -25,19 +25,25 @@ pub enum ClockKind {
 /// If the runtime cannot be created, as within another, such as that of `#[tokio::main]`. Call it
 /// in `spawn_blocking` there, or on a thread of its own.
 pub fn run<T>(kind: ClockKind, main: impl Future<Output = T>) -> io::Result<T> {
+    let mut output = None;
+    run_erased(kind, erase(main, &mut output))?;
+    Ok(output.expect("invariant: the future has completed"))
+}
+
+fn run_erased(kind: ClockKind, main: Main<'_>) -> io::Result<()> {
     if kind == ClockKind::Virtual {
-        return Ok(VirtualTime::start()?.block_on(main));
+        return VirtualTime::start().map(|time| time.block_on(main));
     }
     check_outside_runtime()?;
     let runtime = Arc::new(tokio::runtime::Builder::new_current_thread().enable_all().build()?);
     let system = actix_rt::System::with_tokio_rt(|| Arc::clone(&runtime));
-    let done = with_bug(&Cell::new(None), || system.block_on(main));
+    block_on_with_bug(&system, &Cell::new(None), main);
     drop(system);
     // Dropping the runtime would wait for name lookups: half a minute if no name server answers.
     if let Some(runtime) = Arc::into_inner(runtime) {
         runtime.shutdown_background();
     }
-    Ok(done)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
@@ -26,8 +27,22 @@ pub struct VirtualTime {
     bug: Cell<Option<Bug>>,
 }
 
-/// Calls `run` with the bug that is `kept`, and keeps the one that is on afterwards.
-pub(super) fn with_bug<T>(kept: &Cell<Option<Bug>>, run: impl FnOnce() -> T) -> T {
+/// A future whose type is hidden. tokio's scheduler is compiled anew for each type of future that it
+/// blocks on, and the program and its tests have hundreds of them.
+pub(super) type Main<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+
+/// Hides the type of a future. It writes its result to `output` instead of returning it.
+pub(super) fn erase<'a, T>(
+    main: impl Future<Output = T> + 'a,
+    output: &'a mut Option<T>,
+) -> Main<'a> {
+    // Without this box, the block below would have room for two copies of a large future.
+    let main = Box::pin(main);
+    Box::pin(async { *output = Some(main.await) })
+}
+
+/// Runs `main` with the bug that is `kept`, and keeps the one that is on afterwards.
+pub(super) fn block_on_with_bug(system: &SystemRunner, kept: &Cell<Option<Bug>>, main: Main<'_>) {
     /// Switches back, even after a panic.
     struct Turn<'a>(&'a Cell<Option<Bug>>);
 
@@ -39,7 +54,7 @@ pub(super) fn with_bug<T>(kept: &Cell<Option<Bug>>, run: impl FnOnce() -> T) -> 
 
     kept.set(replace_bug_of_run(kept.get()));
     let _turn = Turn(kept);
-    run()
+    system.block_on(main);
 }
 
 /// Who waits for the runtime to be idle, and how often it was while somebody waited.
@@ -92,10 +107,11 @@ impl VirtualTime {
 
     /// Lets time pass until `main` has completed.
     pub fn block_on<T>(&self, main: impl Future<Output = T>) -> T {
+        let mut output = None;
         DRIVEN.set(Some(self.idle.clone()));
-        let done = with_bug(&self.bug, || self.system.block_on(main));
+        block_on_with_bug(&self.system, &self.bug, erase(main, &mut output));
         DRIVEN.set(None);
-        done
+        output.expect("invariant: the future has completed")
     }
 
     /// Whether this thread is inside [`block_on`](Self::block_on).

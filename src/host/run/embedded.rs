@@ -14,6 +14,7 @@ use crate::config::Config;
 use crate::environment::Environment;
 use crate::error::ServerError;
 use crate::hosted::Hosted;
+use crate::http::server::LocalFuture;
 use crate::serve::Process;
 
 /// Runs a server on a new thread, until the returned sender is used or dropped. That thread calls
@@ -32,7 +33,8 @@ pub fn spawn<T: Send + 'static>(
 ) -> Result<(oneshot::Sender<()>, JoinHandle<T>), ServerError> {
     let (stop, stopped) = oneshot::channel();
     let server = move || {
-        run_in_system(run_server(environment, config, machine, |_| {}, on_role, on_start, stopped))
+        let (on_role, on_start) = (Box::new(on_role), Box::new(on_start));
+        run_in_system(run_server(environment, config, machine, &|_| {}, on_role, on_start, stopped))
     };
     let thread = Builder::new().name("jangada-server".to_owned()).spawn(move || {
         on_end(catch_unwind(AssertUnwindSafe(server)).unwrap_or_else(|panic| {
@@ -45,36 +47,41 @@ pub fn spawn<T: Send + 'static>(
 /// Runs a server in this environment, as tasks of the current actor system, until it fails or is
 /// `stopped`. `observe` gets the events of the server before any has happened. The other callbacks
 /// are those of [`spawn`].
-pub async fn run_server(
+///
+/// The callbacks and the future are trait objects, so that the server is compiled once, and not
+/// again for each caller and each type of state machine.
+pub fn run_server<'a>(
     environment: Environment,
     config: Config,
     machine: Hosted,
-    observe: impl FnOnce(&Recorder),
-    on_role: impl Fn(RoleKind, Term, Option<ServerId>) + 'static,
-    on_start: impl FnOnce(Control),
+    observe: &'a dyn Fn(&Recorder),
+    on_role: Box<dyn Fn(RoleKind, Term, Option<ServerId>)>,
+    on_start: Box<dyn FnOnce(Control)>,
     mut stopped: oneshot::Receiver<()>,
-) -> Result<(), ServerError> {
-    let (process, receivers) = tokio::select! {
-        biased;
-        started = Process::start(environment, config, machine, observe) => started?,
-        // The start can be cancelled, because it may wait minutes for a name to resolve.
-        _ = &mut stopped => return Ok(()),
-    };
-    if let Some(seen) = process.server.handle().observe().await {
-        on_role(seen.raft.role, seen.raft.term, seen.raft.leader);
-    }
-    process.server.events().watch(move |event| {
-        if let EventKind::Became { role, term, leader, .. } = event.kind {
-            on_role(role, term, leader);
+) -> LocalFuture<'a, Result<(), ServerError>> {
+    Box::pin(async move {
+        let (process, receivers) = tokio::select! {
+            biased;
+            started = Process::start(environment, config, machine, observe) => started?,
+            // The start can be cancelled, because it may wait minutes for a name to resolve.
+            _ = &mut stopped => return Ok(()),
+        };
+        if let Some(seen) = process.server.handle().observe().await {
+            on_role(seen.raft.role, seen.raft.term, seen.raft.leader);
         }
-    });
-    on_start(Control::new(process.admin.clone()));
-    tokio::select! {
-        biased;
-        failure = process.run_until_failure(receivers, || {}) => {
-            process.abandon().await;
-            Err(failure)
+        process.server.events().watch(move |event| {
+            if let EventKind::Became { role, term, leader, .. } = event.kind {
+                on_role(role, term, leader);
+            }
+        });
+        on_start(Control::new(process.admin.clone()));
+        tokio::select! {
+            biased;
+            failure = process.run_until_failure(receivers, &|| {}) => {
+                process.abandon().await;
+                Err(failure)
+            }
+            _ = stopped => process.stop().await,
         }
-        _ = stopped => process.stop().await,
-    }
+    })
 }

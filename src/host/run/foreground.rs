@@ -18,9 +18,9 @@ use crate::serve::{DISK_RESERVE, Process, SHUTDOWN_RESERVE};
 pub fn run_in_foreground(
     config: Config,
     machine: Hosted,
-    read: impl Fn() -> Result<Config, ConfigError> + 'static,
+    read: Box<dyn Fn() -> Result<Config, ConfigError>>,
 ) -> Result<(), ServerError> {
-    run_in_system(run_server(config, machine, read))
+    run_in_system(Box::pin(run_server(config, machine, read)))
 }
 
 async fn run_server(
@@ -34,7 +34,7 @@ async fn run_server(
     // change of them is lost.
     let mut signals = Signals::new()?;
     let (process, receivers) =
-        Process::start(Environment::system(), config, machine, |_| {}).await?;
+        Process::start(Environment::system(), config, machine, &|_| {}).await?;
     drop(starting);
     process.announce();
     notify("READY=1");
@@ -46,7 +46,7 @@ async fn run_server(
     };
     let signal = tokio::select! {
         biased;
-        failure = process.run_until_failure(receivers, on_sample) => {
+        failure = process.run_until_failure(receivers, &on_sample) => {
             let why = failure.to_string();
             let waiting = exit_if_disk_hangs(SHUTDOWN_RESERVE, why, failure.exit_code());
             process.abandon().await;

@@ -10,10 +10,11 @@ pub(crate) mod system;
 use jangada_engine::{ClockKind, run};
 
 use crate::error::{ServerError, unexpected_end};
+use crate::http::server::LocalFuture;
 
 /// Runs a server in an actor system on the current thread, which is torn down afterwards.
 pub(crate) fn run_in_system(
-    server: impl Future<Output = Result<(), ServerError>> + 'static,
+    server: LocalFuture<'static, Result<(), ServerError>>,
 ) -> Result<(), ServerError> {
     // The server gets a task of its own, because the runtime polls the main future whenever it
     // wakes up.

@@ -94,7 +94,7 @@ impl Process {
         environment: Environment,
         mut config: Config,
         machine: Hosted,
-        observe: impl FnOnce(&Recorder),
+        observe: &dyn Fn(&Recorder),
     ) -> Result<(Self, Receivers), ServerError> {
         let settings = config.settings.clone();
         let (files, network) = (&*environment.files, &*environment.network);
@@ -291,7 +291,7 @@ impl Process {
     pub(crate) async fn run_until_failure(
         &self,
         receivers: Receivers,
-        on_sample: impl Fn(),
+        on_sample: &dyn Fn(),
     ) -> ServerError {
         let Receivers { failed, jobs, archiver } = receivers;
         let (handle, peers) = (self.server.handle(), &self.admin.links.peers);

@@ -41,14 +41,14 @@ fn a_failed_server_releases_its_disk_before_the_process_ends() {
     bootstrap(&data, &Identity { cluster: Uuid::from_u128(7), server: id }, &[id]).unwrap();
     let mut settings = Settings::new(id, &data, None).unwrap();
     (settings.http, settings.listen) = ("127.0.0.1:0".to_owned(), "127.0.0.1:0".to_owned());
-    let ended = run_in_system(async move {
+    let ended = run_in_system(Box::pin(async move {
         let machine = Hosted::new(MachineName::FILES, || Box::new(FileStore::default()));
         let (process, _receivers) =
-            Process::start(Environment::system(), settings.into(), machine, |_| {}).await?;
+            Process::start(Environment::system(), settings.into(), machine, &|_| {}).await?;
         process.abandon().await;
         DataDir::open(&data, ExpectedIdentity::default())?;
         Ok(())
-    });
+    }));
     ended.unwrap();
 }
 
@@ -80,7 +80,7 @@ fn found_a_cluster(random: u64) -> Uuid {
 
     let test = async {
         let (process, _receivers) =
-            Process::start(environment, config, machine, |_| {}).await.unwrap();
+            Process::start(environment, config, machine, &|_| {}).await.unwrap();
         let request = "GET /v1/cluster HTTP/1.0\r\nAuthorization: Bearer secret\r\n\r\n";
         let status = fake.exchange(request).await;
         assert!(status.contains(&format!("\"peer\":\"{ADDRESS}\"")), "{status}");

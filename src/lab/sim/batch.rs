@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::parallel::run_seeds;
@@ -117,6 +118,8 @@ impl Report {
     }
 }
 
+type RunWorld = dyn Fn(&World) -> io::Result<(Outcome, CallCounts)> + Send + Sync;
+
 impl Batch {
     /// The most failed worlds in a report, and the most undecided ones.
     pub const MAX_FAILED: usize = 100;
@@ -130,8 +133,9 @@ impl Batch {
     ///
     /// # Errors
     /// If a runtime or a thread cannot be created.
-    pub fn run(&self, progress: impl FnMut(&Report)) -> io::Result<Report> {
-        self.run_with(World::expand, run_counting_calls, self.patience(), progress)
+    pub fn run(&self, mut progress: impl FnMut(&Report)) -> io::Result<Report> {
+        let (expand, run) = (Arc::new(World::expand), Arc::new(run_counting_calls));
+        self.run_with(expand, run, self.patience(), &mut progress)
     }
 
     /// Returns how long a world may take, in real time.
@@ -139,17 +143,18 @@ impl Batch {
         PATIENCE + 4 * self.options.fault_duration.unwrap_or(World::FAULT_DURATION)
     }
 
+    /// Takes trait objects, so that it is not compiled again for each type of state machine.
     pub(super) fn run_with(
         &self,
-        expand: impl Fn(u64, WorldOptions) -> World + Clone + Send + 'static,
-        run: impl Fn(&World) -> io::Result<(Outcome, CallCounts)> + Clone + Send + 'static,
+        expand: Arc<dyn Fn(u64, WorldOptions) -> World + Send + Sync>,
+        run: Arc<RunWorld>,
         patience: Duration,
-        mut progress: impl FnMut(&Report),
+        progress: &mut dyn FnMut(&Report),
     ) -> io::Result<Report> {
-        let (options, mut report, expand_there) = (self.options, Report::new(), expand.clone());
-        let run = move |seed| run(&expand_there(seed, options));
+        let (options, mut report, expand_here) = (self.options, Report::new(), expand.clone());
+        let run = move |seed| run(&expand(seed, options));
         let take = |seed, (outcome, calls)| {
-            report.add(seed, outcome, &calls, || expand(seed, options));
+            report.add(seed, outcome, &calls, || expand_here(seed, options));
             progress(&report);
             report.violations == 0 || self.keep_going
         };
@@ -157,7 +162,7 @@ impl Batch {
         for seed in endless {
             let tally = Tally { seeds: 1, ..Tally::default() };
             let outcome = Outcome { tally, violation: Some(Violation::endless(patience)) };
-            report.add(seed, outcome, &CallCounts::default(), || expand(seed, options));
+            report.add(seed, outcome, &CallCounts::default(), || expand_here(seed, options));
         }
         report.failed.sort_by_key(|failed| failed.world.seed);
         report.undecided.sort_unstable();

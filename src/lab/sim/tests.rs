@@ -2,6 +2,7 @@
 //! worlds are shrunk.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use jangada_engine::Order;
@@ -206,7 +207,8 @@ fn a_world_that_never_ends_is_reported_and_not_run_again() {
     let hang = |_: &World| loop {
         std::thread::park();
     };
-    let report = batch.run_with(World::expand, hang, Duration::from_millis(10), |_| {}).unwrap();
+    let (expand, hang) = (Arc::new(World::expand), Arc::new(hang));
+    let report = batch.run_with(expand, hang, Duration::from_millis(10), &mut |_| {}).unwrap();
     let [FailedWorld { world, violation }] = &report.failed[..] else { panic!("{report:?}") };
     assert_eq!((world.seed, violation.property.as_str(), report.violations), (6, "termination", 1));
     assert_eq!(shrink(world, violation, 100, None).unwrap().runs, 0);

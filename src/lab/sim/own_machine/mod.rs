@@ -552,7 +552,8 @@ impl<M: AnyMachine> Simulation<M> {
         };
         let jobs = thread::available_parallelism().map_or(1, usize::from);
         let batch = Batch { seeds, options: self.options, jobs, keep_going: false };
-        let report = batch.run_with(expand, run, batch.patience(), |_| {})?;
+        let report =
+            batch.run_with(Arc::new(expand), Arc::new(run), batch.patience(), &mut |_| {})?;
         let Some(failed) = report.failed.first() else {
             let (counts, shapes) = (lock(&counts).clone(), Shapes::of::<M>(M::VERSION));
             return Ok(Ok(Coverage::new(M::NAME, report.tally, counts, Some(&shapes))));
