@@ -26,6 +26,9 @@ const TIME_PER_RUN: Duration = Duration::from_secs(2);
 const TIME_PER_STAGE: Duration = Duration::from_secs(60);
 /// The most steps that are compared between two runs.
 const MAX_COMPARED_STEPS: usize = 20_000;
+/// The most bytes of a line that a report shows, and of an answer that a step keeps.
+const MAX_SHOWN_BYTES: usize = 600;
+const MAX_KEPT_BYTES: usize = 2048;
 
 /// The check of one stage.
 #[derive(Clone)]
@@ -45,13 +48,32 @@ pub struct Failure {
     pub scenario: Scenario,
 }
 
-/// One event of a run: the beginnings of its two lines, and the hash of the whole answer.
+/// One event of a run, with the beginnings of its two lines.
 struct Step {
     at: Duration,
     server: ServerId,
     input: String,
     output: String,
-    hash: u64,
+    /// The hash of the whole answer, if `output` is only a part of it. Other answers are hashed on
+    /// demand, because hashing parses them, and most are never compared.
+    hash: Option<u64>,
+}
+
+impl Step {
+    fn new(at: Duration, server: ServerId, input: &str, output: &str) -> Self {
+        let hash = (output.len() > MAX_KEPT_BYTES).then(|| hash_of(output));
+        let (input, output) = (prefix(input, MAX_SHOWN_BYTES), prefix(output, MAX_KEPT_BYTES));
+        Self { at, server, input, output, hash }
+    }
+
+    fn has_same_answer(&self, other: &Self) -> bool {
+        let hash = |it: &Self| it.hash.unwrap_or_else(|| hash_of(&it.output));
+        (self.hash, &self.output) == (other.hash, &other.output) || hash(self) == hash(other)
+    }
+}
+
+fn prefix(line: &str, max_bytes: usize) -> String {
+    line[..line.floor_char_boundary(max_bytes)].trim_end().to_owned()
 }
 
 impl Check {
@@ -136,10 +158,7 @@ impl Check {
         let watch = move |at, server, Exchange { input, output, took, .. }: &Exchange| {
             let steps = &mut *recorded.borrow_mut();
             if steps.len() < MAX_COMPARED_STEPS {
-                let hash = hash_of(output);
-                let [input, output] = [input, output]
-                    .map(|it| it[..it.floor_char_boundary(600)].trim_end().to_owned());
-                steps.push(Step { at, server, input, output, hash });
+                steps.push(Step::new(at, server, input, output));
             }
             let time_left = &mut *lock(&check.time_left);
             *time_left = time_left.saturating_sub(*took);
@@ -178,11 +197,12 @@ fn hash_of(answer: &str) -> u64 {
 
 /// Finds the first answer in which two runs of one scenario differ.
 fn difference(first: &[Step], second: &[Step]) -> Option<Finding> {
-    let (one, other) = first.iter().zip(second).find(|(one, other)| one.hash != other.hash)?;
+    let (one, other) = first.iter().zip(second).find(|(one, other)| !one.has_same_answer(other))?;
     let what =
         format!("{} is not deterministic: it answers the same events in two ways", one.server);
     let facts = [("event", &one.input), ("once", &one.output), ("then", &other.output)];
-    let shown = |text: &String| if text.is_empty() { "no answer".to_owned() } else { text.clone() };
+    let shown =
+        |text: &str| prefix(if text.is_empty() { "no answer" } else { text }, MAX_SHOWN_BYTES);
     let facts = facts.map(|(label, text)| (label, shown(text))).into();
     Some(Finding { facts, ..Finding::new(rules::REPEATABLE, one.at, what) })
 }

@@ -21,7 +21,8 @@ fn work_through(language: &str, seeds: &str) -> Desk {
     let seeds = if is_thorough() { "--seeds 500" } else { seeds };
     // Copying keeps what has been built.
     let write = format!("rm -rf new; mkdir -p mine; jangada exercise new {language} new");
-    let check = "cp -R new/. mine; jangada exercise check mine";
+    // At level 1, the Rust program compiles as fast as at 0, and runs much faster.
+    let check = "cp -R new/. mine; CARGO_PROFILE_DEV_OPT_LEVEL=1 jangada exercise check mine";
     for stage in ["election", "replication", "persistence", "figure-8"] {
         desk.expect(
             &format!("{write} {solved}; {check} --seeds 2"),

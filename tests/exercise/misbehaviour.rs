@@ -83,6 +83,9 @@ fn randomness_and_global_state_are_noticed() {
         1,
         "is not deterministic",
     );
+    // The check keeps only the beginning of a long answer, and these differ at their ends.
+    let long = "self.next_index = dict.fromkeys(range(9, 999), 1) | {1: time.time_ns()}";
+    with(long).expect(CHECK, 1, "is not deterministic");
     let shared = "self.log = globals().setdefault('LOG', [])";
     let desk = Desk::new().edit("__init__", "self.log: list[Entry] = []", shared);
     desk.expect("jangada exercise check raft --stage replication", 1, "global or class variables");
