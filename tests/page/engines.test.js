@@ -9,12 +9,12 @@ import { load } from "../../src/web/page/engines/wasm.js";
 import { ROOT, serve, stop } from "./support.js";
 
 const html = readFileSync(join(ROOT, "target/page/index.html"), "utf8");
+const engine = gunzipSync(Buffer.from(html.match(/id="engine-module">([^<]*)/)[1], "base64"));
 let wasm;
 let native;
 
 before(async () => {
-  const [, module] = html.match(/id="engine-module">([^<]*)/);
-  const answer = await load(gunzipSync(Buffer.from(module, "base64")));
+  const answer = await load(engine);
   wasm = (request) => JSON.parse(answer(JSON.stringify(request)));
   const address = `${await serve()}engine/test`;
   native = async (request) =>
@@ -32,6 +32,12 @@ async function both(request) {
 
 test("the single file has at most 2.5 MB when it is compressed", () => {
   assert(gzipSync(html).length <= 2.5e6);
+});
+
+test("the engine has no path of the machine that built it", () => {
+  for (const path of [join(ROOT, "src/web"), join(ROOT, "target"), "/.cargo/", "/.cache/"]) {
+    assert(!engine.includes(path), path);
+  }
 });
 
 test("every example has the same fingerprint", async (t) => {
