@@ -20,9 +20,10 @@ seed_target_dir() {
 
 # The checks that compute for long use an optimized program. It contains the museum's bugs, all switched off.
 as_optimized=(--features museum --target-dir target/optimized)
-for crate in museum raft files storage net invariants engine script why lab exercise; do
-    for option in opt-level=2 codegen-units=1 debug-assertions=false overflow-checks=false; do
-        as_optimized+=(--config "profile.dev.package.jangada-$crate.$option")
+for crate in jangada-{museum,raft,files,storage,net,invariants,engine,exercise,allocator}:2 \
+    jangada-{script,why,lab}:1 serde_json:2; do
+    for option in "opt-level=${crate#*:}" codegen-units=1 debug-assertions=false overflow-checks=false; do
+        as_optimized+=(--config "profile.dev.package.${crate%:*}.$option")
     done
 done
 
@@ -41,18 +42,18 @@ install_last_commit() {
 }
 
 # build_ahead FILE: builds at a low priority what the later checks need, while the tests of servers mostly wait.
-# Creates FILE when `cargo install` is done. Errors are ignored, because each check builds its program again, which
-# waits for this build or reports what is wrong.
+# Creates FILE.packages and FILE.guide when the builds for those checks are done. Errors are ignored, because each
+# check builds its program again, which waits for this build or reports what is wrong.
 build_ahead() {
     local check
     set +e
     renice -n 19 -g 0
     is_selected simulation whole museum lessons solutions page && build_optimized
     is_selected page && scripts/need node && scripts/page --engine
+    is_selected upgrade && scripts/need linux history && scripts/released
+    is_selected packages && scripts/need linux history && install_last_commit
+    touch "$1.packages"
+    is_selected guide && scripts/need namespaces history && tests/guide/run.py --build
+    touch "$1.guide"
     for check in benches fuzz macos; do is_selected "$check" && ("check_$check"); done
-    scripts/need linux history || return
-    is_selected upgrade && scripts/released
-    is_selected packages && install_last_commit
-    touch "$1"
-    is_selected guide && scripts/need namespaces && tests/guide/run.py --build
 }
