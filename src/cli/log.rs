@@ -112,7 +112,8 @@ fn without_other_servers(directory: &Path, inspection: &Inspection) -> Vec<Strin
     let salvage =
         "stop the server, and go on with the directory that `jangada salvage` makes of it";
     let lacks_more =
-        damage.missing_files + damage.missing_uploads + damage.missing_parts + damage.staged > 0;
+        damage.missing_files + damage.missing_uploads + damage.missing_parts + damage.staged > 0
+            || damage.may_lack_keys;
     let can_start =
         matches!(inspection.damage, Some(StorageError::ChunkLost { .. })) && !lacks_more;
     let remedy = match damage_remedy(&damage).filter(|_| can_start) {

@@ -84,6 +84,12 @@ pub fn damage_report(damage: &Damage) -> Vec<String> {
             damage.staged,
             "the writes that they were for were never made, and their clients must repeat them",
         ),
+        (
+            "recent writes with an uncertain outcome",
+            damage.uncertain_writes,
+            "a write may have been applied twice, or not at all: check the files and commands that \
+             are marked `uncertain`, and any bucket settings that were changed recently",
+        ),
     ];
     let counts = counts.into_iter().filter(|(_, count, _)| *count > 0);
     let mut lines = Vec::new();
@@ -91,6 +97,9 @@ pub fn damage_report(damage: &Damage) -> Vec<String> {
         lines.extend([format!("{what}: {count}"), format!("  {remedy}")]);
     }
     lines.extend(damage.missing_names.iter().map(|name| format!("lost: {name}")));
+    lines.extend(damage.uncertain_files.iter().map(|name| format!("uncertain: {name}")));
+    lines
+        .extend(damage.uncertain_refusals.iter().map(|it| format!("uncertain, now refused: {it}")));
     for (upload, numbers) in &damage.uploads {
         let numbers: Vec<_> = numbers.iter().map(u32::to_string).collect();
         let parts = if numbers.len() == 1 { "part" } else { "parts" };

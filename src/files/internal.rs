@@ -27,8 +27,8 @@ pub use crate::snapshot::restore::RestoreExt;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::snapshot::snapshot;
 pub use crate::snapshot::{
-    Damage, DescribedPieces, FileStoreSnapshotExt, begins_snapshot, files_of_block,
-    pieces_of_large_contents,
+    Damage, DescribedPieces, FileStoreSnapshotExt, Losses, begins_snapshot, block_without_contents,
+    files_of_block, files_with_tail, pieces_of_large_contents,
 };
 pub use crate::store::FileStoreExt;
 pub use crate::store::archived::{ArchivedFile, FileStoreArchiveExt};

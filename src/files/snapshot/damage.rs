@@ -32,6 +32,28 @@ pub struct Damage {
     pub files: Vec<FileName>,
     /// The uploads in parts that have lost content, and the numbers of the damaged parts.
     pub uploads: Vec<(Multipart, Vec<u32>)>,
+    /// Whether idempotency keys may be lost, so that the retry of a write is applied again.
+    pub may_lack_keys: bool,
+    /// How many entries after the snapshot may have had another effect than at their time. The first
+    /// of them may depend on something that is lost, and the others on the first.
+    pub uncertain_writes: u64,
+    /// The files that those entries have changed.
+    pub uncertain_files: BTreeSet<FileName>,
+    /// The descriptions of those entries that were refused.
+    pub uncertain_refusals: Vec<String>,
+}
+
+/// What a store lacks that was restored only so that its files can be read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Losses {
+    /// The number of missing files; `None` if the block with the totals is lost, too.
+    pub files: Option<u64>,
+    /// The names of those missing files whose names are known.
+    pub names: Vec<FileName>,
+    /// Whether some bucket settings, access keys, tokens or limits may be missing.
+    pub has_lost_settings: bool,
+    /// Whether some locks may look like ordinary files.
+    pub has_lost_locks: bool,
 }
 
 impl Damage {

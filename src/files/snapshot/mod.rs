@@ -63,11 +63,14 @@ use crate::protocol::metadata::ContentHash;
 use crate::store::FileStore;
 use crate::store::execute::Files;
 
-pub use damage::Damage;
+pub use damage::{Damage, Losses};
 pub use frozen::FrozenStore;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use fuzzing::snapshot;
-pub use pieces::{DescribedPieces, files_of_block, pieces_of_large_contents};
+pub use pieces::{
+    DescribedPieces, block_without_contents, files_of_block, files_with_tail,
+    pieces_of_large_contents,
+};
 pub use record::begins_snapshot;
 pub use restore::{Restore, RestoreError};
 

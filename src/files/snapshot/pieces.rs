@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::record::{ContentSummary, PieceSummary, Record, records};
+use super::record::{ContentSummary, MAGIC, PieceSummary, Record, records};
 use crate::content::pieces::RUN_PIECES;
 use crate::protocol::name::FileName;
 
@@ -52,4 +52,33 @@ pub fn files_of_block(block: &[u8]) -> Option<(Vec<FileName>, u64)> {
         }
     }
     (!names.is_empty()).then_some((names, chunks))
+}
+
+/// Returns the metadata in a chunk of a snapshot, or `None` if the chunk is file content.
+///
+/// The result is the block itself, except that the tail of each file is cut to one byte. A restore
+/// accepts it in place of the block. It then has all files intact except [those with a
+/// tail](files_with_tail).
+pub fn block_without_contents(chunk: &[u8]) -> Option<Vec<u8>> {
+    let mut block = Vec::new();
+    for read in records(chunk) {
+        let mut record = read.ok()?.0;
+        match &mut record {
+            Record::File { content: ContentSummary { tail, .. }, .. } => {
+                *tail = &tail[..tail.len().min(1)];
+            }
+            Record::Header { magic, .. } if *magic != MAGIC => return None,
+            _ => {}
+        }
+        block = postcard::to_extend(&record, block).ok()?;
+    }
+    Some(block)
+}
+
+/// Returns the names of the files that have some of their content inside this block.
+pub fn files_with_tail(block: &[u8]) -> impl Iterator<Item = FileName> {
+    records(block).map_while(Result::ok).filter_map(|(record, _)| match record {
+        Record::File { name, content, .. } if !content.tail.is_empty() => Some(name),
+        _ => None,
+    })
 }

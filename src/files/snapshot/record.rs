@@ -246,6 +246,10 @@ impl Totals {
         }
     }
 
+    pub(super) fn missing_files(&self, found: &Self) -> u64 {
+        self.files.saturating_sub(found.files)
+    }
+
     /// Returns how many files and how many uploads `found` lacks; `None` if it lacks sessions.
     pub(super) fn missing(&self, found: &Self) -> Option<(u64, u64)> {
         let missing =

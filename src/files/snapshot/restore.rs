@@ -12,7 +12,7 @@ use jangada_museum::internal::is_on;
 use thiserror::Error;
 use uuid::Uuid;
 
-use super::damage::Damage;
+use super::damage::{Damage, Losses};
 use super::record::{
     ContentSummary, MAGIC, MAX_CHUNK, PieceSummary, Record, Totals, VERSION, counts_of,
     durable_block, records, settings_count,
@@ -56,6 +56,8 @@ pub struct Restore {
     has_unconfirmed: bool,
     /// Whether chunks were [lost](Self::skip_lost): the next ones may be pieces of unknown files.
     has_lost: bool,
+    /// Whether a chunk was lost since the last block, at a position that is not after the clients.
+    is_in_gap_before_clients: bool,
     /// How many locks were read, including those of files that were lost.
     locks: u64,
     /// Whether some were lost. Their files would never expire.
@@ -358,6 +360,7 @@ impl Restore {
             piece_hashes: PieceHashes::default(),
             has_unconfirmed: false,
             has_lost: false,
+            is_in_gap_before_clients: false,
             locks: 0,
             lacks_locks: false,
             lacks_settings: false,
@@ -482,6 +485,10 @@ impl Restore {
     /// Adds a record that ends at this offset in its block.
     fn take(&mut self, record: Record<'_>, end: usize) -> Result<(), Fault> {
         self.last.advance(&record, self.version)?;
+        // The totals do not count the clients, so only the position of a gap tells that it may have had some.
+        if std::mem::take(&mut self.is_in_gap_before_clients) {
+            self.damage.may_lack_keys |= self.last >= Position::Client(0, None);
+        }
         match record {
             Record::Header { .. } => {}
             Record::File { uuid, name, mut revision, index, content: parts } => {
@@ -686,6 +693,7 @@ pub impl Restore {
         }
         self.has_lost = true;
         self.last = self.last.max(Position::Header);
+        self.is_in_gap_before_clients = self.last < Position::Lock(0);
     }
 
     /// Prepares to [finish](Restore::finish) without the chunks that were [lost](Self::skip_lost).
@@ -696,5 +704,18 @@ pub impl Restore {
             missing.filter(|_| !self.lacks_locks && !self.lacks_settings)?;
         self.set_valid_end();
         Some(Damage { missing_files, staged, ..self.damage.clone() })
+    }
+
+    /// Prepares to [finish](Restore::finish), whatever was lost. The store is then good for reading
+    /// its files, but no server may run on it.
+    fn accept_any_losses(&mut self) -> Losses {
+        let losses = Losses {
+            files: self.end.map(|end| end.missing_files(&self.totals())),
+            names: std::mem::take(&mut self.damage.missing_names),
+            has_lost_settings: self.lacks_settings || self.end.is_none(),
+            has_lost_locks: self.lacks_locks || self.end.is_none(),
+        };
+        self.set_valid_end();
+        losses
     }
 }

@@ -67,16 +67,20 @@ impl History {
             let (was, is) = (expected.file(name), kept.file(name));
             let is_comparable =
                 is_exact || is.is_some_and(|it| it.index <= index && it.lock.is_none());
-            let is_reported = damage.files.iter().any(|it| it.as_str() == name);
+            let is_reported =
+                damage.files.iter().chain(&damage.uncertain_files).any(|it| it.as_str() == name)
+                    || !damage.uncertain_refusals.is_empty()
+                        && was.is_none_or(|it| it.index > salvage.snapshot.index.0);
             ensure!(
                 was.map(unhashed) == is.map(unhashed) || is_reported || !is_comparable,
                 PROPERTY,
                 "`{name}` was {was:?} at index {index}, and is {is:?} after the salvage"
             );
         }
+        let is_certain = damage.uncertain_writes == 0;
         let missing = expected.files.keys().filter(|name| kept.file(name).is_none()).count() as u64;
         ensure!(
-            missing == damage.missing_files || index < salvage.last.index.0,
+            missing == damage.missing_files || index < salvage.last.index.0 || !is_certain,
             PROPERTY,
             "{missing} files are missing, but {} were reported",
             damage.missing_files
@@ -84,12 +88,12 @@ impl History {
         ensure!(
             expected.uploads == kept.uploads
                 || damage.missing_uploads + damage.missing_parts > 0
-                || !is_exact,
+                || !(is_exact && is_certain),
             PROPERTY,
             "the uploads after the salvage are not those at index {index}"
         );
         ensure!(
-            expected.buckets == kept.buckets || !is_exact,
+            expected.buckets == kept.buckets || !(is_exact && is_certain),
             PROPERTY,
             "the settings of buckets after the salvage are not those at index {index}"
         );

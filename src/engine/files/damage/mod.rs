@@ -5,8 +5,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use jangada_files::internal::{Damage, RestoreExt};
-use jangada_files::{Answer, ContentHash, FileStore, Refusal, RestoreError, close_session};
+use jangada_files::internal::{Damage, FileStoreExt, RestoreExt, request_of};
+use jangada_files::{
+    Answer, ChangeKind, ContentHash, FileStore, Refusal, RestoreError, close_session,
+};
 use jangada_raft::{ChunkId, Index, Payload, Position, SnapshotMeta, Time};
 use jangada_storage::internal::{ChunkWalk, is_list, listed};
 use jangada_storage::{ChunkReader, ChunkWrite, Snapshot, Storage, StorageError};
@@ -94,10 +96,11 @@ fn replay(
             Payload::Command(command) => {
                 // The write may have succeeded at its time, and would be left out without a word.
                 let refusal = Answer::decode(&store.apply(index, command)).err();
-                let needed = refusal.and_then(|it| cause(&it, skipped.filter(|_| lacks_uploads)));
-                if let Some(chunk) = needed {
+                let of_uploads = skipped.filter(|_| lacks_uploads);
+                if let Some(chunk) = refusal.as_ref().and_then(|it| cause(it, of_uploads)) {
                     return Err(storage.chunk_error(chunk));
                 }
+                note_if_uncertain(&mut damage, &store, (index, command), refusal.is_some());
             }
             Payload::Configuration(members) => {
                 (meta.configuration, meta.configured_at) = ((**members).clone(), Index(index));
@@ -107,6 +110,32 @@ fn replay(
     }
     damage.add_contents(&store, &lost.iter().map(|id| ContentHash(id.0)).collect());
     Ok((store, meta, damage))
+}
+
+/// Records the entry that the store has just applied, if a loss may have changed its effect. With a
+/// lost idempotency key, the retry of a write is applied again. With a lost file, a copy or a whole
+/// batch is refused.
+fn note_if_uncertain(
+    damage: &mut Damage,
+    store: &FileStore,
+    (index, command): (u64, &Bytes),
+    is_refused: bool,
+) {
+    let has_key = || request_of(command).is_some_and(|it| it.key.is_some());
+    let is_uncertain = damage.uncertain_writes > 0
+        || damage.may_lack_keys && has_key()
+        || damage.missing_files > 0 && is_refused;
+    if !is_uncertain {
+        return;
+    }
+    damage.uncertain_writes += 1;
+    damage.uncertain_refusals.extend(is_refused.then(|| store.describe(command)));
+    for change in store.changes_since(index - 1) {
+        damage.uncertain_files.insert(change.name.clone());
+        if let ChangeKind::Renamed { from } = &change.kind {
+            damage.uncertain_files.insert(from.clone());
+        }
+    }
 }
 
 /// Returns the lost chunk because of which a command may be refused. `of_uploads` is one whose loss

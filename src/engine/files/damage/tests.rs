@@ -2,7 +2,8 @@
 //! the others are recovered.
 
 use jangada_files::{
-    Command, Completion, FeatureLevel, FileName, Multipart, PartLabel, Request, open_session,
+    Command, Completion, FeatureLevel, FileName, IdempotencyKey, Multipart, PartLabel, Request,
+    open_session,
 };
 use jangada_raft::{Configuration, Entry, PersistentState, ServerId, Term};
 use jangada_storage::internal::ServerDisk;
@@ -169,6 +170,33 @@ fn lost_records_of_uploads_are_counted_unless_the_log_needs_them() {
     log.after_snapshot(complete(upload), b"");
     let needed = log.recovered(mentions("upload"));
     assert!(matches!(needed, Err(StorageError::ChunkLost { .. })), "{needed:?}");
+}
+
+/// The log has the retry of an append, which the cluster has answered from the stored key. Without
+/// that key, the salvage appends again.
+#[test]
+fn a_retry_whose_idempotency_key_is_lost_is_reported_as_uncertain() {
+    let mut log = Log::new();
+    log.before_snapshot(create(1, "journal", b"a"), b"a");
+    log.before_snapshot(create(2, "other", b"a"), b"a");
+    let key = IdempotencyKey { client: 7, serial: 1, fingerprint: 1 };
+    let append = |serial| {
+        let command = Command::Append { file: "journal".to_owned() };
+        Request { session: 1, serial, acknowledged: serial, command }.encode_keyed(key, b"b")
+    };
+    log.covered += 1;
+    Answer::decode(&log.store.apply(log.covered, &append(3))).unwrap();
+    log.later.push(Entry { term: Term(1), payload: Payload::Command(append(4)) });
+
+    // The block of the clients comes before the last one, which has the totals.
+    let (mut frozen, mut blocks) = (log.store.freeze(), Vec::new());
+    while let Some((_, Some(bytes))) = frozen.next_chunk() {
+        blocks.push(bytes);
+    }
+    let of_clients = &blocks[blocks.len() - 2];
+    let damage = log.recovered(|chunk| chunk == of_clients).unwrap();
+    assert_eq!(damage.uncertain_writes, 1);
+    assert_eq!(names(&Vec::from_iter(damage.uncertain_files)), ["journal"]);
 }
 
 /// The lost chunk describes some of the files. What follows it is the content of one of them, and
