@@ -30,6 +30,8 @@ const FORBIDDEN_WORDS: &[(&str, &[&str])] = &[
     ("sync/file_system", &[]),
     ("host", OUTSIDE_WORLD),
     ("host/environment/system", &[]),
+    // Only a real process has standard output and standard error.
+    ("host/monitoring/output", &[]),
     ("daemon", OUTSIDE_WORLD),
     // These start a server on the real machine, or read its settings before that.
     ("host/run", &[]),

@@ -1,12 +1,12 @@
 //! Writes the log of a server to standard error, as text for people or as JSON for programs, and
 //! turns the events of the actors into log records. The filter can change while the server runs.
 
-use std::io::{self, Write};
-use std::sync::{Arc, Mutex};
+use std::io::{self, IsTerminal, Write};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
-use env_logger::Logger;
 use env_logger::fmt::Formatter;
+use env_logger::{Logger, Target, WriteStyle};
 use jangada_engine::{Event, EventKind, Recorder};
 use jangada_net::internal::lock;
 use jangada_raft::{RoleKind, Term, Time};
@@ -14,9 +14,13 @@ use log::kv::{self, Key, Value, VisitSource};
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use serde_json::{Map, json};
 
+use super::output::QueuedOutput;
 use crate::config::LogFormat;
 
 /// Begins to log what `filter` selects: a level, or one for each module, as in `RUST_LOG`.
+///
+/// Logging never blocks. If standard error is not read, up to 1 MiB of lines waits, and further lines
+/// are dropped. `log::logger().flush()` waits up to a second for the queue.
 pub fn start_logging(filter: &str, format: LogFormat) {
     // If the program has set another logger already, that one stays.
     if log::set_logger(&ReloadableLogger).is_ok() {
@@ -40,6 +44,34 @@ pub(crate) fn set_filter(filter: &str, format: LogFormat) {
             .key_values(&[("filter", filter)])
             .build(),
     );
+}
+
+/// Writes a message to standard error as it is, after the queued log, and flushes both.
+pub fn print_after_log(message: &str) {
+    let _ = Stderr.write_all(format!("{message}\n").as_bytes());
+    ReloadableLogger.flush();
+}
+
+/// The queue before standard error, unless the system has refused its thread.
+static STDERR: LazyLock<Option<QueuedOutput>> = LazyLock::new(|| {
+    QueuedOutput::start(io::stderr(), |dropped| {
+        log::warn!(dropped; "{dropped} log lines were dropped, because standard error was not read");
+    })
+});
+
+/// Writes to [`STDERR`]. env_logger passes it one whole line at a time.
+struct Stderr;
+
+impl Write for Stderr {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let Some(output) = &*STDERR else { return io::stderr().write(line) };
+        output.write(line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The current logger behind [`ReloadableLogger`].
@@ -69,13 +101,20 @@ impl Log for ReloadableLogger {
         }
     }
 
-    fn flush(&self) {}
+    fn flush(&self) {
+        STDERR.iter().for_each(QueuedOutput::flush);
+    }
 }
 
 fn builder(filter: &str, format: LogFormat) -> env_logger::Builder {
     let mut builder = env_logger::Builder::new();
     // It logs each malformed request as an error, so anyone could fill the disk with them.
     builder.filter_module("actix_http", LevelFilter::Off).parse_filters(filter);
+    let has_colors = io::stderr().is_terminal()
+        && std::env::var_os("NO_COLOR").is_none_or(|it| it.is_empty())
+        && std::env::var_os("TERM").is_some_and(|it| it != "dumb");
+    builder.write_style(if has_colors { WriteStyle::Always } else { WriteStyle::Never });
+    builder.target(Target::Pipe(Box::new(Stderr)));
     builder.format(match format {
         LogFormat::Text => text,
         LogFormat::Json => json_line,

@@ -6,3 +6,4 @@ mod disk_trend;
 pub(crate) mod health;
 pub(crate) mod logging;
 pub(crate) mod metrics;
+pub(crate) mod output;

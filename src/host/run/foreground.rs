@@ -3,7 +3,9 @@
 
 use super::run_in_system;
 use super::signals::Signals;
-use super::system::{exit_if_disk_hangs, exit_on_signal, is_watched, notify, raise_file_limit};
+use super::system::{
+    exit, exit_if_disk_hangs, exit_on_signal, is_watched, notify, raise_file_limit,
+};
 use crate::config::{Config, ConfigError};
 use crate::environment::Environment;
 use crate::error::ServerError;
@@ -20,7 +22,9 @@ pub fn run_in_foreground(
     machine: Hosted,
     read: Box<dyn Fn() -> Result<Config, ConfigError>>,
 ) -> Result<(), ServerError> {
-    run_in_system(Box::pin(run_server(config, machine, read)))
+    let ended = run_in_system(Box::pin(run_server(config, machine, read)));
+    log::logger().flush();
+    ended
 }
 
 async fn run_server(
@@ -64,7 +68,7 @@ async fn run_server(
         result = process.stop() => result,
         again = signals.wait_for_stop(|| {}) => {
             log::warn!(signal = again; "ending at once: received a second signal");
-            std::process::exit(128 + i32::from(again));
+            exit(128 + again);
         }
     };
     drop(waiting);

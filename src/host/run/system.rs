@@ -5,6 +5,7 @@
 #[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt;
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
@@ -15,6 +16,25 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::oneshot;
 
 use super::signals::Signals;
+use crate::monitoring::logging::print_after_log;
+
+/// Replaces the panic hook, whose write to standard error could block the thread for ever.
+pub fn print_panics_after_log() {
+    std::panic::set_hook(Box::new(|panic| {
+        let (thread, trace) = (std::thread::current(), Backtrace::capture());
+        let message = format!("thread '{}' {panic}", thread.name().unwrap_or("<unnamed>"));
+        print_after_log(&match trace.status() {
+            BacktraceStatus::Captured => format!("{message}\nstack backtrace:\n{trace}"),
+            _ => message,
+        });
+    }));
+}
+
+/// Flushes the log, and exits the process.
+pub(super) fn exit(code: u8) -> ! {
+    log::logger().flush();
+    std::process::exit(code.into())
+}
 
 /// Exits the process at once on a signal, until the returned value is dropped. Reading the disk may
 /// block the main thread for minutes.
@@ -29,7 +49,7 @@ pub(super) fn exit_on_signal() -> oneshot::Sender<()> {
                 _ = waits => {}
                 signal = signals.wait_for_stop(|| {}) => {
                     log::warn!(signal; "ending at once: received a signal before it served");
-                    std::process::exit(128 + i32::from(signal));
+                    exit(128 + signal);
                 }
             }
         })
@@ -45,7 +65,7 @@ pub(super) fn exit_if_disk_hangs(patience: Duration, why: String, code: u8) -> S
     std::thread::spawn(move || {
         if waits.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
             log::error!("ending although the disk has not finished its writes: {why}");
-            std::process::exit(code.into());
+            exit(code);
         }
     });
     done

@@ -16,7 +16,7 @@ mod sole_founder;
 #[cfg(test)]
 mod tests;
 
-use std::io::{self, Write};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,6 +52,7 @@ use crate::monitoring::audit::AuditLog;
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::logging;
 use crate::monitoring::metrics::{ArchiveCollector, StateCollector};
+use crate::monitoring::output::QueuedOutput;
 
 /// A running server, with everything that belongs to it.
 pub(crate) struct Process {
@@ -281,9 +282,11 @@ impl Process {
         if self.config.s3.is_some() {
             line["s3"] = self.http.s3.iter().map(ToString::to_string).collect();
         }
-        // Standard output may be closed.
-        let mut out = io::stdout().lock();
-        let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+        // Standard output may be closed, or may be the same full pipe as standard error.
+        if let Some(out) = QueuedOutput::start(io::stdout(), drop) {
+            out.write(format!("{line}\n").as_bytes());
+            out.flush();
+        }
     }
 
     /// Runs the background tasks of the server until it fails, and returns the error. Calls
