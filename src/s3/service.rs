@@ -118,7 +118,25 @@ impl Service {
         let access_key = signer.insert(access_key);
         operation.admit(head)?;
         let wire = Wire::new(head, chain, body)?;
-        self.call(head, access_key, now).run(operation, wire).await
+        match self.call(head, access_key, now).run(operation, wire).await {
+            // What everybody may read, a key without rights in that bucket may read, too.
+            Err(denied)
+                if denied.code == S3ErrorCode::AccessDenied && operation.can_be_public() =>
+            {
+                let read = Box::pin(self.read_as_anybody(head, operation, now)).await;
+                read.map_err(|error| if is_denial(&error) { denied } else { error })
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn read_as_anybody(
+        &self,
+        head: &Head,
+        operation: Operation,
+        now: Duration,
+    ) -> S3Result<Response> {
+        self.call(head, AccessKey::ANONYMOUS, now).run(operation, Wire::empty()).await
     }
 
     async fn respond_to_form(
@@ -169,13 +187,8 @@ impl Service {
             ));
         }
         let wire = Wire::new(head, None, body)?;
-        self.call(head, anonymous, now).run(operation, wire).await.map_err(|error| {
-            match error.code {
-                // The second is the answer of a leader from before public reads.
-                S3ErrorCode::AccessDenied | S3ErrorCode::InvalidAccessKeyId => unsigned(),
-                _ => error,
-            }
-        })
+        let read = self.call(head, anonymous, now).run(operation, wire).await;
+        read.map_err(|error| if is_denial(&error) { unsigned() } else { error })
     }
 
     fn admit_anonymous(&self, is_preflight: bool) -> S3Result {
@@ -227,4 +240,10 @@ impl Service {
             _ => error,
         }
     }
+}
+
+/// Whether a read without a key was refused.
+fn is_denial(error: &S3Error) -> bool {
+    // The second is the answer of a leader from before public reads.
+    matches!(error.code, S3ErrorCode::AccessDenied | S3ErrorCode::InvalidAccessKeyId)
 }

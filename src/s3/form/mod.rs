@@ -25,8 +25,10 @@ use crate::xml::Xml;
 const V4_FIELDS: [&str; 4] =
     ["x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature"];
 
-/// How often `${filename}` is replaced in a key. Without a limit, a small form could take megabytes.
-const MAX_NAMES: usize = 8;
+/// In any field, this stands for the name of the uploaded file.
+const FILE_NAME: &str = "${filename}";
+/// How often a form may have that. Without a limit, a small form could take megabytes.
+const MAX_NAMES: usize = 32;
 
 /// The fields of a form.
 pub(crate) struct Form(Fields);
@@ -45,14 +47,14 @@ impl Form {
         let mut form = Self(fields);
         // Some browsers send the whole path of a file.
         let name = path.rsplit(['/', '\\']).next().unwrap_or_default();
-        if name.is_empty() && form.field("key")?.contains("${filename}") {
+        if name.is_empty() && form.field("key")?.contains(FILE_NAME) {
             return Err(s3_error!(
                 InvalidArgument,
                 "the file of the form has no name: choose a file"
             ));
         }
-        head.key = form.field("key")?.replacen("${filename}", name, MAX_NAMES);
-        form.0.insert("key".to_owned(), head.key.clone());
+        form.insert_file_name(name)?;
+        head.key = form.field("key")?.to_owned();
         if form
             .0
             .insert("bucket".to_owned(), head.bucket.clone())
@@ -64,6 +66,26 @@ impl Form {
             ));
         }
         Ok((form, body))
+    }
+
+    /// Replaces `${filename}` in all fields, before the policy is checked against them.
+    fn insert_file_name(&mut self, name: &str) -> S3Result {
+        if self.0.values().map(|it| it.matches(FILE_NAME).count()).sum::<usize>() > MAX_NAMES {
+            return Err(s3_error!(
+                InvalidArgument,
+                "a form may have `{FILE_NAME}` up to {MAX_NAMES} times"
+            ));
+        }
+        for (field, value) in self.0.iter_mut().filter(|(_, it)| it.contains(FILE_NAME)) {
+            // The name is the user's text, and must not add syntax to a URL or to XML.
+            let name = match field.as_str() {
+                "redirect" | "success_action_redirect" => url_encode(name).into_owned(),
+                "tagging" => name.replace('&', "&amp;").replace('<', "&lt;"),
+                _ => name.to_owned(),
+            };
+            *value = value.replace(FILE_NAME, &name);
+        }
+        Ok(())
     }
 
     /// Returns the access key that claims to have signed the policy, and whether it has.

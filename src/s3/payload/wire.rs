@@ -48,6 +48,10 @@ impl Wire {
         Ok(Self { encoding, body: Some(body), rest: Bytes::new() })
     }
 
+    pub(crate) fn empty() -> Self {
+        Self { encoding: Encoding::Unsigned, body: None, rest: Bytes::new() }
+    }
+
     pub(crate) fn of_form(form: FormBody) -> Self {
         Self { encoding: Encoding::Form(Box::new(form)), body: None, rest: Bytes::new() }
     }

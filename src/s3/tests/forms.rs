@@ -51,6 +51,26 @@ fn a_form_makes_an_object_of_its_fields_and_its_file() {
 }
 
 #[test]
+fn the_name_of_the_file_goes_into_every_field_as_text() {
+    with_rig(async |rig| {
+        let tags =
+            "<Tagging><TagSet><Tag><Key>k</Key><Value>${filename}</Value></Tag></TagSet></Tagging>";
+        let fields = [
+            KEY,
+            ("x-amz-meta-source", "${filename}"),
+            ("redirect", "https://a.test/?name=${filename}"),
+            ("tagging", tags),
+        ];
+        let conditions = ["x-amz-meta-source", "redirect", "tagging"].map(any).join(",");
+        let request = edited(form(&fields, &[&conditions], ""), "a; b.png", "a=b c");
+        let moved = rig.send(request).await;
+        assert!(moved.header("location").starts_with("https://a.test/?name=a%3Db%20c&bucket="));
+        assert_eq!(rig.ok("GET /box/up/a").await.header("x-amz-meta-source"), "a=b c");
+        assert_eq!(rig.ok("GET /box/up/a?tagging").await.one("Value"), "a=b c");
+    });
+}
+
+#[test]
 fn a_form_chooses_its_response() {
     with_rig(async |rig| {
         let with = |field, value| rig.send(form(&[KEY, (field, value)], &[&any(field)], ""));

@@ -142,6 +142,22 @@ fn creating_a_bucket_again_does_not_make_it_public() {
 }
 
 #[test]
+fn a_key_without_rights_reads_what_everybody_may_and_nothing_else() {
+    with_rig(async |rig| {
+        rig.add_key("APP", &[("other", Access::Write)]).await;
+        rig.put("open/a", "text").await;
+        rig.put("closed", "secret").await;
+        rig.set("policy", POLICY).await;
+        assert_eq!(rig.ok(Request::new("GET /box/open/a").by("APP")).await.text(), "text");
+        for line in ["GET /box/closed", "GET /box", "GET /box/open/a?tagging", "PUT /box/open/a"] {
+            assert_eq!(rig.error(Request::new(line).by("APP")).await, DENIED, "{line}");
+        }
+        let unknown = rig.error(Request::new("GET /box/open/a").by("REVOKED")).await;
+        assert_eq!(unknown, "403 InvalidAccessKeyId");
+    });
+}
+
+#[test]
 fn a_writer_may_repeat_a_setting_but_not_change_it() {
     with_rig(async |rig| {
         rig.add_key("APP", &[("box", Access::Write)]).await;
