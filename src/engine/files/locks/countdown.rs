@@ -21,8 +21,12 @@ use jangada_raft::{Term, Time};
 const GRACE: Duration = Duration::from_millis(500);
 /// How long after its time a lock gets no more grace: elections may follow each other for ever.
 const MAX_GRACE: Duration = Duration::from_secs(1);
-/// How often the leader logs its counts, and repeats an expiry that was not applied.
+/// How often the leader repeats an expiry that was not applied, and at most logs its counts.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// A restart of all servers loses the time since the last report. So the leader reports this many
+/// times within the shortest time to live, and at least once in [`MAX_REPORT_INTERVAL`].
+const REPORTS_PER_TTL: u32 = 20;
+const MAX_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Locks whose ages differ by less are reported as one, with the lowest age.
 const AGE_STEP: Duration = Duration::from_millis(100);
 
@@ -38,6 +42,9 @@ pub(crate) struct Countdown {
     /// The term in which this server has last led, and when its grace ends.
     grace: Option<(Term, Time)>,
     next_report: Time,
+    /// The time between two reports. It doubles from [`INTERVAL`], so that leaders which never last
+    /// long still make progress.
+    report_interval: Duration,
 }
 
 #[derive(Clone, Copy)]
@@ -47,6 +54,11 @@ struct Count {
     since: Time,
     /// When to propose its expiry.
     due: Time,
+}
+
+/// Returns the longest time between two reports while this lock exists.
+fn longest_interval(lock: &LockInfo) -> Duration {
+    (lock.ttl / REPORTS_PER_TTL).clamp(INTERVAL, MAX_REPORT_INTERVAL)
 }
 
 impl Countdown {
@@ -110,17 +122,21 @@ impl Countdown {
             self.due.insert((count.due, index));
         }
         proposals.extend(expired.chunks(MAX_EXPIRED).map(|due| expire_locks(due.to_vec())));
-        // The clock may have been set back.
-        self.next_report = self.next_report.min(now + INTERVAL);
+        // The clock may have been set back, or a shorter lock may have been acquired.
+        self.next_report = self.next_report.min(now + self.report_interval);
         if self.next_report <= now {
-            self.next_report = now + INTERVAL;
+            let allowed = self.counts.values().map(|count| longest_interval(&count.lock));
+            self.report_interval =
+                allowed.fold(self.report_interval * 2, Duration::min).max(INTERVAL);
+            self.next_report = now + self.report_interval;
             let ages = self.ages(now);
             if !ages.is_empty() {
                 proposals.push(report_ages(ages));
             }
         }
         let next_due = self.due.first().map(|&(due, _)| with_grace(due));
-        next_due.map_or(self.next_report, |due| due.min(self.next_report))
+        let next_call = self.next_report.min(now + INTERVAL);
+        next_due.map_or(next_call, |due| due.min(next_call))
     }
 
     /// Begins the grace period of a new leader, and returns when it ends.
@@ -131,11 +147,13 @@ impl Countdown {
             self.reported_at = None;
         }
         (self.grace, self.next_report) = (Some((term, now + GRACE)), now);
+        self.report_interval = Duration::ZERO;
         now + GRACE
     }
 
     fn count(&mut self, lock: LockInfo, since: Time) {
         let (index, due) = (lock.token.index(), since + lock.ttl);
+        self.report_interval = self.report_interval.min(longest_interval(&lock));
         if let Some(before) = self.counts.insert(index, Count { lock, since, due }) {
             self.due.remove(&(before.due, index));
         }
@@ -179,5 +197,41 @@ impl Countdown {
             }
             step *= 2;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jangada_files::internal::FileStoreExt;
+    use jangada_files::{Answer, Command, FeatureLevel, FileStore, Request, open_session};
+    use uuid::Uuid;
+
+    use super::*;
+
+    /// Returns the seconds at which a leader reports in its first five minutes with such a lock.
+    fn reports_with(ttl: Duration) -> Vec<f64> {
+        let mut store = FileStore::default().with_level(FeatureLevel::NEWEST);
+        store.apply(1, &open_session());
+        let command =
+            Command::Acquire { uuid: Uuid::max(), name: "lock".to_owned(), ttl, replace: false };
+        let request = Request { session: 1, serial: 1, acknowledged: 1, command };
+        Answer::decode(&store.apply(2, &request.encode(b""))).unwrap();
+        let (mut countdown, mut now, mut reports) =
+            (Countdown::default(), Time::default(), Vec::new());
+        countdown.restore(store.locks(), now);
+        while now.since(Time::default()) < ttl.min(Duration::from_secs(300)) {
+            let mut proposals = Vec::new();
+            let next = countdown.collect_due(Term(1), &[], now, &mut proposals);
+            reports.extend(proposals.iter().map(|_| now.since(Time::default()).as_secs_f64()));
+            now = next;
+        }
+        reports
+    }
+
+    #[test]
+    fn a_long_lock_is_reported_rarely_and_a_short_one_often() {
+        let rarely = [0.5, 1.5, 3.5, 7.5, 15.5, 31.5, 63.5, 123.5, 183.5, 243.5];
+        assert_eq!(reports_with(Duration::from_secs(23 * 3600)), rarely);
+        assert_eq!(reports_with(Duration::from_secs(2)), [0.5, 1.0, 1.5]);
     }
 }
