@@ -62,12 +62,39 @@ pub(crate) fn run(Arguments { command, for_file }: Arguments) -> Outcome {
         return Ok(command.expect("invariant: clap demands one of the two forms").run());
     };
     let failed = |why| failed(format!("jangada token: {why}"));
+    check_is_no_command(name, roles, file).map_err(failed)?;
     let token = generate(name, roles, file).map_err(failed)?;
     writeln!(io::stdout(), "{token}").map_err(|error| {
         let file = file.display();
         failed(format!("standard output: {error}; the token is lost: remove `{name}` from {file}"))
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Refuses `token revoke admin --file FILE` and the like, which have the form of a new token with
+/// the name `revoke` and the role `admin`. After `--`, every word is a name.
+fn check_is_no_command(name: &str, roles: &str, file: &Path) -> Result<(), String> {
+    let lines = file.is_file().then(|| jangada_text::read(file, Tokens::MAX_FILE_BYTES).ok());
+    let lines = lines.flatten().unwrap_or_default();
+    let is_in_file = lines.lines().any(|line| jangada_text::words(line).next() == Some(roles));
+    let may_be_name = is_in_file || roles == "admin";
+    let path = file.display();
+    let advice = match &*name.to_ascii_lowercase() {
+        _ if std::env::args_os().any(|it| it == "--") => return Ok(()),
+        verb if verb != "revoke" && !may_be_name => return Ok(()),
+        "revoke" | "remove" | "delete" | "rm" | "del" | "disable" => format!(
+            "to revoke `{roles}`, run `jangada token revoke {roles}` without --file, or delete its \
+             line from {path} on every server"
+        ),
+        "create" | "add" | "new" | "rotate" | "renew" => {
+            format!("to add `{roles}`, run `jangada token {roles} ROLE,... --file {path}`")
+        }
+        _ => return Ok(()),
+    };
+    Err(format!(
+        "nothing was changed, because `{name}` would be the name of a new token: {advice}. If you mean \
+         that name, run `jangada token --file {path} -- {name} ROLE,...`"
+    ))
 }
 
 /// Generates a token, and adds its line to the token file, which must be valid with it.
