@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use jangada::daemon::config::{ArchiveSettings, Config, Layers, Settings};
@@ -24,6 +24,7 @@ use jangada::net::tls::{Authority, CertError, Validity};
 use jangada::raft::ServerId;
 use jangada_console::internal::{ServerFolder, init_server};
 use jangada_daemon::internal::toml_string;
+use serde_json::Value;
 use uuid::Uuid;
 
 use super::{DEFAULT_PORT, PEER_PORT_OFFSET, Result, S3_PORT_OFFSET, archive, at, joined, s3, say};
@@ -194,7 +195,22 @@ pub(super) fn position(number: &str, ids: &[ServerId]) -> Result<usize> {
 
 /// Where a server serves HTTP.
 pub(super) fn url(server: &ServerFolder) -> Result<String> {
-    Ok(format!("http://{}", read_settings(server)?.settings.http))
+    Ok(url_at(server, "http", &read_settings(server)?.settings.http))
+}
+
+/// The URL of the `port` `http` or `s3`, whose address in the file of a server is `configured`. A
+/// variable such as `JANGADA_S3` overrides the file, so what the server has announced comes first.
+pub(super) fn url_at(server: &ServerFolder, port: &str, configured: &str) -> String {
+    let announced = || {
+        let modified = |path| fs::metadata(path).and_then(|it| it.modified()).ok();
+        let line: Value = serde_json::from_slice(&fs::read(server.out()).ok()?).ok()?;
+        let mut address: SocketAddr = line[port][0].as_str()?.parse().ok()?;
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        (modified(server.out()) >= modified(server.config())).then(|| address.to_string())
+    };
+    format!("http://{}", announced().as_deref().unwrap_or(configured))
 }
 
 /// The settings in the file of a server.

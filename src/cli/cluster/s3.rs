@@ -12,7 +12,7 @@ use jangada_daemon::internal::{replace, toml_string};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::folder::{Folder, ensure_free, lock, read_settings, url};
+use super::folder::{Folder, ensure_free, lock, read_settings, url, url_at};
 use super::processes::{POLL_INTERVAL, UP};
 use super::{Result, S3_PORT_OFFSET, at};
 use crate::cli::remote::keys;
@@ -70,7 +70,7 @@ fn port_beside(http: &str) -> Result<u16> {
 
 /// Where a server serves S3, if it does.
 pub(super) fn url_of(server: &ServerFolder) -> Result<Option<String>> {
-    Ok(read_settings(server)?.s3.map(|s3| format!("http://{}", s3.address)))
+    Ok(read_settings(server)?.s3.map(|s3| url_at(server, "s3", &s3.address)))
 }
 
 /// The variables for S3 clients; none if the cluster has no S3. Their key may do everything. It is

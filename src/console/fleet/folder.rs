@@ -54,7 +54,8 @@ impl ServerFolder {
         self.path.join("log")
     }
 
-    fn out(&self) -> PathBuf {
+    /// The file with the standard output of the server.
+    pub fn out(&self) -> PathBuf {
         self.path.join("out")
     }
 
