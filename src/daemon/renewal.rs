@@ -126,11 +126,15 @@ impl Holdings {
     }
 
     /// Gives everybody a certificate of the new authority, if the `servers` trust it.
-    pub fn switch(&mut self, validity: Validity, servers: impl FnOnce() -> Vec<Loaded>) -> Written {
+    pub fn switch(
+        &mut self,
+        validity: Validity,
+        servers: impl FnOnce() -> Result<Vec<Loaded>, String>,
+    ) -> Written {
         let next = self.successor()?;
         if next.join(CA_KEY).exists() {
             let new = Authority::open(&next).map_err(|it| it.to_string())?;
-            confirm("begin", &servers(), |(_, trusted, _)| trusted.contains(&new.mark()))?;
+            confirm("begin", &servers()?, |(_, trusted, _)| trusted.contains(&new.mark()))?;
             fs::rename(next.join(CA_KEY), self.home.join(CA_KEY)).map_err(at(&next))?;
             self.authority = new;
         }
@@ -138,13 +142,13 @@ impl Holdings {
     }
 
     /// Ends the trust in the old authority, if none of the `servers` depends on it.
-    pub fn finish(&self, servers: impl FnOnce() -> Vec<Loaded>) -> Written {
+    pub fn finish(&self, servers: impl FnOnce() -> Result<Vec<Loaded>, String>) -> Written {
         let next = self.successor()?;
         let is_new = |it: &Certificate| self.authority.has_signed(&it.path).unwrap_or(false);
         if next.join(CA_KEY).exists() || !self.certificates.iter().all(is_new) {
             return Err("the old authority is still in use: first take the step `switch`".into());
         }
-        confirm("switch", &servers(), |(_, _, issuer)| *issuer == Some(self.authority.mark()))?;
+        confirm("switch", &servers()?, |(_, _, issuer)| *issuer == Some(self.authority.mark()))?;
         let written = self.trust(&trusted_in(&next)?)?;
         fs::remove_dir_all(&next).map_err(at(&next))?;
         Ok(written)

@@ -9,9 +9,12 @@ use jangada_client::internal::ClientMembersExt;
 use jangada_daemon::internal::Holdings;
 
 use super::Days;
-use crate::cli::bootstrap::directory;
+use crate::cli::bootstrap::{directory, file};
 use crate::cli::cluster::{client_of, quote_path};
 use crate::cli::print_error;
+
+/// A server, the authorities that it trusts, and the one that has signed its certificate.
+type Loaded = (ServerId, Vec<String>, Option<String>);
 
 #[derive(Args)]
 pub(super) struct Renew {
@@ -32,6 +35,13 @@ pub(super) struct Renew {
 pub(super) struct Rotate {
     /// The step; copy its files to all machines before the next
     step: Step,
+    /// A file with a token that has the role `read`, with which the servers are asked whether they have
+    /// loaded the previous step [default: DIR/client/admin.token]
+    #[arg(long, value_name = "FILE", env = "JANGADA_TOKEN_FILE", value_parser = file())]
+    token_file: Option<PathBuf>,
+    /// Take the step although some servers cannot be asked; give them its files before they start
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -69,7 +79,7 @@ impl Rotate {
         let Common { dir, days } = &self.common;
         let mut holdings = Holdings::open(dir)?;
         let cluster = holdings.home.join("..");
-        let servers = || ask_servers(&cluster);
+        let servers = || self.ask_servers(&cluster);
         let command = |step| format!("run `jangada cert rotate {step} --dir {}`", quote_path(dir));
         let (written, then) = match self.step {
             Step::Begin => (holdings.begin()?, command("switch")),
@@ -81,21 +91,34 @@ impl Rotate {
         let instructions = instructions(&holdings, &written);
         Ok(format!("{instructions}\nOnce all servers and clients have theirs, {then}."))
     }
-}
 
-/// Returns the authorities and the issuer of each server that answers, and warns of the others.
-fn ask_servers(cluster: &Path) -> Vec<(ServerId, Vec<String>, Option<String>)> {
-    let ask = async { Some(client_of(cluster, None, None).ok()?.checkups().await) };
-    let mut answers = Vec::new();
-    for (endpoint, checkup) in jangada::client::run(ask).into_iter().flatten() {
-        match checkup {
-            Ok(it) => answers.push((ServerId(it.status.id), it.authorities, it.issuer)),
-            Err(error) => print_error(&format!(
-                "warning: {endpoint} may lack the files of the last step: {error}"
-            )),
+    /// Returns what each server has loaded. Only a folder of `cluster create` says
+    /// where the servers are.
+    fn ask_servers(&self, cluster: &Path) -> Result<Vec<Loaded>, String> {
+        if !cluster.join("client/endpoints").is_file() {
+            return Ok(Vec::new());
         }
+        let ask = async {
+            Ok::<_, String>(client_of(cluster, self.token_file.as_deref(), None)?.checkups().await)
+        };
+        let mut answers = Vec::new();
+        for (endpoint, checkup) in jangada::client::run(ask)? {
+            match checkup {
+                Ok(it) => answers.push((ServerId(it.status.id), it.authorities, it.issuer)),
+                Err(error) if self.force => print_error(&format!(
+                    "warning: {endpoint} may lack the files of the last step: {error}"
+                )),
+                Err(error) => {
+                    return Err(format!(
+                        "nothing was changed, because {endpoint} does not say whether it has loaded the \
+                         last step: {error}. Start it, or name a valid token with --token-file. If it is \
+                         meant to be down, add --force"
+                    ));
+                }
+            }
+        }
+        Ok(answers)
     }
-    answers
 }
 
 fn instructions(holdings: &Holdings, written: &[PathBuf]) -> String {

@@ -84,11 +84,11 @@ fn run_command(
 ) -> Result<Vec<PathBuf>> {
     // The operator heeds the warning about a server that does not answer.
     let servers = || {
-        Vec::from_iter(holders.iter().map(|it| {
+        Ok(Vec::from_iter(holders.iter().map(|it| {
             let marks = it.running.as_ref().map(|(_, tls)| tls.authority_marks());
             let (trusted, issuer) = marks.unwrap_or_default();
             (it.machine.id, trusted, issuer)
-        }))
+        })))
     };
     let (mut holdings, validity) = (Holdings::open(home)?, Validity::default());
     let (command, written) = match rng.below(4) {
