@@ -309,6 +309,7 @@ impl Process {
             // the actors ended.
             biased;
             failure = failed => failure.ok(),
+            error = replica::watch_directory(&self.directory) => Some(error),
             () = sampling => None,
             () = if_any(self.tokens.as_ref().map(|tokens| tokens.follow(&self.admin))) => None,
             () = auditing => None,

@@ -8,6 +8,7 @@ use jangada_engine::internal::{ReplicaExt, claim_disk};
 use jangada_engine::{EventKind, Recorder, Replica, ReplicaOptions};
 use jangada_invariants::blackbox::{self, BlackBox};
 use jangada_raft::{Limits, MachineName, Options};
+use jangada_storage::internal::DataDirExt;
 use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
 use prometheus_client::registry::Registry;
 use tokio::sync::oneshot;
@@ -42,6 +43,8 @@ pub(super) fn open_directory(
     warn_if_shared(files, &settings.data);
     Ok(directory)
 }
+
+const PRESENCE_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// Warns if others than its owner have access to a data directory. That is no error, because
 /// platforms set the modes of a volume at each mount.
@@ -145,4 +148,14 @@ pub(super) fn watch_failures(
         }
     });
     failed
+}
+
+/// Completes when the data directory has been deleted or replaced.
+pub(super) async fn watch_directory(directory: &DataDir) -> ServerError {
+    loop {
+        if let Err(error) = directory.check_presence() {
+            return error.into();
+        }
+        tokio::time::sleep(PRESENCE_INTERVAL).await;
+    }
 }

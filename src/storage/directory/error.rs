@@ -25,6 +25,17 @@ pub enum DataDirError {
         /// The directory.
         path: PathBuf,
     },
+    /// A part of the directory was deleted or replaced while it was open.
+    #[error(
+        "{path} was deleted or replaced while the server ran, so the server ends. If the directory \
+         was only moved, move it back. Otherwise, do not start from a copy: move the rest away, and \
+         run `jangada join`. If a majority of the servers is affected, restore the archive or a backup"
+    )]
+    #[non_exhaustive]
+    Vanished {
+        /// The file or folder.
+        path: PathBuf,
+    },
     /// The directory is not empty.
     #[error(
         "{path} already has {entry:?} in it: a data directory can only be created in a new or \

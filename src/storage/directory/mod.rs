@@ -31,6 +31,7 @@ mod machine;
 mod metrics;
 mod node_files;
 mod path;
+mod presence;
 mod reader;
 mod salvage;
 #[cfg(test)]
@@ -54,6 +55,7 @@ use super::{DiskUsage, Reserve, Storage, StorageError, TornTail};
 use disk::FileDisk;
 use identity_file::{Founders, Levels};
 use machine::DirectoryLabel;
+use presence::Presence;
 
 pub use error::DataDirError;
 pub use identity_file::NEWEST_FORMAT;
@@ -90,6 +92,7 @@ pub struct DataDir {
     log: Rc<RefCell<SegmentLog<FileDisk>>>,
     metrics: DiskMetrics,
     wake: Arc<OnceLock<Wake>>,
+    presence: RefCell<Presence>,
 }
 
 /// A callback that the disk's thread runs whenever a batch has ended.
@@ -254,6 +257,11 @@ pub impl DataDir {
         volume::SystemVolume.holder(path).flatten()
     }
 
+    /// Fails if the directory or a file of its log has been deleted or replaced since it was opened.
+    fn check_presence(&self) -> Result<(), DataDirError> {
+        self.presence.borrow_mut().check(&self.log.borrow().segment_numbers())
+    }
+
     /// Returns whether it takes all founders to found the cluster.
     fn is_unanimous(&self) -> bool {
         self.founders.unanimous
@@ -314,7 +322,8 @@ impl DataPath {
         let mut log = SegmentLog::open(disk, identity, self.options).map_err(failed)?;
         log.label = Some(label);
         let (data, log) = (self.clone(), Rc::new(RefCell::new(log)));
-        Ok(DataDir { data, identity, founders, levels, log, metrics, wake })
+        let presence = RefCell::new(Presence::of(self));
+        Ok(DataDir { data, identity, founders, levels, log, metrics, wake, presence })
     }
 }
 

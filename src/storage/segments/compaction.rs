@@ -59,7 +59,6 @@ impl Segments {
         Self { snapshot, files: files.into(), stated, planned: None, header: 0, damaged: None }
     }
 
-    #[cfg(test)]
     pub(super) fn numbers(&self) -> Vec<u64> {
         self.files.iter().map(|file| file.number).collect()
     }

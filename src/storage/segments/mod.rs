@@ -415,6 +415,11 @@ impl<D: Disk> SegmentLog<D> {
         }
     }
 
+    /// Returns the segments that exist or are about to be created, in order.
+    pub(super) fn segment_numbers(&self) -> Vec<u64> {
+        self.segments.numbers()
+    }
+
     fn write_vote(&mut self, vote: Vote) -> WriteId {
         self.vote = vote;
         self.write(RecordKind::Vote, payload::VOTE_LENGTH, |out, _| vote.encode(out));

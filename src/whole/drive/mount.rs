@@ -156,7 +156,14 @@ impl Volume for Mount {
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
         let node = self.find(path)?;
         let (is_dir, bytes) = (node.folder().is_ok(), node.bytes());
-        Ok(Metadata { is_dir, is_file: !is_dir, bytes, allocated_bytes: bytes, owner: None })
+        Ok(Metadata {
+            is_dir,
+            is_file: !is_dir,
+            bytes,
+            allocated_bytes: bytes,
+            owner: None,
+            inode: 0,
+        })
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<PathBuf>> {

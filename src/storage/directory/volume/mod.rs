@@ -90,6 +90,8 @@ pub struct Metadata {
     pub allocated_bytes: u64,
     /// The user to whom it belongs, if the volume has users.
     pub owner: Option<u32>,
+    /// A number that tells it from a file that replaces it, or 0 if the volume has no such numbers.
+    pub inode: u64,
 }
 
 /// An open file or directory of a [`Volume`].

@@ -35,6 +35,7 @@ impl Volume for SystemVolume {
             bytes: found.len(),
             allocated_bytes: found.len().min(found.blocks() * BLOCK),
             owner: Some(found.uid()),
+            inode: found.ino(),
         })
     }
 

@@ -1,0 +1,49 @@
+//! A process can go on writing to files that were deleted or replaced, and loses all that at its
+//! next start. So a server checks regularly that its files are still where it has opened them.
+
+use std::io::ErrorKind;
+
+use super::volume::LOCK;
+use super::{DataDirError, DataPath, LOG};
+use crate::disk::FileId;
+
+/// The files of a data directory whose loss shows that the directory is no longer the same.
+pub(super) struct Presence {
+    /// The lock and the folder of the log, each with its inode. Both are open, so no other file can
+    /// get their inodes.
+    pinned: [(DataPath, Option<u64>); 2],
+    /// The oldest and the newest segment, as far as they existed at the last check.
+    segments: Vec<u64>,
+}
+
+impl Presence {
+    pub(super) fn of(data: &DataPath) -> Self {
+        let pin = |name| (data.join(name), data.join(name).metadata().ok().map(|it| it.inode));
+        Self { pinned: [LOCK, LOG].map(pin), segments: Vec::new() }
+    }
+
+    /// `segments` are those that the log has, or is about to create. An error other than a missing
+    /// file proves nothing, and is left to the next write.
+    pub(super) fn check(&mut self, segments: &[u64]) -> Result<(), DataDirError> {
+        let inode = |path: &DataPath| path.metadata().map(|it| it.inode).map_err(|it| it.kind());
+        let gone = |path: &DataPath| Err(DataDirError::Vanished { path: path.path.clone() });
+        for (path, before) in &self.pinned {
+            match (inode(path), *before) {
+                (Err(ErrorKind::NotFound | ErrorKind::NotADirectory), Some(_)) => {
+                    return gone(path);
+                }
+                (Ok(now), Some(before)) if now != before => return gone(path),
+                _ => {}
+            }
+        }
+        let [_, (log, _)] = &self.pinned;
+        let path_of = |number: &u64| log.join(FileId::Log(*number).to_string());
+        let kept = self.segments.iter().filter(|number| segments.contains(number));
+        if let Some(path) = kept.map(path_of).find(|it| inode(it) == Err(ErrorKind::NotFound)) {
+            return gone(&path);
+        }
+        let ends = segments.first().into_iter().chain(segments.last());
+        self.segments = ends.filter(|number| path_of(number).exists()).copied().collect();
+        Ok(())
+    }
+}
