@@ -2,8 +2,9 @@
 //! to programs, and may change in any release.
 
 pub use crate::format::{Archive, Key};
-pub use crate::read::{Chunks, Files, Point, Points, Verdict, batches};
+pub use crate::read::{Chunks, Files, OnFetched, Point, Points, Verdict, batches, intact_extents};
 pub use crate::store::{
-    Bucket, Credentials, Location, MemoryBucket, Pending, SILENCE, open_bucket,
+    Bucket, Credentials, Location, MemoryBucket, Patience, Pending, Reopen, Retrying, SILENCE,
+    open_bucket,
 };
 pub use crate::write::{Archiver, BLOB_BYTES, Export, Plan, Progress, Retention};

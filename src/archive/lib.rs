@@ -19,7 +19,9 @@ mod format;
 #[doc(hidden)]
 pub mod internal;
 mod read;
+#[cfg(test)]
+mod round_trips;
 mod store;
 mod write;
 
-type Result<T = ()> = std::result::Result<T, jangada_client::Error>;
+type Result<T = (), E = jangada_client::Error> = std::result::Result<T, E>;

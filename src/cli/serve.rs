@@ -9,7 +9,10 @@ use clap::builder::ArgAction;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use jangada::daemon::config::{self, ConfigError, KEYS, Layers};
 use jangada::daemon::{ServerError, start_logging};
-use jangada_daemon::internal::is_stream;
+use jangada::files::escape_control;
+use jangada_daemon::internal::{
+    is_stream, months_warnings, print_after_log, print_panics_after_log,
+};
 
 use super::{Failure, Outcome};
 
@@ -100,21 +103,19 @@ impl SettingsArguments {
     }
 
     /// Prints the settings with their origins, even if they are invalid.
-    fn print(&self) -> Result<config::Config, ConfigError> {
-        let layers = self.layers()?;
-        super::print(&layers);
-        layers.config()
+    fn print(&self) -> Result<Layers, ConfigError> {
+        self.layers().inspect(|layers| super::print(layers))
     }
 }
 
 /// Serves until the process is stopped.
 pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
-    let config = match check {
-        true => given.print(),
-        false => given.config(),
-    };
-    let served = config.map_err(ServerError::Config).and_then(|config| {
+    let layers = if check { given.print() } else { given.layers() };
+    let config = layers.and_then(|layers| Ok((layers.config()?, months_warnings(&layers))));
+    let served = config.map_err(ServerError::Config).and_then(|(config, warnings)| {
         start_logging(&config.settings.log, config.settings.log_format);
+        print_panics_after_log();
+        warnings.iter().for_each(|warning| log::warn!("{warning}"));
         if check {
             return config.check();
         }
@@ -124,16 +125,15 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
         let for_good = given.file.as_deref().is_some_and(is_stream).then(|| config.clone());
         config.serve(move || for_good.clone().map_or_else(|| given.config(), Ok))
     });
-    served.map_err(|error| {
-        let why = format!("jangada serve: {error}");
-        Failure { code: error.exit_code(), why }
-    })?;
-    Ok(ExitCode::SUCCESS)
+    log::logger().flush();
+    let Err(error) = served else { return Ok(ExitCode::SUCCESS) };
+    print_after_log(&escape_control(&format!("jangada serve: {error}")));
+    Ok(ExitCode::from(error.exit_code()))
 }
 
 /// Prints the settings, and the first error in them.
 pub(crate) fn show(given: &SettingsArguments) -> Outcome {
-    given.print().map_err(|error| {
+    given.print().and_then(|layers| layers.config()).map_err(|error| {
         let why = format!("jangada config: {error}");
         Failure { code: ServerError::Config(error).exit_code(), why }
     })?;

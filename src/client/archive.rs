@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use easy_ext::ext;
 use tokio::time::sleep;
 
 use crate::api::{ARCHIVE, ArchivePoint, PointProgress, PointRequest};
@@ -23,7 +24,21 @@ impl Client {
         &self,
         progress: impl Fn(u64, u64),
     ) -> Result<Option<ArchivePoint>, Error> {
-        let mut request = PointRequest::default();
+        self.archive_now_without(Vec::new(), progress).await
+    }
+}
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientArchiveExt)]
+pub impl Client {
+    /// Does what [`archive_now`](Client::archive_now) does, but the point does not use these
+    /// corrupted objects.
+    async fn archive_now_without(
+        &self,
+        resend: Vec<String>,
+        progress: impl Fn(u64, u64),
+    ) -> Result<Option<ArchivePoint>, Error> {
+        let mut request = PointRequest { ticket: None, resend };
         loop {
             let answer =
                 self.call_recent_route(Request::idempotent(ARCHIVE).json(&request)).await?;

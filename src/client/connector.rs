@@ -1,5 +1,5 @@
 //! Opens connections to servers: it resolves the name, connects, and makes the TLS handshake. It
-//! also reads the client's token and the certificates that it trusts.
+//! also reads the client's token.
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -10,16 +10,14 @@ use std::{env, io};
 
 use http::HeaderValue;
 use tokio::time::{sleep, timeout};
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::CertificateDer;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::{self, CertificateError, ClientConfig, InvalidMessage, RootCertStore};
+use tokio_rustls::rustls::{self, CertificateError, ClientConfig, InvalidMessage};
 
 use super::connection::Connection;
 use super::endpoint::Endpoint;
 use super::environment::{Environment, Socket};
 use super::error::Error;
 use super::probe::{self, Prober};
+use super::trust::tls_config;
 
 /// How long connecting may take, and then again the TLS handshake. Connecting is given up earlier
 /// if the machine is off and another server answers.
@@ -27,9 +25,8 @@ const CONNECT: Duration = Duration::from_secs(3);
 /// How long resolving the name and connecting may take together: less than a server may be silent.
 const REACH: Duration = Duration::from_secs(7);
 
-/// The largest file with a token, and with certificates.
+/// The largest file with a token.
 const MAX_TOKEN_FILE_BYTES: u64 = 64 << 10;
-const MAX_PEM_BYTES: u64 = 4 << 20;
 
 const INVALID_TOKEN: &str = "the token must be visible ASCII characters on one line";
 
@@ -153,14 +150,6 @@ fn is_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-fn tls_config(authority: Option<&Path>) -> Result<Arc<ClientConfig>, Error> {
-    let roots = authority.map_or_else(system_authorities, authorities_in)?;
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("invariant: ring has the suites of TLS 1.2 and 1.3");
-    Ok(Arc::new(config.with_root_certificates(roots).with_no_client_auth()))
-}
-
 /// The value of the header `Authorization`.
 pub(super) fn bearer(token: &str) -> Result<HeaderValue, Error> {
     let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
@@ -169,37 +158,6 @@ pub(super) fn bearer(token: &str) -> Result<HeaderValue, Error> {
         .ok_or_else(|| Error::InvalidRequest(INVALID_TOKEN.to_owned()))?;
     value.set_sensitive(true);
     Ok(value)
-}
-
-/// The authorities that the system trusts, or those of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
-fn system_authorities() -> Result<RootCertStore, Error> {
-    let (found, mut roots) = (rustls_native_certs::load_native_certs(), RootCertStore::empty());
-    roots.add_parsable_certificates(found.certs);
-    if roots.is_empty() {
-        let why = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
-        return Err(Error::InvalidRequest(format!(
-            "this system trusts no authority{why}: for `https`, give the certificate of one with \
-             --cacert or JANGADA_CACERT"
-        )));
-    }
-    Ok(roots)
-}
-
-/// The authorities whose certificates are in a file.
-fn authorities_in(path: &Path) -> Result<RootCertStore, Error> {
-    let wrong = |reason: String| Error::InvalidRequest(format!("{}: {reason}", path.display()));
-    let pem = jangada_text::read(path, MAX_PEM_BYTES).map_err(|it| wrong(it.to_string()))?;
-    let pem: String = pem.lines().flat_map(|line| [jangada_text::trim(line), "\n"]).collect();
-    let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates {
-        let certificate = certificate.map_err(|error| wrong(error.to_string()))?;
-        roots.add(certificate).map_err(|error| wrong(error.to_string()))?;
-    }
-    if roots.is_empty() {
-        return Err(wrong("holds no certificate".to_owned()));
-    }
-    Ok(roots)
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use tokio::time::{timeout, timeout_at};
 use crate::body::{AttemptState, Meter, RequestBody, UploadBody};
 use crate::connector::Connector;
 use crate::environment::OperatingSystem;
+use crate::error::FailureKind;
 use crate::pool::Pool;
 use crate::{Content, Endpoint, Error};
 
@@ -42,12 +43,17 @@ impl OtherServer {
         Ok(Self { endpoint, pool: Pool::new(connector, MAX_CONNECTIONS), silence })
     }
 
-    /// Makes one attempt at a request, and reads the whole response.
-    pub async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
-        let silent = || format!("it has been silent for {:?}", self.silence);
+    /// Makes one attempt at a request, and reads the whole response. An error has the kind
+    /// [`FailureKind::Unreachable`] if no connection could be made.
+    pub async fn exchange(
+        &self,
+        request: Request<Bytes>,
+    ) -> Result<Response<Bytes>, (FailureKind, String)> {
+        let broken = |why| (FailureKind::MaybeApplied, why);
+        let silent = || broken(format!("it has been silent for {:?}", self.silence));
         let (mut head, body) = request.into_parts();
-        let host =
-            HeaderValue::try_from(self.endpoint.host_header()).map_err(|it| it.to_string())?;
+        let host = HeaderValue::try_from(self.endpoint.host_header())
+            .map_err(|it| (FailureKind::Unreachable, it.to_string()))?;
         head.headers.entry(HOST).or_insert(host);
         head.uri = head.uri.path_and_query().cloned().map(Into::into).unwrap_or_default();
         let lease = self.pool.lease(&self.endpoint).await;
@@ -56,16 +62,18 @@ impl OtherServer {
         let mut sending = pin!(lease.send(Request::from_parts(head, RequestBody::Upload(body))));
         let (head, mut body) = loop {
             match timeout_at(state.last_activity() + self.silence, &mut sending).await {
-                Ok(sent) => break sent.map_err(|(_, why)| why)?.into_parts(),
+                Ok(sent) => break sent?.into_parts(),
                 Err(_) if state.last_activity().elapsed() >= self.silence => return Err(silent()),
                 Err(_) => {}
             }
         };
         let length = head.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
         let mut all = Vec::with_capacity(length.unwrap_or(0).min(MAX_RESPONSE_BYTES));
-        while let Some(bytes) = timeout(self.silence, body.next()).await.map_err(|_| silent())?? {
+        while let Some(bytes) =
+            timeout(self.silence, body.next()).await.map_err(|_| silent())?.map_err(broken)?
+        {
             if all.len() + bytes.len() > MAX_RESPONSE_BYTES {
-                return Err(format!("its answer has more than {MAX_RESPONSE_BYTES} bytes"));
+                return Err(broken(format!("its answer has more than {MAX_RESPONSE_BYTES} bytes")));
             }
             all.extend_from_slice(&bytes);
         }

@@ -55,6 +55,7 @@ mod archive;
 mod backup;
 pub mod blocking;
 mod body;
+mod bucket_rules;
 mod buckets;
 mod call;
 mod cluster;
@@ -88,6 +89,7 @@ mod put;
 mod request;
 mod retry;
 mod tokens;
+mod trust;
 mod uploads;
 mod watch;
 

@@ -3,7 +3,7 @@
 //! The client goes on to the next server if one is down, accepts no connection within 3 s (or a
 //! quarter of the timeout), does not answer while another does, is silent for 8 s, knows no leader,
 //! does not know the token, or is another program. It gives up at the timeout, after three rounds
-//! in which it has reached no server, or when every server has rejected it for good. Servers are
+//! in which it has reached no server (unless it was told to wait for them), or when every server has rejected it for good. Servers are
 //! told how much time is left, so that their refusal arrives before the timeout. A transfer that
 //! still makes progress is never cut off.
 
@@ -31,6 +31,8 @@ pub(super) struct RetryState<'a> {
     unreachable: u32,
     /// The request is a change, and a server may have received it.
     pub(super) in_doubt: bool,
+    /// Servers that cannot be reached may be starting, so they are tried until the deadline.
+    pub(super) waits_for_servers: bool,
     /// A server has taken the request before, and may be restarting.
     begun: bool,
     /// The longest time that a server took to refuse.
@@ -62,6 +64,7 @@ impl<'a> RetryState<'a> {
             count: 0,
             unreachable: 0,
             in_doubt: false,
+            waits_for_servers: false,
             begun: request.begun,
             slowest: Duration::ZERO,
             last_error: None,
@@ -161,7 +164,9 @@ impl<'a> RetryState<'a> {
         let all_tried = self.unreachable >= self.servers && self.rounds() >= ROUNDS;
         let none_reachable = all_tried && !self.begun;
         let unsafe_to_repeat = self.request.idempotency == Idempotency::Unkeyed && self.in_doubt;
-        if !none_reachable && !unsafe_to_repeat && self.has_time(pause) {
+        // Waiting does not fix an untrusted certificate or a wrong scheme.
+        let is_hopeless = none_reachable && !(self.waits_for_servers && error.is_outage());
+        if !is_hopeless && !unsafe_to_repeat && self.has_time(pause) {
             if self.unreachable == 0 {
                 self.last_error = Some(error);
             }

@@ -44,7 +44,7 @@ pub struct Config {
 
 /// The effective value of every setting that has one, with its origin.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Layers(jangada_host::internal::Layers);
+pub struct Layers(pub(crate) jangada_host::internal::Layers);
 
 impl Config {
     fn from_host(config: jangada_host::internal::Config) -> Self {

@@ -10,5 +10,11 @@ pub use crate::salvage::{damage_remedy, damage_report, inspect_damage, salvage_d
 pub use crate::server::ServerExt;
 pub use jangada_host::internal::{ArchiveSettingsExt, Environment, OpenArchive};
 pub use jangada_host::internal::{
-    Layers as AllLayers, TokensExt, bootstrap_if_missing, cluster_uuid, is_stream, toml_string,
+    Layers as AllLayers, TokensExt, bootstrap_if_missing, cluster_uuid, is_stream, print_after_log,
+    print_panics_after_log, toml_string,
 };
+
+/// Returns a warning for each setting with a time such as `2M`.
+pub fn months_warnings(layers: &crate::config::Layers) -> Vec<String> {
+    jangada_host::internal::months_warnings(&layers.0)
+}

@@ -2,6 +2,7 @@
 //! programs under these paths, which may change in any release.
 
 pub use crate::admin::control::Control;
+pub use crate::config::archive::months_warnings;
 pub use crate::config::archive::{ArchiveSettings, ArchiveSettingsExt, OpenArchive};
 pub use crate::config::limits::Limits;
 pub use crate::config::peers::{PeerAddresses, parse_address, server_ids};

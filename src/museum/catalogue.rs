@@ -369,4 +369,8 @@ catalogue! {
     FalseNotFoundEmptiesSeries: "archive", "jangada bf77c5bd";
     /// A cluster on copied disks hides a point that the original confirms while the copy starts.
     CopyHidesPoint: "archive", "jangada bf77c5bd";
+    /// A leader retires points by its own `archive-keep`, although the other servers keep them.
+    OneServerPrunesHistory: "archive", "jangada 87e592b3";
+    /// A leader whose clock is behind dates a point before the changes that it has.
+    PointDatedByOwnClock: "archive", "jangada 87e592b3";
 }

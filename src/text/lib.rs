@@ -22,4 +22,4 @@ mod values;
 pub use blanks::{is_blank, list, plain_blanks, trim, words};
 pub use lines::{Error, Limits, Line, Lines, read, read_from};
 pub use paths::{expand_home, is_standard, name, resolve};
-pub use values::{boolean, duration, duration_range, is_unit_of_time, size};
+pub use values::{boolean, duration, duration_range, is_unit_of_time, months_or_minutes, size};

@@ -78,6 +78,15 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Returns the number in a text such as `2M`. [`duration`] reads that as minutes, but systemd and
+/// rclone read it as months. Wherever months make sense, the caller must not guess silently.
+pub fn months_or_minutes(text: &str) -> Option<&str> {
+    match quantity(trim(text)) {
+        Ok(Some((number, "M", ""))) => Some(number),
+        _ => None,
+    }
+}
+
 /// Parses two durations: `150ms..300ms` or `150-300 ms`. The caller checks their order.
 ///
 /// # Errors

@@ -60,7 +60,10 @@ pub(crate) const DISTURBANCES: &[Activity] = table! {
     "fill-disk", 2, faults::disk::fill_disk;
     "damage-disk", 2, faults::disk::damage_disk;
     "damage-snapshot", 2, faults::disk::damage_snapshot;
-    "disturb-store", 5, archive::disturb_store;
+    "disturb-store", 5, archive::faults::disturb_store;
+    "corrupt-object", 3, archive::faults::corrupt_object;
+    "mistype-retention", 2, archive::faults::mistype_retention;
+    "misdate-point", 1, archive::faults::misdate_point;
     "restart", 2, chores::restart;
     "transfer", 2, chores::transfer;
     "snapshot", 2, chores::snapshot;

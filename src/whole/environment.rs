@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actix_service::{Service, ServiceFactory};
-use jangada_archive::internal::Bucket;
+use jangada_archive::internal::{Bucket, Patience};
 use jangada_client::internal::{self as client, HttpConnection};
 use jangada_host::internal::{
     Acceptor, ClientSocket, Environment, FileSystem, Network, StopSignal, Threads, Trigger, Workers,
@@ -61,6 +61,7 @@ impl Computer {
         bucket: Arc<dyn Bucket>,
     ) -> Environment {
         let (network, threads) = (Arc::new(self.interface.clone()), self.clone());
+        let archive_patience = Patience::of(lock(&self.rng).millis(0..1000));
         let random = Arc::new(move || lock(&self.rng).uuid());
         Environment {
             network,
@@ -69,6 +70,7 @@ impl Computer {
             random,
             threads,
             buckets: Arc::new(move |_, _| Ok(bucket.clone())),
+            archive_patience,
             blob_bytes: 8 << 10,
         }
     }

@@ -1,4 +1,4 @@
-"""Starts and ends the servers of the archive's tests: clusters of jangada, SeaweedFS and Garage."""
+"""Starts and ends the servers of the archive's tests: clusters of jangada, MinIO, SeaweedFS and Garage."""
 
 import json
 import os
@@ -13,6 +13,9 @@ from system import attempt, shell, until
 # A made-up access key, in the form that Garage demands.
 KEY, SECRET = "GK" + "01" * 12, "23" * 32
 ENV = 'eval "$(jangada cluster env)"\n'
+CURL = (
+    f"curl -fsS -m 20 --aws-sigv4 aws:amz:us-east-1:s3 --user {KEY}:{SECRET} -H x-amz-content-sha256:UNSIGNED-PAYLOAD"
+)
 
 
 def eventually(script: str) -> None:
@@ -50,9 +53,18 @@ def use_bucket(port: int) -> None:
     """Creates the bucket of the manual, and exports the variables that lead to it."""
     url = f"http://127.0.0.1:{port}"
     os.environ.update(AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET, AWS_ENDPOINT_URL=url)
-    put = f"curl -fsS -m 20 --aws-sigv4 aws:amz:us-east-1:s3 --user {KEY}:{SECRET} -X PUT"
-    put += " -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'"
+    put = f"{CURL} -X PUT"
     eventually(f"{put} {url}/offsite || true; {put} -H 'content-type: text/plain' -d ready {url}/offsite/ready")
+
+
+@contextmanager
+def minio() -> Iterator[subprocess.Popen[bytes]]:
+    # MINIO_CI_CD allows a folder on the system's disk as its drive.
+    os.environ.update(MINIO_ROOT_USER=KEY, MINIO_ROOT_PASSWORD=SECRET, MINIO_CI_CD="on")
+    os.environ.update(MINIO_UPDATE="off", MINIO_CALLHOME_ENABLE="off", MINIO_BROWSER="off")
+    with running("minio server --address 127.0.0.1:9000 drive") as process:
+        use_bucket(9000)
+        yield process
 
 
 @contextmanager

@@ -1,6 +1,7 @@
 """A proxy in front of an object store, with which a test delays, refuses or counts requests."""
 
 import os
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
@@ -16,6 +17,8 @@ class Request(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
         if not self.server.passes(self):
             return self.send_error(404)
+        if self.server.throttles(self):
+            return self.slow_down()
         with closing(HTTPConnection(self.server.store)) as store:
             store.request(self.command, self.path, body, dict(self.headers))
             response = store.getresponse()
@@ -28,6 +31,13 @@ class Request(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
+    def slow_down(self) -> None:
+        body = b"<Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>"
+        self.send_response_only(503)
+        self.send_header("content-length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
     do_GET = do_HEAD = do_PUT = do_DELETE = forward
 
     def log_message(self, *_: object) -> None:
@@ -37,11 +47,17 @@ class Request(BaseHTTPRequestHandler):
 class Proxy(ThreadingHTTPServer):
     request_queue_size = 128
 
+    def handle_error(self, request: object, client_address: object) -> None:
+        """A client that a test has killed has closed its connections."""
+        if not isinstance(sys.exc_info()[1], ConnectionError):
+            raise
+
     def __init__(self, store: str) -> None:
         super().__init__(("127.0.0.1", 0), Request)
         self.store = store
         # A request that does not pass gets the 404 of a proxy that has lost its route.
         self.passes: Callable[[Request], bool] = lambda _: True
+        self.throttles: Callable[[Request], bool] = lambda _: False
         # These headers of the store do not reach the client.
         self.withheld = {"transfer-encoding"}
         # The size of each response of the store.

@@ -81,6 +81,13 @@ class Archive:
             ways = chunks.spliced[index.read(32)]
             ways.append([(index.read(32), slice(*index.numbers(2))) for _ in range(index.number())])
 
+    def front_in_copy(self, pack: str) -> bytes:
+        """Returns the beginning of a pack, as its metadata copy has it."""
+        stored, unseal = self.open(pack.replace("packs/", "metadata/"))
+        copy = Postcard(unseal(0, stored.read()))
+        assert copy.number() == 1
+        return copy.sized()
+
     def chunks(self, point: str) -> Iterator[bytes]:
         """Returns the plain chunks of the point with this name."""
         short, wanted = point[:8], int(point[9:])

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """usage: tests/archive/run.py PROGRAM [PART OF A NAME]
 
-Runs docs/archive.md against SeaweedFS and Garage, in a network that has only loopback, and damages archives in folders.
+Runs docs/archive.md against MinIO, SeaweedFS and Garage, in a network with only loopback, and corrupts archives.
 `scripts/check archive` installs what it needs.
 """
 
@@ -23,7 +23,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
 
-from programs import ENV, cluster, eventually, garage, running, seaweedfs  # noqa: E402
+from programs import CURL, ENV, cluster, eventually, garage, minio, running, seaweedfs  # noqa: E402
 from proxy import proxy  # noqa: E402
 from reader import Archive  # noqa: E402
 from system import attempt, refused, rerun_in_namespaces, shell, until  # noqa: E402
@@ -141,6 +141,95 @@ def a_cluster_is_rebuilt_from_garage():
         follow_the_manual()
 
 
+def corrupt_three_objects():
+    """Flips a bit in the largest pack, cuts another pack's metadata copy short, and deletes the last catalogue."""
+    bucket = os.environ["AWS_ENDPOINT_URL"] + "/offsite"
+    listing = re.findall(r"<Key>(.*?)</Key>.*?<Size>(\d+)", shell(f"{CURL} {bucket}?list-type=2"))
+    by_size = [name for name, _ in sorted(listing, key=lambda it: int(it[1]))]
+    *_, other, pack = [it for it in by_size if "/packs/" in it]
+    copy = other.replace("/packs/", "/metadata/")
+    for name, corrupt in (pack, flip_middle), (copy, lambda it: it[: len(it) // 2]):
+        shell(f"{CURL} {bucket}/{name} -o object")
+        Path("object").write_bytes(corrupt(Path("object").read_bytes()))
+        shell(f"{CURL} {bucket}/{name} -T object")
+    catalogue = max((it for it in by_size if "/catalogues/" in it), key=lambda it: int(it.rsplit("-")[-1]))
+    shell(f"{CURL} {bucket}/{catalogue} -X DELETE")
+    return [it.removeprefix("jangada/") for it in (pack, copy, catalogue)]
+
+
+def flip_middle(content):
+    middle = len(content) // 2
+    return content[:middle] + bytes([content[middle] ^ 1]) + content[middle + 1 :]
+
+
+def interrupt(command, between, end):
+    """Ends a command with a signal when it has fetched some 20 MiB."""
+    is_held, may_go_on = threading.Event(), threading.Event()
+
+    def hold_when_far_enough(request):
+        if "/packs/" in request.path and request.command == "GET" and sum(between.sizes) > 20 << 20:
+            is_held.set()
+            may_go_on.wait()
+        return True
+
+    between.sizes.clear()
+    between.passes = hold_when_far_enough
+    with running(f"bash -c '{ENV}exec {command}'", end):
+        until("the restore is under way", is_held.is_set)
+    may_go_on.set()
+
+
+@test
+def a_cluster_is_rebuilt_from_minio_on_a_bad_day():
+    """All servers are lost, three objects are corrupted, the store throttles, and the restore is interrupted twice."""
+    make_photos(10 << 20)
+    Path("photos/public").mkdir()
+    for number in range(90):
+        Path(f"photos/public/{number}").write_bytes(random.Random(number).randbytes(1 << 20))
+    rules = ENV + "jangada bucket show photos -o json; jangada key list -o json"
+
+    def access_rules():
+        bucket, keys = map(json.loads, shell(rules).splitlines())
+        return bucket["settings"], sorted((it["id"], it["read"], it["write"]) for it in keys if it["name"] == "app")
+
+    with minio():
+        with cluster(TURN_ON.strip() + " --s3"):
+            shell(ENV + "jangada bucket create photos --public public/ --quota 1GiB; jangada sync photos photos/")
+            key = shell(ENV + "jangada key create app --read photos")
+            point()
+            before = access_rules()
+        shell("mkdir saved; cp cluster/{archive-key,s3-secret} saved; rm -r cluster")
+        corrupted, asked = corrupt_three_objects(), set()
+
+        def is_first_attempt(request):
+            what = (request.command, request.path, request.headers["range"])
+            is_first = what not in asked
+            asked.add(what)
+            return is_first
+
+        with proxy() as between, cluster(START_ANEW.strip() + " --s3", asks_for_point=False):
+            between.throttles = is_first_attempt
+            verified = attempt(ENV + "jangada archive verify")
+            assert verified.returncode == 1 and all(it in verified.stderr for it in corrupted), verified
+            restore = REBUILD.splitlines()[-1] + f" --at {kept()[-1]}"
+            for end in signal.SIGINT, signal.SIGKILL:
+                interrupt(restore, between, end)
+            between.passes = lambda _: True
+            restored = attempt(ENV + restore + " -o json")
+            report = json.loads(restored.stdout)
+            (lost,) = [it["name"] for it in report["failed"]]
+            assert restored.returncode == 1 and report["present"] > 0 and f"`{lost}`" in verified.stderr, restored
+            Path(lost).unlink()
+            assert_cluster_has_photos()
+            assert access_rules() == before
+            status = "curl -s -o /dev/null -w '%{http_code} ' $AWS_ENDPOINT_URL/photos"
+            signed = "--aws-sigv4 aws:amz:us-east-1:s3 --user $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY"
+            reads = (
+                f"{status}/public/0; {status}/empty; {status}/empty {signed} -H x-amz-content-sha256:UNSIGNED-PAYLOAD"
+            )
+            assert shell(f"{ENV}{key}\n{reads}") == "200 403 200 "
+
+
 @test
 def writes_and_restarts_do_not_wait_for_the_store():
     os.environ.update(JANGADA_ARCHIVE_INTERVAL="1s")
@@ -202,7 +291,8 @@ def in_an_outage_a_new_leader_knows_the_last_point_and_a_new_disk_joins():
                 with server(3):
                     eventually("curl -fsS http://127.0.0.1:3003/v1/files/note?consistency=stale")
             between.passes = lambda _: True
-            refused("AWS_SECRET_ACCESS_KEY=wrong " + serve(3), "ignature")
+            with running("env AWS_SECRET_ACCESS_KEY=wrong " + serve(3), signal.SIGTERM):
+                eventually(f"({client} doctor || true) | grep 'S3 warns: it cannot use the archive.*ignature'")
 
 
 @test
@@ -214,7 +304,7 @@ def a_proxy_that_loses_its_route_takes_no_point_away():
         with cluster("jangada cluster up", asks_for_point=False):
             refused(ENV + "jangada archive now", "404")
             between.passes = lambda it: "/packs/" not in it.path
-            refused(ENV + "jangada archive verify", "404")
+            refused(ENV + "jangada archive verify --timeout 1s", "404")
             between.passes = lambda _: True
             assert [*before, write("three")] == kept()
             shell(ENV + "jangada archive verify")
@@ -232,7 +322,7 @@ def each_put_has_a_checksum_and_that_is_a_crc_if_the_store_checks_one():
 
     with garage(), proxy() as between:
         between.passes = passes
-        for refused_header, withheld, expected in ("none", "none", crc), (crc, "none", sha), ("none", crc, sha):
+        for refused_header, withheld, expected in ("none", "none", crc), (crc, "none", sha), ("none", crc, crc):
             between.withheld.add(withheld)
             packs_had.clear()
             with cluster(TURN_ON.strip() + " --servers 1"):
@@ -550,10 +640,13 @@ def a_file_and_a_folder_with_one_name_are_restored_apart():
 def servers_on_other_machines_get_the_key_and_clients_do_not():
     create = "jangada cluster create --dir prod 127.0.0.1 127.0.0.2 127.0.0.3 --archive file://$PWD/archive"
     refused(f"{create} --archive-key {'0f' * 32}", "path of a file")
-    shell(create + """
+    shell(
+        create
+        + """
         eval "$(jangada cluster env --dir prod)"
         jangada serve --check --config prod/2/2.toml --data data
-        cd /; cmp "$JANGADA_ARCHIVE_KEY" ~-/prod/2/archive-key""")
+        cd /; cmp "$JANGADA_ARCHIVE_KEY" ~-/prod/2/archive-key"""
+    )
     assert Path("archive/format").exists() and not list(Path("prod/client").glob("archive*"))
     shell("jangada cluster salvage 2 new --dir prod; jangada cluster env --dir new | grep new/archive/archive-key")
     shell("""eval "$(jangada cluster env --dir prod)"; sed -i '/^archive =/s/=.*/= "off"/' prod/3/3.toml
@@ -566,7 +659,7 @@ def servers_on_other_machines_get_the_key_and_clients_do_not():
 def the_golden_archives_are_read_by_the_program_and_by_their_description():
     os.environ.update(JANGADA_ARCHIVE=Path("archive").resolve().as_uri(), JANGADA_ARCHIVE_KEY="key")
     # The second was written with blobs of 8 KiB, so that it has spliced chunks and is small.
-    for number in "1", "2", "2-hints":
+    for number in "1", "2", "2-hints", "2-copies":
         shell(f"rm -rf archive first second part; tar -xf '{ROOT}/tests/golden/archive/{number}.tar'")
         make_photos(70_000)
         first, second = kept("")
@@ -578,6 +671,13 @@ def the_golden_archives_are_read_by_the_program_and_by_their_description():
         Path("saved").write_text(Path("key").read_text(), encoding="utf-16", newline="\r\n")
         shell("rm -r photos/small; jangada archive restore --archive-key saved --to second")
         assert photos_in("second") == photos_by_description("key", second) == photos_in(".")
+    # The last one has metadata copies, which stand in for the beginning of each pack.
+    for pack in packs():
+        copy = Archive(Path("archive"), Path("key")).front_in_copy(str(pack.relative_to("archive")))
+        assert pack.read_bytes().startswith(copy)
+        pack.write_bytes(bytes(len(copy)) + pack.read_bytes()[len(copy) :])
+    shell("jangada archive restore --to third")
+    assert photos_in("third") == photos_in(".")
 
 
 @test
@@ -588,6 +688,7 @@ def a_leader_raises_the_format_of_an_archive_before_it_adds_to_it():
         write("two")
         assert Path("archive/format").read_text() == "jangada-archive-2\n"
         Path("archive/format").write_text("jangada-archive-3\n")
+        Path("archive/format-3").write_text("\n")
         refused(ENV + "jangada archive now", "upgrade jangada")
 
 

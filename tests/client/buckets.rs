@@ -49,7 +49,7 @@ fn a_restore_brings_settings_back_but_does_not_publish_other_files() {
         echo secret | jangada put - media/another; fails 5 jangada restore saved
         jangada bucket show media | grep 'public  nothing'
         jangada stat media/a | fails 1 grep expires
-        jangada bucket set media --public '*'
+        jangada bucket set media --public '*'; jangada rm media/a
         jangada restore saved --no-settings -q 2>&1 | grep 'media shows everybody all files'
         jangada restore saved --replace; jangada stat media/a | grep expires
         jangada status -q | grep -F 'media: the files a*'",
@@ -77,8 +77,48 @@ fn a_restore_asks_before_saved_rules_delete_its_files() {
         sed -i.old s/2100-06-01/2020-06-01/ saved/manifest.json
         disabled() { jangada bucket show media -o json | grep -o '"disabled": *[a-z]*' | xargs; }
 
-        fails 2 jangada restore saved; test -z "$(jangada ls -q)"
+        fails 2 jangada restore saved --replace; test -z "$(jangada ls -q)"
         fails 1 jangada restore saved --replace --expired keep; disabled | grep 'true.*false'
         fails 1 jangada restore saved --replace --expired delete; disabled | grep 'false.*false'"#,
+    );
+}
+
+#[test]
+fn a_restore_does_not_publish_a_bucket_that_was_made_private() {
+    Place::new(Cluster::alone(&[])).sh("echo text | jangada put - media/a
+        jangada bucket set media --public '*'; jangada backup saved
+        jangada bucket set media --private
+        fails 5 jangada restore saved; jangada bucket show media | grep 'public  nothing'");
+}
+
+#[test]
+fn a_dry_run_prints_the_plan_and_neither_it_nor_a_refused_restore_changes_anything() {
+    Place::new(Cluster::alone(&[])).sh(
+        r#"echo one | jangada put - media/a; echo two | jangada put - media/b
+        jangada bucket set media --public '*'; jangada limits --files 77; jangada backup saved
+        jangada bucket set media --private; jangada limits --files 88
+        jangada rm media/a; echo other | jangada put - media/b
+        state() { jangada ls -l; jangada bucket show media; jangada limits | grep -w 88; }
+        state > before
+
+        fails 5 jangada restore saved --credentials
+        jangada restore saved --credentials --replace --dry-run > plan 2> notes
+        state | cmp - before
+        test "$(head -3 plan | xargs)" = "store media/a replace media/b configure media"
+        grep 'the limit `files` is 77' plan; grep 'shows everybody' notes"#,
+    );
+}
+
+#[test]
+fn each_way_to_write_says_when_a_rule_deletes_or_publishes_the_file() {
+    Place::new(Cluster::alone(&[])).sh(
+        r#"jangada bucket create media --expire tmp/=1 --public open/
+        mkdir folder; touch folder/new; jangada put folder/new new
+        for command in "put folder/new media/tmp/a" "sync folder media/tmp/b/" "mv new media/tmp/c"; do
+            jangada $command 2>&1 | grep 'the bucket media deletes'
+        done
+        echo secret | jangada put - private
+        jangada cp private media/open/a -q 2>&1 | grep 'shows everybody'
+        test -z "$(jangada cp private media/closed -q 2>&1)""#,
     );
 }

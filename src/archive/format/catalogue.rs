@@ -61,9 +61,18 @@ impl Catalogue {
     pub(crate) fn packs_of(&self, number: u64) -> Vec<PackId> {
         self.packs.iter().filter(|(_, life)| life.includes(number)).map(|(id, _)| *id).collect()
     }
+
+    /// Returns the packs that any of its points needs, or may use.
+    pub(crate) fn kept_packs(&self) -> Vec<PackId> {
+        let kept = self.packs.iter().filter(|(_, life)| life.serves_any(&self.points));
+        kept.map(|(id, _)| *id).collect()
+    }
 }
 
 impl Lifetime {
+    /// The lifetime of a pack that no point needs or may use.
+    pub(crate) const OVER: Self = Self { first: 0, end: Some(0), unneeded_since: None };
+
     pub(crate) fn serves_any(&self, points: &[PointRecord]) -> bool {
         let first = points.get(points.partition_point(|it| it.number < self.first));
         first.is_some_and(|it| self.includes(it.number))

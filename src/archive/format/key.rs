@@ -53,8 +53,17 @@ impl Key {
 
     /// Returns the key for the hashes of blobs.
     pub(super) fn for_blobs(&self) -> [u8; blake3::KEY_LEN] {
+        self.for_hashes(b"blobs")
+    }
+
+    /// Returns the key for the salts of metadata copies.
+    pub(super) fn for_salts(&self) -> [u8; blake3::KEY_LEN] {
+        self.for_hashes(b"salts")
+    }
+
+    fn for_hashes(&self, purpose: &[u8]) -> [u8; blake3::KEY_LEN] {
         let mut key = [0; blake3::KEY_LEN];
-        let derived = self.0.expand(&[b"blobs"], HKDF_SHA256).and_then(|it| it.fill(&mut key));
+        let derived = self.0.expand(&[purpose], HKDF_SHA256).and_then(|it| it.fill(&mut key));
         derived.expect("invariant: it is as long as a hash");
         key
     }

@@ -3,6 +3,8 @@
 pub(crate) mod catalogue;
 pub(crate) mod hint;
 pub(crate) mod key;
+pub(crate) mod marker;
+pub(crate) mod metadata;
 pub(crate) mod pack;
 pub(crate) mod splice;
 #[cfg(test)]
@@ -16,6 +18,7 @@ use jangada_client::Error;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 pub use key::Key;
+use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use self::catalogue::{Catalogue, SHORT_DIGITS};
@@ -23,12 +26,8 @@ use self::key::SALT_BYTES;
 use crate::Result;
 use crate::store::Bucket;
 
-/// The one object that is not encrypted, and its text.
-const FORMAT_NAME: &str = "format";
-pub(crate) const FORMAT: &str = "jangada-archive-2\n";
-/// An archive of this format has no spliced chunks, and is otherwise the same.
-const FIRST_FORMAT: &str = "jangada-archive-1\n";
-pub(crate) const MAX_CATALOGUE_BYTES: u64 = 64 << 20;
+/// The size limit of an object that is read as a whole.
+pub(crate) const MAX_OBJECT_BYTES: u64 = 64 << 20;
 /// A catalogue is stored under two numbers before it is confirmed. Nothing else refers to the last
 /// one, so its loss would take a point away unnoticed.
 pub(crate) const COPIES: usize = 2;
@@ -85,17 +84,6 @@ impl Archive {
         Self { bucket, key }
     }
 
-    /// Checks that the bucket can be listed, read and written, and that what it has fits the key.
-    pub async fn check(&self) -> Result {
-        self.all_series().await?;
-        self.bucket.put(FORMAT_NAME, FORMAT.into()).await
-    }
-
-    /// Reads the object that names the format.
-    pub(crate) async fn format(&self) -> Result<Option<Bytes>> {
-        self.bucket.get(FORMAT_NAME, 0..64).await
-    }
-
     /// Returns the whole name of a series. It shows who has begun it, and with which key.
     pub(crate) fn series_name(&self, short: &str, owner: &str) -> String {
         let id = format!("{short}{:.8}", self.key.mark(&format!("{short} {owner}")));
@@ -109,19 +97,7 @@ impl Archive {
 
     /// Lists the catalogues of each series that has this key.
     pub(crate) async fn all_series(&self) -> Result<BTreeMap<String, BTreeSet<Version>>> {
-        if let Some(other) = self.format().await?.filter(|it| it != FORMAT && it != FIRST_FORMAT) {
-            let number = other.trim_ascii().strip_prefix(b"jangada-archive-");
-            let advice = match number.and_then(|it| str::from_utf8(it).ok()?.parse::<u32>().ok()) {
-                Some(3..) => "upgrade jangada",
-                _ => "delete that object if it is damaged",
-            };
-            return Err(Error::InvalidRequest(format!(
-                "the object `{FORMAT_NAME}` of the archive says `{}`, and this program reads `{}`: \
-                 {advice}",
-                other.trim_ascii().escape_ascii(),
-                FORMAT.trim()
-            )));
-        }
+        self.marker().await?;
         let mut all = BTreeMap::<_, BTreeSet<_>>::new();
         for name in self.bucket.list("catalogues").await? {
             if let Some((series, Some(version))) =
@@ -174,27 +150,43 @@ impl Archive {
         Ok(last)
     }
 
+    /// Whether an object exists, even if it cannot be read.
     pub(crate) async fn has(&self, name: &str) -> Result<bool> {
-        Ok(self.bucket.get(name, 0..1).await?.is_some())
+        match self.bucket.get(name, 0..1).await {
+            Err(Error::Damaged(why)) => {
+                let (folder, last) = name.rsplit_once('/').unwrap_or_default();
+                let is_listed = self.bucket.list(folder).await?.iter().any(|it| it == last);
+                if is_listed { Ok(true) } else { Err(Error::Unavailable(why)) }
+            }
+            found => Ok(found?.is_some()),
+        }
     }
 
-    pub(crate) fn seal_catalogue(&self, name: &str, salt: Uuid, catalogue: &Catalogue) -> Bytes {
-        let plain = postcard::to_stdvec(catalogue).expect("invariant: a catalogue serializes");
-        let mut object = salt.as_bytes().to_vec();
-        self.key.cipher(salt.as_bytes(), name).seal(0, &plain, &mut object);
+    /// Encrypts an object that consists of one part.
+    fn seal(&self, name: &str, salt: &[u8; SALT_BYTES], plain: &[u8]) -> Bytes {
+        let mut object = salt.to_vec();
+        self.key.cipher(salt, name).seal(0, plain, &mut object);
         object.into()
     }
 
-    /// Reads a catalogue; `None` if it does not exist.
-    pub(crate) async fn catalogue(&self, name: &str) -> Result<Option<Catalogue>> {
+    /// Reads and decodes an object that consists of one part; `None` if it does not exist.
+    async fn read_sealed<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
         let open = |object: Bytes| {
             let (salt, sealed) = object.split_at_checked(SALT_BYTES)?;
             postcard::from_bytes(&self.key.cipher(salt, name).open(0, sealed)?).ok()
         };
-        let damaged =
-            || Error::Damaged(format!("{}: delete it, to go on without it", altered(name)));
-        let object = self.bucket.get(name, 0..MAX_CATALOGUE_BYTES).await?;
-        object.map(|it| open(it).ok_or_else(damaged)).transpose()
+        let object = self.bucket.get(name, 0..MAX_OBJECT_BYTES).await?;
+        object.map(|it| open(it).ok_or_else(|| altered(name))).transpose()
+    }
+
+    pub(crate) fn seal_catalogue(&self, name: &str, salt: Uuid, catalogue: &Catalogue) -> Bytes {
+        let plain = postcard::to_stdvec(catalogue).expect("invariant: a catalogue serializes");
+        self.seal(name, salt.as_bytes(), &plain)
+    }
+
+    /// Reads a catalogue; `None` if it does not exist.
+    pub(crate) async fn catalogue(&self, name: &str) -> Result<Option<Catalogue>> {
+        self.read_sealed(name).await
     }
 
     /// Reads the catalogue that was found to be the [latest](Self::latest).

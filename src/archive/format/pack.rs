@@ -5,6 +5,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use futures_util::future::try_join;
 use jangada_client::Error;
 use jangada_raft::ChunkId;
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,7 @@ use uuid::Uuid;
 
 use super::hint::Hint;
 use super::key::{SALT_BYTES, TAG_BYTES};
+use super::metadata::MetadataCopy;
 use super::splice::{Splice, size_in_index};
 use super::{Archive, altered};
 use crate::Result;
@@ -63,6 +65,10 @@ pub(crate) struct OpenPack {
 }
 
 impl OpenPack {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.index_bytes == 0
+    }
+
     pub(crate) fn is_full(&self, pack_bytes: usize) -> bool {
         self.bytes >= pack_bytes || self.index_bytes >= FULL_INDEX
     }
@@ -109,16 +115,42 @@ fn end_of_index(entries: usize) -> usize {
     HEADER_BYTES + entries * ENTRY_BYTES + TAG_BYTES
 }
 
+/// Returns the salt of a pack, and the offset at which its index ends.
+fn parse_header(front: &[u8]) -> Option<([u8; SALT_BYTES], usize)> {
+    let [salt @ .., a, b, c, d] = *front.first_chunk::<HEADER_BYTES>()?;
+    Some((salt, end_of_index(MAX_ENTRIES.min(u32::from_le_bytes([a, b, c, d]) as usize))))
+}
+
 impl Archive {
-    pub(crate) fn seal_pack(&self, name: &str, salt: Uuid, open: OpenPack) -> (Bytes, PackIndex) {
+    /// Encrypts a pack, and returns the future that stores it together with its metadata copy.
+    pub(crate) fn put_pack(
+        &self,
+        (series, id): (&str, PackId),
+        salt: Uuid,
+        open: OpenPack,
+    ) -> (PackIndex, impl Future<Output = Result> + use<>) {
+        let (name, copy_name, archive) =
+            (id.name_in(series), id.copy_name_in(series), self.clone());
+        let (sealed, index) = self.seal_pack(&name, salt, &open);
+        let chunks = open.chunks.iter().map(|(id, chunk)| (id, chunk));
+        let copy = MetadataCopy::new(&sealed[..index.start], chunks);
+        let index = PackIndex { spliced: open.spliced, hints: open.hints, ..index };
+        (index, async move {
+            let copied = archive.put_metadata_copy(&copy_name, &copy);
+            try_join(archive.bucket.put(&name, sealed), copied).await.map(drop)
+        })
+    }
+
+    /// Returns the bytes of a pack, and its index without the spliced chunks and the hints.
+    fn seal_pack(&self, name: &str, salt: Uuid, open: &OpenPack) -> (Bytes, PackIndex) {
         let (salt, OpenPack { chunks, spliced, hints, bytes, .. }) = (salt.into_bytes(), open);
         let lengths = Vec::from_iter(chunks.iter().map(|(id, it)| (*id, it.len() as u32)));
         let entry = |(id, length): &(ChunkId, u32)| id.0.into_iter().chain(length.to_le_bytes());
         let mut index = Vec::from_iter(lengths.iter().flat_map(entry));
         if !spliced.is_empty() || !hints.is_empty() {
             index.extend(SPLICED_FOLLOW);
-            index = postcard::to_extend(&(&spliced, &hints), index)
-                .expect("invariant: lists serialize");
+            index =
+                postcard::to_extend(&(spliced, hints), index).expect("invariant: lists serialize");
             index.resize(index.len().next_multiple_of(ENTRY_BYTES), 0);
         }
         let entries = index.len() / ENTRY_BYTES;
@@ -126,23 +158,31 @@ impl Archive {
         let mut pack = Vec::with_capacity(start + bytes + chunks.len() * TAG_BYTES);
         pack.extend(salt.into_iter().chain((entries as u32).to_le_bytes()));
         cipher.seal(0, &index, &mut pack);
-        (1..).zip(chunks).for_each(|(number, (_, chunk))| cipher.seal(number, &chunk, &mut pack));
-        (pack.into(), PackIndex { salt, start, chunks: lengths, spliced, hints })
+        (1..).zip(chunks).for_each(|(number, (_, chunk))| cipher.seal(number, chunk, &mut pack));
+        (pack.into(), PackIndex { salt, start, chunks: lengths, ..PackIndex::default() })
     }
 
     /// Reads the index of a pack.
     ///
     /// # Errors
-    /// [`Error::Damaged`] if the pack is missing, or its index is altered.
+    /// [`Error::Damaged`] if the pack is missing or unreadable, or its index is altered.
     pub(crate) async fn pack_index(&self, name: &str) -> Result<PackIndex> {
+        self.open_index(name, &self.pack_front(name).await?)
+    }
+
+    /// Reads the bytes of a pack up to the end of its index.
+    pub(crate) async fn pack_front(&self, name: &str) -> Result<Bytes> {
         let missing = || Error::Damaged(super::missing(name));
-        let mut front = self.bucket.get(name, 0..FIRST_READ).await?.ok_or_else(missing)?;
-        let [salt @ .., a, b, c, d] =
-            *front.first_chunk::<HEADER_BYTES>().ok_or_else(|| altered(name))?;
-        let end = end_of_index(MAX_ENTRIES.min(u32::from_le_bytes([a, b, c, d]) as usize));
-        if end > front.len() {
-            front = self.bucket.get(name, 0..end as u64).await?.ok_or_else(missing)?;
+        let front = self.bucket.get(name, 0..FIRST_READ).await?.ok_or_else(missing)?;
+        match parse_header(&front).ok_or_else(|| altered(name))? {
+            (_, end) if end <= front.len() => Ok(front.slice(..end)),
+            (_, end) => self.bucket.get(name, 0..end as u64).await?.ok_or_else(missing),
         }
+    }
+
+    /// Decrypts the index in the first bytes of a pack.
+    pub(crate) fn open_index(&self, name: &str, front: &[u8]) -> Result<PackIndex> {
+        let (salt, end) = parse_header(front).ok_or_else(|| altered(name))?;
         let index = front.get(HEADER_BYTES..end);
         let index = index.and_then(|it| self.key.cipher(&salt, name).open(0, it));
         let index = index.ok_or_else(|| altered(name))?;

@@ -74,12 +74,15 @@ fn another_key_and_a_later_format_are_refused() {
     bucket
         .objects()
         .insert(format!("catalogues/{}/1-1", archive.series_name("01234567", "ours")), "x".into());
-    let check =
-        |key: &str| now(Archive::new(bucket.clone(), key.repeat(32).parse().unwrap()).check());
+    let check = |key: &str| {
+        now(Archive::new(bucket.clone(), key.repeat(32).parse().unwrap()).check(Uuid::max()))
+    };
     check("k\r\n").unwrap();
     assert!(check("q").unwrap_err().to_string().contains("another key"));
-    bucket.objects().insert(FORMAT_NAME.into(), "jangada-archive-3\n".into());
+    for corrupted in ["jangada-arch", "jangada-archive-3\n"] {
+        bucket.objects().insert("format".into(), corrupted.into());
+        check("k").unwrap();
+    }
+    bucket.objects().insert("format-3".into(), "\n".into());
     assert!(check("k").unwrap_err().to_string().ends_with("upgrade jangada"));
-    bucket.objects().insert(FORMAT_NAME.into(), "jangada-arch".into());
-    assert!(check("k").unwrap_err().to_string().contains("delete that object"));
 }

@@ -1,30 +1,26 @@
 //! Opens a point as a file store without contents, and then reads the contents that are wanted. If
 //! those are all, that also verifies the checksum of the state.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream};
 use jangada_client::Error;
 use jangada_client::internal::StoreSettings;
 use jangada_client::internal::api::Credentials;
-use jangada_files::internal::{ArchivedFile, FileStoreArchiveExt, RestoreExt};
+use jangada_files::internal::{
+    ArchivedFile, FileStoreArchiveExt, Losses, RestoreExt, files_with_tail,
+};
 use jangada_files::{Answer, ChunkStore, ContentHash, FileStore, Query, RestoreError, Selection};
 use jangada_raft::ChunkId;
 use jangada_storage::internal::is_list;
 
-use super::Point;
-use super::chunks::{BATCH_BYTES, Chunks};
+use super::prefetch::Guess;
+use super::{Chunks, Point, batches};
 use crate::Result;
 
 /// So many of the next chunks are considered for a fetch in advance.
 const LOOKAHEAD: usize = 4096;
-/// To wait for a request takes about as long as to read so many bytes.
-const COST_OF_WAITING: u64 = 512 << 10;
-/// How many batches of one content are fetched at a time.
-const BATCHES_AHEAD: usize = 4;
 
 /// Some files of a point.
 pub struct Files {
@@ -38,49 +34,21 @@ pub struct Files {
     pub lacks_settings: bool,
     /// Whether the name that was asked for is that of a lock.
     pub is_lock: bool,
-    /// Says how many files are lost with their names, and why, if any are.
+    /// The files that cannot be restored because the chunk that describes them is corrupted, by name,
+    /// each with the reason.
+    pub lost: BTreeMap<String, String>,
+    /// Says what is lost without a name, and why: files, settings or the marks of locks.
     pub loss: Option<String>,
     pub(super) index: u64,
 }
 
-/// Only a restore tells which chunks describe files, and which are contents. This guesses it from
-/// the chunks so far that had about the same length, so that many can be fetched at a time.
-#[derive(Default)]
-struct Guess {
-    /// The chunks that hints attribute to the contents of files. Few of them are needed, so they
-    /// are counted apart from the blocks.
-    contents: BTreeSet<ChunkId>,
-    /// For each class of chunks, how many were skipped, and how many were needed.
-    counts: BTreeMap<(bool, u32), (u64, u64)>,
-    /// How many chunks of any length were skipped, and the bytes of all that were needed.
-    skipped: u64,
-    needed_bytes: u64,
-}
-
-impl Guess {
-    /// Returns whether a chunk belongs to the contents, and its length as a power of two.
-    fn class(&self, id: &ChunkId, length: usize) -> (bool, u32) {
-        (self.contents.contains(id), length.max(1).ilog2())
-    }
-
-    fn learn(&mut self, id: &ChunkId, length: usize, was_needed: bool) {
-        let (skipped, needed) = self.counts.entry(self.class(id, length)).or_default();
-        *if was_needed { needed } else { skipped } += 1;
-        match was_needed {
-            true => self.needed_bytes += length as u64,
-            false => self.skipped += 1,
-        }
-    }
-
-    /// Whether it is worth fetching a chunk in advance.
-    fn is_likely(&self, id: &ChunkId, length: usize) -> bool {
-        match self.counts.get(&self.class(id, length)) {
-            Some((skipped, needed)) => skipped * length as u64 <= needed * COST_OF_WAITING,
-            None if self.contents.contains(id) => false,
-            // Among small files, blocks of all lengths are needed.
-            None => (self.skipped + 1) * length as u64 <= self.needed_bytes,
-        }
-    }
+/// A store that was restored from the chunks of a point, and what it lacks.
+struct Restored {
+    store: FileStore,
+    /// See [`Files::lost`]. The store may have a placeholder for such a file.
+    lost: BTreeMap<String, String>,
+    /// The first chunk that is lost together with its metadata copy, and what that has cost.
+    losses: Option<(Error, Losses)>,
 }
 
 /// Lets a restore skip all contents.
@@ -111,24 +79,31 @@ impl Point {
             None => None,
         };
         // Only the whole state tells how many files are lost.
-        let (store, loss) = match part {
-            Some(sound @ (_, None)) => sound,
+        let restored = match part {
+            Some(part) if part.losses.is_none() => part,
             _ => self.store(&mut chunks, &leaves, false, progress).await?,
         };
+        let (loss, has_all_settings) =
+            (self.describe_loss(&restored, name), restored.has_settings());
+        let Restored { store, mut lost, .. } = restored;
         // If a file and a folder have one name, only a `/` at its end selects the folder.
         let is_file = !name.ends_with('/')
             && store
                 .archived_files(name)
                 .next()
                 .is_some_and(|it| it.details.info.name.as_str() == name);
-        let (locks, files): (Vec<_>, _) = store
+        let (locks, mut files): (Vec<_>, _) = store
             .archived_files(name)
             .take(if is_file { 1 } else { usize::MAX })
-            .filter(|it| is_in(it, name))
+            .filter(|it| is_in(it.details.info.name.as_str(), name))
             .partition(|it| it.details.lock.is_some());
+        lost.retain(|it, _| if is_file { it == name } else { is_in(it, name) });
+        locks.iter().for_each(|it| drop(lost.remove(it.details.info.name.as_str())));
+        files.retain(|it| !lost.contains_key(it.details.info.name.as_str()));
         // The loss of other files does not concern the reader of this one.
         let (loss, is_lock) = (loss.filter(|_| !is_file), is_file && !locks.is_empty());
-        let settings = Some(settings_of(&store, &locks));
+        let settings =
+            Some(StoreSettings { is_complete: has_all_settings, ..settings_of(&store, &locks) });
         let bucket = name.strip_suffix('/').unwrap_or(name);
         let mut buckets = settings.iter().flat_map(|it| &it.buckets);
         let lacks_settings =
@@ -140,33 +115,50 @@ impl Point {
             settings,
             lacks_settings,
             is_lock,
+            lost,
             loss,
             index: self.record.index,
         })
     }
 
+    /// Says what the reader of a file or folder, or with `""` of everything, has lost without a name.
+    fn describe_loss(&self, restored: &Restored, name: &str) -> Option<String> {
+        let (fault, losses) = restored.losses.as_ref()?;
+        let missing = losses.files.unwrap_or_else(|| {
+            let found = restored.store.archived_files("").filter(|it| it.details.lock.is_none());
+            self.record.files.saturating_sub(found.count() as u64)
+        });
+        let unnamed = missing.saturating_sub(losses.names.len() as u64);
+        let costs = [
+            (unnamed > 0).then(|| {
+                format!("the whole point has lost {unnamed} of its files with their names")
+            }),
+            (losses.has_lost_settings && name.is_empty()).then(|| {
+                "some bucket settings, access keys, tokens or limits may be lost".to_owned()
+            }),
+            losses.has_lost_locks.then(|| "locks may come back as ordinary files".to_owned()),
+        ];
+        let costs = Vec::from_iter(costs.into_iter().flatten()).join(", and ");
+        (!costs.is_empty()).then(|| format!("{costs}, because {fault}"))
+    }
+
     /// Restores a store from the `leaves` of its snapshot, which lack some blocks of files if it
-    /// `is_partial`. Also says what is lost.
+    /// `is_partial`.
     async fn store(
         &self,
         chunks: &mut Chunks,
         leaves: &[ChunkId],
         is_partial: bool,
         progress: &dyn Fn(u64),
-    ) -> Result<(FileStore, Option<String>)> {
+    ) -> Result<Restored> {
         let mut empty = FileStore::default();
         empty.set_chunk_store(Box::new(Elsewhere));
         let (mut restore, mut fetched) = (empty.restore(), BTreeMap::new());
-        let (mut passed, mut fault) = (0, None);
-        let unusable = |why: &dyn ToString| {
-            Error::Damaged(format!(
-                "the point {} cannot be opened: {}",
-                self.summary.id,
-                why.to_string()
-            ))
+        let (mut passed, mut lost, mut fault) = (0, BTreeMap::new(), None);
+        let invalid = |error: RestoreError| {
+            Error::Damaged(format!("the point {} cannot be opened: {error}", self.summary.id))
         };
-        let invalid = |error: RestoreError| unusable(&error);
-        let mut guess = Guess { contents: chunks.contents_among(leaves), ..Guess::default() };
+        let mut guess = Guess::new(chunks.contents_among(leaves));
         for (place, &id) in leaves.iter().enumerate() {
             // The blocks of files begin after the header.
             if is_partial && place == 1 {
@@ -194,32 +186,45 @@ impl Point {
                     restore.feed(ContentHash(id.0), &bytes).map_err(invalid)?;
                     chunks.remember(id, bytes);
                 }
-                None => {
-                    restore.skip_lost();
-                    fault.get_or_insert_with(|| chunks.fault(&id));
-                }
+                None => match chunks.copy_of(&id).await? {
+                    Some(stripped) => {
+                        restore.feed(ContentHash(id.0), &stripped).map_err(invalid)?;
+                        let why = chunks.fault(&id).to_string();
+                        lost.extend(
+                            files_with_tail(&stripped).map(|it| (it.to_string(), why.clone())),
+                        );
+                    }
+                    None => {
+                        restore.skip_lost();
+                        fault.get_or_insert_with(|| chunks.fault(&id));
+                    }
+                },
             }
         }
-        let damage = (is_partial || fault.is_some()).then(|| restore.accept_losses()).flatten();
-        let loss = match (fault, damage.map(|it| it.missing_files)) {
-            (None, _) | (_, Some(0)) => None,
-            (Some(fault), Some(count)) => Some(format!(
-                "the whole point has lost {count} of its files with their names, because {fault}"
-            )),
-            (Some(fault), None) => return Err(unusable(&fault)),
-        };
-        Ok((restore.finish(self.record.index).map_err(invalid)?, loss))
+        let is_whole = !is_partial && fault.is_none() && lost.is_empty();
+        let losses = fault.zip((!is_whole).then(|| restore.accept_any_losses()));
+        if let Some((fault, Losses { names, files, .. })) = &losses {
+            // Nothing at all is left if the list at the top of the tree is lost.
+            if files.is_none() && leaves.len() == 1 {
+                let id = &self.summary.id;
+                return Err(Error::Damaged(format!("the point {id} cannot be opened: {fault}")));
+            }
+            lost.extend(names.iter().map(|it| (it.to_string(), fault.to_string())));
+        }
+        Ok(Restored { store: restore.finish(self.record.index).map_err(invalid)?, lost, losses })
+    }
+}
+
+impl Restored {
+    fn has_settings(&self) -> bool {
+        self.losses.as_ref().is_none_or(|(_, losses)| !losses.has_lost_settings)
     }
 }
 
 /// Whether a file has this name, or is in the folder with it.
-fn is_in(file: &ArchivedFile, name: &str) -> bool {
+fn is_in(file: &str, name: &str) -> bool {
     let is_folder = name.is_empty() || name.ends_with('/');
-    file.details
-        .info
-        .name
-        .as_str()
-        .strip_prefix(name)
+    file.strip_prefix(name)
         .is_some_and(|rest| is_folder || rest.is_empty() || rest.starts_with('/'))
 }
 
@@ -230,6 +235,7 @@ fn settings_of(store: &FileStore, locks: &[ArchivedFile]) -> StoreSettings {
         capacity: store.usage().capacity,
         locks: locks.iter().map(|it| it.details.info.name.to_string()).collect(),
         uploads: Vec::new(),
+        is_complete: true,
     };
     let mut queries = vec![
         Query::AccessKeys { id: None },
@@ -258,26 +264,17 @@ fn settings_of(store: &FileStore, locks: &[ArchivedFile]) -> StoreSettings {
     settings
 }
 
-/// Cuts items into batches that are worth one fetch each. A larger item is a batch by itself.
-pub fn batches<T>(mut items: &[T], bytes: impl Fn(&T) -> usize) -> impl Iterator<Item = &[T]> {
-    std::iter::from_fn(move || {
-        let mut sum = 0;
-        let fitting = items.iter().take_while(|item| {
-            sum += bytes(item);
-            sum <= BATCH_BYTES
-        });
-        items.split_off(..fitting.count().max(1))
-    })
-}
-
 impl Files {
     /// Returns those of the files whose names are `wanted`, without the settings.
     #[must_use]
     pub fn only(&self, wanted: &dyn Fn(&str) -> bool) -> Self {
         let files =
             self.files.iter().filter(|it| wanted(it.details.info.name.as_str())).cloned().collect();
+        let mut lost = self.lost.clone();
+        lost.retain(|name, _| wanted(name));
         Self {
             files,
+            lost,
             chunks: self.chunks.clone(),
             settings: None,
             lacks_settings: self.lacks_settings,
@@ -291,49 +288,5 @@ impl Files {
     pub fn named(&self, name: &str) -> Option<&ArchivedFile> {
         let place = self.files.binary_search_by_key(&name, |it| it.details.info.name.as_str());
         self.files.get(place.ok()?)
-    }
-}
-
-impl Chunks {
-    /// Reads the extents of a content, in order, some at a time.
-    pub fn stream<'a>(
-        &'a self,
-        extents: &'a [(ContentHash, Range<usize>)],
-    ) -> impl Stream<Item = Result<Vec<Bytes>>> + Send + Unpin + 'a {
-        let read = move |batch| async move { self.fetch_extents(batch).await?.pieces(batch) };
-        stream::iter(batches(extents, |(_, range)| range.len()))
-            .map(read)
-            .buffered(BATCHES_AHEAD)
-            .boxed()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const ANY: &ChunkId = &ChunkId([0; 32]);
-
-    #[test]
-    fn chunks_are_fetched_in_advance_if_their_like_was_needed_often_enough() {
-        let mut guess = Guess::default();
-        guess.learn(ANY, 200 << 10, true);
-        assert!(guess.is_likely(ANY, 9 << 10) && !guess.is_likely(ANY, 300 << 10));
-        guess.learn(ANY, 40 << 10, true);
-        (0..10).for_each(|_| guess.learn(ANY, 40 << 10, false));
-        assert!(guess.is_likely(ANY, 150 << 10) && guess.is_likely(ANY, 40 << 10));
-        (0..10).for_each(|_| guess.learn(ANY, 40 << 10, false));
-        assert!(!guess.is_likely(ANY, 40 << 10) && !guess.is_likely(ANY, 1 << 20));
-    }
-
-    #[test]
-    fn contents_are_not_fetched_in_advance_for_being_as_long_as_a_block() {
-        let content = ChunkId([1; 32]);
-        let mut guess = Guess { contents: [content].into(), ..Guess::default() };
-        guess.learn(ANY, 60 << 10, true);
-        assert!(!guess.is_likely(&content, 40 << 10) && !guess.is_likely(&content, 20 << 10));
-        // The lists of a large file's pieces are among the contents.
-        guess.learn(&content, 9 << 10, true);
-        assert!(guess.is_likely(&content, 9 << 10));
     }
 }

@@ -1,7 +1,10 @@
 //! Finds the points of an archive. Reading needs only the bucket and the key, and writes nothing.
 
 mod chunks;
+mod fetch;
 mod files;
+mod garbage;
+mod prefetch;
 mod restore;
 mod verify;
 
@@ -9,12 +12,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use chunks::Chunks;
-pub use files::{Files, batches};
+pub use fetch::batches;
+pub use files::Files;
+pub(crate) use garbage::Garbage;
 use jangada_client::{ArchivePoint, Error};
+use jangada_raft::ChunkId;
+pub use restore::OnFetched;
+pub use restore::intact_extents;
 pub use verify::Verdict;
 
 use crate::Result;
 use crate::format::catalogue::{Catalogue, PointRecord};
+use crate::format::pack::PackId;
 use crate::format::{Archive, Version};
 
 /// A state that an archive has.
@@ -39,13 +48,8 @@ impl Archive {
     pub async fn points(&self) -> Result<Points> {
         let (mut all, mut faults) = (Vec::new(), Vec::new());
         for (name, listed) in self.all_series().await? {
-            let catalogue = match self.listed_catalogue(&name, &listed).await {
-                Err(Error::Damaged(fault)) => {
-                    faults.push((name.clone(), fault));
-                    self.last_sound_catalogue(&name, &listed).await
-                }
-                found => found?,
-            };
+            let (catalogue, fault) = self.readable_catalogue(&name, &listed).await?;
+            faults.extend(fault.map(|it| (name.clone(), it)));
             let series = Arc::new((self.clone(), name, catalogue));
             let point = |&record: &PointRecord| Point {
                 summary: record.describe(&series.1),
@@ -59,13 +63,24 @@ impl Archive {
         Ok(Points { series: all, faults })
     }
 
-    async fn last_sound_catalogue(&self, series: &str, listed: &BTreeSet<Version>) -> Catalogue {
+    /// Reads the latest catalogue of a series that is not corrupted. If that may lack points, it also
+    /// returns the reason.
+    async fn readable_catalogue(
+        &self,
+        series: &str,
+        listed: &BTreeSet<Version>,
+    ) -> Result<(Catalogue, Option<String>)> {
+        let fault = match self.listed_catalogue(series, listed).await {
+            Err(Error::Damaged(fault)) => Some(fault),
+            found => return Ok((found?, None)),
+        };
         for version in listed.iter().rev() {
-            if let Ok(Some(sound)) = self.catalogue(&version.name_in(series)).await {
-                return sound;
+            match self.catalogue(&version.name_in(series)).await {
+                Ok(None) | Err(Error::Damaged(_)) => {}
+                intact => return Ok((intact?.unwrap_or_default(), fault)),
             }
         }
-        Catalogue::default()
+        Ok((Catalogue::default(), fault))
     }
 }
 
@@ -92,9 +107,20 @@ impl Point {
         self.series.2.machine.as_deref()
     }
 
-    /// Returns the names of the objects that it needs.
+    /// Returns the names of the packs that it needs.
     pub fn packs(&self) -> Vec<String> {
-        let (_, series, catalogue) = &*self.series;
-        catalogue.packs_of(self.record.number).into_iter().map(|it| it.name_in(series)).collect()
+        self.pack_ids().into_iter().map(|it| it.name_in(&self.series.1)).collect()
+    }
+
+    fn pack_ids(&self) -> Vec<PackId> {
+        self.series.2.packs_of(self.record.number)
+    }
+
+    /// Reads the indexes of its packs. Also returns its plain chunks, in order.
+    async fn chunks(&self) -> Result<(Chunks, Vec<ChunkId>)> {
+        let (archive, series, _) = &*self.series;
+        let chunks = Chunks::open(archive, series, &self.pack_ids()).await?.with_later_packs();
+        let leaves = chunks.leaves(ChunkId(self.record.root)).await?;
+        Ok((chunks, leaves))
     }
 }

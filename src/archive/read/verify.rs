@@ -1,6 +1,6 @@
-//! Reads every byte that some points need, and says what is damaged.
+//! Reads every byte that some points need, and says which objects are corrupted and what that costs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
 use jangada_client::Error;
@@ -8,10 +8,12 @@ use jangada_raft::ChunkId;
 use jangada_storage::internal::{is_list, listed};
 use serde::Serialize;
 
-use super::{Chunks, Point};
+use super::{Chunks, Point, batches};
 use crate::Result;
+use crate::format::marker::{MARKER_NAME, Marker};
+use crate::format::pack::PackId;
 use crate::format::splice::is_blob;
-use crate::format::{Archive, missing};
+use crate::format::{Archive, COPIES, Version, altered, missing};
 
 const PACKS_AT_ONCE: usize = 4;
 
@@ -24,14 +26,29 @@ pub struct Verdict {
     pub bytes: u64,
     /// What is wrong. It is empty if all is sound.
     pub faults: BTreeSet<String>,
-    /// The points that need a missing or altered chunk.
+    /// What is wrong with objects that no restore needs, or that a leader writes by itself.
+    pub warnings: BTreeSet<String>,
+    /// The corrupted objects that the last point of a series uses. Its leader can replace them.
+    pub objects_to_resend: Vec<String>,
+    /// The points that need a chunk of which no copy is intact.
     pub damaged_points: Vec<String>,
     /// The files that the last point of a series cannot restore.
     pub damaged_files: Vec<String>,
 }
 
+/// What a read of a whole pack and its metadata copy has found.
+#[derive(Default)]
+struct PackReport {
+    bytes: u64,
+    has_copy: bool,
+    /// The names of the corrupted ones of the two objects, each with its fault.
+    faults: Vec<(String, String)>,
+    /// The chunks and blobs that the pack fails to deliver.
+    bad: Vec<ChunkId>,
+}
+
 impl Verdict {
-    /// Records damage, and passes any other error on.
+    /// Records corruption, and passes any other error on.
     fn note<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
         match result {
             Err(Error::Damaged(fault)) => {
@@ -40,13 +57,6 @@ impl Verdict {
             }
             other => other.map(Some),
         }
-    }
-}
-
-impl Chunks {
-    /// Whether the packs have a chunk, and nothing that it is read from is `bad`.
-    fn has_sound(&self, id: &ChunkId, bad: &BTreeSet<ChunkId>) -> bool {
-        self.length(id).is_some() && !self.sources(*id).iter().any(|it| bad.contains(it))
     }
 }
 
@@ -59,107 +69,169 @@ impl Archive {
         progress: &dyn Fn(usize, usize),
     ) -> Result<Verdict> {
         let mut verdict = Verdict::default();
+        match self.marker().await? {
+            Marker::Current | Marker::Earlier => {}
+            Marker::Missing => drop(verdict.faults.insert(missing(MARKER_NAME))),
+            Marker::Corrupted(fault) => drop(verdict.faults.insert(fault)),
+        }
         for (series, versions) in self.all_series().await? {
-            for version in versions {
-                verdict.note(self.catalogue(&version.name_in(&series)).await)?;
-                verdict.objects += 1;
-            }
+            self.verify_catalogues(&series, &versions, &mut verdict).await?;
         }
-        let mut packs = BTreeSet::new();
-        points.iter().for_each(|it| packs.extend(it.packs()));
-        let (mut bad_packs, mut bad_chunks) = (BTreeSet::new(), BTreeSet::new());
-        let mut read =
-            stream::iter(&packs).map(|name| self.read_pack(name)).buffered(PACKS_AT_ONCE);
-        for (done, name) in packs.iter().enumerate() {
-            progress(done, packs.len());
-            let (chunks, bad) = read.next().await.expect("invariant: each pack is read")?;
-            verdict.objects += 1;
-            verdict.bytes +=
-                chunks.ids().iter().filter_map(|id| chunks.length(id)).sum::<usize>() as u64;
-            if let Some(fault) = bad
-                .first()
-                .map(|id| chunks.fault(id).to_string())
-                .or(chunks.faults.first().cloned())
-            {
-                verdict.faults.insert(fault);
-                bad_packs.insert(name);
+        let by_series = points.chunk_by(|one, other| one.series() == other.series());
+        let packs_of =
+            |points: &[&Point]| BTreeSet::from_iter(points.iter().flat_map(|it| it.pack_ids()));
+        let (total, mut done) = (by_series.clone().map(|it| packs_of(it).len()).sum(), 0);
+        for points in by_series {
+            let series = &points[0].series.1;
+            let read = |id| async move { (id, self.verify_pack(series, id).await) };
+            let mut reads = stream::iter(packs_of(points)).map(read).buffered(PACKS_AT_ONCE);
+            let mut reports = BTreeMap::new();
+            while let Some((id, report)) = reads.next().await {
+                reports.insert(id, report?);
+                done += 1;
+                progress(done, total);
             }
-            bad_chunks.extend(bad);
-        }
-        for of_series in points.chunk_by(|one, other| one.series() == other.series()) {
-            let (suspects, others): (Vec<_>, Vec<_>) = of_series
-                .iter()
-                .partition(|point| point.packs().iter().any(|it| bad_packs.contains(it)));
-            verdict.damaged_points.extend(self.incomplete(&suspects, &bad_chunks).await?);
-            for id in self.incomplete(&others, &BTreeSet::new()).await? {
-                verdict.faults.insert(format!("the point {id} needs a chunk that no pack has"));
-                verdict.damaged_points.push(id);
-            }
-        }
-        if verdict.damaged_points.is_empty() {
-            // The leader has sent again all that the missing packs had.
-            verdict.faults.retain(|fault| !bad_packs.iter().any(|it| *fault == missing(it)));
-        }
-        for last in
-            points.chunk_by(|one, other| one.series() == other.series()).filter_map(<[_]>::last)
-        {
-            if last.machine().is_some() {
-                verdict.note(last.write_backup(&mut |_| Ok(())).await)?;
-            } else if let Some(files) = verdict.note(last.files("", &|_| {}).await)? {
-                verdict.faults.extend(files.loss);
-                for file in files.files {
-                    let ids = file.extents.iter().map(|(id, _)| ChunkId(id.0));
-                    let doubtful = ids.filter(|id| !files.chunks.has_sound(id, &bad_chunks));
-                    for id in doubtful {
-                        if verdict.note(files.chunks.fetch(vec![id]).await?.chunk(&id))?.is_none() {
-                            verdict.damaged_files.push(file.details.info.name.to_string());
-                            break;
-                        }
-                    }
-                }
-            }
+            self.assess(points, reports, &mut verdict).await?;
         }
         Ok(verdict)
     }
 
-    /// Names those of some points of one series that need a `bad` chunk, or one that no pack has.
-    async fn incomplete(&self, points: &[&Point], bad: &BTreeSet<ChunkId>) -> Result<Vec<String>> {
-        let Some(first) = points.first() else { return Ok(Vec::new()) };
-        let ((_, series, catalogue), mut chunks) = (&*first.series, Chunks::new(self.clone()));
-        let records = Vec::from_iter(points.iter().map(|it| it.record));
-        let mut kept = Vec::from_iter(catalogue.packs.iter());
-        kept.retain(|(_, it)| it.serves_any(&catalogue.points));
-        // Of a chunk that several packs have, the last copy is read.
-        kept.sort_by_cached_key(|(_, it)| it.serves_any(&records));
-        chunks.add_packs(&Vec::from_iter(kept.iter().map(|(id, _)| id.name_in(series)))).await?;
-        let root = |point: &&Point| ChunkId(point.record.root);
-        let mut whole = chunks.lists(points.iter().map(root).collect()).await?;
-        loop {
-            let is_there = |id| match is_list(&id) {
-                true => whole.contains_key(&id),
-                false => chunks.has_sound(&id, bad),
-            };
-            let broken =
-                whole.iter().filter(|(id, list)| bad.contains(id) || !listed(list).all(is_there));
-            let broken: BTreeSet<_> = broken.map(|(id, _)| *id).collect();
-            if broken.is_empty() {
-                break;
+    /// Checks the catalogues of a series. Only the last, and its copy, matter to a restore.
+    async fn verify_catalogues(
+        &self,
+        series: &str,
+        versions: &BTreeSet<Version>,
+        verdict: &mut Verdict,
+    ) -> Result {
+        let mut latest = Vec::new();
+        for (place, version) in versions.iter().rev().enumerate() {
+            verdict.objects += 1;
+            match self.catalogue(&version.name_in(series)).await {
+                Err(Error::Damaged(fault)) if place < COPIES => drop(verdict.faults.insert(fault)),
+                Err(Error::Damaged(fault)) => drop(verdict.warnings.insert(fault)),
+                read => latest.extend(read?.filter(|_| place < COPIES).map(|it| (*version, it))),
             }
-            whole.retain(|id, _| !broken.contains(id));
         }
-        Ok(points
-            .iter()
-            .filter(|it| !whole.contains_key(&root(it)))
-            .map(|it| it.summary.id.clone())
-            .collect())
+        let is_intact = latest.len() == versions.len().min(COPIES);
+        if let Some(((last, catalogue), others)) = latest.split_first().filter(|_| is_intact)
+            && others.iter().all(|(_, other)| other != catalogue)
+        {
+            // A leader stores the copies under an odd number and the next one, unless it has to retry.
+            let sequence =
+                if last.sequence % 2 == 1 { last.sequence + 1 } else { last.sequence - 1 };
+            let copy = missing(&Version { sequence, ..*last }.name_in(series));
+            verdict.warnings.insert(format!("the last catalogue has no second copy: {copy}"));
+        }
+        Ok(())
     }
 
-    /// Returns the index of a pack, and its damaged chunks.
-    async fn read_pack(&self, name: &str) -> Result<(Chunks, Vec<ChunkId>)> {
-        let mut chunks = Chunks::new(self.clone());
-        chunks.add_packs(&[name.to_owned()]).await?;
-        let (mut ids, found) = (chunks.ids(), chunks.fetch(chunks.ids()).await?.found);
-        ids.retain(|id| found.get(id).is_none_or(|it| is_blob(id) && self.key.blob_id(it) != *id));
-        Ok((chunks, ids))
+    async fn verify_pack(&self, series: &str, id: PackId) -> Result<PackReport> {
+        let chunks = Chunks::open(self, series, &[id]).await?;
+        let (name, copy_name) = (id.name_in(series), id.copy_name_in(series));
+        let mut bad = Vec::from_iter(chunks.places.iter().map(|(id, _)| *id));
+        let bytes = bad.iter().filter_map(|id| chunks.stored_length(id)).sum::<usize>() as u64;
+        let found = chunks.read_stored(&bad).await?;
+        bad.retain(|id| found.get(id).is_none_or(|it| is_blob(id) && self.key.blob_id(it) != *id));
+        let mut known =
+            chunks.packs.iter().filter_map(|it| it.fault.get()).chain(&chunks.unknown_packs);
+        let fault = known.next().cloned().or(bad.first().map(|_| altered(&name).to_string()));
+        let faults = Vec::from_iter(fault.map(|it| (name, it)));
+        let mut report = PackReport { bytes, has_copy: true, faults, bad };
+        match self.metadata_copy(&copy_name).await {
+            Err(Error::Damaged(fault)) => report.faults.push((copy_name, fault)),
+            copy => report.has_copy = copy?.is_some(),
+        }
+        Ok(report)
+    }
+
+    /// Finds out what the faults in the packs of some points of one series cost.
+    async fn assess(
+        &self,
+        points: &[&Point],
+        reports: BTreeMap<PackId, PackReport>,
+        verdict: &mut Verdict,
+    ) -> Result {
+        let last = points[points.len() - 1];
+        let (_, series, catalogue) = &*last.series;
+        let chunks = Chunks::open(self, series, &catalogue.kept_packs()).await?;
+        let suspects = BTreeSet::from_iter(reports.values().flat_map(|it| it.bad.iter().copied()));
+        let lost = chunks.lost_below(points, &suspects).await?;
+        let damaged = points.iter().filter(|it| lost.contains(&ChunkId(it.record.root)));
+        let damaged = Vec::from_iter(damaged.map(|it| it.summary.id.clone()));
+        if reports.values().all(|it| it.faults.is_empty()) {
+            let unexplained = |id| format!("the point {id} needs a chunk that no pack has");
+            verdict.faults.extend(damaged.iter().map(unexplained));
+        }
+        let uncopied = Vec::from_iter(reports.iter().filter(|(_, it)| !it.has_copy));
+        if let Some((first, _)) = uncopied.first() {
+            verdict.warnings.insert(format!(
+                "{} of {} packs have no metadata copy, which the leader of their cluster writes: {}",
+                uncopied.len(),
+                reports.len(),
+                missing(&first.copy_name_in(series))
+            ));
+        }
+        for (id, report) in reports {
+            verdict.objects += 1 + u64::from(report.has_copy);
+            verdict.bytes += report.bytes;
+            let is_current = catalogue.packs[&id].includes(catalogue.next_number() - 1);
+            for (name, fault) in report.faults {
+                verdict.objects_to_resend.extend(is_current.then_some(name));
+                match is_current || !damaged.is_empty() {
+                    true => verdict.faults.insert(fault),
+                    false => verdict.warnings.insert(format!("{fault}, but was sent again")),
+                };
+            }
+        }
+        verdict.damaged_points.extend(damaged);
+        drop(chunks);
+        if last.machine().is_some() {
+            verdict.note(last.write_backup(&mut |_| Ok(())).await)?;
+        } else if let Some(files) = verdict.note(last.files("", &|_| {}).await)? {
+            verdict.faults.extend(files.loss);
+            let needs_lost = files
+                .files
+                .iter()
+                .filter(|file| file.extents.iter().any(|(id, _)| lost.contains(&ChunkId(id.0))));
+            let names = needs_lost.map(|it| it.details.info.name.to_string());
+            verdict.damaged_files.extend(BTreeSet::from_iter(names.chain(files.lost.into_keys())));
+        }
+        Ok(())
+    }
+}
+
+impl Chunks {
+    /// Returns the chunks of some points of which no copy is intact, and all lists above them. Only
+    /// the `suspects`, and chunks that are joined from them, are fetched to find that out.
+    async fn lost_below(
+        &self,
+        points: &[&Point],
+        suspects: &BTreeSet<ChunkId>,
+    ) -> Result<BTreeSet<ChunkId>> {
+        let roots = Vec::from_iter(points.iter().map(|it| ChunkId(it.record.root)));
+        let lists = self.lists(roots.clone()).await?;
+        let is_doubtful = |id: &ChunkId| match is_list(id) {
+            true => !lists.contains_key(id),
+            false => {
+                self.length(id).is_none() || self.sources(*id).any(|it| suspects.contains(&it))
+            }
+        };
+        let needed = roots.into_iter().chain(lists.values().flat_map(|it| listed(it)));
+        let doubtful = Vec::from_iter(BTreeSet::from_iter(needed.filter(is_doubtful)));
+        let mut lost = BTreeSet::new();
+        for batch in batches(&doubtful, |id| self.length(id).unwrap_or(0)) {
+            let found = self.fetch(batch.to_vec()).await?.found;
+            lost.extend(batch.iter().filter(|id| !found.contains_key(id)));
+        }
+        loop {
+            let above = lists.iter().filter(|(id, list)| {
+                !lost.contains(*id) && listed(list).any(|it| lost.contains(&it))
+            });
+            let above = Vec::from_iter(above.map(|(id, _)| *id));
+            if above.is_empty() {
+                return Ok(lost);
+            }
+            lost.extend(above);
+        }
     }
 }

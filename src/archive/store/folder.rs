@@ -1,16 +1,20 @@
-//! Gives the operations of a folder a time limit. A network file system whose server is gone never
-//! answers, and nothing can interrupt such a call.
+//! Keeps an archive in a folder. Each operation has a time limit, because a network file system
+//! whose server is gone never answers, and nothing can interrupt such a call.
 
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_client::Error;
+use object_store::local::LocalFileSystem;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
+use super::failure::{Failure, Operation, invalid};
+use super::objects::Objects;
 use super::{Bucket, Pending};
+use crate::Result;
 
 /// The most operations that are under way, with those that hang.
 const MAX_THREADS: usize = 32;
@@ -23,7 +27,7 @@ const LISTING_SECONDS: u64 = 600;
 
 /// Runs each operation on a thread of its own, for which no runtime waits when it ends.
 pub(super) struct Folder {
-    files: Arc<dyn Bucket>,
+    files: Arc<Objects>,
     /// Its name in messages.
     what: String,
     silence: Duration,
@@ -31,54 +35,64 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    pub(super) fn new(files: Arc<dyn Bucket>, what: String, silence: Duration) -> Self {
-        Self { files, what, silence, threads: Arc::new(Semaphore::new(MAX_THREADS)) }
+    pub(super) fn open(path: &Path, silence: Duration) -> Result<Self> {
+        let prefix = object_store::path::Path::from_absolute_path(path).map_err(invalid)?;
+        let files = Arc::new(Objects::new(LocalFileSystem::new().with_fsync(true), prefix));
+        let what = format!("the folder {}", path.display());
+        Ok(Self { files, what, silence, threads: Arc::new(Semaphore::new(MAX_THREADS)) })
     }
 
     /// Runs an operation that may take so many `seconds` more than the silence.
-    fn run<T: Send + 'static>(
+    async fn run<T: Send + 'static>(
         &self,
-        name: &str,
+        (kind, name): (Operation, &str),
         seconds: u64,
-        operation: impl for<'a> FnOnce(&'a dyn Bucket, &'a str) -> Pending<'a, T> + Send + 'static,
-    ) -> Pending<'_, T> {
-        let (files, name) = (self.files.clone(), name.to_owned());
-        let limit = self.silence.saturating_add(Duration::from_secs(seconds));
-        let failed = |why| Error::Unavailable(format!("{} cannot be used: {why}", self.what));
+        operation: impl AsyncFnOnce(&Objects, &str) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T> {
+        let (files, own_name) = (self.files.clone(), name.to_owned());
         let outcome = async move {
             let permit = self.threads.clone().acquire_owned().await;
             let (sender, outcome) = oneshot::channel();
             let runtime = tokio::runtime::Builder::new_current_thread;
             let work = move || {
-                let done = runtime().build().map(|it| it.block_on(operation(&*files, &name)));
+                let done = runtime().build().map(|it| it.block_on(operation(&files, &own_name)));
                 drop((sender.send(done), permit));
             };
             std::thread::Builder::new().spawn(work)?;
             outcome.await.map_err(std::io::Error::other)?
         };
-        Box::pin(async move {
-            let silent = format!("it has been silent for {limit:?}; is its file system mounted?");
-            let outcome = timeout(limit, outcome).await.map_err(|_| failed(silent))?;
-            outcome.map_err(|error| failed(error.to_string()))?
-        })
+        let limit = self.silence.saturating_add(Duration::from_secs(seconds));
+        let outcome = match timeout(limit, outcome).await {
+            Ok(Ok(outcome)) => outcome,
+            Ok(Err(error)) => Err(Failure::Unreachable(error.to_string())),
+            Err(_) => Err(Failure::Broken(format!(
+                "it has been silent for {limit:?}; is its file system mounted?"
+            ))),
+        };
+        outcome.map_err(|failure| failure.explain(&self.what, kind, name))
     }
 }
 
 impl Bucket for Folder {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()> {
-        self.run(name, bytes.len() as u64 / SLOWEST_RATE, |files, name| files.put(name, bytes))
+        let seconds = bytes.len() as u64 / SLOWEST_RATE;
+        let put = async |files: &Objects, name: &str| files.put(name, bytes).await;
+        Box::pin(self.run((Operation::Put, name), seconds, put))
     }
 
     fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>> {
-        let bytes = range.end.saturating_sub(range.start).min(LARGEST_READ);
-        self.run(name, bytes / SLOWEST_RATE, |files, name| files.get(name, range))
+        let seconds = range.end.saturating_sub(range.start).min(LARGEST_READ) / SLOWEST_RATE;
+        let get = async |files: &Objects, name: &str| files.get(name, range).await;
+        Box::pin(self.run((Operation::Get, name), seconds, get))
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
-        self.run(folder, LISTING_SECONDS, |files, folder| files.list(folder))
+        let list = async |files: &Objects, folder: &str| files.list(folder).await;
+        Box::pin(self.run((Operation::List, folder), LISTING_SECONDS, list))
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
-        self.run(name, 0, |files, name| files.delete(name))
+        let delete = async |files: &Objects, name: &str| files.delete(name).await;
+        Box::pin(self.run((Operation::Delete, name), 0, delete))
     }
 }

@@ -12,6 +12,8 @@ use percent_encoding::percent_decode_str;
 use crate::format::key::QUOTES;
 
 const FORMS: &str = "write `s3://BUCKET/PREFIX`, `https://HOST/BUCKET/PREFIX` or `file:///FOLDER`";
+const PARAMETERS: &str = "only `region=NAME` and, for `s3://`, `endpoint=URL` and \
+                          `addressing=virtual` may follow the `?`";
 
 /// Where an archive is.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -19,16 +21,32 @@ pub enum Location {
     /// A folder of this machine.
     Folder(PathBuf),
     /// A bucket of an S3 store.
-    S3 {
-        /// The store, unless the credentials name it, or it is Amazon's.
-        endpoint: Option<Endpoint>,
-        /// Its region, unless the credentials name it, or it is `us-east-1`.
-        region: Option<String>,
-        /// The bucket.
-        bucket: String,
-        /// The folder in it, without a `/` at either end.
-        prefix: String,
-    },
+    S3(S3Location),
+}
+
+/// A folder in a bucket of an S3 store.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct S3Location {
+    /// The store, unless the credentials name it, or it is Amazon's.
+    pub(super) endpoint: Option<Endpoint>,
+    /// Its region, unless the credentials name it, or it is `us-east-1`.
+    pub(super) region: Option<String>,
+    pub(super) bucket: String,
+    /// The folder in the bucket, without a `/` at either end.
+    pub(super) prefix: String,
+    pub(super) addressing: Addressing,
+}
+
+/// Where a request names its bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Addressing {
+    /// In the path.
+    Path,
+    /// In the host name, which is `BUCKET.ENDPOINT`.
+    VirtualHost,
+    /// The URL has the form `https://HOST/A/B`. Either `A` is the bucket, or `HOST` includes the
+    /// bucket and `A/B` is the prefix. Objects have the same URLs in both cases, but listings differ.
+    Unknown,
 }
 
 /// The variables of S3 clients, from a file or from the environment.
@@ -75,30 +93,26 @@ impl FromStr for Location {
                 && it.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it))
         };
         let mut region = None;
+        let mut addressing =
+            if endpoint.is_some() { Addressing::Unknown } else { Addressing::Path };
         for parameter in query.split_terminator('&') {
             match parameter.split_once('=') {
                 Some(("region", value)) if is_word(value) => region = Some(value.to_owned()),
                 Some(("endpoint", value)) if endpoint.is_none() => {
                     endpoint = Some(parse_endpoint(decoded(value))?);
                 }
-                _ => {
-                    return Err(
-                        "only `region=NAME` and, for `s3://`, `endpoint=URL` may follow the `?`"
-                            .into(),
-                    );
+                Some(("addressing", "virtual")) if addressing != Addressing::Unknown => {
+                    addressing = Addressing::VirtualHost;
                 }
+                _ => return Err(PARAMETERS.into()),
             }
         }
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
         if !is_word(bucket) {
             return Err(format!("it names no bucket: {FORMS}"));
         }
-        Ok(Self::S3 {
-            endpoint,
-            region,
-            bucket: bucket.to_owned(),
-            prefix: decoded(prefix.trim_matches('/')),
-        })
+        let (bucket, prefix) = (bucket.to_owned(), decoded(prefix.trim_matches('/')));
+        Ok(Self::S3(S3Location { endpoint, region, bucket, prefix, addressing }))
     }
 }
 
@@ -106,13 +120,14 @@ impl Credentials {
     /// The name of their file, if that is beside the key.
     pub const FILE: &str = "archive-credentials";
 
-    const NAMES: [&str; 7] = [
+    const NAMES: [&str; 8] = [
         "AWS_ACCESS_KEY_ID",
         "AWS_SECRET_ACCESS_KEY",
         "AWS_SESSION_TOKEN",
         "AWS_REGION",
         "AWS_DEFAULT_REGION",
         "AWS_ENDPOINT_URL",
+        "AWS_ENDPOINT_URL_S3",
         "AWS_CA_BUNDLE",
     ];
 
@@ -182,17 +197,18 @@ mod tests {
 
     #[test]
     fn the_two_forms_of_a_bucket_agree() {
-        let expected = Location::S3 {
-            endpoint: "http://store:3900".parse().ok(),
-            region: Some("garage".into()),
-            bucket: "box".into(),
-            prefix: "a b/c".into(),
-        };
-        for url in [
-            "http://store:3900/box/a%20b/c/?region=garage",
-            " S3://box/a b/c?endpoint=http://store:3900&region=garage\n",
+        for (url, addressing) in [
+            ("http://store:3900/box/a%20b/c/?region=garage", Addressing::Unknown),
+            (" S3://box/a b/c?endpoint=http://store:3900&region=garage\n", Addressing::Path),
         ] {
-            assert_eq!(url.parse().as_ref(), Ok(&expected));
+            let expected = S3Location {
+                endpoint: "http://store:3900".parse().ok(),
+                region: Some("garage".into()),
+                bucket: "box".into(),
+                prefix: "a b/c".into(),
+                addressing,
+            };
+            assert_eq!(url.parse(), Ok(Location::S3(expected)));
         }
     }
 

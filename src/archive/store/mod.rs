@@ -1,22 +1,27 @@
 //! An archive needs four operations of its store, so that a simulation can stand in for it.
 
 #[cfg(feature = "stores")]
+mod failure;
+#[cfg(feature = "stores")]
 mod folder;
 mod location;
 #[cfg(feature = "stores")]
-mod real;
+mod objects;
+mod retry;
+#[cfg(feature = "stores")]
+mod s3;
 
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use jangada_net::internal::lock;
 pub use location::{Credentials, Location};
-#[cfg(feature = "stores")]
-pub use real::open_bucket;
+pub use retry::{Patience, Reopen, Retrying};
 
 use crate::Result;
 
@@ -33,6 +38,15 @@ pub type Pending<'a, T> = BoxFuture<'a, Result<T>>;
 ///
 /// A `get` must find an object whose `put` has succeeded. Nothing else is relied on: a listing may
 /// be stale, and a change that has failed or was dropped may take effect at any later time.
+///
+/// The variant of an error says what the caller can do:
+///
+/// | variant | meaning |
+/// |---|---|
+/// | `Unavailable` | The store is down or throttles. The request may succeed later. |
+/// | `InvalidRequest` | A setting or a permission is wrong, and the message says which. |
+/// | `Conflict` | A write-once bucket protects the object. |
+/// | `Damaged` | A `get` has failed in a way that may concern only this object. |
 pub trait Bucket: Send + Sync {
     /// Stores all of an object, or nothing.
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()>;
@@ -47,13 +61,23 @@ pub trait Bucket: Send + Sync {
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
 }
 
+/// Prepares the client of a store, without contacting it. The client makes one attempt at each
+/// request, which fails after this much `silence`.
+#[cfg(feature = "stores")]
+pub fn open_bucket(
+    location: &Location,
+    credentials: &Credentials,
+    silence: Duration,
+) -> Result<Arc<dyn Bucket>> {
+    Ok(match location {
+        Location::Folder(path) => Arc::new(folder::Folder::open(path, silence)?),
+        Location::S3(bucket) => Arc::new(s3::S3::open(bucket, credentials, silence)?),
+    })
+}
+
 /// Fails, because this program has no client for a store.
 #[cfg(not(feature = "stores"))]
-pub fn open_bucket(
-    _: &Location,
-    _: &Credentials,
-    _: Duration,
-) -> Result<std::sync::Arc<dyn Bucket>> {
+pub fn open_bucket(_: &Location, _: &Credentials, _: Duration) -> Result<Arc<dyn Bucket>> {
     let why = "this program was built without the feature `archive`";
     Err(jangada_client::Error::InvalidRequest(why.to_owned()))
 }
@@ -65,7 +89,7 @@ pub struct MemoryBucket(Mutex<BTreeMap<String, Bytes>>);
 impl MemoryBucket {
     /// Returns its objects.
     pub fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -125,6 +125,32 @@ impl Inventory {
         self.packs.entry(id).or_default().chunks.shrink_to_fit();
     }
 
+    /// Moves the chunks of a pack to the pack that compaction has made of it. The caller must then
+    /// [remove](Self::remove_pack) the old one.
+    pub(super) fn replace_pack(&mut self, old: PackId, new: PackId, index: &PackIndex) {
+        let Some(Pack { live, .. }) = self.packs.get(&old) else { return };
+        let plain = index.chunks.iter().map(|(id, length)| (*id, u64::from(length + 1)));
+        let spliced = index.spliced.iter().map(|(id, it)| (*id, size_in_index(it) as u64));
+        let mut pack = Pack { live: *live, ..Pack::default() };
+        for (id, bytes) in plain.chain(spliced) {
+            pack.chunks.push(id);
+            pack.bytes += bytes;
+            let place = self.chunks.get_mut(&id).and_then(|it| it.place.as_mut());
+            place.filter(|it| it.0 == old).into_iter().for_each(|it| it.0 = new);
+        }
+        self.packs.insert(new, pack);
+    }
+
+    /// Forgets that any pack has a chunk, and returns whether it did so.
+    pub(super) fn forget_unless_referenced(&mut self, id: &ChunkId) -> bool {
+        let is_unreferenced = self.chunks.get(id).is_none_or(|it| it.references == 0);
+        if is_unreferenced {
+            self.chunks.remove(id);
+            self.splices.remove(id);
+        }
+        is_unreferenced
+    }
+
     /// Forgets a pack, none of whose chunks may be referenced.
     pub(super) fn remove_pack(&mut self, pack: PackId) {
         for id in self.packs.remove(&pack).unwrap_or_default().chunks {

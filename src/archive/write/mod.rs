@@ -10,14 +10,17 @@
 //! 3. A new leader goes on from the latest catalogue, which it finds without trusting a listing. It
 //!    was elected after each confirmation in an earlier term, so it builds on every confirmed
 //!    catalogue.
-//! 4. A point uses only packs of the point before it, and new ones. So a pack that a confirmed
-//!    catalogue does not need is never needed again, and may be deleted however late.
+//! 4. A point uses only packs of the point before it, and new ones, and compaction replaces packs
+//!    only by new ones. So a pack that a confirmed catalogue does not need is never needed again,
+//!    and may be deleted however late.
 //!
 //! Terms do not order a cluster and a copy of it. So a new leader also stores a *claim* before its
 //! last search, and a leader that finds a later claim in a listing leaves the series.
 
+mod compaction;
 mod contents;
 mod inventory;
+mod majority;
 mod packer;
 mod point;
 mod progress;
@@ -39,6 +42,7 @@ use jangada_client::Error;
 use jangada_client::internal::api::ArchiveStatus;
 use jangada_engine::internal::ReplicaHandleArchiveExt;
 use jangada_engine::{Consistency, ReplicaHandle};
+use jangada_net::Peers;
 use jangada_raft::{ChunkId, Index, RoleKind};
 pub use progress::Progress;
 pub use retention::Retention;
@@ -46,9 +50,11 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use uuid::Uuid;
 
+use self::majority::Stopwatch;
 use self::series::Series;
 use crate::Result;
-use crate::format::{Archive, FORMAT};
+use crate::format::Archive;
+use crate::format::marker::Marker;
 
 /// The usual size of a blob. Smaller ones would share more, and take more of the leader's memory.
 pub const BLOB_BYTES: usize = 512 << 10;
@@ -85,6 +91,9 @@ pub struct Archiver {
     pub blob_bytes: usize,
     /// The server.
     pub server: ReplicaHandle,
+    /// Its connections, over which servers compare their clocks and their retention settings. Without
+    /// them, it must be the only voter.
+    pub peers: Option<Peers>,
     /// The name of the state machine and how it is saved, unless it is the file store.
     pub machine: Option<(String, Export)>,
     /// Returns what tells this cluster from all others, also from a later one with its uuid.
@@ -100,6 +109,14 @@ pub struct Archiver {
 impl Archiver {
     /// Runs until it is dropped. It needs a `LocalSet`.
     pub async fn run(self) {
+        tokio::select! {
+            biased;
+            never = self.report_to_peers() => match never {},
+            never = self.follow_and_lead() => match never {},
+        }
+    }
+
+    async fn follow_and_lead(&self) -> Infallible {
         loop {
             let elected = async {
                 loop {
@@ -114,17 +131,22 @@ impl Archiver {
                 term = elected => term,
                 never = self.follow() => match never {},
             };
+            let stopwatch = Stopwatch::start();
             let deposed = async {
                 while self.term().await == Some(term) {
                     sleep(ROLE_INTERVAL).await;
+                    stopwatch.tick();
                 }
             };
             tokio::select! {
                 biased;
                 () = deposed => {}
-                () = self.lead(term) => {}
+                () = self.lead(term, &stopwatch) => {}
             }
-            self.progress.0.send_modify(|state| state.leads = None);
+            self.progress.0.send_modify(|state| {
+                state.leads = None;
+                state.corrupted.clear();
+            });
         }
     }
 
@@ -133,13 +155,14 @@ impl Archiver {
     async fn follow(&self) -> Infallible {
         let mut known = None;
         loop {
-            match succession::last_point(self, &mut known).await {
-                Ok(new) => self.progress.0.send_modify(|state| {
-                    state.current_at = Some(Instant::now());
+            let found = succession::last_point(self, &mut known).await;
+            self.progress.0.send_modify(|state| match found {
+                Ok(new) => {
+                    (state.current_at, state.follower_error) = (Some(Instant::now()), None);
                     state.status.last_point = new.or(state.status.last_point.take());
-                }),
-                Err(error) => log::debug!("the last point of the archive is unknown: {error}"),
-            }
+                }
+                Err(error) => state.follower_error = Some(error.to_string()),
+            });
             sleep(self.plan.interval).await;
         }
     }
@@ -169,13 +192,13 @@ impl Archiver {
     }
 
     /// Makes a round in each interval, and whenever it is asked to, until the server is deposed.
-    async fn lead(&self, term: u64) {
+    async fn lead(&self, term: u64, stopwatch: &Stopwatch) {
         let (Plan { interval, .. }, state) = (self.plan.clone(), &self.progress.0);
         state.send_modify(|state| {
             let (last_point, interval_seconds) =
                 (state.status.last_point.take(), interval.as_secs());
             state.status = ArchiveStatus { last_point, interval_seconds, ..Default::default() };
-            state.leads = Some(term);
+            (state.leads, state.follower_error) = (Some(term), None);
             state.current_at.get_or_insert_with(Instant::now);
         });
         let (mut series, mut retry) = (None, FIRST_RETRY);
@@ -184,9 +207,9 @@ impl Archiver {
             state.send_modify(|state| {
                 (is_asked, state.begun) = (state.asked > state.begun, state.begun + 1);
             });
-            let mut outcome = self.round(term, &mut series, is_asked).await;
+            let mut outcome = self.round((term, stopwatch), &mut series, is_asked).await;
             if series.as_ref().is_some_and(|it| it.is_abandoned) {
-                outcome = self.round(term, &mut series, is_asked).await;
+                outcome = self.round((term, stopwatch), &mut series, is_asked).await;
             }
             let error = outcome.err().map(|it| it.to_string());
             if error.is_some() && self.term().await != Some(term) {
@@ -215,7 +238,9 @@ impl Archiver {
                 (state.status.sent_chunks, state.status.total_chunks) = (0, 0);
             });
             if let Some(series) = &mut series {
-                series.sweep().await;
+                let may_work =
+                    || Instant::now() < began + interval / 2 && !self.progress.is_asked();
+                series.sweep(may_work).await;
             }
             let _ = timeout_at(due, state.subscribe().wait_for(|it| it.asked > it.begun)).await;
         }
@@ -224,29 +249,44 @@ impl Archiver {
     /// Makes sure that the archive has the present state.
     async fn round<'a>(
         &'a self,
-        term: u64,
+        (term, stopwatch): (u64, &'a Stopwatch),
         kept: &mut Option<Series<'a>>,
         is_asked: bool,
     ) -> Result {
-        // A server has written that object at its first start.
-        match self.archive.format().await? {
-            Some(format) if format == FORMAT => {}
-            None if !is_asked => return Err(unavailable(GONE)),
-            _ => self.archive.check().await?,
-        }
+        self.ensure_marker(is_asked).await?;
         kept.take_if(|it| it.is_abandoned);
         let series = match kept {
             Some(series) => series,
-            None => kept.insert(Series::open(self, term).await?),
+            None => kept.insert(Series::open(self, term, stopwatch).await?),
         };
         series.resume(is_asked || series.is_survey_due()).await?;
         series.take_over().await?;
         series.survey(is_asked).await?;
         // Old points are retired even if the store has room only for a catalogue.
         let added = series.add_point().await;
-        series.thin();
+        series.thin().await;
         let published = series.publish().await;
         added.and(published)
+    }
+
+    /// Fails if the archive is gone, unless a new one `is_asked` for. Repairs the object `format`.
+    async fn ensure_marker(&self, is_asked: bool) -> Result {
+        let marker = self.archive.marker().await?;
+        if marker == Marker::Current {
+            return Ok(());
+        }
+        // A server has written that object at its first start.
+        let is_empty = self.archive.all_series().await?.is_empty();
+        if marker == Marker::Missing && is_empty && !is_asked {
+            return Err(unavailable(GONE));
+        }
+        match self.archive.write_marker().await {
+            Err(error) if matches!(marker, Marker::Corrupted(_)) => {
+                log::debug!("the object `format` of the archive stays corrupted: {error}");
+                Ok(())
+            }
+            written => written,
+        }
     }
 }
 

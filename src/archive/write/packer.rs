@@ -88,13 +88,11 @@ impl<'a, 'b> Packer<'a, 'b> {
     /// Begins to upload the open pack.
     async fn send(&mut self) -> Result {
         self.wait_until_at_most(MAX_UPLOADS - 1).await?;
-        let (pack, archiver) = (self.series.next_pack, self.series.archiver);
-        self.series.next_pack.number += 1;
-        let (name, bucket) = (pack.name_in(&self.series.name), archiver.archive.bucket.clone());
-        let (sealed, index) =
-            archiver.archive.seal_pack(&name, (archiver.random)(), mem::take(&mut self.open));
+        let (pack, archiver) = (self.series.new_pack_id(), self.series.archiver);
+        let (salt, open) = ((archiver.random)(), mem::take(&mut self.open));
+        let (index, put) = archiver.archive.put_pack((&self.series.name, pack), salt, open);
         self.uploads.spawn_local(async move {
-            let mut stored = bucket.put(&name, sealed).await;
+            let mut stored = put.await;
             if is_on(Bug::PointBeforePacks) {
                 stored = Ok(());
             }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use jangada_client::internal::FrameReader;
 use jangada_engine::internal::{ReplicaHandleArchiveExt, StateSummary};
 use jangada_files::internal::checksum;
-use jangada_raft::{ChunkId, Index};
+use jangada_raft::{ChunkId, Configuration, Index};
 use jangada_storage::internal::{is_list, list_id, listed};
 
 use super::contents::Visited;
@@ -27,18 +27,23 @@ impl Series<'_> {
     pub(super) async fn add_point(&mut self) -> Result {
         let archiver = self.archiver;
         let index = archiver.confirm(self.version.term).await?;
+        let members =
+            archiver.members().await.ok_or_else(|| unavailable("the server has ended"))?;
         let mut packer = Packer::new(self);
         let taken = match &archiver.machine {
-            None => packer.of_snapshot(index).await,
-            Some((_, export)) => packer.of_export(index, export).await,
+            None => packer.of_snapshot(index, &members).await,
+            Some((_, export)) => packer.of_export(index, &members, export).await,
         };
-        taken.inspect_err(|_| packer.series.inventory.forget_references())
+        taken.inspect_err(|_| {
+            packer.series.inventory.forget_references();
+            packer.series.compaction.may_have_garbage = true;
+        })
     }
 }
 
 impl Packer<'_, '_> {
     /// Takes a point of the file store, which includes the entry at `index`.
-    async fn of_snapshot(&mut self, index: Index) -> Result {
+    async fn of_snapshot(&mut self, index: Index, members: &Configuration) -> Result {
         let (archiver, catalogue) = (self.series.archiver, &self.series.catalogue);
         let state = archiver.server.summary().await.filter(|it| it.index >= index);
         let state = state.ok_or_else(|| unavailable("the leader is rebuilding its state"))?;
@@ -49,7 +54,7 @@ impl Packer<'_, '_> {
             return Ok(());
         }
         let snapshot = archiver.server.borrow_snapshot(state.index).await.map_err(unavailable)?;
-        let point = self.begin();
+        let point = self.begin(members);
         let (root, visited) = self.walk(&snapshot.chunks).await?;
         let mut last = self.add_missing(&visited).await?;
         last.extend(self.repack(root, |id| !is_blob(id)).await?);
@@ -68,14 +73,19 @@ impl Packer<'_, '_> {
     }
 
     /// Takes a point of a program's own machine. Its chunks are the frames of a backup.
-    async fn of_export(&mut self, index: Index, export: &Export) -> Result {
+    async fn of_export(
+        &mut self,
+        index: Index,
+        members: &Configuration,
+        export: &Export,
+    ) -> Result {
         if self.series.exported >= Some(index) {
             return Ok(());
         }
         let (mut pieces, mut frames) = (export(), FrameReader::default());
         let (mut point, mut ids, mut added) = (None, Vec::new(), BTreeSet::new());
         while let Some(piece) = pieces.recv().await {
-            point = point.or_else(|| Some(self.begin()));
+            point = point.or_else(|| Some(self.begin(members)));
             self.series.has_exported = true;
             frames.feed(&piece.map_err(unavailable)?);
             while let Some(frame) = frames.next_frame().map_err(unavailable)? {
@@ -110,10 +120,10 @@ impl Packer<'_, '_> {
     }
 
     /// Dates a point whose state is fixed, so that it has no change from after its time.
-    fn begin(&self) -> PointRecord {
+    fn begin(&self, members: &Configuration) -> PointRecord {
         PointRecord {
             number: self.series.catalogue.next_number(),
-            time: (self.series.archiver.clock)().as_millis() as u64,
+            time: self.series.archiver.agreed_date(members).as_millis() as u64,
             elapsed: self.series.elapsed(),
             ..PointRecord::default()
         }
@@ -169,8 +179,8 @@ impl Packer<'_, '_> {
             if wanted.is_empty() {
                 continue;
             }
-            let mut chunks = Chunks::new(self.series.archiver.archive.clone());
-            chunks.add_packs(&[pack.name_in(&self.series.name)]).await?;
+            let chunks =
+                Chunks::open(&self.series.archiver.archive, &self.series.name, &[pack]).await?;
             let fetched = chunks.fetch(wanted.clone()).await?;
             for id in wanted {
                 let chunk = fetched.chunk(&id).inspect_err(|_| {

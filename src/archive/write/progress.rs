@@ -1,5 +1,6 @@
 //! The archiver shares its state with the threads that report it, and that ask it for a point.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,8 @@ use tokio::time::{Instant, timeout};
 
 /// A request for a point is answered after this long, even if the point is not stored yet.
 const MAX_WAIT: Duration = Duration::from_secs(2);
+/// The most corrupted objects that wait for a round.
+const MAX_CORRUPTED: usize = 10_000;
 
 /// A handle to the state of an archiver.
 #[derive(Clone)]
@@ -21,6 +24,10 @@ pub(super) struct State {
     /// When the archive last had all changes. A follower knows only when the store has answered.
     pub(super) current_at: Option<Instant>,
     pub(super) status: ArchiveStatus,
+    /// Why the server has failed to read the archive, if it is a follower and has.
+    pub(super) follower_error: Option<String>,
+    /// The objects that an operator has reported as corrupted, until a round deals with them.
+    pub(super) corrupted: BTreeSet<String>,
     /// The numbers of the last round that was asked for, that has begun, and that has ended.
     pub(super) asked: u64,
     pub(super) begun: u64,
@@ -46,6 +53,25 @@ impl Progress {
     /// Returns the state of the archive, if the server leads.
     pub fn status(&self) -> Option<ArchiveStatus> {
         self.0.borrow().status()
+    }
+
+    /// Says why this server cannot read the archive, if it is a follower and cannot.
+    pub fn follower_error(&self) -> Option<String> {
+        self.0.borrow().follower_error.clone()
+    }
+
+    /// Has the next round that is asked for send the chunks in these objects again.
+    pub fn resend(&self, objects: Vec<String>) {
+        self.0.send_modify(|state| {
+            let room = MAX_CORRUPTED.saturating_sub(state.corrupted.len());
+            state.corrupted.extend(objects.into_iter().take(room));
+        });
+    }
+
+    /// Whether a round has been asked for that has not begun.
+    pub(super) fn is_asked(&self) -> bool {
+        let state = self.0.borrow();
+        state.asked > state.begun
     }
 
     /// Asks for a round, unless the `ticket` names one, and waits a little for its end, but no

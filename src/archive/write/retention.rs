@@ -1,11 +1,14 @@
 //! Decides which points are kept, by a rule such as `all for 1d, 1h for 7d`.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::time::Duration;
 
-use jangada_text::{duration, trim};
+use jangada_text::{duration, months_or_minutes, trim};
 
 use crate::format::catalogue::PointRecord;
+
+const FOR: &str = " for ";
 
 /// How far back states can be restored, and in which steps.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -21,26 +24,18 @@ struct Tier {
 impl FromStr for Retention {
     type Err = String;
 
+    /// Reads `2M` as minutes; see [`Retention::readings`].
     fn from_str(text: &str) -> Result<Self, String> {
-        let (text, mut tiers) = (jangada_text::plain_blanks(text).to_lowercase(), Vec::new());
-        for tier in text.split(',').map(trim) {
-            let (step, span) = tier
-                .split_once(" for ")
-                .ok_or("expected a rule such as `all for 1d, 1h for 7d`")?;
-            let (step, span) = (millis(step)?.max(1), millis(span)?);
-            if step > span {
-                return Err(format!(
-                    "`{tier}` keeps nothing for certain: the shorter time comes first"
-                ));
-            }
-            tiers.push(Tier { step, span });
-        }
-        Ok(Self(tiers))
+        Self::parse(text, [false, false])
     }
 }
 
 /// Parses a step or a span. A month counts as 31 days, and a year as 366.
-fn millis(text: &str) -> Result<u64, String> {
+fn millis(text: &str, is_m_a_month: bool) -> Result<u64, String> {
+    let text = &match months_or_minutes(text).filter(|_| is_m_a_month) {
+        Some(number) => format!("{number} months"),
+        None => text.to_lowercase(),
+    };
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(0));
     let days = |each| duration(&format!("{number}d")).map(|it| it.saturating_mul(each));
     let time = match (trim(number), trim(unit)) {
@@ -57,10 +52,50 @@ fn millis(text: &str) -> Result<u64, String> {
 }
 
 impl Retention {
+    /// Returns the valid meanings of a rule in which `M` may stand for months or minutes. Those that
+    /// keep more come first.
+    pub fn readings(text: &str) -> impl Iterator<Item = Self> {
+        let units = [[false, true], [true, true], [false, false]];
+        units.into_iter().filter_map(|months| Self::parse(text, months).ok())
+    }
+
+    /// `months` says whether `M` stands for months in a step, and in a span.
+    fn parse(text: &str, months: [bool; 2]) -> Result<Self, String> {
+        let (text, mut tiers) = (jangada_text::plain_blanks(text), Vec::new());
+        for tier in text.split(',').map(trim) {
+            let middle = tier.to_ascii_lowercase().find(FOR);
+            let middle = middle.ok_or("expected a rule such as `all for 1d, 1h for 7d`")?;
+            let step = millis(&tier[..middle], months[0])?.max(1);
+            let span = millis(&tier[middle + FOR.len()..], months[1])?;
+            if step > span {
+                return Err(format!(
+                    "`{tier}` keeps nothing for certain: the shorter time comes first"
+                ));
+            }
+            tiers.push(Tier { step, span });
+        }
+        Ok(Self(tiers))
+    }
+
     /// Returns about how many points are kept if there is one in each `interval`.
     pub fn most_points(&self, interval: Duration) -> u64 {
         let points = self.0.iter().map(|it| it.span / it.step.max(interval.as_millis() as u64));
         points.fold(1, u64::saturating_add)
+    }
+
+    /// Returns the number of parts of the rule.
+    pub(crate) fn parts(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns the longest span of the rule, in milliseconds.
+    pub fn longest_span(&self) -> u64 {
+        self.0.iter().map(|it| it.span).max().unwrap_or(0)
+    }
+
+    /// Returns the steps and spans of the rule, however it was spelled and ordered.
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
+        BTreeSet::from_iter(self.0.iter().map(|it| [it.step, it.span])).into_iter().flatten()
     }
 
     /// Whether a state that has lasted `since` one time has met the first moment of some step

@@ -1,6 +1,7 @@
 //! A leader takes over the series of its cluster, and publishes its catalogues.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -10,14 +11,16 @@ use jangada_museum::internal::is_on;
 use jangada_raft::Index;
 use tokio::time::Instant;
 
+use super::compaction::Compaction;
 use super::inventory::Inventory;
+use super::majority::Stopwatch;
 use super::succession::{self, RIVAL};
 use super::{Archiver, unavailable};
 use crate::Result;
 use crate::format::catalogue::Catalogue;
 use crate::format::key::SALT_BYTES;
 use crate::format::pack::PackId;
-use crate::format::{COPIES, MAX_CATALOGUE_BYTES, Version};
+use crate::format::{COPIES, MAX_OBJECT_BYTES, Version};
 use crate::store::PARALLEL;
 
 /// A series, as the leader of one term has it.
@@ -40,9 +43,13 @@ pub(super) struct Series<'a> {
     /// The catalogues that were listed when the last one was confirmed.
     pub(super) listed: BTreeSet<Version>,
     pub(super) inventory: Inventory,
-    pub(super) next_pack: PackId,
-    /// When the series was opened, and its elapsed time then.
-    opened: (Instant, u64),
+    pub(super) compaction: Compaction,
+    next_pack: PackId,
+    stopwatch: &'a Stopwatch,
+    /// What the stopwatch showed when the series was opened, and the elapsed time of the series then.
+    opened: (Duration, u64),
+    /// Whether a majority had this leader's retention settings when points were last retired.
+    pub(super) is_retention_agreed: bool,
     /// When the packs were last listed.
     pub(super) surveyed: Option<Instant>,
     /// The packs that were missing then.
@@ -57,7 +64,11 @@ pub(super) struct Series<'a> {
 
 impl<'a> Series<'a> {
     /// Reads the latest catalogue.
-    pub(super) async fn open(archiver: &'a Archiver, term: u64) -> Result<Self> {
+    pub(super) async fn open(
+        archiver: &'a Archiver,
+        term: u64,
+        stopwatch: &'a Stopwatch,
+    ) -> Result<Self> {
         let (name, latest) = succession::find(archiver, term).await?;
         let mut next_pack = PackId { term, writer: (archiver.random)().as_fields().0, number: 0 };
         if is_on(Bug::PackNamesRepeat) {
@@ -68,7 +79,10 @@ impl<'a> Series<'a> {
         let series = Self {
             archiver,
             name,
-            opened: (Instant::now(), catalogue.elapsed),
+            stopwatch,
+            opened: (stopwatch.elapsed(), catalogue.elapsed),
+            is_retention_agreed: false,
+            compaction: Compaction::new(catalogue.elapsed),
             catalogue,
             is_dirty: true,
             is_taken_over: false,
@@ -110,7 +124,18 @@ impl<'a> Series<'a> {
 
     /// Returns the time by which ages are measured.
     pub(super) fn elapsed(&self) -> u64 {
-        self.opened.1 + self.opened.0.elapsed().as_millis() as u64
+        self.opened.1 + (self.stopwatch.elapsed() - self.opened.0).as_millis() as u64
+    }
+
+    pub(super) fn new_pack_id(&mut self) -> PackId {
+        let id = self.next_pack;
+        self.next_pack.number += 1;
+        id
+    }
+
+    /// Returns for how long this leader has had the series open.
+    pub(super) fn time_open(&self) -> Duration {
+        self.stopwatch.elapsed() - self.opened.0
     }
 
     /// Makes sure that the store has the last catalogue, which an idle cluster would not notice.
@@ -121,17 +146,31 @@ impl<'a> Series<'a> {
         };
         let (archive, name) = (&self.archiver.archive, self.version.name_in(&self.name));
         let length = if is_thorough { sealed.len() + 1 } else { SALT_BYTES };
-        let found = archive.bucket.get(&name, 0..length as u64).await?;
-        if found.is_some_and(|it| it == sealed[..length.min(sealed.len())]) {
+        if self.begins_with(&name, length, &sealed[..length.min(sealed.len())]).await? {
             return Ok(());
         }
-        match archive.catalogue(&name).await {
-            Ok(Some(_)) => self.abandon(RIVAL),
-            Ok(None) | Err(Error::Damaged(_)) => {
-                (self.is_stored, self.is_dirty, self.surveyed) = (false, true, None);
-                self.store().await
+        let is_corrupted = match archive.catalogue(&name).await {
+            Ok(Some(_)) => return self.abandon(RIVAL),
+            Ok(None) => false,
+            Err(Error::Damaged(_)) => true,
+            Err(error) => return Err(error),
+        };
+        (self.is_stored, self.is_dirty, self.surveyed) = (false, true, None);
+        match self.store().await {
+            // A write-once bucket keeps the corrupted object, and the next catalogue supersedes it.
+            Err(Error::Conflict(_) | Error::InvalidRequest(_)) if is_corrupted => {
+                self.is_stored = true;
+                Ok(())
             }
-            Err(error) => Err(error),
+            stored => stored,
+        }
+    }
+
+    /// Whether the first `length` bytes of an object can be read, and are the `expected` ones.
+    async fn begins_with(&self, name: &str, length: usize, expected: &[u8]) -> Result<bool> {
+        match self.archiver.archive.bucket.get(name, 0..length as u64).await {
+            Err(Error::Damaged(_)) => Ok(false),
+            found => Ok(found?.is_some_and(|it| it == expected)),
         }
     }
 
@@ -156,8 +195,7 @@ impl<'a> Series<'a> {
     /// that was mounted late, this leader's catalogue would replace points that it does not know.
     async fn is_same_store(&self) -> Result<bool> {
         for (name, salt) in &self.witnesses {
-            let found = self.archiver.archive.bucket.get(name, 0..SALT_BYTES as u64).await?;
-            if found.is_some_and(|it| it == salt) {
+            if self.begins_with(name, SALT_BYTES, salt).await? {
                 return Ok(true);
             }
         }
@@ -179,7 +217,7 @@ impl<'a> Series<'a> {
                 return self.abandon(RIVAL);
             }
             let sealed = archive.seal_catalogue(&name, (self.archiver.random)(), &self.catalogue);
-            if sealed.len() as u64 > MAX_CATALOGUE_BYTES {
+            if sealed.len() as u64 > MAX_OBJECT_BYTES {
                 return Err(unavailable("the archive has too many points: shorten `archive-keep`"));
             }
             (self.version, self.sealed, self.is_stored) = (next, Some(sealed), false);

@@ -29,10 +29,17 @@ pub(super) async fn find(archiver: &Archiver, term: u64) -> Result<(String, Opti
     }
     own.retain(|name, _| trusts_any || archive.is_series_of(name, &identity));
     let lasts = own.iter().filter_map(|(name, listed)| Some((*listed.last()?, name)));
+    let mut reason = RIVAL.to_owned();
     if let Some((known, name)) = lasts.filter(|(last, _)| *last < first).max() {
         let (mut version, mut is_claimed) = (archive.latest(name, term - 1, known).await?, false);
         loop {
-            let catalogue = archive.catalogue_at(name, version).await?;
+            let catalogue = match archive.catalogue_at(name, version).await {
+                Err(Error::Damaged(fault)) => {
+                    reason = fault;
+                    break;
+                }
+                catalogue => catalogue?,
+            };
             if is_doubtful(archiver, first, name, &catalogue, &own).await? && !trusts_any {
                 break;
             }
@@ -54,7 +61,7 @@ pub(super) async fn find(archiver: &Archiver, term: u64) -> Result<(String, Opti
     if !own.is_empty() {
         // If this server still leads, a later catalogue is not its successor's.
         archiver.confirm(term).await?;
-        log::warn!("the archive gets a new series, because {RIVAL}");
+        log::warn!("the archive gets a new series, because {reason}");
     }
     let random = (archiver.random)().to_string();
     Ok((archive.series_name(&random[..SHORT_DIGITS], &identity), None))
@@ -94,7 +101,11 @@ pub(super) async fn last_point(
     let own = all.iter().filter(|(name, _)| archive.is_series_of(name, &identity));
     let latest = own.filter_map(|(name, listed)| Some((*listed.last()?, name))).max();
     let Some((version, name)) = latest.filter(|it| Some(it.0) != *known) else { return Ok(None) };
-    let catalogue = archive.catalogue_at(name, version).await?;
+    let catalogue = match archive.catalogue_at(name, version).await {
+        // The store works, and corruption is for the leader and `archive verify` to report.
+        Err(Error::Damaged(_)) => return Ok(None),
+        catalogue => catalogue?,
+    };
     *known = Some(version);
     Ok(catalogue.points.last().map(|it| it.describe(name)))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use jangada_client::Error;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use tokio::time::Instant;
@@ -21,38 +22,74 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(3600);
 const SPARE_CATALOGUES: u64 = 8;
 /// The most packs that one round deletes, so that the next point is not late.
 const MAX_DELETED: usize = 1000;
+/// A round stops deleting packs, or catalogues, after so many failures.
+const MAX_FAILED_DELETES: usize = 16;
+/// Servers that have just started need this long to report their settings to each other.
+const SETTLING_TIME: Duration = Duration::from_secs(5);
+
+const DISAGREEMENT: &str = "nothing is deleted from the archive, because no majority of the servers \
+    reports the leader's `archive-keep` and `archive-grace`: give all servers the same settings \
+    and version";
+
+/// The failures of some deletions. One object that cannot be deleted must not keep the others.
+#[derive(Default)]
+struct Failures {
+    count: usize,
+    first: Option<Error>,
+}
+
+impl Failures {
+    /// Records a failure, and returns whether to go on.
+    fn note(&mut self, error: Error) -> bool {
+        // A write-once bucket is meant to refuse until its own retention has passed.
+        if !matches!(error, Error::Conflict(_)) {
+            self.first.get_or_insert(error);
+        }
+        self.count += 1;
+        self.count < MAX_FAILED_DELETES
+    }
+}
 
 impl Series<'_> {
     pub(super) fn is_survey_due(&self) -> bool {
         self.surveyed.is_none_or(|it| it.elapsed() >= SURVEY_INTERVAL)
     }
 
-    /// Compares the stored packs with the catalogue, if that is due or `is_asked` for.
+    /// Compares the stored objects with the catalogue, if that is due or `is_asked` for.
     pub(super) async fn survey(&mut self, is_asked: bool) -> Result {
         let is_due = self.is_survey_due();
         if !is_due && !is_asked {
             return Ok(());
         }
-        let archive = &self.archiver.archive;
-        let listed = archive.bucket.list(&format!("packs/{}", self.name)).await?;
-        let listed: BTreeSet<_> = listed.iter().filter_map(|it| PackId::parse(it)).collect();
-        let mut lost = Vec::new();
+        let (listed, copied) = (self.list("packs").await?, self.list("metadata").await?);
+        let (archive, name) = (&self.archiver.archive, &self.name);
+        let (mut lost, mut uncopied) = (Vec::new(), Vec::new());
         let Catalogue { points, packs, .. } = &self.catalogue;
         for (&pack, _) in packs.iter().filter(|(_, it)| it.end.is_none() || it.serves_any(points)) {
-            if !listed.contains(&pack) && !archive.has(&pack.name_in(&self.name)).await? {
+            if !listed.contains(&pack) && !archive.has(&pack.name_in(name)).await? {
                 lost.push(pack);
+            } else if !copied.contains(&pack) {
+                uncopied.push(pack);
             }
         }
         self.missing.clone_from(&lost);
+        self.compaction.uncopied = uncopied;
+        let mut corrupted = BTreeSet::new();
+        self.archiver.progress.0.send_modify(|it| corrupted.append(&mut it.corrupted));
+        lost.extend(packs.keys().filter(|pack| {
+            !corrupted.is_empty()
+                && [pack.name_in(name), pack.copy_name_in(name)]
+                    .iter()
+                    .any(|it| corrupted.contains(it))
+        }));
         lost.retain(|it| packs[it].end.is_none());
         if !lost.is_empty() {
             self.inventory.forget_references();
             lost.into_iter().for_each(|pack| self.note_lost(pack));
         }
         // Unknown packs are left from failed uploads, unless a successor has written them.
-        for pack in listed.into_iter().filter(|it| it.term <= self.version.term) {
-            let orphan = Lifetime { first: 0, end: Some(0), unneeded_since: None };
-            self.catalogue.packs.entry(pack).or_insert(orphan);
+        for pack in listed.union(&copied).filter(|it| it.term <= self.version.term) {
+            self.catalogue.packs.entry(*pack).or_insert(Lifetime::OVER);
         }
         self.report_trouble(None);
         if is_due {
@@ -61,35 +98,68 @@ impl Series<'_> {
         Ok(())
     }
 
-    /// Removes the points that are no longer wanted from the next catalogue.
-    pub(super) fn thin(&mut self) {
+    /// Lists the packs, or their metadata copies.
+    async fn list(&self, folder: &str) -> Result<BTreeSet<PackId>> {
+        let names = self.archiver.archive.bucket.list(&format!("{folder}/{}", self.name)).await?;
+        Ok(names.iter().filter_map(|it| PackId::parse(it)).collect())
+    }
+
+    /// Removes the points that are no longer wanted from the next catalogue, if a majority of the
+    /// servers has the same rule.
+    pub(super) async fn thin(&mut self) {
+        let members = self.archiver.members().await;
+        self.is_retention_agreed = members.is_some_and(|it| self.archiver.is_retention_agreed(&it));
         let (now, rule) = (self.elapsed(), &self.archiver.plan.retention);
         let Catalogue { points, elapsed: recorded, .. } = &mut self.catalogue;
         let before = points.len();
-        rule.thin(points, now);
-        self.is_dirty |= points.len() < before
+        if self.is_retention_agreed {
+            rule.thin(points, now);
+        }
+        let retired = before - points.len();
+        // In a steady state, a round retires at most one point for each part of the rule.
+        let level = if retired > rule.parts() { log::Level::Info } else { log::Level::Debug };
+        if retired > 0 {
+            log::log!(level, "`archive-keep` retires {retired} of {before} points of the archive");
+        }
+        self.compaction.may_have_garbage |= retired > 0;
+        self.is_dirty |= retired > 0
             || points.last().is_some_and(|it| rule.meets_first_step(it.elapsed, *recorded, now));
     }
 
-    /// Deletes what confirmed catalogues have not needed for long enough, and reports any trouble.
-    pub(super) async fn sweep(&mut self) {
+    /// Compacts packs while it `may_work`, deletes what confirmed catalogues have not needed for long
+    /// enough, and reports any trouble.
+    pub(super) async fn sweep(&mut self, may_work: impl Fn() -> bool) {
         if self.is_abandoned || !self.is_taken_over {
             return;
         }
+        let compacted = if self.is_dirty { Ok(()) } else { self.compact(may_work).await };
+        if self.is_abandoned {
+            return;
+        }
         let (packs, catalogues) = (self.delete_packs().await, self.delete_catalogues().await);
-        self.report_trouble(packs.and(catalogues).err().map(|it| it.to_string()));
+        self.report_trouble(packs.or(catalogues).or(compacted.err()).map(|it| it.to_string()));
     }
 
     fn report_trouble(&self, failure: Option<String>) {
         let Catalogue { points, packs, .. } = &self.catalogue;
         let is_needed = |pack: &&PackId| packs.get(pack).is_some_and(|it| it.serves_any(points));
         let lost = self.missing.iter().find(is_needed).map(|it| it.name_in(&self.name));
-        let warning =
-            failure.or(lost.map(|it| format!("an earlier point has lost the object {it}")));
-        self.archiver.progress.report(|status| status.warning = warning);
+        let is_disputed = !self.is_retention_agreed && self.time_open() >= SETTLING_TIME;
+        let obstacle = self.compaction.obstacle.as_ref();
+        let warning = failure
+            .or(is_disputed.then(|| DISAGREEMENT.to_owned()))
+            .or(lost.map(|it| format!("an earlier point has lost the object {it}")))
+            .or(obstacle.map(|it| format!("deleted data may stay in the archive, because {it}")));
+        self.archiver.progress.report(|status| {
+            if let Some(new) = warning.as_ref().filter(|_| status.warning.is_none()) {
+                log::warn!("{new}");
+            }
+            status.warning = warning;
+        });
     }
 
-    async fn delete_packs(&mut self) -> Result {
+    /// Returns the first failure that deserves a warning.
+    async fn delete_packs(&mut self) -> Option<Error> {
         let (now, mut grace) = (self.elapsed(), self.archiver.plan.grace.as_millis());
         if is_on(Bug::RetentionOvertakesRestore) {
             grace = 0;
@@ -100,31 +170,38 @@ impl Series<'_> {
             if !self.is_dirty && !life.serves_any(points) {
                 life.unneeded_since.get_or_insert(now);
             }
-            if life.unneeded_since.is_some_and(|since| u128::from(now - since) >= grace) {
+            let is_due = life.unneeded_since.is_some_and(|since| u128::from(now - since) >= grace);
+            if is_due && self.is_retention_agreed {
                 due.push(*pack);
             }
         }
         let (bucket, name) = (&self.archiver.archive.bucket, &self.name);
-        let delete =
-            |pack: PackId| async move { bucket.delete(&pack.name_in(name)).await.map(|()| pack) };
+        let delete = |pack: PackId| async move {
+            bucket.delete(&pack.name_in(name)).await?;
+            bucket.delete(&pack.copy_name_in(name)).await.map(|()| pack)
+        };
         let mut deleted = stream::iter(due).take(MAX_DELETED).map(delete).buffered(PARALLEL);
-        while let Some(pack) = deleted.next().await {
-            packs.remove(&pack?);
+        let mut failures = Failures::default();
+        while let Some(outcome) = deleted.next().await {
+            if outcome.map(|pack| packs.remove(&pack)).is_err_and(|it| !failures.note(it)) {
+                break;
+            }
         }
-        Ok(())
+        failures.first
     }
 
-    async fn delete_catalogues(&mut self) -> Result {
+    /// Returns the first failure that deserves a warning.
+    async fn delete_catalogues(&mut self) -> Option<Error> {
         let Version { term, sequence } = self.version;
-        let Some(oldest) = sequence.checked_sub(SPARE_CATALOGUES).filter(|_| !self.is_dirty) else {
-            return Ok(());
-        };
-        while let Some(&version) = self.listed.first() {
-            if version.term < term || !version.leads_to(oldest) {
-                self.archiver.archive.bucket.delete(&version.name_in(&self.name)).await?;
+        let oldest = sequence.checked_sub(SPARE_CATALOGUES).filter(|_| !self.is_dirty)?;
+        self.listed.retain(|version| version.term < term || !version.leads_to(oldest));
+        let mut failures = Failures::default();
+        for version in Vec::from_iter(self.listed.iter().copied()) {
+            let deleted = self.archiver.archive.bucket.delete(&version.name_in(&self.name)).await;
+            if deleted.map(|()| self.listed.remove(&version)).is_err_and(|it| !failures.note(it)) {
+                break;
             }
-            self.listed.pop_first();
         }
-        Ok(())
+        failures.first
     }
 }

@@ -53,13 +53,14 @@ async fn archive_of(rounds: u32, export: impl Fn() -> Vec<u8> + Send + 'static) 
     let disk = MemoryDisk::new(&PersistentState::founding(Configuration::new([identity.server])));
     let replica = Replica::start(ReplicaOptions::new(identity, 1, Box::new(disk))).unwrap();
     let archive = Archive::new(Arc::new(Uneven::default()), "k".repeat(32).parse().unwrap());
-    archive.check().await.unwrap();
+    archive.check(Uuid::max()).await.unwrap();
     let retention = "all for 1d".parse().unwrap();
     let archiver = Archiver {
         archive: archive.clone(),
         plan: Plan { interval: INTERVAL, retention, grace: INTERVAL },
         blob_bytes: 1 << 10,
         server: replica.handle(),
+        peers: None,
         machine: Some(("tally".to_owned(), export)),
         identity: Box::new(String::new),
         clock: Arc::new(Duration::default),

@@ -11,6 +11,7 @@ use jangada_archive::internal::{Credentials, Location};
 use jangada_daemon::internal::{
     ArchiveSettingsExt, Environment, OpenArchive, replace, toml_string,
 };
+use uuid::Uuid;
 
 use super::folder::{Folder, Shape, lock, read_settings};
 use super::{NEW, Result, at, create, s3, say};
@@ -58,9 +59,9 @@ impl Arguments {
             ));
             return Ok(Some(setup));
         }
-        match jangada::client::run(opened.archive.check()) {
+        match jangada::client::run(opened.archive.check(Uuid::new_v4())) {
             Err(Error::Unavailable(why)) => {
-                print_error(&format!("warning: {why}; the servers will not start without it"));
+                print_error(&format!("warning: {why}; a new cluster will not start without it"));
             }
             checked => checked.map_err(|it| it.to_string())?,
         }
@@ -90,7 +91,8 @@ impl Arguments {
         let mut files = Vec::new();
         if url != "off" {
             let (setup, opened) = Setup::prepare(url, own.or_else(|| self.given_key()))?;
-            jangada::client::run(opened.archive.check()).map_err(|it| it.to_string())?;
+            jangada::client::run(opened.archive.check(Uuid::new_v4()))
+                .map_err(|it| it.to_string())?;
             let points = jangada::client::run(opened.archive.points());
             if self.archive_key.is_some() && points.is_ok_and(|it| it.series.is_empty()) {
                 print_error(&"warning: the archive has no point yet; to restore, correct its URL");

@@ -41,8 +41,7 @@ impl ClientCommand for Browse {
         let port = self.port.unwrap_or(0);
         let failed = |error| Error::Local { what: format!("port {port}"), error };
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(failed)?;
-        let archive =
-            self.source.is_given().then(|| self.source.open(screen.timeout)).transpose()?;
+        let archive = self.source.is_given().then(|| self.source.open(screen)).transpose()?;
         let page = StorePage::new(client.clone(), archive, listener).map_err(failed)?;
         print_result(format!("{}{tab}\n", page.url()).as_bytes())?;
         if !self.no_open {

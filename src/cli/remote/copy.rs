@@ -11,7 +11,7 @@ use jangada_sync::internal::{Route, Settings, StoredFolder, nothing_below, trans
 
 use super::attributes::AttributeArguments;
 use super::report::Report;
-use super::{ClientCommand, Failure, Names, Screen, folder};
+use super::{ClientCommand, Failure, Names, Screen, Written, folder};
 
 #[derive(Args)]
 pub(crate) struct Cp {
@@ -79,6 +79,10 @@ impl Cp {
 }
 
 impl ClientCommand for Cp {
+    fn written(&self) -> Option<Written<'_>> {
+        Some(Written { name: &self.to, was_stored: true })
+    }
+
     fn names(&self) -> Names<'_> {
         Names { given: Some(&self.to), ..Names::wanted(slice::from_ref(&self.from)) }
     }

@@ -18,8 +18,8 @@ use serde_json::json;
 use super::failure::Failure;
 use super::options::{ConsistencyArguments, PreconditionArguments};
 use super::{
-    ClientCommand, Fenced, Names, Screen, WithOptions, browse, buckets, copy, delete, du, folder,
-    limits, sync, tag, transfer, watch,
+    ClientCommand, Fenced, Names, Screen, WithOptions, Written, browse, buckets, copy, delete, du,
+    folder, limits, sync, tag, transfer, watch,
 };
 
 #[derive(Subcommand)]
@@ -199,6 +199,10 @@ fn cells(details: Option<&FileDetails>) -> [String; 5] {
 }
 
 impl ClientCommand for Mv {
+    fn written(&self) -> Option<Written<'_>> {
+        Some(Written { name: &self.new, was_stored: true })
+    }
+
     fn names(&self) -> Names<'_> {
         Names { given: Some(&self.new), ..Names::wanted(slice::from_ref(&self.old)) }
     }

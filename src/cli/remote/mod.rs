@@ -35,8 +35,10 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use jangada::client::Client;
 use jangada::files::LockToken;
+use jangada_client::internal::ClientTuningExt;
 
-use self::failure::Failure;
+use self::buckets::Written;
+use self::failure::{CONFLICT, FAILED, Failure};
 pub(super) use self::files::FileCommand;
 use self::options::{Fence, Options};
 use self::screen::Screen;
@@ -174,6 +176,17 @@ pub(crate) trait ClientCommand: Args {
         Names::default()
     }
 
+    /// What the command writes. Afterwards, the user is told if the rules of its bucket publish or
+    /// delete that.
+    fn written(&self) -> Option<Written<'_>> {
+        None
+    }
+
+    /// Whether the command may take hours, so that it reports its progress even without a terminal.
+    fn logs_progress(&self) -> bool {
+        false
+    }
+
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure>;
 }
 
@@ -241,7 +254,7 @@ impl<T: ClientCommand> WithOptions<T> {
         };
         self.command.prepare()?;
         jangada::client::run(async {
-            let client = Client::new(options)?;
+            let client = Client::new(options)?.waiting_for_servers(self.options.has_timeout());
             let client = match fence {
                 Some(token) => client.if_lock(token),
                 None => client,
@@ -249,6 +262,12 @@ impl<T: ClientCommand> WithOptions<T> {
             let screen = Screen::new(&self.options);
             let run = async {
                 let done = self.command.run(&client, &screen).await;
+                // A command for many files may have written some, although it has failed.
+                if matches!(done, Ok(()) | Err(Failure::AlreadyReported(FAILED | CONFLICT)))
+                    && let Some(written) = self.command.written()
+                {
+                    written.report(&client, &screen).await;
+                }
                 self.command.names().report(&client, done).await
             };
             tokio::select! {
@@ -264,6 +283,7 @@ impl<T: ClientCommand> WithOptions<T> {
                     options::exit_by_signal(signal)
                 }
                 never = screen.report_wait(&client) => never,
+                never = screen.log_progress(), if self.command.logs_progress() => never,
             }
         })
     }

@@ -31,10 +31,9 @@ pub(super) struct Options {
     #[arg(long, value_name = "FILE", env = "JANGADA_TOKEN_FILE")]
     token_file: Option<PathBuf>,
     /// How long to keep trying, as in `500ms`, `30s`, `2m`; a transfer that makes progress is not
-    /// aborted
-    #[arg(long, value_name = "TIME", env = "JANGADA_TIMEOUT", default_value = "30s",
-          value_parser = parse_timeout)]
-    pub(super) timeout: Duration,
+    /// aborted. Without this flag, a command gives up early if all servers refuse connections [default: 30s]
+    #[arg(long, value_name = "TIME", env = "JANGADA_TIMEOUT", value_parser = parse_timeout)]
+    timeout: Option<Duration>,
     /// Print tables and messages, or JSON
     #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t = Output::Table)]
     pub(super) output: Output,
@@ -126,6 +125,15 @@ impl Options {
         self.endpoints.is_empty()
     }
 
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(client::Options::default().timeout)
+    }
+
+    /// Whether the user has said how long to keep trying.
+    pub(super) fn has_timeout(&self) -> bool {
+        self.timeout.is_some()
+    }
+
     /// How many of the files are standard input.
     pub(super) fn standard_inputs(&self) -> usize {
         let files = self.cacert.iter().chain(&self.token_file);
@@ -139,7 +147,7 @@ impl Options {
         };
         let token = client::read_token(self.token_file.as_deref())
             .map_err(|error| Failure::Usage(error.to_string()))?;
-        let (authority, timeout) = (self.cacert.clone(), self.timeout);
+        let (authority, timeout) = (self.cacert.clone(), self.timeout());
         Ok(client::Options { endpoints, authority, token, timeout })
     }
 }

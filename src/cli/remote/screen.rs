@@ -1,6 +1,7 @@
 //! Prints the output of client commands. Data goes to standard output, so that it can be piped;
 //! messages and progress bars go to standard error.
 
+use std::cell::RefCell;
 use std::fmt::Display;
 use std::fs;
 use std::future::pending;
@@ -9,7 +10,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::time::Duration;
 
 use comfy_table::{CellAlignment, Table, presets};
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::{HumanBytes, ProgressBar, ProgressStyle, WeakProgressBar};
 use jangada::client::{Client, Holder};
 use jangada::files::escape_control;
 use rustix::io::Errno;
@@ -27,6 +28,10 @@ pub(crate) struct Screen {
     default_endpoints: bool,
     /// For how long the user will wait without any progress.
     pub(super) timeout: Duration,
+    /// Whether the user has chosen that time.
+    pub(super) has_timeout: bool,
+    /// The latest progress bar, and whether it counts bytes.
+    bar: RefCell<Option<(WeakProgressBar, bool)>>,
 }
 
 /// Smaller transfers show no progress bar, in bytes.
@@ -37,6 +42,8 @@ const BUFFER_BYTES: usize = 64 * 1024;
 const LONG: Duration = Duration::from_secs(3);
 /// The time between two checks whether a command has waited that long.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The time between two lines that report progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// A path through which standard output can be opened again.
 const OUT: &str = "/dev/fd/1";
 
@@ -47,7 +54,9 @@ impl Screen {
             json: options.output == Output::Json,
             quiet: options.quiet,
             default_endpoints,
-            timeout: options.timeout,
+            timeout: options.timeout(),
+            has_timeout: options.has_timeout(),
+            bar: RefCell::default(),
         }
     }
 
@@ -119,6 +128,20 @@ impl Screen {
         pending().await
     }
 
+    /// Prints the state of the progress bar from time to time, if standard error is no terminal.
+    /// Never returns.
+    pub(super) async fn log_progress<T>(&self) -> T {
+        while !self.quiet && !io::stderr().is_terminal() {
+            sleep(PROGRESS_INTERVAL).await;
+            let Some((bar, counts_bytes)) = self.bar.borrow().clone() else { continue };
+            let Some(bar) = bar.upgrade().filter(|it| !it.is_finished()) else { continue };
+            let [done, total] = [bar.position(), bar.length().unwrap_or(0)]
+                .map(|it| if counts_bytes { HumanBytes(it).to_string() } else { it.to_string() });
+            self.say(format_args!("{}: {done} of {total}", bar.message()));
+        }
+        pending().await
+    }
+
     /// Prints who holds a lock that takes long to get, if standard error is a terminal. Never
     /// returns.
     pub(super) async fn report_holder<T>(&self, client: &Client, name: &str) -> T {
@@ -158,7 +181,7 @@ impl Screen {
             return ProgressBar::hidden();
         }
         let words = "{msg} [{bar:30}] {bytes}/{total_bytes} {bytes_per_sec} {eta}";
-        self.bar(what, total, words)
+        self.bar(what, Some(total), words)
     }
 
     /// A progress bar for files, whose number is set later.
@@ -166,13 +189,16 @@ impl Screen {
         if self.quiet {
             return ProgressBar::hidden();
         }
-        self.bar(what, 0, "{msg} [{bar:30}] {pos}/{len}")
+        self.bar(what, None, "{msg} [{bar:30}] {pos}/{len}")
     }
 
-    fn bar(&self, what: &str, total: u64, words: &str) -> ProgressBar {
+    fn bar(&self, what: &str, bytes: Option<u64>, words: &str) -> ProgressBar {
         let style = ProgressStyle::with_template(words);
         let style = style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> ");
-        ProgressBar::new(total).with_style(style).with_message(escape_control(what).into_owned())
+        let bar = ProgressBar::new(bytes.unwrap_or(0)).with_style(style);
+        let bar = bar.with_message(escape_control(what).into_owned());
+        self.bar.replace(Some((bar.downgrade(), bytes.is_some())));
+        bar
     }
 }
 

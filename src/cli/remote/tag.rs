@@ -5,7 +5,7 @@ use jangada::client::Client;
 use jangada::files::Tags;
 use serde_json::json;
 
-use super::{ClientCommand, Failure, Screen};
+use super::{ClientCommand, Failure, Screen, Written};
 
 #[derive(Args)]
 pub(crate) struct Tag {
@@ -20,6 +20,10 @@ pub(crate) struct Tag {
 }
 
 impl ClientCommand for Tag {
+    fn written(&self) -> Option<Written<'_>> {
+        Some(Written { name: &self.name, was_stored: false })
+    }
+
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let pairs = self.tags.iter().filter_map(|tag| tag.split_once('='));
         let tags: Tags = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();

@@ -17,7 +17,7 @@ use jangada_sync::internal::{
 use super::attributes::AttributeArguments;
 use super::options::{ConsistencyArguments, PreconditionArguments, parse_put_precondition};
 use super::recursive::{self, Tree};
-use super::{ClientCommand, Failure, Names, Screen, folder};
+use super::{ClientCommand, Failure, Names, Screen, Written, folder};
 
 /// What is sent: a file, or standard input.
 #[derive(Args)]
@@ -137,6 +137,11 @@ impl Source {
 }
 
 impl ClientCommand for Put {
+    fn written(&self) -> Option<Written<'_>> {
+        let name = self.tree.as_ref().map(|tree| tree.names().0).or(self.name.as_deref())?;
+        Some(Written { name, was_stored: false })
+    }
+
     fn names(&self) -> Names<'_> {
         let given = self.name.as_deref().filter(|_| !self.recursive);
         Names { given, tree: self.tree.as_ref().map(Tree::names), ..Names::default() }
@@ -219,6 +224,10 @@ impl ClientCommand for Put {
 }
 
 impl ClientCommand for Append {
+    fn written(&self) -> Option<Written<'_>> {
+        Some(Written { name: &self.name, was_stored: false })
+    }
+
     fn names(&self) -> Names<'_> {
         Names::wanted(slice::from_ref(&self.name))
     }

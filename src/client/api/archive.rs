@@ -49,6 +49,9 @@ pub struct ArchiveStatus {
 pub struct PointRequest {
     /// The ticket of the last answer.
     pub ticket: Option<String>,
+    /// The names of corrupted objects. The point does not use them, and sends their chunks again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub resend: Vec<String>,
 }
 
 /// How far a point has got.

@@ -1,140 +1,247 @@
-//! Restores the settings of buckets. That comes after the files, so that no quota refuses what the
-//! saved bucket had. Settings that are to be replaced are withdrawn before the files.
+//! Plans and restores the settings of buckets, which can publish and delete files.
 //!
-//! Settings can publish and delete files. So without `replace`, a bucket gets them only if it has
-//! none, and has no more files than the backup has for it.
+//! A bucket without settings may never have had any, or may have been made private. So without
+//! `replace`, settings that publish or delete go only to a bucket that has neither settings nor files.
+//! It gets them before its files, so that an interrupted restore leaves no bucket in doubt. Only the
+//! quota comes last, because the saved bucket may have been above it.
+//!
+//! With `replace`, a bucket first loses what it is not to keep, and gets its settings after its files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jangada_engine::Consistency;
-use jangada_files::{Bucket, BucketChange, BucketSettings};
+use jangada_files::{Bucket, BucketChange, BucketSettings, Timestamp};
 
-use super::{FailedFile, Manifest, RestoreReport};
+use super::plan::{Expired, RestoreOptions};
+use super::{BackupEntry, FailedFile, Manifest, RestoreReport};
+use crate::bucket_rules::{FileFacts, RuleEffects};
 use crate::call::Client;
 use crate::error::Error;
 
-/// The settings of buckets, by name.
-type Settings = BTreeMap<String, BucketSettings>;
+/// What a restore does to the settings of buckets.
+#[derive(Default)]
+pub(super) struct BucketPlan {
+    /// The settings that buckets have. The plan keeps them current while it is carried out.
+    present: BTreeMap<String, BucketSettings>,
+    /// The settings that buckets are to have in the end, including those that have them already.
+    wanted: BTreeMap<String, BucketSettings>,
+    replace: bool,
+}
+
+impl BucketPlan {
+    fn present(&self, bucket: &str) -> BucketSettings {
+        self.present.get(bucket).cloned().unwrap_or_default()
+    }
+
+    /// Returns the buckets whose settings are to change.
+    pub(super) fn changed(&self) -> impl Iterator<Item = &str> {
+        let changed = self.wanted.iter().filter(|(name, it)| self.present(name) != **it);
+        changed.map(|(name, _)| name.as_str())
+    }
+
+    /// Returns the settings that a bucket is to have while its files are stored.
+    fn interim(&self, bucket: &str) -> BucketSettings {
+        let (mut settings, wanted) = (self.present(bucket), &self.wanted[bucket]);
+        if !self.replace && settings == *wanted {
+            return settings;
+        } else if !self.replace {
+            return without_quota(wanted);
+        }
+        settings.public_read.retain(|prefix| wanted.lets_everybody_read(prefix));
+        settings.public_list.retain(|prefix| wanted.lets_everybody_list(prefix));
+        settings.public_acls &= wanted.public_acls;
+        settings.has_public_acl &= wanted.has_public_acl;
+        settings.expiry.retain(|rule| wanted.expiry.contains(rule));
+        without_quota(&settings)
+    }
+
+    /// Adds a file to the effects of the rules that its bucket is going to have.
+    fn examine(&mut self, file: FileFacts<'_>, expiry: (Timestamp, Expired), to: &mut RuleEffects) {
+        let (Some(bucket), (now, expired)) = (file.bucket(), expiry) else { return };
+        if expired == Expired::Keep
+            && let Some(wanted) = self.wanted.get_mut(bucket)
+            && self.present.get(bucket) != Some(wanted)
+        {
+            for rule in &mut wanted.expiry {
+                rule.disabled |= file.expiry(rule).is_some_and(|date| date <= now);
+            }
+        }
+        if let Some(settings) = self.wanted.get(bucket).or(self.present.get(bucket)) {
+            to.add(settings, file, now);
+        }
+    }
+}
 
 impl Client {
-    /// Returns the settings that buckets are to get, and the present ones that these `replace`. A bucket
-    /// that had files and no settings is to have none again.
-    pub(super) async fn settings_to_restore(
+    /// Decides which buckets get their saved settings, and adds the others to the report. `is_origin`
+    /// says whether this is known to be the cluster that was saved.
+    pub(super) async fn plan_buckets(
         &self,
         manifest: &Manifest,
-        replace: bool,
-    ) -> Result<(Settings, Settings), Error> {
-        let (mut saved, mut replaced) = (manifest.buckets().clone(), Settings::new());
+        RestoreOptions { replace, expiry, .. }: RestoreOptions,
+        is_origin: bool,
+        report: &mut RestoreReport,
+    ) -> Result<BucketPlan, Error> {
+        let (mut saved, mut plan) = (manifest.buckets().clone(), BucketPlan::default());
+        if let Some((now, Expired::Keep)) = expiry {
+            manifest.disable_due_rules_in(&mut saved, now);
+        }
         let with_files: BTreeSet<_> =
             manifest.sound_files().filter_map(|file| Some(file.name.split_once('/')?.0)).collect();
-        if !replace || !manifest.has_all_settings() || saved.is_empty() && with_files.is_empty() {
-            return Ok((saved, replaced));
+        if saved.is_empty() && (with_files.is_empty() || !replace && expiry.is_none()) {
+            return Ok(plan);
         }
-        for Bucket { name, settings, .. } in
-            self.configured_buckets(Consistency::Linearizable).await?
-        {
-            if saved.contains_key(&name) || with_files.contains(&*name) {
+        let configured = self.configured_buckets(Consistency::Linearizable).await?;
+        plan.present = configured.into_iter().map(|it| (it.name, it.settings)).collect();
+        plan.replace = replace;
+        if replace && manifest.has_all_settings() {
+            // A bucket that had files and no settings is to have none again.
+            for name in plan.present.keys().filter(|it| with_files.contains(it.as_str())) {
                 saved.entry(name.clone()).or_default();
-                replaced.insert(name, settings);
             }
-        }
-        Ok((saved, replaced))
-    }
-
-    /// Takes from buckets what is not among their saved settings, and would publish, delete or refuse
-    /// the saved files. A refusal is met again after the files.
-    pub(super) async fn withdraw_settings(
-        &self,
-        replaced: Settings,
-        saved: &Settings,
-        report: &mut RestoreReport,
-    ) {
-        for (name, mut settings) in replaced {
-            let saved = &saved[&name];
-            settings.public_read.retain(|prefix| saved.lets_everybody_read(prefix));
-            settings.public_list.retain(|prefix| saved.lets_everybody_list(prefix));
-            settings.public_acls &= saved.public_acls;
-            settings.has_public_acl &= saved.has_public_acl;
-            settings.expiry.retain(|rule| saved.expiry.contains(rule));
-            settings.quota = 0;
-            // A change whose outcome is unknown may still come after the saved settings.
-            if let Err(error @ Error::Unknown(_)) =
-                self.configure_bucket(&name, &settings.into()).await
-            {
-                report.unconfigured_buckets.push(FailedFile { name, error });
-            }
-        }
-    }
-
-    /// Restores all settings, and reports what has become of each bucket.
-    pub(super) async fn restore_buckets(
-        &self,
-        manifest: &Manifest,
-        saved: &Settings,
-        replace: bool,
-        report: &mut RestoreReport,
-    ) {
-        let mut saved_files: BTreeMap<_, u64> =
-            saved.keys().map(|name| (name.as_str(), 0)).collect();
-        let failed: BTreeSet<_> = report.failed.iter().map(|file| &file.name).collect();
-        let names = manifest
-            .sound_files()
-            .map(|file| &file.name)
-            .filter(|name| !name.ends_with('/') && !failed.contains(name));
-        for (bucket, _) in names.filter_map(|name| name.split_once('/')) {
-            saved_files.entry(bucket).and_modify(|count| *count += 1);
         }
         for (name, settings) in saved {
-            let restored = match &manifest.doubt {
-                Some(_) if !replace => Err(conflict("the manifest may be damaged")),
-                _ => {
-                    self.restore_bucket(
-                        name,
-                        settings,
-                        (!replace).then(|| saved_files[name.as_str()]),
-                    )
-                    .await
-                }
+            let obstacle = match &manifest.doubt {
+                _ if replace => None,
+                Some(_) => Some("the manifest may be damaged"),
+                None => self.obstacle(&name, (&plan.present(&name), &settings), is_origin).await?,
             };
-            match restored {
+            match obstacle {
+                None => drop(plan.wanted.insert(name, settings)),
+                Some(why) => {
+                    let error =
+                        Error::Conflict(format!("{why}; --replace restores them all the same"));
+                    report.unconfigured_buckets.push(FailedFile { name, error });
+                }
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Says why a bucket must not get its saved settings without `replace`, if it must not.
+    async fn obstacle(
+        &self,
+        name: &str,
+        (present, saved): (&BucketSettings, &BucketSettings),
+        is_origin: bool,
+    ) -> Result<Option<&'static str>, Error> {
+        // An interrupted restore leaves a bucket with all its settings but the quota.
+        if present == saved || *present == without_quota(saved) {
+            return Ok(None);
+        } else if *present != BucketSettings::default() {
+            return Ok(Some("it has other settings"));
+        } else if is_origin && saved.is_public() {
+            return Ok(Some("its public access has been removed since"));
+        } else if !saved.is_public() && saved.cors.is_empty() && saved.expiry.is_empty() {
+            return Ok(None);
+        }
+        match self.bucket_details(name).await {
+            Ok(Bucket { files: 1.., .. }) => {
+                Ok(Some("it has files without those settings, which could publish or delete them"))
+            }
+            Err(error) if !matches!(error.code(), "no_such_file" | "needs_upgrade") => Err(error),
+            _ => Ok(None),
+        }
+    }
+
+    /// Works out what the rules of buckets are going to do to the files that are to be `stored`, and
+    /// to all other files in buckets that get new settings.
+    ///
+    /// # Errors
+    /// [`Error::InvalidRequest`] if the rules would delete files at once, unless that is allowed.
+    pub(super) async fn check_rules(
+        &self,
+        plan: &mut BucketPlan,
+        manifest: &Manifest,
+        stored: &[&BackupEntry],
+        expiry: (Timestamp, Expired),
+    ) -> Result<RuleEffects, Error> {
+        let (mut effects, none) = (RuleEffects::default(), Default::default());
+        let changed = Vec::from_iter(plan.changed().map(str::to_owned));
+        let stored = BTreeMap::from_iter(stored.iter().map(|it| (it.name.as_str(), it.size)));
+        for bucket in &changed {
+            let wanted = &plan.wanted[bucket];
+            if !wanted.is_public() && wanted.expiry.is_empty() {
+                continue;
+            }
+            let mut list = self.list(&format!("{bucket}/"), Consistency::Linearizable);
+            while let Some(page) = list.next_page().await? {
+                let others =
+                    page.files.iter().filter(|it| !stored.contains_key(it.file.name.as_str()));
+                for it in others.filter(|it| it.ttl_ms.is_none()) {
+                    let (name, size, attributes) = (&it.file.name, it.file.size, &it.attributes);
+                    plan.examine(FileFacts { name, size, attributes }, expiry, &mut effects);
+                }
+            }
+        }
+        for (name, size) in stored {
+            let attributes = manifest.attributes(name).unwrap_or(&none);
+            plan.examine(FileFacts { name, size, attributes }, expiry, &mut effects);
+        }
+        let deleting = effects.0.iter().find(|(_, it)| it.expired.count > 0);
+        let Some((bucket, it)) = deleting.filter(|_| expiry.1 != Expired::Delete) else {
+            return Ok(effects);
+        };
+        let (whose, remedy) = match changed.contains(bucket) {
+            true => ("saved", "add `--expired keep` to restore those rules switched off"),
+            false => ("present", "change the rules first with `jangada bucket set`"),
+        };
+        Err(Error::InvalidRequest(format!(
+            "nothing was restored, because the {whose} expiry rules of `{bucket}` would delete {} at \
+             once: {remedy}, or add `--expired delete`",
+            it.expired
+        )))
+    }
+
+    /// Gives buckets the settings that they need while files are stored. A refusal is met again
+    /// after the files, and is reported then.
+    ///
+    /// # Errors
+    /// If the cluster does not answer. No file may be stored before these settings are in force.
+    pub(super) async fn prepare_buckets(&self, plan: &mut BucketPlan) -> Result<(), Error> {
+        for name in Vec::from_iter(plan.wanted.keys().cloned()) {
+            let interim = plan.interim(&name);
+            match self.change_settings(&name, plan.present(&name), &interim).await {
+                Ok(()) => drop(plan.present.insert(name, interim)),
+                Err(Error::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives buckets their final settings, and reports what has become of each.
+    pub(super) async fn finish_buckets(&self, plan: BucketPlan, report: &mut RestoreReport) {
+        for (name, wanted) in &plan.wanted {
+            match self.change_settings(name, plan.present(name), wanted).await {
                 Ok(()) => report.configured_buckets.push(name.clone()),
                 Err(error) => {
                     report.unconfigured_buckets.push(FailedFile { name: name.clone(), error });
                 }
             }
         }
+        report.unconfigured_buckets.sort_by(|one, other| one.name.cmp(&other.name));
     }
 
-    /// With `most_files`, a bucket that has other settings or more files stays as it is.
-    async fn restore_bucket(
+    async fn change_settings(
         &self,
         name: &str,
-        saved: &BucketSettings,
-        most_files: Option<u64>,
+        present: BucketSettings,
+        wanted: &BucketSettings,
     ) -> Result<(), Error> {
-        let Bucket { files, settings, .. } = match self.bucket_details(name).await {
-            Err(error) if error.code() == "no_such_file" => Bucket::default(),
-            found => found?,
-        };
-        match most_files {
-            _ if settings == *saved => Ok(()),
-            Some(_) if settings != BucketSettings::default() => {
-                Err(conflict("it has other settings"))
-            }
-            Some(most) if files > most => {
-                Err(conflict("it has files that are not from this backup"))
-            }
-            _ => {
-                let mut change = BucketChange::from(saved.clone());
-                for subresource in settings.s3_wording.into_keys() {
-                    change.s3_wording.entry(subresource).or_default();
-                }
-                self.configure_new_bucket(name, &change).await
-            }
+        if present == *wanted {
+            return Ok(());
         }
+        let mut change = BucketChange::from(wanted.clone());
+        for subresource in present.s3_wording.into_keys() {
+            change.s3_wording.entry(subresource).or_default();
+        }
+        self.configure_new_bucket(name, &change).await
     }
 }
 
-fn conflict(why: &str) -> Error {
-    Error::Conflict(format!("{why}; --replace restores them all the same"))
+fn without_quota(settings: &BucketSettings) -> BucketSettings {
+    let mut change = BucketChange::default();
+    change.quota = Some(0);
+    settings.clone().changed(change).unwrap_or_else(|_| settings.clone())
 }

@@ -1,8 +1,10 @@
 //! Saves access keys and tokens, and restores them on request. Neither has its secret in a backup.
 
 use jangada_engine::Consistency;
+use jangada_files::AccessKey;
 
-use super::{BackupSource, FailedFile};
+use super::{BackupSource, FailedFile, Manifest};
+use crate::NewLimits;
 use crate::api::{CREDENTIALS, Credentials};
 use crate::call::{Client, Request};
 use crate::error::Error;
@@ -16,6 +18,43 @@ pub struct RestoredCredentials {
     pub effects: Vec<String>,
     /// The keys and tokens that the cluster has refused.
     pub refused: Vec<FailedFile>,
+}
+
+/// What a restore does to credentials and limits.
+pub(super) struct CredentialPlan {
+    /// The keys and tokens to send, and those that the cluster has.
+    saved: Credentials,
+    before: Credentials,
+    limits: Option<NewLimits>,
+    /// The sentences about limits, and about keys that are not sent.
+    notes: Vec<String>,
+    /// What [`RestoredCredentials::effects`] is going to say, unless the cluster refuses something.
+    pub(super) effects: Vec<String>,
+    /// Whether the cluster has one of the very keys or tokens that were saved.
+    pub(super) has_originals: bool,
+}
+
+impl CredentialPlan {
+    /// Leaves out the keys that the cluster lacks. The caller knows that it is the saved cluster, so it
+    /// has revoked them.
+    pub(super) fn keep_keys_revoked(&mut self) {
+        let is_revoked = |key: &mut AccessKey| self.before.keys.iter().all(|it| it.id != key.id);
+        self.notes.extend(self.saved.keys.extract_if(.., is_revoked).map(|key| {
+            format!("the access key `{}` stays revoked; --replace brings it back", key.label)
+        }));
+        self.predict();
+    }
+
+    fn predict(&mut self) {
+        let Self { saved, before, .. } = self;
+        let mut after = saved.clone();
+        for token in &mut after.tokens {
+            token.is_revoked |=
+                before.tokens.iter().any(|it| it.hash == token.hash && it.is_revoked);
+        }
+        self.effects =
+            [self.notes.clone(), differences(&self.saved, &self.before, &after)].concat();
+    }
 }
 
 impl Client {
@@ -52,7 +91,14 @@ impl Client {
         &self,
         source: &BackupSource,
     ) -> Result<RestoredCredentials, Error> {
-        let manifest = &source.manifest;
+        self.apply_credentials(self.plan_credentials(&source.manifest).await?).await
+    }
+
+    /// Compares the credentials and limits of a backup with those of the cluster.
+    pub(super) async fn plan_credentials(
+        &self,
+        manifest: &Manifest,
+    ) -> Result<CredentialPlan, Error> {
         if let Some(doubt) = &manifest.doubt {
             return Err(Error::Conflict(format!("nothing was restored, because {doubt}")));
         }
@@ -62,27 +108,44 @@ impl Client {
                           versions";
             return Err(Error::Conflict(reason.to_owned()));
         };
-        let mut effects = Vec::new();
-        if let Some(limits) = manifest.left_out().limits.filter(|it| *it != Default::default()) {
+        let before: Credentials =
+            self.call_recent_route(Request::get(CREDENTIALS)).await?.json()?;
+        let (mut of_limits, mut limits) = (Vec::new(), manifest.left_out().limits);
+        limits.take_if(|it| *it == Default::default());
+        if let Some(limits) = limits {
             let old = self.limits().await?;
-            self.set_limits(&limits).await?;
             for (name, old, new) in [
                 ("file-size", old.file_bytes, limits.file_bytes),
                 ("store-size", old.store_bytes, limits.store_bytes),
                 ("files", old.files, limits.files),
             ] {
-                effects.extend(
+                of_limits.extend(
                     new.filter(|new| *new != old)
                         .map(|new| format!("the limit `{name}` is {new}, and was {old}")),
                 );
             }
         }
-        let before = self.credentials(Consistency::Linearizable).await?;
+        // A restored key or token gets a new time of creation.
+        let has_originals =
+            saved.keys.iter().any(|it| it.created.is_some() && before.keys.contains(it))
+                || saved.tokens.iter().any(|it| it.created.is_some() && before.tokens.contains(it));
+        let (saved, effects) = (saved.clone(), Vec::new());
+        let mut plan =
+            CredentialPlan { saved, before, limits, notes: of_limits, effects, has_originals };
+        plan.predict();
+        Ok(plan)
+    }
+
+    pub(super) async fn apply_credentials(
+        &self,
+        CredentialPlan { saved, before, limits, notes: mut effects, .. }: CredentialPlan,
+    ) -> Result<RestoredCredentials, Error> {
+        if let Some(limits) = limits {
+            self.set_limits(&limits).await?;
+        }
         let refused = self.on_all_servers(self.send_credentials(saved.clone()), None).await?;
-        if let Some((before, after)) =
-            before.zip(self.credentials(Consistency::Linearizable).await?)
-        {
-            effects.extend(differences(saved, &before, &after));
+        if let Some(after) = self.credentials(Consistency::Linearizable).await? {
+            effects.extend(differences(&saved, &before, &after));
         }
         Ok(RestoredCredentials { effects, refused })
     }

@@ -18,6 +18,7 @@ use uuid::Uuid;
 
 use super::{FailedFile, LeftOut};
 use crate::api::{Credentials, FilePart, Version, attributes};
+use crate::bucket_rules::FileFacts;
 use crate::error::Error;
 
 /// The manifest of a backup, `manifest.json`.
@@ -72,9 +73,9 @@ pub(super) struct Manifest {
     /// Why the manifest may not be what was written.
     #[serde(skip)]
     pub(super) doubt: Option<String>,
-    /// Whether a restore is to leave the settings of all buckets alone.
+    /// Whether the settings of some buckets are lost, or are not to be restored.
     #[serde(skip)]
-    ignores_buckets: bool,
+    pub(super) lacks_settings: bool,
 }
 
 /// What came after format 1. It is parsed on its own: `flatten` would hold all of the JSON in
@@ -106,7 +107,7 @@ const MINOR_VERSION: u32 = 2;
 
 impl Manifest {
     fn from_parts(backup: Backup, additions: Additions) -> Self {
-        Self { backup, additions, faults: BTreeMap::new(), doubt: None, ignores_buckets: false }
+        Self { backup, additions, faults: BTreeMap::new(), doubt: None, lacks_settings: false }
     }
 
     /// The manifest of these files, which are sorted by name.
@@ -167,12 +168,12 @@ impl Manifest {
 
     pub(super) fn forget_buckets(&mut self) {
         self.additions.buckets.clear();
-        self.ignores_buckets = true;
+        self.lacks_settings = true;
     }
 
     /// Whether a bucket that it has no settings for is known to have had none.
     pub(super) fn has_all_settings(&self) -> bool {
-        self.additions.minor_version > 0 && !self.ignores_buckets
+        self.additions.minor_version > 0 && !self.lacks_settings
     }
 
     /// Switches off the expiry rules that delete saved files at this time. Returns their buckets.
@@ -189,14 +190,14 @@ impl Manifest {
         buckets: &mut BTreeMap<String, BucketSettings>,
         now: Timestamp,
     ) -> BTreeSet<String> {
-        let (attributes, mut changed) = (&self.additions.attributes, BTreeSet::new());
+        let (none, mut changed) = (Attributes::default(), BTreeSet::new());
         for BackupEntry { name, size, .. } in &self.backup.files {
             let (bucket, _) = name.split_once('/').unwrap_or_default();
             let Some(settings) = buckets.get_mut(bucket) else { continue };
-            let (modified, tags) =
-                attributes.get(name).map(|Fields(it)| (it.modified, it.tags())).unwrap_or_default();
+            let file =
+                FileFacts { name, size: *size, attributes: self.attributes(name).unwrap_or(&none) };
             for rule in &mut settings.expiry {
-                if rule.expiry_of(name, *size, modified, &tags).is_some_and(|date| date <= now) {
+                if file.expiry(rule).is_some_and(|date| date <= now) {
                     rule.disabled = true;
                     changed.insert(bucket.to_owned());
                 }
@@ -295,6 +296,13 @@ impl Manifest {
                 self.faults.insert(place, format!("{}: {fault}", place_of(hash)));
             }
         }
+    }
+
+    /// Adds a file of which only the name is left.
+    pub(super) fn add_lost(&mut self, name: String, why: &str) {
+        self.faults.insert(self.backup.files.len(), format!("`{name}` cannot be restored: {why}"));
+        let (hash, uuid) = (String::new(), Uuid::nil());
+        self.backup.files.push(BackupEntry { name, size: 0, hash, uuid, revision: 0 });
     }
 
     /// The files in which no fault has been found.

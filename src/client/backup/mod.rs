@@ -6,7 +6,8 @@
 //! there is no backup.
 //!
 //! [`gather`] reads the files from a cluster that stays in use, into a [`folder`] or an
-//! [`archive`]. [`source`] checks what was saved, and [`restore`] stores it in a cluster again.
+//! [`archive`]. [`source`] checks what was saved, [`plan`] works out what a restore would change, and
+//! [`restore`] stores the files in a cluster again.
 //!
 //! The backup of a program's own state machine is one [file](machine_file), which a node
 //! [writes and reads](machine).
@@ -23,6 +24,7 @@ pub(crate) mod machine_file;
 mod manifest;
 mod mirror;
 mod one_piece;
+pub(crate) mod plan;
 pub(crate) mod remote;
 mod restore;
 mod source;

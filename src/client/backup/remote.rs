@@ -25,6 +25,9 @@ pub trait RemoteContents: std::fmt::Debug + Send + Sync + RefUnwindSafe {
         &'a self,
         name: &'a str,
     ) -> Pin<Box<dyn Future<Output = Result<Content, Error>> + Send + 'a>>;
+
+    /// Deletes any temporary copy of the file with this name.
+    fn release(&self, name: &str);
 }
 
 /// What a store has besides its files.
@@ -39,12 +42,16 @@ pub struct StoreSettings {
     pub locks: Vec<String>,
     /// The names of its unfinished uploads.
     pub uploads: Vec<String>,
+    /// Whether nothing of all this is lost. Only then has a bucket without settings had none.
+    pub is_complete: bool,
 }
 
-/// Returns the backup of these files, which are sorted by name, and have known hashes.
+/// Returns the backup of these files, which are sorted by name, and have known hashes. A restore
+/// reports the `lost` files as failed, each with its reason.
 pub fn remote_backup(
     index: u64,
     files: &[ArchivedFile],
+    lost: BTreeMap<String, String>,
     settings: Option<StoreSettings>,
     contents: Arc<dyn RemoteContents>,
 ) -> BackupSource {
@@ -60,22 +67,25 @@ pub fn remote_backup(
         };
         (info.name.to_string(), (info.uuid, info.revision), saved)
     });
-    let source = |buckets, credentials, left_out| BackupSource {
-        manifest: Manifest::new(index, saved.collect(), buckets, credentials, left_out, None),
-        place: Place::Remote(contents),
+    let source = |buckets, credentials, left_out| {
+        let mut manifest =
+            Manifest::new(index, saved.collect(), buckets, credentials, left_out, None);
+        lost.into_iter().for_each(|(name, why)| manifest.add_lost(name, &why));
+        BackupSource { manifest, place: Place::Remote(contents) }
     };
-    let Some(StoreSettings { buckets, credentials, capacity, locks, uploads }) = settings else {
+    let Some(StoreSettings { buckets, credentials, capacity, locks, uploads, is_complete }) =
+        settings
+    else {
         let [locks, uploads, keys] = [(); 3].map(|()| Some(Vec::new()));
         let nothing = LeftOut { locks, uploads, keys, limits: Some(Default::default()) };
         return source(BTreeMap::new(), None, nothing).without_settings();
     };
     let keys = Some(credentials.keys.iter().map(|key| key.label.clone()).collect());
     let limits = Some(changed_limits(capacity.file_bytes, capacity.store_bytes, capacity.files));
-    source(
-        buckets,
-        Some(credentials),
-        LeftOut { locks: Some(locks), uploads: Some(uploads), keys, limits },
-    )
+    let left_out = LeftOut { locks: Some(locks), uploads: Some(uploads), keys, limits };
+    let mut source = source(buckets, Some(credentials), left_out);
+    source.manifest.lacks_settings = !is_complete;
+    source
 }
 
 /// Returns the content in a temporary file, which has this size.

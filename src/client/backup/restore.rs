@@ -1,7 +1,6 @@
 //! Stores the files of a backup in a cluster. Files that the cluster already has are skipped, so an
 //! interrupted restore can be run again. A report names all that could not be brought back.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Mutex;
@@ -14,6 +13,7 @@ use jangada_museum::internal::is_on;
 use serde::Serialize;
 use tokio::sync::Mutex as AsyncMutex;
 
+use super::plan::{ClientRestoreExt, RestoreOptions, Step};
 use super::source::Place;
 use super::{Archive, BackupEntry, BackupSource, FailedFile, LeftOut, Manifest, one_piece};
 use crate::api::FilePart;
@@ -23,7 +23,7 @@ use crate::concurrent::{for_each_index, locked};
 use crate::content::Content;
 use crate::error::{Error, Refusal};
 use crate::files::Precondition;
-use crate::{FileDetails, FileInfo, PutOptions, ReadOptions};
+use crate::{FileInfo, PutOptions};
 
 /// The result of a restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
@@ -88,14 +88,6 @@ struct Shape {
     layout: Vec<FilePart>,
 }
 
-/// What a restore has to do for a file.
-enum Step {
-    /// To store it, in place of what the precondition describes.
-    Store(Precondition),
-    /// To finish the file that an interrupted restore has left with all of its content.
-    Finish(Box<FileInfo>),
-}
-
 /// A restore that is storing files.
 struct Restoring<'a> {
     client: &'a Client,
@@ -152,21 +144,28 @@ impl Client {
     /// number of files done and their total.
     ///
     /// # Errors
-    /// If the files of the cluster cannot be listed. [`Error::Conflict`] if files of the same names
-    /// have other contents and `replace` is not set. Nothing is stored then.
+    /// If the cluster cannot be examined. [`Error::Conflict`] if files of the same names
+    /// have other contents and `replace` is not set. Nothing is changed then.
     pub async fn restore_from(
         &self,
         source: &BackupSource,
         replace: bool,
         progress: impl Fn(usize, usize),
     ) -> Result<RestoreReport, Error> {
-        let manifest = &source.manifest;
-        let mut report = RestoreReport::about(manifest);
-        let missing = self.missing_files(source, replace, &mut report).await?;
-        let (settings, replaced) = self.settings_to_restore(manifest, replace).await?;
-        if !missing.is_empty() {
-            self.withdraw_settings(replaced, &settings, &mut report).await;
-        }
+        let options = RestoreOptions { replace, ..RestoreOptions::default() };
+        let plan = self.plan_restore(source, options).await?;
+        Ok(self.carry_out(plan, progress).await?.0)
+    }
+
+    /// Stores the `missing` files of a backup, and adds the outcomes to the report. Also returns
+    /// whether it has given up, because the cluster had stopped taking files.
+    pub(super) async fn store_files(
+        &self,
+        source: &BackupSource,
+        missing: &[(&BackupEntry, Step)],
+        mut report: RestoreReport,
+        progress: impl Fn(usize, usize),
+    ) -> (RestoreReport, bool) {
         let repeated = missing.windows(2).filter(|pair| pair[0].0.hash == pair[1].0.hash);
         let originals = repeated.map(|pair| (&*pair[0].0.hash, AsyncMutex::default())).collect();
         let restoring = Restoring {
@@ -176,7 +175,7 @@ impl Client {
             keeps_only_contents: AtomicBool::new(false),
             large_turn: AsyncMutex::default(),
         };
-        let (count, in_a_row) = (manifest.backup.files.len(), AtomicUsize::new(0));
+        let (count, in_a_row) = (source.manifest.backup.files.len(), AtomicUsize::new(0));
         report.not_tried = missing.len();
         // With the mutex, a closure that is `Send` need not be `Sync`.
         let (progress, shared) = (Mutex::new(progress), Mutex::new(report));
@@ -188,6 +187,9 @@ impl Client {
                 Err(error) if !is_about_the_file(error) => in_a_row.fetch_add(1, Relaxed),
                 _ => in_a_row.swap(0, Relaxed),
             };
+            if outcome.as_ref().err().is_none_or(is_about_the_file) {
+                source.release(entry);
+            }
             locked(&shared).record(&entry.name, outcome);
             if in_a_row.load(Relaxed) < MAX_FAILURES_IN_A_ROW { Ok(()) } else { Err(()) }
         });
@@ -196,104 +198,7 @@ impl Client {
         report.failed.sort_by(|one, other| one.name.cmp(&other.name));
         report.losses.sort_by(|one, other| one.name.cmp(&other.name));
         report.skipped_markers.sort();
-        if !has_given_up {
-            self.restore_buckets(manifest, &settings, replace, &mut report).await;
-        }
-        if !has_given_up
-            && report.left_out.limits.is_some_and(|limits| limits != Default::default())
-            && let Ok(limits) = self.limits().await
-        {
-            report.left_out.without_limits_of(limits);
-        }
-        Ok(report)
-    }
-
-    /// Returns the sound files of a backup that are to be stored, each with its step: the largest
-    /// first, and equal contents together. Adds those that the cluster has to the report.
-    async fn missing_files<'a>(
-        &self,
-        BackupSource { manifest, place }: &'a BackupSource,
-        replace: bool,
-        report: &mut RestoreReport,
-    ) -> Result<Vec<(&'a BackupEntry, Step)>, Error> {
-        // The cluster's list is read page by page: it may be far longer than that of the backup.
-        let mut missing = BTreeMap::new();
-        for entry in manifest.sound_files() {
-            missing.insert(entry.name.as_str(), (entry, Precondition::Absent));
-        }
-        let [first, last] = [missing.keys().next(), missing.keys().next_back()]
-            .map(|it| it.copied().unwrap_or_default());
-        let mut folders = first.rmatch_indices('/').map(|(slash, _)| &first[..=slash]);
-        let folder = folders.find(|it| last.starts_with(it)).unwrap_or_default();
-        let (mut list, mut steps) = (self.list(folder, Consistency::Linearizable), Vec::new());
-        // An undo meets a store that has gone on, and brings back what it can.
-        let is_undo = !replace && matches!(place, Place::Remote(_));
-        let keeps_all = is_undo && self.level().await?.level >= FeatureLevel::BUCKET_SETTINGS.get();
-        while let Some(page) = list.next_page().await? {
-            for FileDetails { file, attributes, parts, ttl_ms, .. } in page.files {
-                let Some((entry, _)) = missing.remove(file.name.as_str()) else { continue };
-                if ttl_ms.is_some() {
-                    let reason = "a lock has this name; restore again when it is released";
-                    let error = Error::Conflict(reason.to_owned());
-                    report.failed.push(FailedFile { name: file.name, error });
-                    continue;
-                }
-                if one_piece::is_unfinished((&file, parts), entry, manifest.layout(&entry.name)) {
-                    steps.push((entry, Step::Finish(Box::new(file))));
-                    continue;
-                }
-                // An older backup knows no layouts, and may know no attributes.
-                let saved = manifest.attributes(&entry.name);
-                let mut lacks = saved.map_or(Vec::new(), |saved| differences(saved, &attributes));
-                if manifest.has_layouts() && parts as usize != manifest.layout(&entry.name).len() {
-                    lacks.push("layout");
-                }
-                let is_other =
-                    (replace && !lacks.is_empty()) || !self.has_content(&file, entry).await?;
-                let changes = match is_other {
-                    true => vec!["content"],
-                    false if keeps_all => changed_attributes(&file.name, &lacks, &attributes),
-                    false => Vec::new(),
-                };
-                if is_undo && !changes.is_empty() {
-                    let what = changes.join(" and ").replace('_', " ");
-                    let why = format!("it has changed its {what}; --replace overwrites it");
-                    report.failed.push(FailedFile { name: file.name, error: Error::Conflict(why) });
-                    continue;
-                }
-                if is_other {
-                    let seen = Precondition::Version(file.uuid, file.revision);
-                    missing.insert(&entry.name, (entry, seen));
-                    continue;
-                }
-                report.present += 1;
-                if !lacks.is_empty() {
-                    report.losses.push(Loss { name: file.name, lacks, was_present: true });
-                }
-            }
-        }
-        let mut others = missing.values().filter(|(_, replaced)| *replaced != Precondition::Absent);
-        if let Some((first, _)) = others.next().filter(|_| !replace) {
-            let (first, count) = (&first.name, 1 + others.count());
-            return Err(Error::Conflict(format!(
-                "{count} of the files exist with other contents, such as `{first}`; nothing was \
-                 restored. Use --replace to overwrite them"
-            )));
-        }
-        steps.extend(missing.into_values().map(|(entry, over)| (entry, Step::Store(over))));
-        // The sort is stable, so an unfinished file comes before its copies, and is their original.
-        steps.sort_by_key(|(entry, _)| (Reverse(entry.size), &entry.hash));
-        Ok(steps)
-    }
-
-    /// Whether a file has the content of an entry. One without a hash has to be read.
-    async fn has_content(&self, file: &FileInfo, entry: &BackupEntry) -> Result<bool, Error> {
-        if file.hash.is_some() || file.size != entry.size {
-            return Ok(file.hash.as_ref() == Some(&entry.hash));
-        }
-        let mut download = self.read(&file.name, ReadOptions::default()).await?;
-        while download.next().await?.is_some() {}
-        Ok(download.hash().to_string() == entry.hash)
+        (report, has_given_up)
     }
 }
 
@@ -498,7 +403,7 @@ impl Shape {
 
 impl RestoreReport {
     /// What can be told of a backup before anything is restored.
-    fn about(manifest: &Manifest) -> Self {
+    pub(super) fn about(manifest: &Manifest) -> Self {
         let incomplete = manifest.backup.incomplete.iter();
         let incomplete =
             incomplete.map(|why| format!("the backup may lack acknowledged writes: {why}"));
@@ -544,7 +449,7 @@ impl RestoreReport {
 }
 
 /// Names the saved attributes that a file does not have. A cluster may give it a time and an ETag.
-fn differences(saved: &Attributes, found: &Attributes) -> Vec<&'static str> {
+pub(super) fn differences(saved: &Attributes, found: &Attributes) -> Vec<&'static str> {
     let all = [
         ("modified", saved.modified.is_some() && saved.modified != found.modified),
         ("mode", saved.mode != found.mode),
@@ -557,14 +462,6 @@ fn differences(saved: &Attributes, found: &Attributes) -> Vec<&'static str> {
         ("s3_checksum", saved.checksum != found.checksum),
     ];
     all.into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect()
-}
-
-/// Returns those of the attributes that a file `lacks` which somebody has changed. The others follow
-/// from how and when it was stored. A folder or a bucket that was only made again has no changes.
-fn changed_attributes(name: &str, lacks: &[&'static str], found: &Attributes) -> Vec<&'static str> {
-    let is_chosen = |it: &&str| !["modified", "layout", "s3_etag", "s3_checksum"].contains(it);
-    let is_bare = !differences(&Attributes::default(), found).iter().any(is_chosen);
-    lacks.iter().copied().filter(|it| is_chosen(it) && !(is_bare && name.ends_with('/'))).collect()
 }
 
 /// Returns the headers of a file without its tags and its ACL.

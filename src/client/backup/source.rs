@@ -98,6 +98,13 @@ impl BackupSource {
         }
     }
 
+    /// Frees what was kept of the content of a file, so that an interrupted restore could go on.
+    pub(super) fn release(&self, entry: &BackupEntry) {
+        if let Place::Remote(contents) = &self.place {
+            contents.release(&entry.name);
+        }
+    }
+
     /// Fails if any file is damaged.
     pub(super) fn require_undamaged(self) -> Result<Self, Error> {
         match self.manifest.damaged().into_iter().next() {

@@ -86,6 +86,8 @@ pub struct Client {
     /// The index of the server for the next request: the one that answered last.
     next_server: Arc<AtomicUsize>,
     pub(super) timeout: Duration,
+    /// Whether it keeps trying until the timeout even if no server accepts a connection.
+    waits_for_servers: bool,
     /// How many files a list asks for at a time.
     pub(super) page_size: usize,
     /// The lock that its changes depend on.
@@ -199,6 +201,7 @@ impl Client {
             endpoints,
             next_server,
             timeout,
+            waits_for_servers: false,
             page_size,
             fence,
             founding,
@@ -211,7 +214,7 @@ impl Client {
     /// It shares the connections of this client, and so its time limit for opening one.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
-        Self { timeout, ..self.clone() }
+        Self { timeout, waits_for_servers: false, ..self.clone() }
     }
 
     /// Returns the same client, which changes files only while the lock with this token is held.
@@ -240,7 +243,8 @@ impl Client {
     /// Returns the same client for other servers, which must have the same scheme.
     pub(super) fn with_endpoints(&self, endpoints: &[Endpoint]) -> Self {
         let directory = Arc::new(Mutex::new(Directory::new(endpoints)));
-        Self { endpoints: endpoints.into(), directory, next_server: Arc::default(), ..self.clone() }
+        let (endpoints, next_server) = (endpoints.into(), Arc::default());
+        Self { endpoints, directory, next_server, waits_for_servers: false, ..self.clone() }
     }
 
     /// Returns the configured server with this index, or the one that has replaced it.
@@ -319,6 +323,7 @@ impl Client {
         let mut next_server =
             self.choose_server(&pending.request, self.next_server.load(Relaxed)).await;
         let mut tries = RetryState::new(&pending.request, self.endpoints.len(), self.timeout);
+        tries.waits_for_servers = self.waits_for_servers;
         loop {
             let endpoint = &self.endpoint(next_server);
             let state = pending.begin_attempt(endpoint);
@@ -634,11 +639,17 @@ impl Client {
 }
 
 /// The methods of [`Client`] that are for the other crates, and not for programs.
-#[ext(ClientPagesExt)]
+#[ext(ClientTuningExt)]
 pub impl Client {
     /// Returns a client whose lists ask for this many files at a time.
     fn with_page_size(&self, page_size: usize) -> Self {
         Self { page_size, ..self.clone() }
+    }
+
+    /// Returns a client that, if it `waits`, keeps trying until its timeout even if no server accepts a
+    /// connection. That is for a user who has chosen the timeout, as while servers start.
+    fn waiting_for_servers(self, waits: bool) -> Self {
+        Self { waits_for_servers: waits, ..self }
     }
 }
 

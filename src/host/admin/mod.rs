@@ -229,6 +229,10 @@ impl Admin for AdminService {
             let (status, peers, mut setup) =
                 (self.status().await?, &self.links.peers, (self.examine_setup)());
             setup.warnings.extend(self.audit_log.as_ref().and_then(AuditLog::error));
+            let archive_error = self.archive.as_ref().and_then(ArchiveProgress::follower_error);
+            setup
+                .warnings
+                .extend(archive_error.map(|it| format!("it cannot use the archive: {it}")));
             if self.has_unsaved_tokens.load(Relaxed) {
                 let warning = "`replicated-tokens` in its data directory cannot be written";
                 setup.warnings.push(warning.to_owned());

@@ -2,15 +2,16 @@
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use easy_ext::ext;
-use jangada_archive::internal::{Archive, Credentials, Key, Location, Plan, Retention};
-use jangada_text::{duration, trim};
+use jangada_archive::internal::{Archive, Credentials, Key, Location, Plan, Retention, Retrying};
+use jangada_text::{duration, months_or_minutes, trim};
 
-use super::values::{is_word, path};
+use super::values::{is_word, path, scrub_period};
 use super::{ConfigError, ConfigErrorExt, Layers, read_text};
-use crate::environment::Environment;
+use crate::environment::{Environment, FileStatus};
 
 pub(super) const DEFAULT_KEEP: &str = "all for 1d, 1h for 7d, 1d for 90d";
 const DAY: Duration = Duration::from_secs(86_400);
@@ -58,12 +59,13 @@ impl ArchiveSettings {
             return Err(ConfigError("`archive-interval` must be from 100ms to 1d".to_owned()));
         }
         let wrong = |why| ConfigError(format!("`archive-keep` = `{}`: {why}", self.keep));
-        let retention: Retention = self.keep.parse().map_err(wrong)?;
-        if retention.most_points(self.interval) > MAX_POINTS {
+        let fits = |it: &Retention| it.most_points(self.interval) <= MAX_POINTS;
+        let Some(retention) = Retention::readings(&self.keep).find(fits) else {
+            self.keep.parse::<Retention>().map_err(wrong)?;
             return Err(wrong(format!(
                 "that may be over {MAX_POINTS} points: keep fewer, or raise `archive-interval`"
             )));
-        }
+        };
         Ok(Plan { interval: self.interval, retention, grace: self.grace })
     }
 }
@@ -72,7 +74,7 @@ impl ArchiveSettings {
 #[ext(ArchiveSettingsExt)]
 pub impl ArchiveSettings {
     /// Reads the key and the credentials. Without a file for those, it may be told to take them
-    /// `from_variables` of the process.
+    /// `from_variables` of the process. The credentials are read again whenever a request fails.
     fn open(
         &self,
         environment: &Environment,
@@ -91,19 +93,55 @@ pub impl ArchiveSettings {
         let beside = Some(self.key.with_file_name(Credentials::FILE));
         let file =
             self.credentials.clone().or(beside.filter(|it| environment.files.status(it).is_some()));
-        let credentials = match (&location, file) {
-            (Location::Folder(_), _) => Credentials::default(),
-            (_, Some(file)) => {
-                parse_file::<Credentials>(environment, &file)?.relative_to(&file.with_file_name(""))
-            }
-            (_, None) => {
-                Credentials::from_variables(|it| from_variables.then(|| std::env::var(it).ok())?)
-                    .relative_to(Path::new(""))
-            }
+        let source =
+            CredentialSource { environment: environment.clone(), location, file, from_variables };
+        let (credentials, mut seen) = source.read()?;
+        let client = (environment.buckets)(&source.location, &credentials)
+            .map_err(|it| wrong(it.to_string()))?;
+        let reopen = move || {
+            // A file that is half written is read again after the next failure.
+            let (credentials, now) = source.read_again().filter(|(_, now)| *now != seen)?;
+            let client = (source.environment.buckets)(&source.location, &credentials).ok()?;
+            log::info!("the credentials of the archive were reloaded");
+            seen = now;
+            Some(client)
         };
-        let bucket =
-            (environment.buckets)(&location, &credentials).map_err(|it| wrong(it.to_string()))?;
-        Ok(OpenArchive { archive: Archive::new(bucket, key.clone()), credentials, key })
+        let bucket = Retrying::new(client, Box::new(reopen), environment.archive_patience.clone());
+        Ok(OpenArchive { archive: Archive::new(Arc::new(bucket), key.clone()), credentials, key })
+    }
+}
+
+/// Where the credentials of an archive come from.
+struct CredentialSource {
+    environment: Environment,
+    location: Location,
+    file: Option<PathBuf>,
+    from_variables: bool,
+}
+
+/// Changes whenever the credentials do, or the certificates that they name.
+type CredentialVersion = (String, Option<FileStatus>);
+
+impl CredentialSource {
+    fn read(&self) -> Result<(Credentials, CredentialVersion), ConfigError> {
+        let credentials = match (&self.location, &self.file) {
+            (Location::Folder(_), _) => Credentials::default(),
+            (_, Some(file)) => parse_file::<Credentials>(&self.environment, file)?
+                .relative_to(&file.with_file_name("")),
+            (_, None) => Credentials::from_variables(|it| {
+                self.from_variables.then(|| std::env::var(it).ok())?
+            })
+            .relative_to(Path::new("")),
+        };
+        let authority = credentials.get("AWS_CA_BUNDLE");
+        let authority = authority.and_then(|it| self.environment.files.status(it.as_ref()));
+        let version = (credentials.to_string(), authority);
+        Ok((credentials, version))
+    }
+
+    fn read_again(&self) -> Option<(Credentials, CredentialVersion)> {
+        let is_stream = self.file.as_ref().is_some_and(|it| self.environment.files.is_stream(it));
+        if is_stream { None } else { self.read().ok() }
     }
 }
 
@@ -122,6 +160,39 @@ pub(super) fn without_secret(key: &str, value: &str) -> String {
         Some(secret) => value.replacen(&format!("{secret}@"), "***@", 1),
         None => value.to_owned(),
     }
+}
+
+/// Parses `archive-grace`. It reads `2M` as months, because that deletes less.
+fn grace(text: &str) -> Result<Duration, String> {
+    match months_or_minutes(text) {
+        Some(number) => Ok(duration(&format!("{number}d"))?.saturating_mul(31)),
+        None => duration(text),
+    }
+}
+
+/// Returns a warning for each setting with a time such as `2M`, which says how the server reads it.
+/// Releases have accepted such settings, so they cannot be refused.
+pub fn months_warnings(layers: &Layers) -> Vec<String> {
+    let plan = layers.archive().ok().flatten().and_then(|it| it.plan().ok());
+    let span = plan.as_ref().map(|it| Duration::from_millis(it.retention.longest_span()));
+    let scrub = layers.required("scrub", scrub_period).ok().flatten();
+    let times =
+        [("archive-keep", span), ("archive-grace", plan.map(|it| it.grace)), ("scrub", scrub)];
+    let warning = |(key, time): (&'static str, Option<Duration>)| {
+        let (text, time) = (&layers.0.get(key)?.0, time?);
+        let is_in_doubt = |word| word == "M" || months_or_minutes(word).is_some();
+        let meaning = match time.as_secs() / DAY.as_secs() {
+            0 => format!("{} minutes", time.as_secs() / 60),
+            days => format!("{days} days"),
+        };
+        text.split([' ', ',']).any(is_in_doubt).then(|| {
+            format!(
+                "`{key}` = `{text}`: `M` can mean months or minutes, and this server takes the setting \
+                 for {meaning}. Write `min` for minutes, or a number of days"
+            )
+        })
+    };
+    times.into_iter().filter_map(warning).collect()
 }
 
 impl Layers {
@@ -143,8 +214,38 @@ impl Layers {
             credentials: self.get("archive-credentials", path)?,
             interval: self.required("archive-interval", duration)?,
             keep: self.required("archive-keep", |text| Ok(text.to_owned()))?,
-            grace: self.required("archive-grace", duration)?,
+            grace: self.required("archive-grace", grace)?,
         };
         settings.plan().map(|_| Some(settings))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn a_capital_m_is_read_so_that_it_deletes_least_and_gets_a_warning() {
+        for (key, value, meaning) in [
+            ("archive-keep", "all for 2M", "62 days"),
+            ("archive-keep", "1M for 1y", "366 days"),
+            ("archive-keep", "ALL FOR 90 M", "90 minutes"),
+            ("archive-grace", "1M", "31 days"),
+            ("scrub", "1M", "1 minutes"),
+            ("archive-keep", "all for 2m", ""),
+            ("archive-grace", "1H30M", ""),
+        ] {
+            let flags = [("archive", "file:///a"), ("archive-key", "key"), (key, value)];
+            let flags = BTreeMap::from(flags.map(|(key, value)| (key, value.to_owned())));
+            let layers = Layers::new(&flags, |_| None, None).unwrap();
+            let warnings = months_warnings(&layers).concat();
+            assert!(layers.archive().is_ok(), "{value}");
+            assert!(
+                warnings.contains(meaning) && warnings.is_empty() == meaning.is_empty(),
+                "{warnings}"
+            );
+        }
     }
 }

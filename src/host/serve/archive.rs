@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
+use std::time::Duration;
 
 use jangada_archive::internal::{Archive, Archiver, Export, Plan, Progress};
 use jangada_client::Error;
@@ -10,8 +11,10 @@ use jangada_engine::Consistency;
 use jangada_net::internal::Founding;
 use jangada_raft::MachineName;
 use jangada_storage::DataDir;
+use jangada_storage::internal::DataPath;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
+use tokio::time::{sleep, timeout};
 
 use super::sole_founder::is_called;
 use crate::admin::AdminService;
@@ -22,18 +25,24 @@ use crate::error::ServerError;
 use crate::founding;
 use crate::hosted::Hosted;
 
-/// This file of the data directory has a hash of the URL, the key and the credentials that have
-/// worked. With those, a server starts even while the store is down.
+/// This file of the data directory has a hash of the URL and the key that have worked. With those, a
+/// server starts without asking the store.
 const CHECKED: &str = "archive-checked";
-/// This follows the hash if the server has joined its cluster while the store was down.
-const UNTRIED: &str = " untried";
+/// The hash follows this word. Release 87e592b3 wrote a hash that also covered the credentials.
+const CHECKED_PREFIX: &str = "location ";
+/// A member of a cluster waits this long for the store at its start.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause before the store is checked again, if it has failed at the start.
+const RECHECK_PAUSE: Duration = Duration::from_secs(10);
 
 /// The archive of a server that is starting.
 pub(super) struct Archiving {
     archive: Archive,
     plan: Plan,
     /// The text for [`CHECKED`].
-    access: String,
+    record: String,
+    /// That file, if the store has yet to pass its first check.
+    unchecked: Option<DataPath>,
     /// What must be the same on all servers.
     pub(super) shared: String,
     pub(super) progress: Progress,
@@ -48,53 +57,55 @@ impl Archiving {
     ) -> Result<Option<Self>, ConfigError> {
         let Some(settings) = &config.archive else { return Ok(None) };
         // The variables of a program that embeds a node are its own.
-        let OpenArchive { archive, credentials, key } =
+        let OpenArchive { archive, key, .. } =
             settings.open(environment, machine.own_name().is_none())?;
         let (url, keep) = (&settings.url, &settings.keep);
-        let access = key.mark(&format!("{url}\n{credentials}"));
+        let record = format!("{CHECKED_PREFIX}{}", key.mark(url));
         let shared = format!("{url} (key {:.4}, {keep})", key.mark("key"));
         Ok(Some(Self {
             archive,
             plan: settings.plan()?,
-            access,
+            record,
+            unchecked: None,
             shared,
             progress: Progress::default(),
         }))
     }
 
-    /// Tries the store, unless this server has used it with these settings before. A store that is
-    /// down must not keep a cluster from getting a member, so a new member needs no answer.
+    /// Tries the store, unless this server has used it with this URL and key before. An outage stops
+    /// only the bootstrap of a new cluster. A permanent error also stops a server whose URL or key is
+    /// new, because its operator has just made that mistake.
     pub(super) async fn check_once(
-        &self,
+        &mut self,
         environment: &Environment,
         config: &Config,
         directory: &DataDir,
         machine: MachineName,
     ) -> Result<(), ServerError> {
         let file = environment.files.locate(directory.path()).join(CHECKED);
-        let (record, untried) = (file.read_to_string().ok(), format!("{}{UNTRIED}", self.access));
-        if record.as_ref() == Some(&self.access) {
+        let record = file.read_to_string().ok();
+        if record.as_ref() == Some(&self.record) {
             return Ok(());
         }
-        let cluster = directory.identity().cluster;
-        let record = match self.archive.check().await {
-            Ok(()) => &self.access,
-            Err(Error::Unavailable(why))
-                if record.as_ref() == Some(&untried)
-                    || founding::is_empty(directory)
-                        && (directory.founders().is_empty()
-                            || is_called(environment, config, machine, cluster).await?) =>
-            {
-                log::warn!("this server joins its cluster, although its archive fails: {why}");
-                &untried
-            }
-            Err(error) => return Err(refusal(&error)),
+        let may_have_worked = record.is_some_and(|it| !it.starts_with(CHECKED_PREFIX));
+        let late = || Err(Error::Unavailable(format!("its store is silent for {CHECK_TIMEOUT:?}")));
+        let checked = timeout(CHECK_TIMEOUT, self.archive.check(environment.new_uuid())).await;
+        let Err(error) = checked.unwrap_or_else(|_| late()) else {
+            write_record(&file, &self.record);
+            return Ok(());
         };
-        if let Err(error) = file.replace(record) {
-            log::warn!(
-                "`{CHECKED}` cannot be written, so the next start needs the archive: {error}"
-            );
+        let is_outage = matches!(error, Error::Unavailable(_));
+        let may_start = may_have_worked
+            || is_outage
+                && (!founding::is_empty(directory)
+                    || directory.founders().is_empty()
+                    || is_called(environment, config, machine, directory.identity().cluster)
+                        .await?);
+        if !may_start {
+            return Err(refusal(&error));
         }
+        log::warn!("this server starts, although its archive fails: {error}");
+        self.unchecked = Some(file);
         Ok(())
     }
 
@@ -103,11 +114,10 @@ impl Archiving {
         if environment.threads.spawner().is_none() {
             return Ok(());
         }
-        let (done, checked) = sync_channel(1);
-        run_beside(
-            environment,
-            move || async move { drop(done.send(self.archive.check().await)) },
-        )?;
+        let ((done, checked), unique) = (sync_channel(1), environment.new_uuid());
+        run_beside(environment, move || async move {
+            drop(done.send(self.archive.check(unique).await));
+        })?;
         checked.recv().unwrap_or(Ok(())).map_err(|it| refusal(&it))
     }
 
@@ -125,11 +135,22 @@ impl Archiving {
                 Box::new(move || machine.export(&server, Consistency::Linearizable));
             (name.to_string(), export)
         });
+        let (archive, random) = (self.archive.clone(), environment.random.clone());
+        // The check creates the archive. Until then, a leader would report it as gone.
+        let recheck = async move {
+            if let Some(file) = self.unchecked {
+                while archive.check(random()).await.is_err() {
+                    sleep(RECHECK_PAUSE).await;
+                }
+                write_record(&file, &self.record);
+            }
+        };
         let archiver = Archiver {
             archive: self.archive,
             plan: self.plan,
             blob_bytes: environment.blob_bytes,
             server: admin.handle.clone(),
+            peers: Some(admin.links.peers.clone()),
             machine,
             identity: Box::new(move || format!("{cluster} {}", founding.id().unwrap_or_default())),
             clock: environment.clock.clone(),
@@ -141,10 +162,18 @@ impl Archiving {
             tokio::select! {
                 biased;
                 () = alive.closed() => {}
-                () = archiver.run() => {}
+                _ = async { tokio::join!(biased; recheck, archiver.run()) } => {}
             }
         })?;
         Ok(ended)
+    }
+}
+
+fn write_record(file: &DataPath, record: &str) {
+    if let Err(error) = file.replace(record) {
+        log::warn!(
+            "`{CHECKED}` cannot be written, so the next start checks the archive again: {error}"
+        );
     }
 }
 

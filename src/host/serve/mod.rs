@@ -111,7 +111,7 @@ impl Process {
         {
             config.founders.clear();
         }
-        let archiving = Archiving::load(&environment, &config, &machine)?;
+        let mut archiving = Archiving::load(&environment, &config, &machine)?;
         founding::create_if_missing(files, &config)?;
         let directory = open_directory(files, &settings, machine.name(), seed)?;
         let cluster = directory.identity().cluster;
@@ -126,7 +126,7 @@ impl Process {
             .as_ref()
             .map(|path| AuditLog::open(&environment, path, directory.path()))
             .transpose()?;
-        if let Some(archiving) = &archiving {
+        if let Some(archiving) = &mut archiving {
             archiving.check_once(&environment, &config, &directory, machine.name()).await?;
         }
         to_listen_at(network, &settings.listen).await?;

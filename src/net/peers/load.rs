@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::connection::KEEPALIVE_TIMEOUT;
 use super::date::ToldDate;
+use super::retention::RetentionReport;
 use crate::mutex::lock;
 use crate::room::Room;
 
@@ -30,6 +31,8 @@ pub(super) struct LinkLoad {
     pub(super) room: Mutex<Option<Room>>,
     /// What it last said about its clock. This outlasts the connection.
     pub(super) date: Mutex<Option<ToldDate>>,
+    /// What it last said about the retention of its archive.
+    pub(super) retention: Mutex<Option<RetentionReport>>,
 }
 
 /// Until when one direction of a link counts as busy.
@@ -57,6 +60,8 @@ impl LinkLoad {
             *lock(&self.room) = Some(room);
         } else if let Some(date) = ToldDate::from_ping(number) {
             *lock(&self.date) = Some(date);
+        } else if let Some(retention) = RetentionReport::from_ping(number) {
+            *lock(&self.retention) = Some(retention);
         } else if is_notice(number) {
             self.outgoing.extend(Instant::now(), Duration::from_nanos(number & !NOTICE));
         }
@@ -64,11 +69,12 @@ impl LinkLoad {
     }
 }
 
-/// Whether a ping reports the load, the room or the date, and measures no round trip.
+/// Whether a ping reports the load, the room, the date or the retention, and measures no round trip.
 pub(super) fn is_notice(number: u64) -> bool {
     number & NOTICE != 0
         || Room::from_ping(number).is_some()
         || ToldDate::from_ping(number).is_some()
+        || RetentionReport::from_ping(number).is_some()
 }
 
 impl BusyUntil {

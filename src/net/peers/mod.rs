@@ -34,6 +34,7 @@ mod load;
 mod log_limiter;
 mod machine;
 mod outbox;
+mod retention;
 mod stats;
 mod transport;
 
@@ -63,6 +64,7 @@ use jangada_raft::{MachineName, Message, ServerId};
 use self::connection::MAX_LARGE_FRAMES;
 use self::load::LinkLoad;
 use self::outbox::{MAX_CLIENT_ANSWER_BYTES, Outbox};
+use self::retention::RetentionReport;
 use self::stats::Counters;
 use super::handshake::{AdvertisedAddresses, FIRST_LEVEL, Hello, Lane, Role};
 use super::mutex::lock;
@@ -538,6 +540,19 @@ pub impl Peers {
             false => *lock(&self.shared.peer(id)?.load.date),
         };
         told.map(ToldDate::with_age)
+    }
+
+    /// Sends all servers a fingerprint of the archive's retention settings. The report may be lost.
+    fn tell_retention(&self, fingerprint: u64) {
+        for peer in self.shared.peers().values() {
+            peer.lane(Lane::Consensus).outbox.tell_retention(RetentionReport::to_ping(fingerprint));
+        }
+    }
+
+    /// Whether another server has reported this fingerprint within the last seconds.
+    fn has_retention(&self, id: ServerId, fingerprint: u64) -> bool {
+        let report = self.shared.peer(id).and_then(|peer| *lock(&peer.load.retention));
+        report.is_some_and(|it| it.confirms(fingerprint))
     }
 }
 

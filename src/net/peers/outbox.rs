@@ -55,6 +55,8 @@ struct Queue {
     notice: Option<u64>,
     /// A ping that says how much room the disk has.
     room: Option<u64>,
+    /// A ping with a fingerprint of the archive's retention settings.
+    retention: Option<u64>,
     /// The latest ping that says what the clock shows, and whether this connection has carried it.
     /// It outlasts a connection, so that a new leader has it before any vote.
     date: Option<u64>,
@@ -222,6 +224,11 @@ impl Outbox {
         self.wake.notify_one();
     }
 
+    pub(super) fn tell_retention(&self, number: u64) {
+        lock(&self.queue).retention = Some(number);
+        self.wake.notify_one();
+    }
+
     pub(super) fn tell_date(&self, number: u64) {
         let queue = &mut *lock(&self.queue);
         (queue.date, queue.has_sent_date) = (Some(number), false);
@@ -248,6 +255,7 @@ impl Outbox {
             batch.extend(queue.date.map(Frame::Ping));
         }
         batch.extend(queue.room.take().map(Frame::Ping));
+        batch.extend(queue.retention.take().map(Frame::Ping));
         batch.extend(queue.ping.take().map(Frame::Ping));
         batch.extend(queue.notice.take().map(Frame::Ping));
         batch.extend(queue.pong.take().map(Frame::Pong));

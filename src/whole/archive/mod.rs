@@ -2,6 +2,7 @@
 //! was reported stays for as long as the rule says, and its packs for the grace period after that.
 
 pub(crate) mod drill;
+pub(crate) mod faults;
 mod store;
 
 use std::cell::{Cell, RefCell};
@@ -19,9 +20,8 @@ use tokio::time::sleep;
 
 use self::store::{MOST_DELAY, ObjectStore};
 use crate::cluster::Cluster;
-use crate::faults::duration;
 use crate::history::{History, State, Transition};
-use crate::operator::{chores, eventually};
+use crate::operator::eventually;
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
@@ -47,12 +47,17 @@ struct Audit {
     /// The history of each cluster that writes to it, followed by those of its copies.
     histories: RefCell<Vec<Vec<History>>>,
     changes: Cell<u64>,
-    /// The points that were restored, by their names and times, with their packs.
-    restored: RefCell<BTreeMap<(String, i64), Vec<String>>>,
+    /// The points that were restored, by their names and times.
+    restored: RefCell<BTreeMap<(String, i64), Sighting>>,
+    /// Whether an object has been corrupted. That happens once, because all metadata has two copies.
+    has_corrupted: Cell<bool>,
     /// The points that `archive now` has reported, each with a time at which it was not yet
     /// replaced.
     reported: RefCell<Vec<(ArchivePoint, Duration)>>,
 }
+
+/// The packs of a point, and when a catalogue was last seen to name them.
+type Sighting = (Vec<String>, Duration);
 
 /// The place of an era's history in the [`Audit`].
 #[derive(Default)]
@@ -77,23 +82,6 @@ async fn keep_auditing(cluster: Cluster) {
         sleep(AUDIT_INTERVAL).await;
         cluster.report(cluster.lasting::<Audit>().check(&cluster).await);
     }
-}
-
-/// Makes the store slow, and lets some or all of its requests fail, for a while. Or its proxy loses
-/// a route, perhaps just when the leader changes.
-pub(crate) async fn disturb_store(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (failures, time) = (*rng.pick(&[0.0, 0.1, 0.1, 0.3, 1.0]), duration(rng) + KEPT);
-    let (audit, names) = (cluster.lasting::<Audit>(), *rng.pick(&["catalogues", "packs", ""]));
-    if rng.chance(0.7) && audit.store.deny(names, time) {
-        cluster.note(format_args!("the objects `{names}*` are denied for {time:?}"));
-        cluster.count("false 404");
-        chores::transfer(cluster, rng).await?;
-    } else {
-        cluster.note(format_args!("{failures} of the requests to the store fail for {time:?}"));
-        audit.store.disturb(failures, time);
-    }
-    sleep(time).await;
-    Ok(())
 }
 
 /// Runs `jangada archive now` from time to time, and may keep editing a large file.
@@ -161,11 +149,13 @@ pub(crate) async fn catch_up(cluster: &Cluster, rng: &mut Rng) -> Check<Option<A
     cluster.lasting::<Audit>().check(cluster).await.map(|()| point)
 }
 
-/// Checks that an idle cluster ends up with one point, and only the packs of that.
+/// Checks that an idle cluster ends up with one point, and only the packs of that, which hold no
+/// deleted data.
 pub(crate) async fn check_garbage(cluster: &Cluster, rng: &mut Rng) -> Check {
     if catch_up(cluster, rng).await?.is_none() {
         return Ok(());
     }
+    cluster.lasting::<Audit>().store.end_corruption();
     eventually("nothing_leaks", async || {
         sleep(MOST_DELAY).await;
         // After a drill, a new leader may begin another series.
@@ -181,8 +171,9 @@ pub(crate) async fn check_garbage(cluster: &Cluster, rng: &mut Rng) -> Check {
         let spare = copy
             .objects()
             .keys()
-            .find(|it| it.starts_with(&folder) && !needed.contains(it))
-            .cloned();
+            .map(|it| it.replacen("metadata/", "packs/", 1))
+            .find(|it| it.starts_with(&folder) && !needed.contains(it));
+        let spare = spare.or(own.packs_with_garbage().await.map_err(|it| it.to_string())?.pop());
         spare.map_or(Ok(()), |name| Err(format!("the archive still has {name}")))
     })
     .await
@@ -213,11 +204,14 @@ impl Audit {
         for point @ Point { summary, .. } in points.iter() {
             let lost = missing(&point.packs());
             ensure!(lost.is_none(), RESTORES, "{summary:?} lacks {lost:?}");
+            let (key, sighting) =
+                ((summary.id.clone(), summary.time_ms), (point.packs(), cluster.now()));
+            // A point is restored again whenever compaction has given it other packs.
             if self
                 .restored
                 .borrow_mut()
-                .insert((summary.id.clone(), summary.time_ms), point.packs())
-                .is_none()
+                .insert(key, sighting)
+                .is_none_or(|it| it.0 != point.packs())
             {
                 cluster.count("points restored");
                 let writers = self.histories.borrow()[self.store.owner_of(point.series())].clone();
@@ -227,7 +221,16 @@ impl Audit {
                     differences.push(found.unwrap_or_else(|it| Some(it.to_string())));
                 }
                 ensure!(differences.contains(&None), RESTORES, "{summary:?}: {differences:?}");
+                self.check_despite_corruption(point).await?;
             }
+        }
+        for ((id, _), (packs, seen_at)) in &*self.restored.borrow() {
+            let (lost, age) = (missing(packs), cluster.now() - *seen_at);
+            ensure!(
+                lost.is_none() || age >= GRACE,
+                STAYS,
+                "a restore of {id} lacks {lost:?} after {age:?}"
+            );
         }
         for (reported, current_at) in &*self.reported.borrow() {
             if points.named(&reported.id).is_some_and(|it| it.summary == *reported) {
@@ -240,17 +243,33 @@ impl Audit {
             });
             let age = cluster.now() - *current_at;
             ensure!(is_replaced && age >= KEPT, STAYS, "{reported:?} is gone after {age:?}");
-            let lost = self
-                .restored
-                .borrow()
-                .get(&(reported.id.clone(), reported.time_ms))
-                .and_then(|it| missing(it));
-            ensure!(
-                lost.is_none() || age >= KEPT + GRACE,
-                STAYS,
-                "a restore of {reported:?} lacks {lost:?} after {age:?}"
-            );
         }
+        Ok(())
+    }
+
+    /// Checks that a corrupted object costs a point only contents, and that their files are named.
+    async fn check_despite_corruption(&self, intact: &Point) -> Check {
+        let Some(bucket) = self.store.corrupted_copy() else { return Ok(()) };
+        // The point may be only in a catalogue whose second copy is still to come.
+        let points = points_in(bucket).await?;
+        let Some(point) = points.iter().find(|it| it.summary == intact.summary) else {
+            return Ok(());
+        };
+        let names_and_settings = async |point: &Point| {
+            let Files { files, lost, loss, settings, .. } = point.files("", &|_| {}).await?;
+            let names =
+                files.iter().map(|it| it.details.info.name.to_string()).chain(lost.into_keys());
+            let settings = settings.map(|it| (it.buckets, it.credentials.keys, it.locks));
+            Ok::<_, Error>((BTreeSet::from_iter(names), settings, loss))
+        };
+        let (expected, found) = (names_and_settings(intact).await, names_and_settings(point).await);
+        let is_same = matches!((&expected, &found), (Ok(one), Ok(other)) if one == other);
+        ensure!(
+            is_same,
+            "corruption_is_contained",
+            "{:?} is {found:?}, not {expected:?}",
+            point.summary
+        );
         Ok(())
     }
 }
@@ -286,6 +305,7 @@ async fn difference(point: &Point, state: &State) -> Result<Option<String>, Erro
         }
     }
     let is_whole = expected.is_empty()
+        && found.lost.is_empty()
         && point.summary.files == found.files.len() as u64
         && found.settings.is_some_and(|it| {
             it.buckets == state.buckets && it.credentials.keys == state.access_keys

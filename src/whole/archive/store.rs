@@ -3,6 +3,9 @@
 //!
 //! In some runs it lists exactly, but is behind a proxy that at times denies that objects exist. No
 //! archive could work with a store whose listings and reads both hide an object.
+//!
+//! In some runs it is write-once. And one of its objects may be corrupted: servers then get the
+//! corrupted form, while the audit still knows the intact one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -48,6 +51,17 @@ struct State {
     /// The beginning of the names that the proxy denies, and until when.
     denied: Option<(&'static str, Instant)>,
     overwritten: Option<String>,
+    is_write_once: bool,
+    corrupted: Option<(String, Corruption)>,
+}
+
+/// What has happened to a corrupted object.
+#[derive(Clone, Debug)]
+enum Corruption {
+    Missing,
+    Unreadable,
+    /// It is cut short or altered, and now has these bytes.
+    Replaced(Bytes),
 }
 
 /// The connection of one process, whose cluster has a number.
@@ -55,7 +69,10 @@ struct Connection(Arc<Inner>, usize, Mutex<Rng>);
 
 impl ObjectStore {
     pub(crate) fn connect(&self, cluster: usize, mut rng: Rng) -> Arc<dyn Bucket> {
-        lock(&self.0.state).has_proxy.get_or_insert_with(|| rng.chance(0.3));
+        let mut state = lock(&self.0.state);
+        if state.has_proxy.is_none() {
+            (state.has_proxy, state.is_write_once) = (Some(rng.chance(0.3)), rng.chance(0.3));
+        }
         Arc::new(Connection(self.0.clone(), cluster, Mutex::new(rng)))
     }
 
@@ -73,6 +90,43 @@ impl ObjectStore {
         let mut state = lock(&self.0.state);
         state.denied = (state.has_proxy == Some(true)).then(|| (names, Instant::now() + time));
         state.denied.is_some()
+    }
+
+    /// Corrupts one object, and returns its name and what has happened to it.
+    pub(super) fn corrupt(&self, rng: &mut Rng) -> Option<String> {
+        let (mut state, objects) = (self.0.settled(), self.0.objects.objects());
+        let folder = *rng.pick(&["format", "catalogues", "packs", "packs", "metadata"]);
+        let candidates =
+            Vec::from_iter(objects.iter().filter(|(name, _)| name.starts_with(folder)));
+        // The last objects are the ones that are still in use.
+        let (name, bytes) =
+            candidates.iter().rev().nth(rng.below(3) as usize).or(candidates.last())?;
+        let (place, mut flipped) = (rng.below(bytes.len() as u64) as usize, bytes.to_vec());
+        flipped[place] ^= 1;
+        let (what, corruption) = match rng.below(4) {
+            0 => ("is missing", Corruption::Missing),
+            1 => ("is unreadable", Corruption::Unreadable),
+            2 => ("is cut short", Corruption::Replaced(bytes.slice(..place))),
+            _ => ("has a flipped bit", Corruption::Replaced(flipped.into())),
+        };
+        state.lists_exactly |= matches!(corruption, Corruption::Missing);
+        state.corrupted = Some(((*name).clone(), corruption));
+        Some(format!("{name} {what}"))
+    }
+
+    pub(super) fn end_corruption(&self) {
+        lock(&self.0.state).corrupted = None;
+    }
+
+    /// Returns what a reader would get at this moment, if an object is corrupted. An unreadable object
+    /// is left out.
+    pub(super) fn corrupted_copy(&self) -> Option<Arc<MemoryBucket>> {
+        let (copy, (name, corruption)) = (self.copy(), lock(&self.0.state).corrupted.clone()?);
+        match corruption {
+            Corruption::Replaced(bytes) => copy.objects().insert(name, bytes),
+            Corruption::Missing | Corruption::Unreadable => copy.objects().remove(&name),
+        };
+        Some(copy)
     }
 
     /// Returns the number of changes so far, and an object that one of them has altered.
@@ -100,6 +154,10 @@ impl ObjectStore {
 }
 
 impl State {
+    fn corruption_of(&self, name: &str) -> Option<Corruption> {
+        self.corrupted.clone().filter(|it| it.0 == name).map(|it| it.1)
+    }
+
     fn denies(&self, name: &str) -> bool {
         self.denied.is_some_and(|(names, end)| name.starts_with(names) && Instant::now() < end)
     }
@@ -112,6 +170,7 @@ impl Inner {
         while let Some(due) = state.pending.first_entry().filter(|it| *it.key() <= Instant::now()) {
             let (at, changes) = due.remove_entry();
             for (name, new) in changes {
+                state.corrupted.take_if(|it| it.0 == name);
                 let old = objects.remove(&name);
                 objects.extend(new.clone().map(|it| (name.clone(), it)));
                 state.changes += 1;
@@ -159,14 +218,44 @@ impl Connection {
 
 impl Bucket for Connection {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()> {
-        Box::pin(self.request(Some((name, Some(bytes)))))
+        Box::pin(async move {
+            let is_locked = {
+                let state = self.0.settled();
+                let is_missing = matches!(state.corruption_of(name), Some(Corruption::Missing));
+                // Other bytes go through, so that the audit sees the attempt to overwrite.
+                state.is_write_once
+                    && !is_missing
+                    && self.0.objects.objects().get(name) == Some(&bytes)
+            };
+            self.request((!is_locked).then_some((name, Some(bytes)))).await?;
+            if is_locked {
+                Err(Error::Conflict("the store is write-once".to_owned()))
+            } else {
+                Ok(())
+            }
+        })
     }
 
     fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>> {
-        Box::pin(async {
+        Box::pin(async move {
             self.request(None).await?;
-            let is_denied = lock(&self.0.state).denies(name);
-            Ok(self.0.objects.get(name, range).await?.filter(|_| !is_denied))
+            let (is_denied, corruption) = {
+                let state = lock(&self.0.state);
+                (state.denies(name), state.corruption_of(name))
+            };
+            match corruption {
+                _ if is_denied => Ok(None),
+                None => self.0.objects.get(name, range).await,
+                Some(Corruption::Missing) => Ok(None),
+                Some(Corruption::Unreadable) => {
+                    Err(Error::Damaged(format!("{name} is unreadable")))
+                }
+                Some(Corruption::Replaced(bytes)) => {
+                    let [start, end] =
+                        [range.start, range.end].map(|it| bytes.len().min(it as usize));
+                    Ok(Some(bytes.slice(start..end)))
+                }
+            }
         })
     }
 
@@ -183,6 +272,9 @@ impl Bucket for Connection {
                 {
                     names.insert(name.to_owned());
                 }
+            }
+            if let Some((name, Corruption::Missing)) = &state.corrupted {
+                names.retain(|it| *name != format!("{folder}/{it}"));
             }
             Ok(names.into_iter().collect())
         })

@@ -3,6 +3,7 @@
 
 pub(crate) mod disk;
 
+use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -102,10 +103,15 @@ pub(crate) async fn interrupt_write(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
+/// How often a clock has been set wrongly in this era.
+#[derive(Default)]
+pub(crate) struct ClockShifts(pub(crate) Cell<u64>);
+
 /// Sets the wall clock of a machine forward or back for a while.
 pub(crate) async fn shift_clock(cluster: &Cluster, rng: &mut Rng) -> Check {
     let (machine, millis) = (cluster.any_machine(rng), rng.below(120_000) as i64 - 60_000);
     cluster.note(format_args!("the clock of {machine} is off by {millis} ms"));
+    cluster.shared::<ClockShifts>().0.update(|it| it + 1);
     machine.skew.store(millis, Relaxed);
     sleep(duration(rng)).await;
     machine.skew.store(0, Relaxed);

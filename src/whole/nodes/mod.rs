@@ -41,19 +41,7 @@ struct Service<'a> {
 }
 
 pub(crate) async fn service(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (founders, bucket) = (*rng.pick(&[1, 3, 3]), Arc::default());
-    let service = Service {
-        cluster,
-        network: Network::new(rng.fork()),
-        programs: (1..=founders + 1)
-            .map(|id| Program::new(id, founders, Arc::clone(&bucket), rng))
-            .collect(),
-        answers: RefCell::default(),
-        is_in_use: Cell::new(true),
-    };
-    for program in service.founders() {
-        program.start(cluster, &service.network, rng).await?;
-    }
+    let service = Service::start(cluster, rng).await?;
     let [first, second] = [rng.fork(), rng.fork()].map(|rng| service.user(rng));
     try_join!(biased; first, second, service.operator(rng))?;
     let ledger = service.read_everywhere().await?;
@@ -64,7 +52,24 @@ pub(crate) async fn service(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-impl Service<'_> {
+impl<'a> Service<'a> {
+    async fn start(cluster: &'a Cluster, rng: &mut Rng) -> Check<Self> {
+        let (founders, bucket) = (*rng.pick(&[1, 3, 3]), Arc::default());
+        let service = Service {
+            cluster,
+            network: Network::new(rng.fork()),
+            programs: (1..=founders + 1)
+                .map(|id| Program::new(id, founders, Arc::clone(&bucket), rng))
+                .collect(),
+            answers: RefCell::default(),
+            is_in_use: Cell::new(true),
+        };
+        for program in service.founders() {
+            program.start(cluster, &service.network, rng).await?;
+        }
+        Ok(service)
+    }
+
     fn founders(&self) -> &[Program] {
         &self.programs[..self.programs.len() - 1]
     }
@@ -235,8 +240,14 @@ impl Service<'_> {
         let points = crate::archive::points_in(self.programs[0].bucket.clone())
             .await
             .map_err(|it| it.text)?;
-        let (last, mut backup) =
-            (points.iter().next_back().ok_or("the archive is empty")?, Vec::new());
+        let Some(last) = points.iter().next_back() else {
+            // A machine that has never been given a command gets no point, because it may be waiting
+            // for a restore.
+            let backup = self.ask(id, "GET", "/v1/machine/backup", Bytes::new()).await?;
+            let is_unused = String::from_utf8_lossy(&backup).contains(r#""unused":true"#);
+            return if is_unused { Ok(backup) } else { Err("the archive is empty".to_owned()) };
+        };
+        let mut backup = Vec::new();
         let mut write = |bytes: &[u8]| {
             backup.extend(bytes);
             Ok(())
@@ -254,5 +265,32 @@ impl Service<'_> {
             Ok(response) if response.status().is_success() => Ok(response.into_body()),
             other => Err(format!("node {id} answers {method} {target} with {other:?}")),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jangada_engine::{ClockKind, run};
+
+    use super::*;
+    use crate::journal::Journal;
+    use crate::setup::Setup;
+
+    #[test]
+    fn a_machine_gets_its_first_point_with_its_first_command() {
+        let work = async {
+            let rng = &mut Rng::new(1);
+            let (setup, network) = (Setup::draw(rng), Network::new(rng.fork()));
+            let cluster = Cluster::new(setup, network, Rc::new(Journal::new(None)));
+            let service = Service::start(&cluster, rng).await?;
+            for expected in [0, 1] {
+                eventually("tool_ends", async || service.archived(1).await).await?;
+                let points = crate::archive::points_in(service.programs[0].bucket.clone()).await?;
+                assert_eq!(points.iter().count(), expected);
+                service.running_founder(rng).client().propose(7).await.unwrap();
+            }
+            Check::Ok(())
+        };
+        run(ClockKind::Virtual, Box::pin(work)).unwrap().unwrap();
     }
 }

@@ -104,16 +104,23 @@ fn voters(status: &Status) -> Vec<u64> {
     status.members.iter().filter(|it| it.membership == Membership::Voter).map(|it| it.id).collect()
 }
 
-/// Returns the machine that may lose data, unless the cluster could not survive that now. It is the
-/// same for a whole era, because damage can lie hidden until another machine has lost its copy.
-pub(crate) async fn expendable(cluster: &Cluster, rng: &mut Rng) -> Option<Rc<Machine>> {
+/// Waits a little until the cluster is healthy, and returns whether it then has three voters or more.
+pub(crate) async fn has_three_voters(cluster: &Cluster) -> bool {
     for _ in 0..20 {
         if let Ok(status) = health(cluster).await {
-            let chosen = cluster.shared::<Expendable>();
-            let machine = chosen.0.get_or_init(|| cluster.any_machine(rng));
-            return (voters(&status).len() >= 3 && !machine.is_retired()).then(|| machine.clone());
+            return voters(&status).len() >= 3;
         }
         sleep(POLL_INTERVAL).await;
     }
-    None
+    false
+}
+
+/// Returns the machine that may lose data, unless the cluster could not survive that now. It is the
+/// same for a whole era, because damage can lie hidden until another machine has lost its copy.
+pub(crate) async fn expendable(cluster: &Cluster, rng: &mut Rng) -> Option<Rc<Machine>> {
+    if !has_three_voters(cluster).await {
+        return None;
+    }
+    let machine = cluster.shared::<Expendable>().0.get_or_init(|| cluster.any_machine(rng)).clone();
+    (!machine.is_retired()).then_some(machine)
 }

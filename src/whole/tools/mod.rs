@@ -7,7 +7,7 @@ mod sync;
 
 use std::time::Duration;
 
-use jangada_client::internal::ClientPagesExt;
+use jangada_client::internal::ClientTuningExt;
 use jangada_client::{Client, Error};
 use tokio::time::{sleep, timeout};
 

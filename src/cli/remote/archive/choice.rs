@@ -1,17 +1,25 @@
 //! The arguments that name an archive, and one of its points.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clap::Args;
 use jangada::client::Error;
 use jangada::daemon::config::ArchiveSettings;
-use jangada_archive::internal::{Archive, Point, Points, open_bucket};
+use jangada_archive::internal::{Archive, Patience, Point, Points, open_bucket};
 use jangada_daemon::internal::{ArchiveSettingsExt, Environment};
+use tokio::time::Instant;
 
-use super::{Failure, Screen, moment, not_found};
+use super::{Failure, Screen, moment, not_found, print_error};
 use crate::cli::bootstrap::file;
+
+/// Without `--timeout`, a store that has never answered is tried for this long.
+const FIRST_CONTACT: Duration = Duration::from_secs(5);
+/// Without `--timeout`, a store that has answered before may fail for this long.
+const LONGEST_OUTAGE: Duration = Duration::from_secs(15 * 60);
+/// The least time between two reports that the store fails.
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 #[command(next_help_heading = "The archive")]
@@ -54,7 +62,7 @@ impl Source {
         self.archive.as_ref().is_some_and(|url| !url.is_empty() && url != "off")
     }
 
-    pub(in crate::cli) fn open(&self, timeout: Duration) -> Result<Archive, Failure> {
+    pub(in crate::cli::remote) fn open(&self, screen: &Screen) -> Result<Archive, Failure> {
         let Some((url, key)) = self.archive.as_ref().zip(self.archive_key.as_ref()) else {
             let why = "name the archive with JANGADA_ARCHIVE and JANGADA_ARCHIVE_KEY, which \
                        `jangada cluster env` prints, or with --archive and --archive-key";
@@ -62,7 +70,8 @@ impl Source {
         };
         let mut settings = ArchiveSettings::new(url, key);
         settings.credentials.clone_from(&self.archive_credentials);
-        let mut environment = Environment::system();
+        let (mut environment, timeout) = (Environment::system(), screen.timeout);
+        environment.archive_patience = patience(screen);
         environment.buckets =
             Arc::new(move |location, credentials| open_bucket(location, credentials, timeout));
         let opened = settings.open(&environment, true);
@@ -72,6 +81,24 @@ impl Source {
     pub(super) fn no_point(&self) -> Failure {
         not_found(format!("there is no point in {}", self.archive.as_deref().unwrap_or_default()))
     }
+}
+
+/// Returns how long requests to the store are retried, and says so while they are.
+fn patience(screen: &Screen) -> Patience {
+    let (is_quiet, reported_at) = (screen.is_quiet(), Mutex::new(None::<Instant>));
+    let on_retry = move |error: &Error, waited: Duration| {
+        let Ok(mut reported_at) = reported_at.lock() else { return };
+        let is_due = reported_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL);
+        if !is_quiet && waited >= FIRST_CONTACT && is_due {
+            *reported_at = Some(Instant::now());
+            print_error(&format!("jangada: {error}; still trying"));
+        }
+    };
+    let (at_first, later) = match screen.has_timeout {
+        true => (screen.timeout, screen.timeout),
+        false => (FIRST_CONTACT, LONGEST_OUTAGE),
+    };
+    Patience { at_first, later, on_retry: Arc::new(on_retry) }
 }
 
 impl Choice {
@@ -117,7 +144,10 @@ impl Choice {
             None => {
                 check_complete(points)?;
                 let time = at.map(|it| moment::parse(it, &jiff::Zoned::now())).transpose();
-                by_time(points, time.map_err(Failure::Usage)?, own)?
+                let time = time.map_err(Failure::Usage)?;
+                let point = by_time(points, time, own)?;
+                time.map_or(Ok(()), |time| check_order(points, point, time))?;
+                point
             }
         };
         if !screen.is_json() {
@@ -131,8 +161,25 @@ impl Choice {
 
 /// Fails if damage may hide points.
 pub(super) fn check_complete(points: &Points) -> Result<(), Failure> {
-    let advice = "Until then, --at needs the name of a point, because later ones may be hidden";
+    let advice = "Later points may be hidden, so name one from `jangada archive list` with --at";
     super::fail_for(points.faults.first().map(|(_, fault)| format!("{fault}. {advice}")))
+}
+
+/// Fails if the point that was `chosen` for a time follows a point from after that time. One of the
+/// two was then dated by a wrong clock.
+fn check_order(points: &Points, chosen: &Point, time: i64) -> Result<(), Failure> {
+    let series = Vec::from_iter(points.iter().filter(|it| it.series() == chosen.series()));
+    let earlier = series.iter().take_while(|it| it.summary.id != chosen.summary.id);
+    let Some(place) = earlier.clone().position(|it| it.summary.time_ms > time) else {
+        return Ok(());
+    };
+    let choices = series[place.saturating_sub(1)..=place].iter().copied().chain([chosen]);
+    Err(Error::Conflict(format!(
+        "the points around that time are out of order, because a server's clock was wrong. Give one \
+         of {}",
+        Vec::from_iter(choices.map(|it| format!("--at {}", describe(it)))).join("; ")
+    ))
+    .into())
 }
 
 /// Returns the last point up to a time, unless it is open which cluster is meant.

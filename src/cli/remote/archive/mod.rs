@@ -14,6 +14,7 @@ use indicatif::HumanDuration;
 use jangada::client::{Client, Error};
 use jangada::files::{ByteSize, FileDetails, escape_control};
 use jangada_archive::internal::{Files, Point, SILENCE};
+use jangada_client::internal::ClientArchiveExt;
 use jangada_client::internal::api::{ArchiveStatus, attributes};
 use serde_json::json;
 use tokio::sync::watch;
@@ -23,10 +24,6 @@ use self::choice::{Choice, Source};
 use super::backup::{files, progress_on};
 use super::failure::{FAILED, NOT_FOUND};
 use super::{ClientCommand, Failure, Fenced, Screen, WithOptions, print_error};
-
-const RESEND: &str = "Move the damaged objects away, and run `jangada archive now`: the cluster \
-                      sends again what it still has. Then move them back, because earlier points \
-                      need what is sound in them";
 
 #[derive(Subcommand)]
 pub(crate) enum ArchiveCommand {
@@ -49,7 +46,12 @@ pub(crate) struct List {
 }
 
 #[derive(Args)]
-pub(crate) struct Now {}
+pub(crate) struct Now {
+    /// Stop using these corrupted objects, as `archive verify` names them, and send again what the
+    /// cluster still has of them
+    #[arg(long, value_name = "OBJECT", num_args = 1.., value_parser = parse_object)]
+    resend: Vec<String>,
+}
 
 #[derive(Args)]
 pub(crate) struct Ls {
@@ -83,7 +85,7 @@ impl ClientCommand for List {
     }
 
     async fn run(&self, _: &Client, screen: &Screen) -> Result<(), Failure> {
-        let points = self.source.open(screen.timeout)?.points().await?;
+        let points = self.source.open(screen)?.points().await?;
         if points.series.is_empty() {
             choice::check_complete(&points)?;
             return Err(self.source.no_point());
@@ -118,7 +120,7 @@ impl ClientCommand for Now {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let bar = screen.files("chunks");
         let (sent, mut changes) = watch::channel(0);
-        let asked = client.archive_now(|now, all| {
+        let asked = client.archive_now_without(self.resend.clone(), |now, all| {
             sent.send_if_modified(|before| std::mem::replace(before, now) != now);
             progress_on(&bar)(now as usize, all as usize);
         });
@@ -151,7 +153,7 @@ impl ClientCommand for Ls {
     }
 
     async fn run(&self, _: &Client, screen: &Screen) -> Result<(), Failure> {
-        let points = self.choice.points(&self.choice.source.open(screen.timeout)?).await?;
+        let points = self.choice.points(&self.choice.source.open(screen)?).await?;
         let point = self.choice.choose(&points, None, screen)?;
         let (found, mut out) =
             (files_of(&point, self.prefix.as_deref(), screen).await?, screen.out());
@@ -174,17 +176,25 @@ impl ClientCommand for Ls {
             }
         }
         out.flush()?;
-        fail_for(found.loss)
+        for (name, why) in &found.lost {
+            print_error(&format!("jangada: `{name}` cannot be restored: {why}"));
+        }
+        fail_for(found.loss)?;
+        if found.lost.is_empty() { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
     }
 }
 
 impl ClientCommand for Verify {
+    fn logs_progress(&self) -> bool {
+        true
+    }
+
     fn uses_cluster(&self) -> bool {
         false
     }
 
     async fn run(&self, _: &Client, screen: &Screen) -> Result<(), Failure> {
-        let archive = self.choice.source.open(screen.timeout)?;
+        let archive = self.choice.source.open(screen)?;
         let points = self.choice.points(&archive).await?;
         let one = self
             .choice
@@ -198,6 +208,7 @@ impl ClientCommand for Verify {
         bar.finish_and_clear();
         let verdict = verdict?;
         verdict.faults.iter().for_each(|fault| print_error(&format!("jangada: {fault}")));
+        verdict.warnings.iter().for_each(|it| screen.say(format_args!("jangada: warning: {it}")));
         for name in &verdict.damaged_files {
             print_error(&format!("jangada: `{name}` cannot be restored"));
         }
@@ -209,12 +220,20 @@ impl ClientCommand for Verify {
                 (moment::format(last.time_ms), ByteSize(verdict.bytes), verdict.objects);
             format!("the archive is sound: {count} up to {time}, {bytes} in {objects} objects")
         } else {
-            let advice = match verdict.damaged_points.contains(&last.id) {
-                true => RESEND.to_owned(),
-                false => format!("The latest, {}, is whole", last.id),
-            };
             let affected = verdict.damaged_points.len();
-            format!("the archive is not sound: the damage affects {affected} of {count}. {advice}")
+            let mut message =
+                format!("the archive is not sound: the damage affects {affected} of {count}");
+            if !verdict.damaged_points.contains(&last.id) {
+                message += &format!(". The latest, {}, is whole", last.id);
+            }
+            if !verdict.objects_to_resend.is_empty() {
+                let objects = verdict.objects_to_resend.join(" ");
+                message += &format!(
+                    ". If the cluster still runs, this repairs all that it still has:\n  \
+                     jangada archive now --resend {objects}"
+                );
+            }
+            message
         };
         let mut summary = json!(verdict);
         (summary["sound"], summary["points"]) = (is_sound.into(), points.len().into());
@@ -232,7 +251,12 @@ async fn files_of(point: &Point, prefix: Option<&str>, screen: &Screen) -> Resul
     let found = point.files(name, &|passed| bar.set_position(passed >> 20 << 20)).await;
     bar.finish_and_clear();
     match found? {
-        found if found.files.is_empty() && found.loss.is_none() && !name.is_empty() => {
+        found
+            if found.files.is_empty()
+                && found.lost.is_empty()
+                && found.loss.is_none()
+                && !name.is_empty() =>
+        {
             let advice = match name.contains(['*', '?']) {
                 true => "name a folder, without a pattern",
                 false if found.is_lock => "that was a lock, and locks are not restored",
@@ -242,6 +266,18 @@ async fn files_of(point: &Point, prefix: Option<&str>, screen: &Screen) -> Resul
             Err(not_found(format!("the point {id} has no file or folder `{name}`: {advice}")))
         }
         found => Ok(found),
+    }
+}
+
+/// Parses the name of a pack or of its metadata copy, with or without the prefix of the archive.
+fn parse_object(text: &str) -> Result<String, String> {
+    let parts = Vec::from_iter(jangada_text::trim(text).split('/'));
+    match parts.last_chunk() {
+        Some(name @ ["packs" | "metadata", _, _]) => Ok(name.join("/")),
+        _ => {
+            Err("expected a name such as `packs/SERIES/1-2-3`, as `archive verify` prints"
+                .to_owned())
+        }
     }
 }
 

@@ -6,6 +6,12 @@ use jiff::{Timestamp, Zoned};
 
 /// Parses a moment, in the zone of `now` unless it names one. Returns milliseconds of Unix time.
 pub(super) fn parse(text: &str, now: &Zoned) -> Result<i64, String> {
+    let span = jangada_text::trim(text).trim_start_matches('-').trim_end_matches(" ago");
+    if let Some(number) = jangada_text::months_or_minutes(span) {
+        return Err(format!(
+            "`{number}M` can mean months or minutes: write `{number} months ago` or `{number} minutes ago`"
+        ));
+    }
     let plain =
         Vec::from_iter(jangada_text::words(text)).join(" ").to_lowercase().replace('/', "-");
     let text = text.escape_debug();

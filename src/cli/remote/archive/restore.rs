@@ -3,16 +3,18 @@
 use std::cell::OnceCell;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
 use jangada::client::{Client, Error, MachineBackup, MachineSource};
 use jangada_archive::internal::{Files, Point};
 use jangada_client::internal::{ClientMembersExt, MachineBackupExt};
-use jangada_sync::internal::{Extracted, extract, local_error};
+use jangada_sync::internal::{Extracted, extract, local_error, plan_extraction};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
 use super::super::backup::RestoreRules;
+use super::super::backup::report::dry_run;
 use super::super::failure::code_of;
 use super::choice::Own;
 use super::{
@@ -43,12 +45,16 @@ impl ClientCommand for Restore {
         self.to.is_none()
     }
 
+    fn logs_progress(&self) -> bool {
+        true
+    }
+
     fn resumption(&self) -> Option<String> {
         self.chosen.get().map(|id| format!("; to go on, repeat the command with `--at {id}`"))
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let points = self.choice.points(&self.choice.source.open(screen.timeout)?).await?;
+        let points = self.choice.points(&self.choice.source.open(screen)?).await?;
         let own = if self.uses_cluster() && points.series.len() > 1 {
             series_of(client).await?
         } else {
@@ -71,17 +77,18 @@ impl ClientCommand for Restore {
                          of all files; see `jangada bucket show`",
                     );
                 }
-                let infos = found.files.iter().map(|it| &it.details.info);
-                let unhashed = infos.filter(|it| !it.hash.is_known()).map(|it| it.size).sum();
-                let bar = screen.bytes("hash", unhashed);
-                let backup = found.into_backup(&|bytes| bar.inc(bytes)).await;
-                bar.finish_and_clear();
-                let source = self.rules.select(backup?)?;
-                self.rules.restore_files(client, screen, &source, "the point").await
+                let bar = screen.bytes("restore", total_bytes(&found));
+                let counted = bar.clone();
+                let backup = found.into_backup(Arc::new(move |bytes| counted.inc(bytes))).await?;
+                let source = self.rules.select(backup);
+                self.rules.restore_files((client, screen), (&source, "the point"), Some(&bar)).await
             }
         };
         match restored {
             Ok(()) | Err(Failure::AlreadyReported(_)) => fail_for(loss).and(restored),
+            Err(Failure::Client(Error::Unavailable(why))) => {
+                Err(Error::Unavailable(why + &self.resumption().unwrap_or_default()).into())
+            }
             failed => failed,
         }
     }
@@ -89,10 +96,14 @@ impl ClientCommand for Restore {
 
 impl Restore {
     async fn extract(&self, found: &Files, dir: &Path, screen: &Screen) -> Result<(), Failure> {
-        let bar = screen.bytes("restore", found.files.iter().map(|it| it.details.info.size).sum());
-        let done = extract(found, dir, self.rules.replace, &|bytes| bar.inc(bytes)).await;
-        bar.finish_and_clear();
-        let Extracted { stored, present, failed } = done?;
+        let (written, Extracted { stored, present, failed }) = if self.rules.dry_run {
+            plan_extraction(found, dir, self.rules.replace)
+        } else {
+            let bar = screen.bytes("restore", total_bytes(found));
+            let done = extract(found, dir, self.rules.replace, &|bytes| bar.inc(bytes)).await;
+            bar.finish_and_clear();
+            (Vec::new(), done?)
+        };
         let mut message = format!("{} restored, {present} already there", files(stored));
         for (name, error) in &failed {
             print_error(&format!("jangada: `{name}` is not restored: {error}"));
@@ -102,10 +113,14 @@ impl Restore {
         }
         let errors =
             failed.iter().map(|(name, error)| json!({ "name": name, "error": error.to_string() }));
-        screen.show(
-            &json!({ "stored": stored, "present": present, "failed": Vec::from_iter(errors) }),
-            message,
-        )?;
+        let errors = Vec::from_iter(errors);
+        match self.rules.dry_run {
+            true => dry_run(screen, &written, present, (Vec::new(), json!({ "failed": errors })))?,
+            false => screen.show(
+                &json!({ "stored": stored, "present": present, "failed": errors }),
+                message,
+            )?,
+        }
         let code = failed
             .values()
             .map(code_of)
@@ -122,9 +137,6 @@ impl Restore {
     ) -> Result<(), Failure> {
         let dir = self.to.clone().unwrap_or_else(std::env::temp_dir);
         let failed = |error| local_error(&dir, error);
-        let mut file = std::fs::create_dir_all(&dir)
-            .and_then(|()| NamedTempFile::new_in(&dir))
-            .map_err(failed)?;
         let path = MachineBackup::file_at(&dir);
         if self.to.is_some() && path.exists() && !self.rules.replace {
             return Err(Error::Conflict(format!(
@@ -133,6 +145,13 @@ impl Restore {
             ))
             .into());
         }
+        if self.to.is_some() && self.rules.dry_run {
+            let written = [(&*path.to_string_lossy(), path.exists())];
+            return dry_run(screen, &written, 0, (Vec::new(), json!({})));
+        }
+        let mut file = std::fs::create_dir_all(&dir)
+            .and_then(|()| NamedTempFile::new_in(&dir))
+            .map_err(failed)?;
         let bar = screen.bytes("fetch", point.summary.bytes);
         let written = point
             .write_backup(&mut |bytes| bar.wrap_write(&mut file).write_all(bytes).map_err(failed))
@@ -149,6 +168,10 @@ impl Restore {
             format!("{} is a backup for `jangada restore`", path.display()),
         )?)
     }
+}
+
+fn total_bytes(found: &Files) -> u64 {
+    found.files.iter().map(|it| it.details.info.size).sum()
 }
 
 /// Returns the series in which a cluster has points, if its leader tells.

@@ -67,6 +67,22 @@ pub(super) fn report_sound(
     Ok(screen.show(&summary, format!("{what} is sound, and has {}", contents(backup)))?)
 }
 
+/// Says what [`restore`] would do. Only the nodes can tell whether they can read the state.
+pub(super) async fn describe_restore(
+    client: &Client,
+    screen: &Screen,
+    source: &MachineSource,
+    replace: bool,
+) -> Result<(), Failure> {
+    client.status().await?;
+    let condition = if replace { "" } else { ", unless the machine has been given a command" };
+    let message = format!(
+        "would replace the whole state of the cluster by {}{condition}",
+        contents(source.backup())
+    );
+    Ok(screen.show(&json!({ "dry_run": true, "backup": source.backup() }), message)?)
+}
+
 pub(super) async fn restore(
     client: &Client,
     screen: &Screen,

@@ -2,14 +2,13 @@
 //! back. The client library does the work; this module opens the files and shows the progress.
 
 mod machine;
-mod report;
+pub(super) mod report;
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
 
 use clap::Args;
 use indicatif::ProgressBar;
@@ -17,8 +16,7 @@ use jangada::actors::Consistency;
 use jangada::client::{
     self, BackupSource, Client, Content, Error, MachineBackup, MachineSource, Verification,
 };
-use jangada::files::Timestamp;
-use jangada_client::internal::BackupSourceArchiveExt;
+use jangada_client::internal::{BackupSourceArchiveExt, ClientRestoreExt, Expired, RestoreOptions};
 use serde_json::{Value, json};
 
 use self::machine::Input;
@@ -66,8 +64,8 @@ pub(crate) struct Restore {
 /// What a restore into a cluster brings back, and what it may replace.
 #[derive(Args)]
 pub(super) struct RestoreRules {
-    /// Replace existing files that have other contents or attributes, and the settings of buckets;
-    /// or the state of a node's machine, although it has been given commands
+    /// Replace existing files that have other contents or attributes, and the settings of buckets, and
+    /// with --credentials bring back revoked access keys; or replace the state of a node's machine, although it has been given commands
     #[arg(long)]
     pub(super) replace: bool,
     /// Also bring back the access keys, tokens and limits; needs the role `admin`
@@ -78,11 +76,14 @@ pub(super) struct RestoreRules {
     no_settings: bool,
     /// What to do with files that have expired since, by the rules of their bucket
     #[arg(long, value_name = "ACTION")]
-    expired: Option<Expired>,
+    expired: Option<ExpiredFlag>,
+    /// Only print what would be done
+    #[arg(short = 'n', long)]
+    pub(super) dry_run: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
-enum Expired {
+enum ExpiredFlag {
     /// Restore the saved rules switched off
     Keep,
     /// Let the rules delete them again
@@ -91,21 +92,8 @@ enum Expired {
 
 impl RestoreRules {
     /// Leaves out of a backup the settings that are not wanted.
-    pub(super) fn select(&self, mut source: BackupSource) -> Result<BackupSource, Failure> {
-        if self.no_settings {
-            return Ok(source.without_settings());
-        }
-        if self.expired != Some(Expired::Delete) {
-            let buckets = source.keep_expired_files(now());
-            if self.expired.is_none() && !buckets.is_empty() {
-                return Err(Failure::Usage(format!(
-                    "the saved expiry rules of {} would delete restored files at once: add \
-                     `--expired delete`, or `--expired keep` to restore those rules switched off",
-                    report::some_of(&buckets)
-                )));
-            }
-        }
-        Ok(source)
+    pub(super) fn select(&self, source: BackupSource) -> BackupSource {
+        if self.no_settings { source.without_settings() } else { source }
     }
 
     pub(super) async fn restore_machine(
@@ -119,53 +107,57 @@ impl RestoreRules {
                 "the backup of a state machine has no credentials".to_owned(),
             ));
         }
-        machine::restore(client, screen, source, self.replace).await
+        match self.dry_run {
+            true => machine::describe_restore(client, screen, source, self.replace).await,
+            false => machine::restore(client, screen, source, self.replace).await,
+        }
     }
 
     /// Restores a backup whose settings have been [selected](Self::select), and reports on that.
+    /// `fetched` is the progress bar of a source that reports the bytes which it fetches.
     pub(super) async fn restore_files(
         &self,
-        client: &Client,
-        screen: &Screen,
-        source: &BackupSource,
-        what: &str,
+        (client, screen): (&Client, &Screen),
+        (source, what): (&BackupSource, &str),
+        fetched: Option<&ProgressBar>,
     ) -> Result<(), Failure> {
-        let present = buckets::warn_before_restore(client, source.backup()).await;
-        let deleting = source.buckets_that_delete_files(&present, self.replace, now());
-        if !deleting.is_empty() && self.expired != Some(Expired::Delete) {
-            return Err(Failure::Usage(format!(
-                "the present expiry rules of {} would delete restored files at once: change them \
-                 first with `jangada bucket set`, or add `--expired delete`",
-                report::some_of(&deleting)
-            )));
-        }
-        // The limits come before the files, which may need them.
-        let credentials = match self.credentials {
-            true => report::credentials(screen, &client.restore_credentials(source).await?),
-            false => Ok(()),
+        let expired = match self.expired {
+            None => Expired::Refuse,
+            Some(ExpiredFlag::Keep) => Expired::Keep,
+            Some(ExpiredFlag::Delete) => Expired::Delete,
         };
-        let bar = screen.files("restore");
-        let done = client.restore_from(source, self.replace, progress_on(&bar)).await;
-        bar.finish_and_clear();
-        match done {
+        let (replace, credentials) = (self.replace, self.credentials);
+        let options =
+            RestoreOptions { replace, credentials, expiry: Some((buckets::now(), expired)) };
+        let plan = match client.plan_restore(source, options).await {
             Err(Error::Refused(mut refusal)) if refusal.code == OTHER_MACHINE => {
                 refusal.detail =
                     format!("{what} is a backup of the file store, but {}", refusal.detail);
-                Err(Error::Refused(refusal).into())
+                return Err(Error::Refused(refusal).into());
             }
-            done => {
-                let mut done = done?;
-                if self.credentials {
-                    done.left_out.keys = Some(Vec::new());
-                }
-                report::restore(screen, &done).and(credentials)
-            }
+            plan => plan?,
+        };
+        buckets::print_effects(screen, &plan.effects, true);
+        if self.dry_run {
+            return report::plan(screen, &plan);
         }
+        let bar = match fetched {
+            Some(bytes) => {
+                bytes.reset();
+                bytes.set_length(plan.files().map(|(entry, _)| entry.size).sum());
+                ProgressBar::hidden()
+            }
+            None => screen.files("restore"),
+        };
+        let done = client.carry_out(plan, progress_on(&bar)).await;
+        fetched.unwrap_or(&bar).finish_and_clear();
+        let (mut done, credentials) = done?;
+        if credentials.is_some() {
+            done.left_out.keys = Some(Vec::new());
+        }
+        let credentials = credentials.map_or(Ok(()), |it| report::credentials(screen, &it));
+        report::restore(screen, &done).and(credentials)
     }
-}
-
-fn now() -> Timestamp {
-    Timestamp::from_seconds(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed())
 }
 
 /// The code with which a node refuses a request about files.
@@ -315,6 +307,10 @@ impl ClientCommand for Backup {
 }
 
 impl ClientCommand for Restore {
+    fn logs_progress(&self) -> bool {
+        true
+    }
+
     fn reads_standard_input(&self) -> bool {
         jangada_text::is_standard(&self.dir)
     }
@@ -324,7 +320,7 @@ impl ClientCommand for Restore {
             None => {}
             Some(Input { is_of_machine: false, consumed, file, what }) => {
                 self.archive =
-                    Some(self.rules.select(BackupSource::archive_after(&consumed, file, &what)?)?);
+                    Some(self.rules.select(BackupSource::archive_after(&consumed, file, &what)?));
             }
             Some(pipe) if !pipe.consumed.is_empty() || self.reads_standard_input() => {
                 let (all, what) = pipe.into_reader();
@@ -341,9 +337,11 @@ impl ClientCommand for Restore {
         }
         let source = match &self.archive {
             Some(archive) => archive,
-            None => &self.rules.select(BackupSource::folder(&self.dir).await?)?,
+            None => &self.rules.select(BackupSource::folder(&self.dir).await?),
         };
-        self.rules.restore_files(client, screen, source, &jangada_text::name(&self.dir)).await
+        self.rules
+            .restore_files((client, screen), (source, &jangada_text::name(&self.dir)), None)
+            .await
     }
 }
 

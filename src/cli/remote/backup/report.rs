@@ -2,11 +2,14 @@
 //! and what the backup does not bring back.
 
 use std::collections::BTreeMap;
+use std::io::Write;
 
 use jangada::client::{
     Error, FailedFile, LeftOut, NewLimits, RestoreReport, RestoredCredentials, Verification,
 };
-use serde_json::json;
+use jangada::files::escape_control;
+use jangada_client::internal::RestorePlan;
+use serde_json::{Value, json};
 
 use super::super::failure::{FAILED, code_of};
 use super::super::{Failure, Screen, print_error};
@@ -54,6 +57,52 @@ pub(super) fn credentials(screen: &Screen, done: &RestoredCredentials) -> Result
         .map_or(Ok(()), |first| Err(Failure::AlreadyReported(code_of(&first.error))))
 }
 
+/// Prints the plan of a restore into a cluster, and fails as that restore is known to.
+pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failure> {
+    let RestoreReport { present, failed, unconfigured_buckets, doubts, .. } = &plan.report;
+    let mut written =
+        Vec::from_iter(plan.files().map(|(entry, replaces)| (&*entry.name, replaces)));
+    written.sort_unstable();
+    let buckets = Vec::from_iter(plan.changed_buckets());
+    doubts.iter().for_each(warn);
+    print_failures(failed);
+    print_unconfigured(unconfigured_buckets);
+    let mut lines = Vec::from_iter(buckets.iter().map(|it| format!("configure {it}")));
+    lines.extend(plan.credential_effects().iter().map(|it| format!("afterwards, {it}")));
+    let more = json!({
+        "failed": failed, "configured_buckets": buckets, "unconfigured_buckets": unconfigured_buckets,
+        "credentials": plan.credential_effects(), "rules": plan.effects, "doubts": doubts,
+    });
+    dry_run(screen, &written, *present, (lines, more))?;
+    outcome(&plan.report)
+}
+
+/// Prints the files that a dry run would write, each with whether it would replace another, and then
+/// `more` of the plan: as lines, or as the members of a JSON object.
+pub(in crate::cli) fn dry_run(
+    screen: &Screen,
+    written: &[(&str, bool)],
+    present: usize,
+    (lines, mut more): (Vec<String>, Value),
+) -> Result<(), Failure> {
+    let names =
+        |replacing| Vec::from_iter(written.iter().filter(|it| it.1 == replacing).map(|it| it.0));
+    if screen.is_json() {
+        (more["dry_run"], more["present"]) = (true.into(), present.into());
+        (more["store"], more["replace"]) = (names(false).into(), names(true).into());
+        return Ok(screen.print_json(&more)?);
+    }
+    let mut out = screen.out();
+    for (name, replaces) in written {
+        writeln!(out, "{} {}", if *replaces { "replace" } else { "store" }, escape_control(name))?;
+    }
+    lines.iter().try_for_each(|line| writeln!(out, "{}", escape_control(line)))?;
+    out.flush()?;
+    let (count, replaced) = (files(written.len()), names(true).len());
+    screen.say(format!("would restore {count}, replacing {replaced}; {present} already there"));
+    Ok(())
+}
+
 pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Failure> {
     let RestoreReport { stored, present, failed, not_tried, skipped_markers, .. } = report;
     report.doubts.iter().for_each(warn);
@@ -83,9 +132,7 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
         left_out(&report.left_out).for_each(|it| screen.say(format!("left out: {it}")));
     }
     print_failures(failed);
-    for FailedFile { name, error, .. } in &report.unconfigured_buckets {
-        warn(format!("not restored: the settings of the bucket `{name}`: {error}"));
-    }
+    print_unconfigured(&report.unconfigured_buckets);
     if !report.configured_buckets.is_empty() && !screen.is_json() {
         screen.say(format!(
             "the saved settings, with any public access and expiry, are in force for {}",
@@ -100,8 +147,19 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
         message += &format!(", {not_tried} not tried: repeat the command to go on");
     }
     screen.show(report, message)?;
+    outcome(report)
+}
+
+fn print_unconfigured(buckets: &[FailedFile]) {
+    for FailedFile { name, error, .. } in buckets {
+        warn(format!("not restored: the settings of the bucket `{name}`: {error}"));
+    }
+}
+
+/// Returns the failure with which a restore ends, if anything was not restored.
+fn outcome(report: &RestoreReport) -> Result<(), Failure> {
     let mut codes =
-        failed.iter().chain(&report.unconfigured_buckets).map(|file| code_of(&file.error));
+        report.failed.iter().chain(&report.unconfigured_buckets).map(|file| code_of(&file.error));
     match codes.next() {
         None if !report.is_altered => Ok(()),
         Some(first) if codes.all(|code| code == first) => Err(Failure::AlreadyReported(first)),

@@ -18,9 +18,18 @@ use serde_json::json;
 use self::flags::{
     parse_name, parse_origin, parse_prefix, parse_quota, parse_rule, read_settings, unless_none,
 };
+pub(super) use self::report::{
+    Written, expiry_of, now, print_effects, public_buckets, warn_of_expiry,
+};
 use self::report::{describe, public, quota};
-pub(super) use self::report::{expiry_of, public_buckets, warn_before_restore, warn_of_expiry};
 use super::{ClientCommand, Failure, Screen, WithOptions, print_result};
+
+/// Returns the rule for `--cors`. A page that posts a form finds the file's address in `Location`.
+fn cors_rule(origins: Vec<String>) -> CorsRule {
+    let mut rule = CorsRule::for_origins(origins);
+    rule.expose_headers.push("Location".to_owned());
+    rule
+}
 
 const EXAMPLES: &str = "\
 Examples:
@@ -161,9 +170,8 @@ impl Set {
         if let Some(lists) = &self.cors {
             let origins = unless_none(lists).iter().flat_map(|list| jangada_text::list(list));
             let origins: Vec<_> = origins.map(parse_origin).collect::<Result<_, _>>()?;
-            change.cors = Some(Vec::from_iter(
-                (!unless_none(lists).is_empty()).then(|| CorsRule::for_origins(origins)),
-            ));
+            change.cors =
+                Some(Vec::from_iter((!unless_none(lists).is_empty()).then(|| cors_rule(origins))));
         }
         if let Some(rules) = &self.expire {
             change.expiry = Some(

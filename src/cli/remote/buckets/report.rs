@@ -1,13 +1,15 @@
-//! Puts the settings of a bucket into words, also for `status`, `stat` and `restore`.
+//! Puts the settings of a bucket into words, and says what they do to the files that a command writes.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
 
 use jangada::actors::Consistency;
-use jangada::client::{Backup, Client, Error, FileDetails};
+use jangada::client::{Client, Error, FileDetails};
 use jangada::files::{Bucket, BucketSettings, ByteSize, ExpiryRule, Timestamp, escape_control};
 use jangada_client::internal::api::attributes::format_time;
+use jangada_client::internal::{BucketEffects, FileFacts, RuleEffects};
 
+use super::Screen;
 use crate::cli::print_error;
 
 /// How long a command waits for settings that it only mentions.
@@ -22,29 +24,95 @@ pub(in crate::cli) async fn public_buckets(
     Ok(all.filter(|it| it.settings.is_public()).map(|it| (it.name, public(&it.settings))).collect())
 }
 
-/// Names the present settings that would publish or delete the files of a backup. Returns the
-/// buckets that have settings, if the cluster tells.
-pub(in crate::cli) async fn warn_before_restore(client: &Client, backup: &Backup) -> Vec<Bucket> {
-    let saved: BTreeSet<_> =
-        backup.files.iter().filter_map(|file| Some(file.name.split_once('/')?.0)).collect();
-    if saved.is_empty() {
-        return Vec::new();
-    }
-    let all = client.with_timeout(PATIENCE).configured_buckets(Consistency::Linearizable).await;
-    for Bucket { name, settings, .. } in all.iter().flatten().filter(|it| saved.contains(&*it.name))
-    {
-        let public = settings.is_public().then(|| format!("shows everybody {}", public(settings)));
-        for effect in public
-            .into_iter()
-            .chain(settings.expiry.iter().map(|it| format!("deletes {}", expiry(it))))
-        {
-            print_error(&format!("jangada: at present, the bucket {name} {effect}"));
-        }
-    }
-    all.unwrap_or_default()
+pub(in crate::cli) fn now() -> Timestamp {
+    Timestamp::from_seconds(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed())
 }
 
-/// Names the rules that delete old files below a prefix, for a command that keeps the times of files.
+/// The file or the folder that a command has written.
+pub(in crate::cli) struct Written<'a> {
+    /// The name of the file, or that of the folder with its `/`.
+    pub(in crate::cli) name: &'a str,
+    /// Whether the content comes from the cluster, where it may have been private.
+    pub(in crate::cli) was_stored: bool,
+}
+
+impl Written<'_> {
+    /// Says what the rules of the bucket do to these files. A token that may not read gets no report.
+    pub(in crate::cli) async fn report(&self, client: &Client, screen: &Screen) {
+        match self.effects(client).await {
+            Ok(effects) => print_effects(screen, &effects, self.was_stored),
+            // A rule may have deleted the file already.
+            Err(error) if error.code() == "no_such_file" => warn_of_expiry(client, self.name).await,
+            Err(Error::Refused(_)) => {}
+            Err(error) => {
+                screen.say(format!("jangada: the rules of the bucket were not checked: {error}"));
+            }
+        }
+    }
+
+    async fn effects(&self, client: &Client) -> Result<RuleEffects, Error> {
+        let (mut effects, client, now) =
+            (RuleEffects::default(), client.with_timeout(PATIENCE), now());
+        let Some((bucket, _)) = self.name.split_once('/') else { return Ok(effects) };
+        let Bucket { settings, .. } = client.bucket_details(bucket).await?;
+        if !settings.is_public() && settings.expiry.is_empty() {
+            return Ok(effects);
+        }
+        let mut add = |FileDetails { file, attributes, ttl_ms, .. }: &FileDetails| {
+            if ttl_ms.is_none() {
+                effects.add(
+                    &settings,
+                    FileFacts { name: &file.name, size: file.size, attributes },
+                    now,
+                );
+            }
+        };
+        if self.name.ends_with('/') {
+            let mut list = client.list(self.name, Consistency::Linearizable);
+            while let Some(page) = list.next_page().await? {
+                page.files.iter().for_each(&mut add);
+            }
+        } else {
+            add(&client.details(self.name, None, Consistency::Linearizable).await?);
+        }
+        Ok(effects)
+    }
+}
+
+/// Says which files the rules of buckets publish or delete. `--quiet` hides no immediate deletion, and
+/// no publication of content that `may_have_been_private`.
+pub(in crate::cli) fn print_effects(
+    screen: &Screen,
+    effects: &RuleEffects,
+    may_have_been_private: bool,
+) {
+    for (name, effects) in &effects.0 {
+        let BucketEffects { settings, public: readable, listed, expired, expiring, first_expiry } =
+            effects;
+        let shown = if readable.count > 0 { readable } else { listed };
+        if shown.count > 0 {
+            let note = format!(
+                "jangada: the bucket {name} shows everybody {}, and so {shown}",
+                public(settings)
+            );
+            if may_have_been_private { print_error(&note) } else { screen.say(note) }
+        }
+        let Some((date, rule)) = first_expiry else { continue };
+        let start = format!("the bucket {name} deletes {}", expiry(rule));
+        match expired.count {
+            0 => screen.say(format!(
+                "jangada: {start}, and so {expiring} from {:.10} on",
+                format_time(*date)
+            )),
+            _ => print_error(&format!(
+                "jangada: warning: {start}, counted from their times, and so {expired} within an hour. \
+                 To keep a file, move it elsewhere, or change the rule with `jangada bucket set`"
+            )),
+        }
+    }
+}
+
+/// Names the rules that delete old files below a prefix, if the files themselves cannot be examined.
 pub(in crate::cli) async fn warn_of_expiry(client: &Client, prefix: &str) {
     let Some((name, rest)) = prefix.split_once('/') else { return };
     let bucket = client.with_timeout(PATIENCE).bucket_details(name).await.unwrap_or_default();
@@ -63,8 +131,8 @@ pub(in crate::cli) async fn expiry_of(client: &Client, details: &FileDetails) ->
     let FileDetails { file, attributes, ttl_ms: None, .. } = details else { return None };
     let bucket =
         client.with_timeout(PATIENCE).bucket_details(file.name.split_once('/')?.0).await.ok()?;
-    let (rules, tags) = (bucket.settings.expiry.iter(), attributes.tags());
-    rules.filter_map(|rule| rule.expiry_of(&file.name, file.size, attributes.modified, &tags)).min()
+    let facts = FileFacts { name: &file.name, size: file.size, attributes };
+    bucket.settings.expiry.iter().filter_map(|rule| facts.expiry(rule)).min()
 }
 
 /// Returns a line for the size of a bucket, and for each of its settings and rules.

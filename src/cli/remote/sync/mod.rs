@@ -11,7 +11,7 @@ use jangada_sync::internal::{RealFileSystem, Side, Synchronization};
 
 use self::rules::RuleArguments;
 use super::report::Report;
-use super::{ClientCommand, Failure, Screen, folder};
+use super::{ClientCommand, Failure, Screen, Written, folder};
 
 #[derive(Args)]
 pub(crate) struct Synchronize {
@@ -55,6 +55,10 @@ impl Synchronize {
 }
 
 impl ClientCommand for Synchronize {
+    fn written(&self) -> Option<Written<'_>> {
+        (!self.down && !self.dry_run).then(|| Written { name: &self.job.prefix, was_stored: false })
+    }
+
     fn reads_standard_input(&self) -> bool {
         self.exclusions.reads_standard_input()
     }
@@ -90,7 +94,7 @@ impl ClientCommand for Synchronize {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let stored = self.job.list_stored(client).await?;
-        if !self.down && !screen.is_quiet() {
+        if !self.down && self.dry_run && !screen.is_quiet() {
             super::buckets::warn_of_expiry(client, &self.job.prefix).await;
         }
         let report = Report::of_changes(screen, self.dry_run);

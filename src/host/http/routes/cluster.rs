@@ -130,7 +130,7 @@ impl Worker {
         payload: Payload,
     ) -> Result<HttpResponse, Problem> {
         let (body, admin) = (self.small_body(request, payload).await?, &self.shared.admin);
-        let PointRequest { ticket } =
+        let PointRequest { ticket, resend } =
             if body.is_empty() { PointRequest::default() } else { parse_json(&body)? };
         let leader = admin.leader();
         if leader.as_ref().is_none_or(|it| it.id != self.shared.config.server.0) {
@@ -145,6 +145,7 @@ impl Worker {
             )
         };
         let archive = admin.archive().ok_or_else(off)?;
+        archive.resend(resend);
         let progress = archive.ask(ticket.as_deref(), preferred_wait(request)).await;
         Ok(json(HttpResponse::Ok(), &progress.ok_or_else(|| Problem::not_leader(None))?))
     }

@@ -65,6 +65,9 @@ pub async fn extract(
     local.create_folder("", None)?;
     let this =
         Extraction { chunks: &point.chunks, dir, replace, progress, done: RefCell::default() };
+    for (name, why) in &point.lost {
+        this.record(name, Err(Error::Damaged(why.clone())));
+    }
     let folders = this.create_folders(&local, point);
     let mut files = Vec::new();
     for file in &point.files {
@@ -106,6 +109,27 @@ pub async fn extract(
     }
     File::open(dir).and_then(|it| sync_disk(&it)).map_err(|it| local_error(dir, it))?;
     Ok(this.done.into_inner())
+}
+
+/// Returns the names of the files that [`extract`] would write, each with whether it would replace
+/// another, and what it would report of the other files. It changes nothing.
+pub fn plan_extraction<'a>(
+    point: &'a Files,
+    dir: &Path,
+    replace: bool,
+) -> (Vec<(&'a str, bool)>, Extracted) {
+    let lost = point.lost.iter().map(|(name, why)| (name.clone(), Error::Damaged(why.clone())));
+    let (mut written, mut others) =
+        (Vec::new(), Extracted { failed: lost.collect(), ..Extracted::default() });
+    for file in point.files.iter().filter(|it| !is_folder(name_of(it))) {
+        let name = name_of(file);
+        match Target::new(dir, file, replace).compare() {
+            Ok(Some(_)) => others.present += 1,
+            Ok(None) => written.push((name, dir.join(name).symlink_metadata().is_ok())),
+            Err(error) => drop(others.failed.insert(name.to_owned(), error)),
+        }
+    }
+    (written, others)
 }
 
 impl Extraction<'_> {

@@ -2,12 +2,13 @@
 //! from the file, so the next run finds what an interrupted one has written.
 
 use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use jangada_archive::internal::intact_extents;
 use jangada_client::Error;
 use jangada_files::ContentHash;
 use jangada_files::internal::ArchivedFile;
@@ -62,29 +63,37 @@ impl Target {
         local_error(&self.path, error)
     }
 
-    /// Returns whether it has to be written, or why it must not be.
+    /// Returns whether it has to be written, or why it must not be. If only its time or its mode is
+    /// wrong, that is fixed.
     pub(super) fn is_needed(&mut self) -> Result<bool, Error> {
+        let Some(found) = self.compare()? else { return Ok(true) };
+        if self.replace && !self.time_and_mode.holds_for(found) {
+            let set = self.time_and_mode.apply_to(&RealFileSystem, &self.path);
+            self.is_mended = set.is_ok();
+            if_supported(set).map_err(|it| self.error(it))?;
+        }
+        Ok(false)
+    }
+
+    /// Returns the time and the mode of the local file if that has the right content, and `None` if it
+    /// has to be written.
+    pub(super) fn compare(&self) -> Result<Option<TimeAndMode>, Error> {
         let conflict = |why: &str| Err(Error::Conflict(why.to_owned()));
         if self.kind == Kind::Link && self.size > MAX_TARGET {
             return conflict("it is marked as a link, but is too long for one");
         }
         let found = match RealFileSystem.symlink_metadata(&self.path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             found => found.map_err(|it| self.error(it))?,
         };
         if (found.kind, found.size) == (Some(self.kind), self.size)
             && self.has_content().unwrap_or(false)
         {
-            if self.replace && !self.time_and_mode.holds_for(TimeAndMode::of_local(&found)) {
-                let set = self.time_and_mode.apply_to(&RealFileSystem, &self.path);
-                self.is_mended = set.is_ok();
-                if_supported(set).map_err(|it| self.error(it))?;
-            }
-            return Ok(false);
+            return Ok(Some(TimeAndMode::of_local(&found)));
         }
         match (found.is_dir(), self.replace) {
             (true, _) => conflict("a folder has its name; restore it alone to another place"),
-            (false, true) => Ok(true),
+            (false, true) => Ok(None),
             (false, false) => conflict("it exists with another content; --replace overwrites it"),
         }
     }
@@ -96,17 +105,8 @@ impl Target {
         let mut file = File::open(&self.path)?;
         match self.hash.is_known() {
             true => Ok(self.hash == blake3::Hasher::new().update_reader(file)?.finalize().into()),
-            false => Ok(self.sound_extents(&mut file) == self.extents.len()),
+            false => Ok(intact_extents(&mut file, &self.extents) == self.extents.len()),
         }
-    }
-
-    /// Counts the whole chunks with which a file rightly begins.
-    fn sound_extents(&self, file: &mut File) -> usize {
-        let is_there = |(id, range): &&(ContentHash, Range<usize>)| {
-            let mut bytes = vec![0; range.len()];
-            file.read_exact(&mut bytes).is_ok() && *id == blake3::hash(&bytes).into()
-        };
-        self.extents.iter().take_while(is_there).count()
     }
 
     fn open_draft(&self, truncate: bool) -> io::Result<File> {
@@ -119,7 +119,7 @@ impl Target {
     /// Opens the draft at the end of what is right in it, and returns how many extents that is.
     pub(super) fn resume(&self) -> io::Result<(File, usize)> {
         let mut draft = self.open_draft(false)?;
-        let kept = self.sound_extents(&mut draft);
+        let kept = intact_extents(&mut draft, &self.extents);
         let end = self.extents[..kept].iter().map(|(_, range)| range.len() as u64).sum();
         draft.set_len(end)?;
         draft.seek(SeekFrom::Start(end))?;

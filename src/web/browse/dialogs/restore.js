@@ -20,7 +20,7 @@ export async function restore(point, time, name) {
     title: `Restore ${name || "all files"} as of ${time}?`,
     body: [
       sentence(
-        "Newer files stay. Restored files keep their old times, and the present rules of their bucket may publish them or let them expire.",
+        "Newer files stay. Restored files keep their old times, and the present rules of their bucket may publish them. Nothing is restored if a rule would delete them at once.",
       ),
       tick("Replace the files that have changed since", false, (it) => (replace = it)),
       () =>

@@ -1,7 +1,7 @@
 //! Shows the points of an archive to the page of `jangada browse`, and restores from them.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use actix_web::HttpResponse;
 use actix_web::body::BodySize;
@@ -10,7 +10,9 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use jangada_archive::internal::{Archive, Files, Points};
 use jangada_client::internal::api::attributes::format_time;
+use jangada_client::internal::{ClientRestoreExt, Expired, RestoreOptions};
 use jangada_client::{Client, Error};
+use jangada_files::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, mpsc};
@@ -99,7 +101,12 @@ impl Past {
 }
 
 /// Returns a page of what is directly in a folder.
-fn listing(Files { files, loss, .. }: &Files, folder: &str, after: &str) -> Value {
+fn listing(Files { files, lost, loss, .. }: &Files, folder: &str, after: &str) -> Value {
+    let mut lost = lost.iter().filter(|(name, _)| name.starts_with(folder));
+    let loss = loss.clone().or_else(|| {
+        let (name, why) = lost.next()?;
+        Some(format!("`{name}` and {} other files in this folder are lost: {why}", lost.count()))
+    });
     let mut rest =
         &files[files.partition_point(|it| it.details.info.name.as_str() <= folder.max(after))..];
     let mut entries: Vec<Value> = Vec::new();
@@ -150,7 +157,12 @@ fn restore(client: Client, files: Files, replace: bool) -> HttpResponse {
             |done, total| drop(sender.try_send(line(json!({ "done": done, "total": total }))));
         let loss = files.loss.clone();
         let work = async {
-            client.restore_from(&files.into_backup(&|_| {}).await?, replace, progress).await
+            let source = files.into_backup(Arc::new(|_| {})).await?;
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
+            let expiry = Some((Timestamp::from_seconds(now), Expired::Refuse));
+            let options = RestoreOptions { replace, expiry, ..RestoreOptions::default() };
+            let plan = client.plan_restore(&source, options).await?;
+            Ok::<_, Error>(client.carry_out(plan, progress).await?.0)
         };
         let mut last = tokio::select! {
             biased;

@@ -1,0 +1,83 @@
+//! Each pack has a *metadata copy*: a second object with the index of the pack, and with all that
+//! it holds besides file contents. Many restore points share one list or block, so without the copy
+//! one flipped bit could cost them all.
+//!
+//! A copy lives exactly as long as its pack, and is read only if the pack fails.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use jangada_client::Error;
+use jangada_files::internal::block_without_contents;
+use jangada_raft::ChunkId;
+use jangada_storage::internal::is_list;
+use serde::{Deserialize, Serialize};
+
+use super::Archive;
+use super::key::SALT_BYTES;
+use super::pack::PackId;
+use super::splice::is_blob;
+use crate::Result;
+
+/// The format of a metadata copy. It is the first field.
+const VERSION: u32 = 1;
+
+/// The content of a metadata copy. It is encoded by postcard.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct MetadataCopy {
+    version: u32,
+    /// The bytes of the pack up to the end of its index.
+    pub(crate) front: Vec<u8>,
+    /// The lists and blocks of the pack, by their IDs. A block that no longer matches its ID has
+    /// been stripped of the contents of small files.
+    chunks: BTreeMap<[u8; 32], Vec<u8>>,
+}
+
+impl MetadataCopy {
+    pub(crate) fn new<'a>(
+        front: &[u8],
+        chunks: impl IntoIterator<Item = (&'a ChunkId, &'a Bytes)>,
+    ) -> Self {
+        let metadata_in = |(id, chunk): (&ChunkId, &Bytes)| match id {
+            _ if is_blob(id) => None,
+            _ if is_list(id) => Some((id.0, chunk.to_vec())),
+            _ => Some((id.0, block_without_contents(chunk)?)),
+        };
+        let chunks = chunks.into_iter().filter_map(metadata_in).collect();
+        Self { version: VERSION, front: front.to_vec(), chunks }
+    }
+
+    pub(crate) fn chunk(&self, id: &ChunkId) -> Option<&[u8]> {
+        self.chunks.get(&id.0).map(Vec::as_slice)
+    }
+}
+
+impl PackId {
+    /// Returns the name of the pack's metadata copy.
+    pub(crate) fn copy_name_in(self, series: &str) -> String {
+        format!("metadata/{series}/{self}")
+    }
+}
+
+impl Archive {
+    /// Stores the metadata copy of a pack.
+    pub(crate) async fn put_metadata_copy(&self, name: &str, copy: &MetadataCopy) -> Result {
+        let plain = postcard::to_stdvec(copy).expect("invariant: a copy serializes");
+        // Any leader may write a missing copy. With a salt that follows from the content, all write
+        // the same bytes, and different contents never share a key.
+        let hash = blake3::Hasher::new_keyed(&self.key.for_salts()).update(&plain).finalize();
+        let salt =
+            hash.as_bytes().first_chunk::<SALT_BYTES>().expect("invariant: a hash is longer");
+        self.bucket.put(name, self.seal(name, salt, &plain)).await
+    }
+
+    /// Reads the metadata copy of a pack; `None` if there is none.
+    pub(crate) async fn metadata_copy(&self, name: &str) -> Result<Option<MetadataCopy>> {
+        match self.read_sealed::<MetadataCopy>(name).await? {
+            Some(copy) if copy.version != VERSION => Err(Error::Damaged(format!(
+                "the object {name} has a later format: upgrade jangada"
+            ))),
+            found => Ok(found),
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Fetches and verifies chunks. Chunks that lie close together in a pack take one request.
+//!
+//! A chunk that its pack fails to deliver is looked for in other packs, and in the metadata copy. A
+//! fetch fails only if the whole store does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream};
+use jangada_client::Error;
+use jangada_files::ContentHash;
+use jangada_raft::ChunkId;
+use jangada_storage::internal::{ChunkWalk, is_list, listed, matches_id};
+
+use super::chunks::{Chunks, Pack, Place};
+use crate::Result;
+use crate::format::splice::{Splice, is_blob};
+use crate::format::{altered, missing};
+use crate::store::PARALLEL;
+
+/// About so many bytes are fetched in one step, and at most so many with one request.
+pub(super) const BATCH_BYTES: usize = 8 << 20;
+/// An unreadable range is tried again in ranges of this size, because a store may have lost only a
+/// part of it.
+const SMALL_READ_BYTES: usize = 512 << 10;
+/// It is cheaper to read so many unwanted bytes than to make another request.
+const MAX_GAP: u32 = 128 << 10;
+/// How many batches of one content are fetched at a time.
+const BATCHES_AHEAD: usize = 4;
+
+/// The intact ones of some chunks that were asked for.
+pub struct Fetched<'a> {
+    chunks: &'a Chunks,
+    pub(crate) found: BTreeMap<ChunkId, Bytes>,
+}
+
+/// Chunks that one request reads, in the order of their places.
+type Run = Vec<(Place, ChunkId)>;
+
+impl Chunks {
+    /// Reads the extents of a content, in order, some at a time.
+    pub fn stream<'a>(
+        &'a self,
+        extents: &'a [(ContentHash, Range<usize>)],
+    ) -> impl Stream<Item = Result<Vec<Bytes>>> + Send + Unpin + 'a {
+        let read = move |batch| async move { self.fetch_extents(batch).await?.pieces(batch) };
+        stream::iter(batches(extents, |(_, range)| range.len()))
+            .map(read)
+            .buffered(BATCHES_AHEAD)
+            .boxed()
+    }
+
+    /// Fetches the chunks of some extents of files.
+    pub async fn fetch_extents(
+        &self,
+        extents: &[(ContentHash, Range<usize>)],
+    ) -> Result<Fetched<'_>> {
+        self.fetch(extents.iter().map(|(id, _)| ChunkId(id.0)).collect()).await
+    }
+
+    /// Fetches chunks from wherever the archive has them intact.
+    pub(crate) async fn fetch(&self, mut ids: Vec<ChunkId>) -> Result<Fetched<'_>> {
+        let mut found = self.fetch_from_own_packs(&ids).await?;
+        ids.retain(|id| !found.contains_key(id));
+        if let Some(later) = self.later.as_ref().filter(|_| !ids.is_empty())
+            && let Some(later) = later.get_or_try_init(|| self.open_later_packs()).await?
+        {
+            found.extend(later.fetch_from_own_packs(&ids).await?);
+        }
+        Ok(Fetched { chunks: self, found })
+    }
+
+    async fn open_later_packs(&self) -> Result<Option<Box<Self>>> {
+        let listed = self.archive.all_series().await?.remove(&self.series).unwrap_or_default();
+        let kept = self.archive.readable_catalogue(&self.series, &listed).await?.0.kept_packs();
+        if kept.iter().eq(self.packs.iter().map(|it| &it.id)) {
+            return Ok(None);
+        }
+        Ok(Some(Box::new(Self::open(&self.archive, &self.series, &kept).await?)))
+    }
+
+    async fn fetch_from_own_packs(&self, ids: &[ChunkId]) -> Result<BTreeMap<ChunkId, Bytes>> {
+        let cached = |id: &ChunkId| Some((*id, self.cache.0.get(id)?.clone()));
+        let mut found = BTreeMap::from_iter(ids.iter().filter_map(cached));
+        let uncached = ids.iter().filter(|id| !found.contains_key(id));
+        let sources = Vec::from_iter(uncached.flat_map(|id| self.sources(*id)));
+        found.extend(self.read_stored(&sources).await?);
+        for id in ids {
+            if found.contains_key(id) {
+                continue;
+            }
+            let joined = self.splices_of(id).find_map(|splice| join(id, splice, &found));
+            let chunk = match joined {
+                Some(joined) => Some(joined),
+                None => self.copy_of(id).await?.filter(|copy| matches_id(id, copy)),
+            };
+            found.extend(chunk.map(|it| (*id, it)));
+        }
+        Ok(found)
+    }
+
+    /// Reads chunks and blobs from the packs that store them as they are. Returns the intact ones.
+    pub(super) async fn read_stored(&self, ids: &[ChunkId]) -> Result<BTreeMap<ChunkId, Bytes>> {
+        let places = ids.iter().flat_map(|id| self.places_of(id).map(|place| (place, *id)));
+        let (mut wanted, mut found) = (BTreeMap::from_iter(places), BTreeMap::new());
+        for limit in [BATCH_BYTES, SMALL_READ_BYTES] {
+            let read = |run: Run| async move { (self.read(&run).await, run) };
+            let runs = runs_of(std::mem::take(&mut wanted), limit);
+            let mut reads = stream::iter(runs).map(read).buffer_unordered(PARALLEL);
+            while let Some((read, run)) = reads.next().await {
+                match read {
+                    Err(Error::Damaged(_)) if run.len() > 1 => wanted.extend(run),
+                    Err(Error::Damaged(_)) => {}
+                    read => found.extend(read?),
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Reads some chunks of one pack with one request, and returns the intact ones. Blobs are only
+    /// authenticated, because the chunks that are joined from them are hashed.
+    async fn read(&self, run: &Run) -> Result<Vec<(ChunkId, Bytes)>> {
+        let ((first, _), (last, _)) = (run[0], run[run.len() - 1]);
+        let Pack { id, salt, fault, .. } = &self.packs[first.pack as usize];
+        let name = id.name_in(&self.series);
+        let read = self.archive.bucket.get(&name, first.start.into()..last.end.into()).await;
+        if let Err(Error::Damaged(why)) = &read {
+            fault.get_or_init(|| why.clone());
+        }
+        let Some(bytes) = read? else {
+            fault.get_or_init(|| missing(&name));
+            return Ok(Vec::new());
+        };
+        let cipher = self.archive.key.cipher(salt, &name);
+        let open = |&(place, id): &(Place, _)| {
+            let sealed = bytes
+                .get((place.start - first.start) as usize..(place.end - first.start) as usize)?;
+            let chunk = cipher.open(place.number, sealed)?;
+            (is_blob(&id) || matches_id(&id, &chunk)).then_some((id, chunk))
+        };
+        let intact = Vec::from_iter(run.iter().filter_map(open));
+        if intact.len() < run.len() {
+            fault.get_or_init(|| altered(&name).to_string());
+        }
+        Ok(intact)
+    }
+
+    /// Fetches these lists, and all lists below them.
+    pub(super) async fn lists(&self, mut level: Vec<ChunkId>) -> Result<BTreeMap<ChunkId, Bytes>> {
+        let mut lists = BTreeMap::new();
+        while !level.is_empty() {
+            let found = self.fetch(level).await?.found;
+            let below =
+                BTreeSet::from_iter(found.values().flat_map(|it| listed(it)).filter(is_list));
+            lists.extend(found);
+            level = below.into_iter().filter(|id| !lists.contains_key(id)).collect();
+        }
+        Ok(lists)
+    }
+
+    /// Returns the chunks below a list, in order. A list that cannot be read stands for its own.
+    pub(super) async fn leaves(&self, root: ChunkId) -> Result<Vec<ChunkId>> {
+        let lists = self.lists(vec![root]).await?;
+        let (mut walk, mut leaves) = (ChunkWalk::new([root].into()), Vec::new());
+        while let Some(id) = walk.advance() {
+            match lists.get(&id) {
+                Some(list) => walk.enter(list, 0),
+                None => leaves.push(id),
+            }
+        }
+        Ok(leaves)
+    }
+}
+
+/// Groups chunks into runs that begin within `limit` bytes of each other.
+fn runs_of(wanted: BTreeMap<Place, ChunkId>, limit: usize) -> Vec<Run> {
+    let mut runs: Vec<Run> = Vec::new();
+    for (place, id) in wanted {
+        let fits = |(first, _): (Place, _), (last, _): (Place, _)| {
+            last.pack == place.pack
+                && place.start - last.end <= MAX_GAP
+                && (place.start - first.start) as usize <= limit
+        };
+        match runs.last_mut() {
+            Some(run) if fits(run[0], run[run.len() - 1]) => run.push((place, id)),
+            _ => runs.push(vec![(place, id)]),
+        }
+    }
+    runs
+}
+
+/// Joins a spliced chunk from its blobs, and verifies it.
+fn join(id: &ChunkId, splice: &Splice, blobs: &BTreeMap<ChunkId, Bytes>) -> Option<Bytes> {
+    let slices = splice.iter().map(|it| blobs.get(&it.blob)?.get(it.range()));
+    Some(slices.collect::<Option<Vec<_>>>()?.concat().into())
+        .filter(|it: &Bytes| matches_id(id, it))
+}
+
+/// Cuts items into batches that are worth one fetch each. A larger item is a batch by itself.
+pub fn batches<T>(mut items: &[T], bytes: impl Fn(&T) -> usize) -> impl Iterator<Item = &[T]> {
+    std::iter::from_fn(move || {
+        let mut sum = 0;
+        let fitting = items.iter().take_while(|item| {
+            sum += bytes(item);
+            sum <= BATCH_BYTES
+        });
+        items.split_off(..fitting.count().max(1))
+    })
+}
+
+impl Fetched<'_> {
+    pub(crate) fn chunk(&self, id: &ChunkId) -> Result<&Bytes> {
+        self.found.get(id).ok_or_else(|| {
+            let lost = self.chunks.sources(*id).find(|it| !self.found.contains_key(it));
+            self.chunks.fault(&lost.unwrap_or(*id))
+        })
+    }
+
+    /// Returns the bytes of these extents, or why one is lost.
+    pub fn pieces(&self, extents: &[(ContentHash, Range<usize>)]) -> Result<Vec<Bytes>> {
+        extents
+            .iter()
+            .map(|(id, range)| Ok(self.chunk(&ChunkId(id.0))?.slice(range.clone())))
+            .collect()
+    }
+}

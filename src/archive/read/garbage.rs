@@ -1,0 +1,63 @@
+//! Finds the chunks that the kept packs of a series still hold, although no kept point needs them.
+
+use std::collections::BTreeSet;
+
+use jangada_client::Error;
+use jangada_raft::ChunkId;
+use jangada_storage::internal::{is_list, listed};
+
+use super::{Chunks, Point};
+use crate::Result;
+use crate::format::Archive;
+use crate::format::catalogue::Catalogue;
+use crate::format::pack::PackId;
+
+/// What no point of a catalogue needs.
+#[derive(Default)]
+pub(crate) struct Garbage {
+    pub(crate) chunks: BTreeSet<ChunkId>,
+    /// The packs with such chunks, except those in which all are lists. A list has only hashes, so it
+    /// is not worth a rewrite.
+    pub(crate) packs: BTreeSet<PackId>,
+}
+
+impl Archive {
+    /// Reads the indexes of all kept packs, and the lists of all points.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`] if an index or a list is lost, because any chunk may be needed then.
+    pub(crate) async fn garbage(&self, series: &str, catalogue: &Catalogue) -> Result<Garbage> {
+        let chunks = Chunks::open(self, series, &catalogue.kept_packs()).await?;
+        if let Some(fault) = chunks.unknown_packs.first() {
+            return Err(Error::Damaged(fault.clone()));
+        }
+        let roots = Vec::from_iter(catalogue.points.iter().map(|it| ChunkId(it.root)));
+        let (lists, mut needed) = (chunks.lists(roots.clone()).await?, BTreeSet::new());
+        for id in roots.into_iter().chain(lists.values().flat_map(|it| listed(it))) {
+            if is_list(&id) && !lists.contains_key(&id) {
+                return Err(chunks.fault(&id));
+            }
+            if needed.insert(id) {
+                needed.extend(
+                    chunks.splices.get(&id).into_iter().flatten().flatten().map(|it| it.blob),
+                );
+            }
+        }
+        let mut garbage = Garbage::default();
+        for (id, place) in chunks.places.iter().filter(|(id, _)| !needed.contains(id)) {
+            garbage.chunks.insert(*id);
+            garbage.packs.extend((!is_list(id)).then(|| chunks.packs[place.pack as usize].id));
+        }
+        garbage.chunks.extend(chunks.splices.keys().filter(|id| !needed.contains(id)));
+        Ok(garbage)
+    }
+}
+
+impl Point {
+    /// Returns the packs of its series that hold data which no kept point needs.
+    pub async fn packs_with_garbage(&self) -> Result<Vec<String>> {
+        let (archive, series, catalogue) = &*self.series;
+        let packs = archive.garbage(series, catalogue).await?.packs;
+        Ok(packs.into_iter().map(|it| it.name_in(series)).collect())
+    }
+}

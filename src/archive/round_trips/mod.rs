@@ -1,0 +1,166 @@
+//! These tests run a file server with its archiver in virtual time, and read what it has written.
+
+mod corruption;
+mod retention;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use jangada_client::Error;
+use jangada_engine::{Client, ClockKind, Replica, ReplicaOptions, run};
+use jangada_files::{Attributes, FeatureLevel, FileStore};
+use jangada_net::internal::lock;
+use jangada_raft::{Configuration, PersistentState, ServerId};
+use jangada_storage::internal::ServerDisk;
+use jangada_storage::{DiskKind, Identity};
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use crate::format::Archive;
+use crate::read::{Files, Point, Verdict};
+use crate::store::{Bucket, MemoryBucket, Pending};
+use crate::write::{Archiver, Plan, Progress};
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The contents of files, by name.
+type Contents = BTreeMap<String, Bytes>;
+
+/// A bucket in which some objects cannot be read.
+#[derive(Default)]
+struct Store {
+    bucket: MemoryBucket,
+    unreadable: Mutex<BTreeSet<String>>,
+}
+
+impl Bucket for Store {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()> {
+        lock(&self.unreadable).remove(name);
+        self.bucket.put(name, bytes)
+    }
+
+    fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>> {
+        if lock(&self.unreadable).contains(name) {
+            return Box::pin(async move { Err(Error::Damaged(format!("{name} is unreadable"))) });
+        }
+        self.bucket.get(name, range)
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+        self.bucket.list(folder)
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        self.bucket.delete(name)
+    }
+}
+
+/// One server, whose archiver writes packs of 32 KiB.
+struct Cluster {
+    client: Client,
+    /// What its files should be.
+    files: Contents,
+    store: Arc<Store>,
+    archive: Archive,
+    progress: Progress,
+    archiver: JoinHandle<()>,
+}
+
+impl Cluster {
+    async fn start(retention: &str) -> Self {
+        let identity = Identity { cluster: Uuid::max(), server: ServerId(1) };
+        let founding = PersistentState::founding(Configuration::new([identity.server]));
+        // The snapshots on this kind of disk have lists of chunks, however small they are.
+        let rng = ChaCha8Rng::seed_from_u64(1);
+        let disk = ServerDisk::new(DiskKind::Simulated, identity, founding, rng);
+        let mut options = ReplicaOptions::new(identity, 1, disk.storage().unwrap());
+        options.machine =
+            std::rc::Rc::new(|| Box::new(FileStore::default().with_level(FeatureLevel::NEWEST)));
+        let server = Replica::start(options).unwrap().handle();
+        let (store, progress) = (Arc::new(Store::default()), Progress::default());
+        let archive = Archive::new(store.clone(), "k".repeat(32).parse().unwrap());
+        archive.check(Uuid::max()).await.unwrap();
+        let retention = retention.parse().unwrap();
+        let archiver = Archiver {
+            archive: archive.clone(),
+            plan: Plan { interval: INTERVAL, retention, grace: INTERVAL },
+            blob_bytes: 1 << 10,
+            server: server.clone(),
+            peers: None,
+            machine: None,
+            identity: Box::new(String::new),
+            clock: Arc::new(Duration::default),
+            random: Arc::new(Uuid::max),
+            progress: progress.clone(),
+        };
+        let (client, archiver) = (server.client(), spawn_local(archiver.run()));
+        Self { client, files: Contents::new(), store, archive, progress, archiver }
+    }
+
+    /// Stores a file with random bytes that depend on its name.
+    async fn put(&mut self, name: &str, size: usize) {
+        let mut content = vec![0; size];
+        blake3::Hasher::new().update(name.as_bytes()).finalize_xof().fill(&mut content);
+        self.client.put_bytes(name, content.clone(), Attributes::default()).await.unwrap();
+        self.files.insert(name.to_owned(), content.into());
+    }
+
+    /// Waits until the archive has all changes, and returns its last point.
+    async fn point(&self) -> Point {
+        let mut ticket = None;
+        loop {
+            match self.progress.ask(ticket.as_deref(), None).await {
+                None => sleep(Duration::from_millis(100)).await,
+                Some(answer) if answer.ticket.is_some() => ticket = answer.ticket,
+                Some(answer) => break assert_eq!(answer.status.error, None),
+            }
+        }
+        self.points().await.pop().unwrap()
+    }
+
+    async fn points(&self) -> Vec<Point> {
+        self.archive.points().await.unwrap().series.concat()
+    }
+
+    async fn verify(&self) -> Verdict {
+        let points = self.points().await;
+        self.archive.verify(&Vec::from_iter(&points), &|_, _| {}).await.unwrap()
+    }
+
+    fn objects(&self) -> BTreeMap<String, Bytes> {
+        self.store.bucket.objects().clone()
+    }
+}
+
+/// Returns the contents that can be read, and the names of all other files.
+async fn contents_of(files: &Files) -> (Contents, BTreeSet<String>) {
+    let (mut read, mut lost) = (Contents::new(), BTreeSet::from_iter(files.lost.keys().cloned()));
+    for file in &files.files {
+        let name = file.details.info.name.to_string();
+        match files.chunks.stream(&file.extents).try_concat().await {
+            Ok(pieces) => drop(read.insert(name, pieces.concat().into())),
+            Err(Error::Damaged(_)) => drop(lost.insert(name)),
+            Err(error) => panic!("{name}: {error}"),
+        }
+    }
+    (read, lost)
+}
+
+/// Returns all files of a point, and fails if one is lost.
+async fn restore(point: &Point) -> Contents {
+    let files = point.files("", &|_| {}).await.unwrap();
+    let (read, lost) = contents_of(&files).await;
+    assert_eq!((lost, files.loss), (BTreeSet::new(), None));
+    read
+}
+
+fn in_virtual_time(test: impl Future<Output = ()> + 'static) {
+    run(ClockKind::Virtual, test).unwrap();
+}

@@ -1,0 +1,38 @@
+//! Deleted bytes must leave the archive when retention ends, and no earlier.
+
+use jangada_files::Command;
+
+use super::*;
+
+/// Returns the size of all packs.
+fn pack_bytes(cluster: &Cluster) -> usize {
+    let packs = cluster.objects().into_iter().filter(|(name, _)| name.starts_with("packs/"));
+    packs.map(|(_, bytes)| bytes.len()).sum()
+}
+
+#[test]
+fn a_deleted_file_leaves_an_idle_archive_although_it_is_a_small_part_of_its_pack() {
+    in_virtual_time(async {
+        let mut cluster = Cluster::start("all for 60s").await;
+        cluster.put("kept", 22_000).await;
+        cluster.put("secret", 8_000).await;
+        let (first, with_secret) = (cluster.point().await, cluster.files.clone());
+        cluster.client.propose(Command::Delete { file: "secret".to_owned() }).await.unwrap();
+        cluster.files.remove("secret");
+        cluster.point().await;
+        let before = pack_bytes(&cluster);
+
+        sleep(Duration::from_secs(50)).await;
+        assert!(restore(&first).await == with_secret);
+        sleep(Duration::from_secs(50)).await;
+        assert!(pack_bytes(&cluster) < before - 8_000, "{} of {before}", pack_bytes(&cluster));
+        let points = cluster.points().await;
+        assert!(points.len() == 1 && restore(&points[0]).await == cluster.files);
+        assert_eq!(cluster.verify().await.faults, BTreeSet::new());
+
+        // With nothing left to remove, the leader writes no more packs.
+        let packs = points[0].packs();
+        sleep(Duration::from_secs(50)).await;
+        assert_eq!(cluster.point().await.packs(), packs);
+    });
+}

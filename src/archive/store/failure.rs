@@ -1,0 +1,252 @@
+//! Classifies the failures of real stores, and says which setting fixes each permanent one.
+
+use std::fmt;
+use std::iter::successors;
+
+use bytes::Bytes;
+use http::Response;
+use jangada_client::Error;
+
+/// Error codes of S3 and its clones that a retry does not fix, with what does.
+const REMEDIES: [(&[&str], &str); 12] = [
+    (&["AccessDenied", "Unauthorized"], "check the credentials and their rights"),
+    (&["InvalidAccessKeyId", "InvalidSecurity"], "check the credentials"),
+    (&["SignatureDoesNotMatch"], "check the secret in the credentials"),
+    (
+        &["ExpiredToken", "InvalidToken", "InvalidTokenId", "TokenRefreshRequired"],
+        "renew AWS_SESSION_TOKEN and its keys in the file `archive-credentials`",
+    ),
+    (&["RequestTimeTooSkewed", "RequestExpired"], "correct the clock of this machine"),
+    (&["NoSuchBucket"], "create the bucket, or correct the URL"),
+    (&["InvalidBucketName"], "correct the URL"),
+    (
+        &[
+            "AuthorizationHeaderMalformed",
+            "IllegalLocationConstraintException",
+            "InvalidRegion",
+            "PermanentRedirect",
+        ],
+        "add `?region=NAME` to the URL",
+    ),
+    (
+        &["SecondLevelDomainForbidden", "VirtualHostDomainRequired", "PathStyleDomainForbidden"],
+        "write the URL as `s3://BUCKET/PREFIX?addressing=virtual`",
+    ),
+    (
+        &["InvalidObjectState"],
+        "restore the object from cold storage, and remove the lifecycle rule that has moved it there",
+    ),
+    (
+        &["QuotaExceeded", "XMinioAdminBucketQuotaExceeded"],
+        "raise the quota of the bucket, or shorten `archive-keep`",
+    ),
+    (
+        &["AllAccessDisabled", "AccountProblem", "NotEntitled"],
+        "check the account with its provider",
+    ),
+];
+
+/// Codes with a status below 500 that a retry does fix.
+const TRANSIENT: [&str; 7] = [
+    "BadDigest",
+    "IncompleteBody",
+    "OperationAborted",
+    "RequestTimeout",
+    "SlowDown",
+    "TemporaryRedirect",
+    "XAmzContentSHA256Mismatch",
+];
+
+/// Codes with which write-once buckets refuse to overwrite or delete an object.
+const LOCKED: [&str; 3] =
+    ["ObjectLockedByBucketPolicy", "RetentionPolicyNotMet", "ObjectUnderActiveHold"];
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Operation {
+    Put,
+    Get,
+    List,
+    Delete,
+}
+
+/// Why one attempt at a request has failed.
+#[derive(Clone, Debug)]
+pub(super) enum Failure {
+    /// The store itself says that it has no such object.
+    NotFound,
+    /// The store, or a proxy in front of it, has sent an error response.
+    Refused { status: u16, code: String, message: String, region: Option<String> },
+    /// No connection could be made.
+    Unreachable(String),
+    /// The response was cut short, was late or made no sense, or a file could not be read.
+    Broken(String),
+}
+
+pub(super) fn invalid(why: impl fmt::Display) -> Error {
+    Error::InvalidRequest(why.to_string())
+}
+
+impl Failure {
+    /// Parses an error response.
+    pub(super) fn of(response: &Response<Bytes>) -> Self {
+        let body = String::from_utf8_lossy(response.body());
+        let element = |name| {
+            Some(body.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.trim().to_owned())
+        };
+        let region = response.headers().get("x-amz-bucket-region");
+        let region = element("Region").or(region.and_then(|it| it.to_str().ok()).map(Into::into));
+        let (code, message) = (element("Code"), element("Message"));
+        match (response.status().as_u16(), code.unwrap_or_default()) {
+            // A proxy that has lost its route answers with 404, too, but without this code.
+            (404, code) if code == "NoSuchKey" => Self::NotFound,
+            (status, code) => {
+                Self::Refused { status, code, message: message.unwrap_or_default(), region }
+            }
+        }
+    }
+
+    /// Whether the store has rejected the request as such, so that another form of it may succeed.
+    pub(super) fn is_rejection(&self) -> bool {
+        matches!(self, Self::Refused { status: 400..=407 | 409..=428 | 501, code, .. }
+            if !TRANSIENT.contains(&code.as_str()))
+    }
+
+    /// Says what fixes the failure, if that is known.
+    pub(super) fn remedy(&self) -> Option<String> {
+        let Self::Refused { code, region, .. } = self else { return None };
+        let (_, remedy) = REMEDIES.iter().find(|(codes, _)| codes.contains(&code.as_str()))?;
+        Some(remedy.replace("NAME", region.as_deref().unwrap_or("NAME")))
+    }
+
+    /// Converts the failure of an operation on the object `name` to the error that
+    /// [`Bucket`](super::Bucket) prescribes. `store` is the name of the store in messages.
+    pub(super) fn explain(&self, store: &str, operation: Operation, name: &str) -> Error {
+        let what = match operation {
+            Operation::Put => format!("{store} cannot be written"),
+            Operation::Get => format!("the object {name} cannot be read from {store}"),
+            Operation::List => format!("{store} cannot be listed"),
+            Operation::Delete => format!("the object {name} cannot be deleted from {store}"),
+        };
+        let one_line = |text: String| format!("{:.300}", text.replace(char::is_control, " "));
+        let why = format!("{what}: {}", one_line(self.to_string()));
+        if let Some(remedy) = self.remedy() {
+            return invalid(format!("{why}; {}", one_line(remedy)));
+        }
+        let may_be_damage = match self {
+            Self::Refused { code, .. } if LOCKED.contains(&code.as_str()) => {
+                return Error::Conflict(why);
+            }
+            // A proxy sends no code. Its 404 passes, but its 401 or 413 does not.
+            Self::Refused { status, code, .. } if self.is_rejection() || *status / 100 == 3 => {
+                match (status, code.as_str()) {
+                    (404, "") | (_, "TemporaryRedirect") => false,
+                    _ => return invalid(format!("{why}; check the URL and the credentials")),
+                }
+            }
+            // MinIO answers `SlowDownRead` if an object has too few intact shards.
+            Self::Refused { status, code, .. } => *status == 500 || code == "SlowDownRead",
+            Self::Broken(_) => true,
+            Self::NotFound | Self::Unreachable(_) => false,
+        };
+        match Error::Unavailable(why.clone()) {
+            // The cause is an untrusted certificate, or the wrong one of `http` and `https`.
+            error if !error.is_outage() => invalid(advice_for_archive(&why)),
+            _ if may_be_damage && operation == Operation::Get => Error::Damaged(why),
+            error => error,
+        }
+    }
+}
+
+/// Replaces the advice of the HTTP client, which names flags that do not apply to an archive.
+pub(super) fn advice_for_archive(message: &str) -> String {
+    let message = message
+        .replace("such as the cluster's ca.pem, with --cacert", "as AWS_CA_BUNDLE")
+        .replace("with --cacert or JANGADA_CACERT", "as AWS_CA_BUNDLE");
+    match message.contains("invalid peer certificate") {
+        true => format!("{message}; correct the URL, or name the certificate as AWS_CA_BUNDLE"),
+        false => message,
+    }
+}
+
+impl From<object_store::Error> for Failure {
+    fn from(error: object_store::Error) -> Self {
+        let causes = || successors(Some(&error as &dyn std::error::Error), |it| it.source());
+        match causes().find_map(|it| it.downcast_ref::<Self>()) {
+            Some(of_transport) => of_transport.clone(),
+            None if matches!(error, object_store::Error::NotFound { .. }) => Self::NotFound,
+            None => Self::Broken(causes().last().map(ToString::to_string).unwrap_or_default()),
+        }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotFound => f.write_str("NoSuchKey"),
+            Self::Refused { status: 416, .. } => f.write_str("the range is not satisfiable"),
+            Self::Refused { status, code, .. } if code.is_empty() => {
+                write!(f, "the response has the status {status}")
+            }
+            Self::Refused { code, message, .. } => {
+                write!(f, "{code}: {}", message.trim_end_matches('.'))
+            }
+            Self::Unreachable(why) | Self::Broken(why) => f.write_str(why),
+        }
+    }
+}
+
+impl std::error::Error for Failure {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error_of(operation: Operation, status: u16, code: &str) -> Error {
+        let body = format!("<Error><Code>{code}</Code><Message>No.</Message></Error>");
+        let response = Response::builder().status(status).header("x-amz-bucket-region", "eu-1");
+        Failure::of(&response.body(body.into()).unwrap()).explain("the bucket", operation, "a")
+    }
+
+    #[test]
+    fn throttling_and_outages_are_never_taken_for_corruption() {
+        for (status, code) in [
+            (503, "SlowDown"),
+            (503, "ServiceUnavailable"),
+            (429, "TooManyRequests"),
+            (400, "RequestTimeout"),
+            (307, "TemporaryRedirect"),
+            (502, ""),
+            (404, ""),
+        ] {
+            let error = error_of(Operation::Get, status, code);
+            assert!(matches!(error, Error::Unavailable(_)), "{status} {code}: {error:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_read_can_find_an_object_unreadable() {
+        for (status, code) in [(500, "InternalError"), (503, "SlowDownRead")] {
+            assert!(matches!(error_of(Operation::Get, status, code), Error::Damaged(_)));
+            assert!(matches!(error_of(Operation::Put, status, code), Error::Unavailable(_)));
+        }
+    }
+
+    #[test]
+    fn a_permanent_error_names_its_cause_and_its_fix() {
+        for (status, code, fix) in [
+            (301, "PermanentRedirect", "`?region=eu-1`"),
+            (400, "ExpiredToken", "`archive-credentials`"),
+            (403, "RequestTimeTooSkewed", "clock"),
+            (403, "SecondLevelDomainForbidden", "addressing=virtual"),
+            (403, "InvalidObjectState", "lifecycle"),
+            (400, "Unheard", "check the URL"),
+        ] {
+            let Error::InvalidRequest(why) = error_of(Operation::Get, status, code) else {
+                panic!("{code} would be retried");
+            };
+            assert!(why.contains(code) && why.contains(fix), "{why}");
+        }
+        let locked = error_of(Operation::Delete, 403, "ObjectLockedByBucketPolicy");
+        assert!(matches!(locked, Error::Conflict(_)));
+    }
+}

@@ -1,0 +1,66 @@
+//! Maps the four operations of a bucket to the crate `object_store`.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt};
+
+use super::failure::Failure;
+
+/// The objects below a prefix. The methods are those of [`Bucket`](super::Bucket).
+pub(super) struct Objects {
+    store: Box<dyn ObjectStore>,
+    prefix: Path,
+}
+
+impl Objects {
+    pub(super) fn new(store: impl ObjectStore, prefix: Path) -> Self {
+        Self { store: Box::new(store), prefix }
+    }
+
+    fn path(&self, name: &str) -> Path {
+        self.prefix.parts().chain(name.split('/').map(Into::into)).collect()
+    }
+
+    pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
+        self.store.put(&self.path(name), bytes.into()).await?;
+        Ok(())
+    }
+
+    pub(super) async fn get(
+        &self,
+        name: &str,
+        range: Range<u64>,
+    ) -> Result<Option<Bytes>, Failure> {
+        let (path, start) = (self.path(name), range.start);
+        let error = match self.store.get_range(&path, range).await {
+            Ok(bytes) => return Ok(Some(bytes)),
+            Err(error) => error,
+        };
+        // Stores report a range that begins after the end of an object in many ways.
+        let is_truncated = error.to_string().to_lowercase().contains("range")
+            && self.store.head(&path).await.is_ok_and(|it| it.size <= start);
+        match error.into() {
+            _ if is_truncated => Ok(Some(Bytes::new())),
+            Failure::NotFound => Ok(None),
+            failure => Err(failure),
+        }
+    }
+
+    pub(super) async fn list(&self, folder: &str) -> Result<Vec<String>, Failure> {
+        let folder = self.path(folder);
+        let below =
+            |path: &str| path.get(folder.as_ref().len() + 1..).unwrap_or_default().to_owned();
+        let names = self.store.list(Some(&folder)).map_ok(|it| below(it.location.as_ref()));
+        Ok(names.try_collect().await?)
+    }
+
+    pub(super) async fn delete(&self, name: &str) -> Result<(), Failure> {
+        match self.store.delete(&self.path(name)).await.map_err(Failure::from) {
+            Err(Failure::NotFound) => Ok(()),
+            deleted => deleted,
+        }
+    }
+}

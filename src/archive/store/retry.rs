@@ -1,0 +1,348 @@
+//! Retries the requests to a store with backoff, and tells an unreadable object from an outage.
+//!
+//! After a failed read, a *probe* asks for an object that does not exist. If the store answers the
+//! probe properly but keeps failing the read, the object is unreadable, and the caller can go on
+//! without it. Otherwise the whole store is at fault, and the caller must not conclude anything
+//! about the object.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_client::Error;
+use jangada_net::internal::lock;
+use tokio::time::{Instant, sleep};
+
+use super::{Bucket, Pending};
+use crate::Result;
+
+const PROBE: &str = "probe";
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// An object is unreadable after so many failed reads, if they have also taken [`UNREADABLE_AFTER`]
+/// or all of the patience.
+const UNREADABLE_READS: u32 = 3;
+const UNREADABLE_AFTER: Duration = Duration::from_secs(10);
+/// For so long, each further read of an unreadable object gets one attempt. Other ranges of the
+/// object may be intact.
+const REMEMBERED: Duration = Duration::from_secs(600);
+/// After so many of those have failed in a row, they get no attempt.
+const HOPELESS_READS: u32 = 20;
+
+/// Says how long to retry a request while the store fails.
+#[derive(Clone)]
+pub struct Patience {
+    /// The limit until the store has answered for the first time. Its address may be wrong.
+    pub at_first: Duration,
+    /// The limit after that.
+    pub later: Duration,
+    /// Is called before each pause, with the error and the time since the first attempt.
+    pub on_retry: Arc<OnRetry>,
+}
+
+type OnRetry = dyn Fn(&Error, Duration) + Send + Sync;
+
+/// Returns a new client if the credentials have changed since the last call.
+pub type Reopen = Box<dyn FnMut() -> Option<Arc<dyn Bucket>> + Send>;
+
+/// A bucket that retries the requests to another one. Its `get` fails with [`Error::Damaged`] only
+/// if the object is unreadable although the store works.
+pub struct Retrying {
+    client: Mutex<(Arc<dyn Bucket>, Reopen)>,
+    patience: Patience,
+    has_answered: AtomicBool,
+    unreadable: Mutex<BTreeMap<String, Unreadable>>,
+}
+
+struct Unreadable {
+    since: Instant,
+    why: String,
+    /// The number of reads that have failed since, in a row.
+    failures: u32,
+}
+
+impl Patience {
+    /// Retries for this long, without reporting it.
+    pub fn of(limit: Duration) -> Self {
+        Self { at_first: limit, later: limit, on_retry: Arc::new(|_, _| {}) }
+    }
+}
+
+impl Retrying {
+    /// Wraps a client. After each failure, `reopen` may replace it.
+    pub fn new(client: Arc<dyn Bucket>, reopen: Reopen, patience: Patience) -> Self {
+        let (has_answered, unreadable) = Default::default();
+        Self { client: Mutex::new((client, reopen)), patience, has_answered, unreadable }
+    }
+
+    /// Makes one attempt, and a second if the first has failed with outdated credentials.
+    async fn attempt<'a, T>(
+        &self,
+        request: impl Fn(Arc<dyn Bucket>) -> Pending<'a, T>,
+    ) -> Result<T> {
+        let used = lock(&self.client).0.clone();
+        let mut outcome = request(used.clone()).await;
+        if outcome.is_err() {
+            let current = {
+                let (client, reopen) = &mut *lock(&self.client);
+                *client = reopen().unwrap_or_else(|| client.clone());
+                client.clone()
+            };
+            if !Arc::ptr_eq(&current, &used) {
+                outcome = request(current).await;
+            }
+        }
+        self.has_answered.fetch_or(outcome.is_ok(), Relaxed);
+        outcome
+    }
+
+    /// Repeats a request that is not a read until it succeeds, is refused, or has taken too long.
+    async fn repeat<'a, T>(
+        &self,
+        name: &str,
+        request: impl Fn(Arc<dyn Bucket>) -> Pending<'a, T>,
+    ) -> Result<T> {
+        let mut backoff = Backoff::new(self, name);
+        loop {
+            match self.attempt(&request).await {
+                Err(error @ Error::Unavailable(_)) => backoff.wait_or_fail(error).await?,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn read_once(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>> {
+        self.attempt(|client| {
+            let range = range.clone();
+            Box::pin(async move { client.get(name, range).await })
+        })
+        .await
+    }
+
+    /// Returns the error for a read that has failed with `error`: [`Error::Damaged`] only if the
+    /// store answers the probe.
+    async fn attribute(&self, error: Error) -> Error {
+        match (self.read_once(PROBE, 0..1).await, error) {
+            (Ok(_), error) => Error::Damaged(error.to_string()),
+            (Err(_), Error::Damaged(why)) => Error::Unavailable(why),
+            (Err(_), error) => error,
+        }
+    }
+
+    /// Returns the number of failures in a row and their cause, if the object is unreadable.
+    fn history_of(&self, name: &str) -> Option<(u32, String)> {
+        let mut unreadable = lock(&self.unreadable);
+        unreadable.get(name)?;
+        unreadable.retain(|_, it| it.since.elapsed() < REMEMBERED);
+        unreadable.get(name).map(|it| (it.failures, it.why.clone()))
+    }
+
+    fn give_up_on(&self, name: &str, why: String) -> Error {
+        let new = Unreadable { since: Instant::now(), why: why.clone(), failures: 0 };
+        lock(&self.unreadable).entry(name.to_owned()).or_insert(new).failures += 1;
+        Error::Damaged(why)
+    }
+
+    async fn read(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>> {
+        if let Some((HOPELESS_READS.., why)) = self.history_of(name) {
+            return Err(Error::Damaged(why));
+        }
+        let (mut backoff, mut failures) = (Backoff::new(self, name), 0);
+        let mut first_failure = None;
+        loop {
+            let (is_refusal, error) = match self.read_once(name, range.clone()).await {
+                Ok(found) => {
+                    lock(&self.unreadable).entry(name.to_owned()).and_modify(|it| it.failures = 0);
+                    return Ok(found);
+                }
+                Err(error @ Error::Unavailable(_)) => (false, error),
+                Err(error) => (!matches!(error, Error::Damaged(_)), self.attribute(error).await),
+            };
+            match error {
+                Error::Damaged(why) => {
+                    failures += 1;
+                    let tried = first_failure.get_or_insert_with(Instant::now).elapsed();
+                    let is_lasting = failures >= UNREADABLE_READS
+                        && tried >= UNREADABLE_AFTER.min(self.patience.later);
+                    if is_refusal || is_lasting || self.history_of(name).is_some() {
+                        return Err(self.give_up_on(name, why));
+                    }
+                    backoff.wait(&Error::Damaged(why)).await;
+                }
+                Error::Unavailable(_) => backoff.wait_or_fail(error).await?,
+                _ => return Err(error),
+            }
+        }
+    }
+}
+
+/// The pauses between the attempts at one request.
+struct Backoff<'a> {
+    bucket: &'a Retrying,
+    name: &'a str,
+    began: Instant,
+    retries: u32,
+}
+
+impl<'a> Backoff<'a> {
+    fn new(bucket: &'a Retrying, name: &'a str) -> Self {
+        Self { bucket, name, began: Instant::now(), retries: 0 }
+    }
+
+    /// Waits for the next attempt, or returns the error if the patience is used up. There is always
+    /// one retry, because a dead connection may have taken all the time.
+    async fn wait_or_fail(&mut self, error: Error) -> Result {
+        let Retrying { patience, has_answered, .. } = self.bucket;
+        let limit = if has_answered.load(Relaxed) { patience.later } else { patience.at_first };
+        if self.retries > 0 && self.began.elapsed() >= limit {
+            return Err(error);
+        }
+        self.wait(&error).await;
+        Ok(())
+    }
+
+    async fn wait(&mut self, error: &Error) {
+        (self.bucket.patience.on_retry)(error, self.began.elapsed());
+        let longest = FIRST_PAUSE.saturating_mul(1 << self.retries.min(16)).min(LONGEST_PAUSE);
+        // The jitter spreads out parallel requests, and is reproducible in a simulation.
+        let jitter = blake3::hash(self.name.as_bytes()).as_bytes()[self.retries as usize % 32];
+        self.retries += 1;
+        sleep(longest / 2 + longest / 512 * u32::from(jitter)).await;
+    }
+}
+
+impl Bucket for Retrying {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()> {
+        Box::pin(async move {
+            let put = |client: Arc<dyn Bucket>| -> Pending<'a, ()> {
+                let bytes = bytes.clone();
+                Box::pin(async move { client.put(name, bytes).await })
+            };
+            match self.repeat(name, put).await {
+                // A write-once bucket refuses the retry of a put whose response was lost.
+                Err(refusal @ (Error::Conflict(_) | Error::InvalidRequest(_))) => {
+                    let stored = self.read_once(name, 0..bytes.len() as u64 + 1).await;
+                    if stored.is_ok_and(|it| it == Some(bytes)) { Ok(()) } else { Err(refusal) }
+                }
+                outcome => outcome.inspect(|()| drop(lock(&self.unreadable).remove(name))),
+            }
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>> {
+        Box::pin(self.read(name, range))
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+        Box::pin(self.repeat(folder, move |it| Box::pin(async move { it.list(folder).await })))
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        Box::pin(self.repeat(name, move |it| Box::pin(async move { it.delete(name).await })))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::MemoryBucket;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// A bucket with one object, `a`. Its requests fail whenever the function returns an error.
+    struct Faulty<F>(MemoryBucket, F);
+
+    impl<F: Fn(&str) -> Option<Error> + Send + Sync> Bucket for Faulty<F> {
+        fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()> {
+            Box::pin(async move {
+                if self.0.objects().contains_key(name) {
+                    return Err(Error::Conflict("the bucket is write-once".into()));
+                }
+                self.0.put(name, bytes).await?;
+                self.1(name).map_or(Ok(()), Err)
+            })
+        }
+
+        fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>> {
+            Box::pin(async move { self.1(name).map_or(self.0.get(name, range).await, Err) })
+        }
+
+        fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+            self.0.list(folder)
+        }
+
+        fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+            self.0.delete(name)
+        }
+    }
+
+    fn faulty(fault: impl Fn(&str) -> Option<Error> + Send + Sync + 'static) -> Arc<dyn Bucket> {
+        let objects = MemoryBucket::default();
+        objects.objects().insert("a".into(), "text".into());
+        Arc::new(Faulty(objects, fault))
+    }
+
+    fn retrying(fault: impl Fn(&str) -> Option<Error> + Send + Sync + 'static) -> Retrying {
+        let patience = Patience { later: 10 * MINUTE, ..Patience::of(MINUTE) };
+        Retrying::new(faulty(fault), Box::new(|| None), patience)
+    }
+
+    /// Fails all requests during these minutes.
+    fn outage(minutes: Range<u32>, error: fn(String) -> Error) -> Retrying {
+        let (began, times) = (Instant::now(), minutes.start * MINUTE..minutes.end * MINUTE);
+        retrying(move |_| times.contains(&began.elapsed()).then(|| error("down".into())))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_outage_is_waited_for_only_after_the_store_has_answered() {
+        for error in [Error::Unavailable, Error::Damaged] {
+            let failed = outage(0..5, error).get("a", 0..9).await;
+            assert!(matches!(failed, Err(Error::Unavailable(_))), "{failed:?}");
+            let bucket = outage(1..10, error);
+            bucket.get("a", 0..9).await.unwrap();
+            sleep(MINUTE).await;
+            assert_eq!(bucket.get("a", 0..9).await.unwrap().unwrap(), "text");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_object_that_fails_alone_is_unreadable_and_is_waited_for_once() {
+        let bucket = retrying(|name| (name == "a").then(|| Error::Damaged("cut short".into())));
+        for is_first in [true, false] {
+            let began = Instant::now();
+            assert!(matches!(bucket.get("a", 0..9).await, Err(Error::Damaged(_))));
+            assert_eq!(began.elapsed() >= UNREADABLE_AFTER, is_first);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_concerns_an_object_only_if_other_reads_are_allowed() {
+        let denied = || Error::InvalidRequest("denied".into());
+        let all = retrying(move |_| Some(denied())).get("a", 0..9).await;
+        assert!(matches!(all, Err(Error::InvalidRequest(_))));
+        let one = retrying(move |name| (name == "a").then(denied)).get("a", 0..9).await;
+        assert!(matches!(one, Err(Error::Damaged(_))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_put_whose_response_is_lost_succeeds_in_a_write_once_bucket() {
+        let is_first = AtomicBool::new(true);
+        let lost =
+            move |_: &str| is_first.swap(false, Relaxed).then(|| Error::Unavailable("".into()));
+        let bucket = retrying(lost);
+        bucket.put("b", "text".into()).await.unwrap();
+        assert!(matches!(bucket.put("b", "tex".into()).await, Err(Error::Conflict(_))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn renewed_credentials_are_used_by_the_request_that_has_failed() {
+        let expired = faulty(|_| Some(Error::InvalidRequest("expired".into())));
+        let mut renewed = Some(faulty(|_| None));
+        let bucket = Retrying::new(expired, Box::new(move || renewed.take()), Patience::of(MINUTE));
+        assert_eq!(bucket.get("a", 0..9).await.unwrap().unwrap(), "text");
+    }
+}

@@ -1,0 +1,250 @@
+//! Keeps an archive in an S3 bucket. The client finds out by itself which checksum the store
+//! accepts, and whether the host name of the URL includes the bucket.
+
+use std::future::poll_fn;
+use std::ops::Range;
+use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http_body::Body;
+use jangada_client::Endpoint;
+use jangada_client::internal::{FailureKind, OtherServer};
+use object_store::aws::{AmazonS3Builder, Checksum};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+use object_store::path::Path;
+use object_store::{ClientOptions, RetryConfig};
+
+use super::failure::{Failure, Operation, advice_for_archive, invalid};
+use super::location::{Addressing, S3Location};
+use super::objects::Objects;
+use super::{Bucket, Credentials, Pending};
+use crate::Result;
+
+const NO_CREDENTIALS: &str = "a bucket needs credentials: put AWS_ACCESS_KEY_ID=... and \
+    AWS_SECRET_ACCESS_KEY=... into the file `archive-credentials` beside the key";
+
+pub(super) struct S3 {
+    /// The name of the bucket in messages.
+    what: String,
+    /// One client for each [`Protection`], in the order of its variants.
+    clients: [Objects; 4],
+    /// The protection that puts use, once the first has succeeded.
+    protection: OnceLock<Protection>,
+    /// Whether the store has repeated a CRC in a response, which shows that it verifies them.
+    verifies_crc: Arc<AtomicBool>,
+    /// The client for listings if the host turns out to be a bucket; see [`Addressing::Unknown`].
+    host_as_bucket: Option<Objects>,
+    is_host_a_bucket: AtomicBool,
+}
+
+/// How a put protects its bytes. A bucket with object lock requires a checksum header, but some
+/// stores reject any.
+#[derive(Clone, Copy, PartialEq)]
+enum Protection {
+    /// A signed payload, and a CRC that shows whether the store verifies CRCs.
+    SignedWithCrc,
+    /// A CRC alone. SHA-256 takes half the time of a restore point on a processor that has no
+    /// instructions for it.
+    Crc,
+    SignedWithSha256,
+    Signed,
+}
+
+/// Carries the requests of `object_store` to the one server of the archive. Each error response
+/// becomes a [`Failure`], because `object_store` would drop some of its details.
+#[derive(Clone, Debug)]
+struct Transport {
+    server: OtherServer,
+    verifies_crc: Arc<AtomicBool>,
+}
+
+impl S3 {
+    pub(super) fn open(
+        location: &S3Location,
+        credentials: &Credentials,
+        silence: Duration,
+    ) -> Result<Self> {
+        let (S3Location { bucket, prefix, addressing, .. }, get) =
+            (location, |name| credentials.get(name));
+        // Without these two, `object_store` would ask a metadata service.
+        let both = get("AWS_ACCESS_KEY_ID").zip(get("AWS_SECRET_ACCESS_KEY"));
+        let (id, secret) = both.ok_or_else(|| invalid(NO_CREDENTIALS))?;
+        let region = location.region.as_deref().or(get("AWS_REGION")).or(get("AWS_DEFAULT_REGION"));
+        let (region, token) = (region.unwrap_or("us-east-1"), get("AWS_SESSION_TOKEN"));
+        let in_headers = [id, region, token.unwrap_or_default()].concat();
+        if !in_headers.bytes().all(|it| it.is_ascii_graphic()) {
+            return Err(invalid("the credentials must have only visible ASCII characters"));
+        }
+        let endpoint = endpoint_of(location, credentials, region)?;
+        let server =
+            OtherServer::new(endpoint.clone(), get("AWS_CA_BUNDLE").map(AsRef::as_ref), silence)
+                .map_err(|error| invalid(advice_for_archive(&error.to_string())))?;
+        let verifies_crc = Arc::<AtomicBool>::default();
+        let builder = AmazonS3Builder::new()
+            .with_access_key_id(id)
+            .with_secret_access_key(secret)
+            .with_region(region)
+            .with_bucket_name(bucket)
+            .with_endpoint(endpoint.to_string())
+            .with_virtual_hosted_style_request(*addressing == Addressing::VirtualHost)
+            .with_allow_http(true)
+            .with_disable_bulk_delete(true)
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
+            .with_http_connector(Transport { server, verifies_crc: verifies_crc.clone() });
+        let signed = token.into_iter().fold(builder, AmazonS3Builder::with_token);
+        let client = |builder: AmazonS3Builder, prefix: &str| -> Result<Objects> {
+            let store = builder.build().map_err(invalid)?;
+            Ok(Objects::new(store, Path::parse(prefix).map_err(invalid)?))
+        };
+        let with = |checksum| signed.clone().with_checksum_algorithm(checksum);
+        let clients = [
+            client(with(Checksum::CRC64NVME), prefix)?,
+            client(with(Checksum::CRC64NVME).with_unsigned_payload(true), prefix)?,
+            client(with(Checksum::SHA256), prefix)?,
+            client(signed.clone(), prefix)?,
+        ];
+        let host_as_bucket = (*addressing == Addressing::Unknown).then(|| {
+            client(signed.with_virtual_hosted_style_request(true), &format!("{bucket}/{prefix}"))
+        });
+        Ok(Self {
+            what: format!("the bucket `{bucket}` at {endpoint}"),
+            clients,
+            protection: OnceLock::new(),
+            verifies_crc,
+            host_as_bucket: host_as_bucket.transpose()?,
+            is_host_a_bucket: AtomicBool::new(false),
+        })
+    }
+
+    fn client(&self, protection: Protection) -> &Objects {
+        &self.clients[protection as usize]
+    }
+
+    /// Stores an object with the best protection that the store accepts, and remembers which that is.
+    async fn first_put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
+        let mut rejections = Vec::new();
+        for tried in [Protection::SignedWithCrc, Protection::SignedWithSha256, Protection::Signed] {
+            match self.client(tried).put(name, bytes.clone()).await {
+                Err(failure) if failure.is_rejection() => rejections.push(failure),
+                Err(failure) => return Err(failure),
+                Ok(()) => {
+                    self.protection.get_or_init(|| match tried {
+                        Protection::SignedWithCrc if self.verifies_crc.load(Relaxed) => {
+                            Protection::Crc
+                        }
+                        _ => tried,
+                    });
+                    return Ok(());
+                }
+            }
+        }
+        let telling = rejections.iter().position(|it| it.remedy().is_some());
+        Err(rejections.swap_remove(telling.unwrap_or(0)))
+    }
+
+    async fn names_in(&self, folder: &str) -> Result<Vec<String>, Failure> {
+        let by_path = self.client(Protection::Signed);
+        let Some(by_host) = &self.host_as_bucket else { return by_path.list(folder).await };
+        if !self.is_host_a_bucket.load(Relaxed) {
+            match by_path.list(folder).await {
+                // The store has taken the supposed bucket for the name of an object.
+                Err(Failure::NotFound) => self.is_host_a_bucket.store(true, Relaxed),
+                listed => return listed,
+            }
+        }
+        by_host.list(folder).await
+    }
+}
+
+/// Returns the server to which all requests go.
+fn endpoint_of(location: &S3Location, credentials: &Credentials, region: &str) -> Result<Endpoint> {
+    let of_variables =
+        credentials.get("AWS_ENDPOINT_URL_S3").or(credentials.get("AWS_ENDPOINT_URL"));
+    let endpoint = match (&location.endpoint, of_variables) {
+        (Some(endpoint), _) => endpoint.clone(),
+        (None, Some(url)) => url.parse().map_err(invalid)?,
+        (None, None) => {
+            let country = if region.starts_with("cn-") { ".cn" } else { "" };
+            format!("https://s3.{region}.amazonaws.com{country}").parse().map_err(invalid)?
+        }
+    };
+    if location.addressing != Addressing::VirtualHost {
+        return Ok(endpoint);
+    }
+    let with_bucket = format!("://{}.", location.bucket);
+    endpoint.to_string().replacen("://", &with_bucket, 1).parse().map_err(invalid)
+}
+
+impl Bucket for S3 {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()> {
+        Box::pin(async move {
+            let stored = match self.protection.get() {
+                Some(protection) => self.client(*protection).put(name, bytes).await,
+                None => self.first_put(name, bytes).await,
+            };
+            stored.map_err(|it| it.explain(&self.what, Operation::Put, name))
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>> {
+        Box::pin(async move {
+            let read = self.client(Protection::Signed).get(name, range).await;
+            read.map_err(|it| it.explain(&self.what, Operation::Get, name))
+        })
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+        Box::pin(async move {
+            let names = self.names_in(folder).await;
+            names.map_err(|it| it.explain(&self.what, Operation::List, folder))
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move {
+            let deleted = self.client(Protection::Signed).delete(name).await;
+            deleted.map_err(|it| it.explain(&self.what, Operation::Delete, name))
+        })
+    }
+}
+
+impl HttpConnector for Transport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+impl HttpService for Transport {
+    fn call<'a: 'b, 'b>(
+        &'a self,
+        request: HttpRequest,
+    ) -> BoxFuture<'b, Result<HttpResponse, HttpError>> {
+        Box::pin(async move {
+            let ((head, mut body), mut pieces) = (request.into_parts(), Vec::new());
+            while let Some(frame) = poll_fn(|it| Pin::new(&mut body).poll_frame(it)).await {
+                pieces.extend(frame?.into_data().ok());
+            }
+            let body =
+                if let [whole] = &pieces[..] { whole.clone() } else { pieces.concat().into() };
+            let is_put = head.method == http::Method::PUT;
+            let failure = match self.server.exchange(http::Request::from_parts(head, body)).await {
+                Ok(response) if response.status().is_success() => {
+                    let has_crc = response.headers().contains_key("x-amz-checksum-crc64nvme");
+                    self.verifies_crc.fetch_or(is_put && has_crc, Relaxed);
+                    return Ok(response.map(Into::into));
+                }
+                Ok(response) => Failure::of(&response),
+                Err((FailureKind::Unreachable, why)) => Failure::Unreachable(why),
+                Err((_, why)) => Failure::Broken(why),
+            };
+            Err(HttpError::new(HttpErrorKind::Unknown, failure))
+        })
+    }
+}

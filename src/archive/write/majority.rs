@@ -1,0 +1,149 @@
+//! Keeps the clock and the settings of one server from misdating points or deleting history.
+//!
+//! All servers report their dates and a fingerprint of their retention settings to each other. A
+//! leader dates a point by the clocks of a majority, and deletes nothing unless a majority has its
+//! settings.
+
+use std::cell::Cell;
+use std::cmp::Reverse;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+use jangada_net::internal::PeersExt;
+use jangada_raft::{Configuration, ServerId};
+use tokio::time::{Instant, sleep};
+
+use super::{Archiver, Plan};
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// A reported date is rounded down to whole seconds.
+const RESOLUTION: Duration = Duration::from_secs(1);
+/// A leader uses its own clock if that is this close to the majority's.
+const TOLERANCE: Duration = Duration::from_secs(2);
+/// The most time that a [`Stopwatch`] counts between two ticks.
+const LONGEST_TICK: Duration = Duration::from_secs(10);
+
+/// Measures the time for which a leader has run. It ignores jumps of the monotonic clock, which
+/// virtual machines are known to make when they are moved or resumed.
+pub(super) struct Stopwatch(Cell<(Instant, Duration)>);
+
+impl Stopwatch {
+    pub(super) fn start() -> Self {
+        Self(Cell::new((Instant::now(), Duration::ZERO)))
+    }
+
+    /// Must be called far more often than every [`LONGEST_TICK`].
+    pub(super) fn tick(&self) {
+        self.0.set((Instant::now(), self.elapsed()));
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        let (ticked_at, elapsed) = self.0.get();
+        elapsed + ticked_at.elapsed().min(LONGEST_TICK)
+    }
+}
+
+impl Plan {
+    /// Returns a hash of the settings that decide what is deleted.
+    fn fingerprint(&self) -> u64 {
+        let mut hasher = blake3::Hasher::new();
+        for millis in self.retention.numbers().chain([self.grace.as_millis() as u64]) {
+            hasher.update(&millis.to_le_bytes());
+        }
+        let [a, b, c, d, e, f, g, h, ..] = *hasher.finalize().as_bytes();
+        u64::from_le_bytes([a, b, c, d, e, f, g, h])
+    }
+}
+
+impl Archiver {
+    /// Keeps sending this server's retention settings and its date to the others.
+    pub(super) async fn report_to_peers(&self) -> Infallible {
+        let Some(peers) = &self.peers else { return std::future::pending().await };
+        loop {
+            peers.tell_retention(self.plan.fingerprint());
+            // A file server at feature level 4 reports its date by itself.
+            if peers.date_of(self.server.id()).is_none_or(|(_, age)| age > REPORT_INTERVAL * 3 / 2)
+            {
+                peers.tell_date((self.clock)());
+            }
+            sleep(REPORT_INTERVAL).await;
+        }
+    }
+
+    /// Returns the members, unless the server has ended.
+    pub(super) async fn members(&self) -> Option<Configuration> {
+        Some(self.server.observe().await?.raft.configuration)
+    }
+
+    /// Whether a majority of the voters is known to have this server's retention settings.
+    pub(super) fn is_retention_agreed(&self, members: &Configuration) -> bool {
+        if is_on(Bug::OneServerPrunesHistory) {
+            return true;
+        }
+        let (own, fingerprint) = (self.server.id(), self.plan.fingerprint());
+        members.reached_by_quorum(|id| {
+            id == own || self.peers.as_ref().is_some_and(|it| it.has_retention(id, fingerprint))
+        })
+    }
+
+    /// Returns the date for a point that is taken now.
+    pub(super) fn agreed_date(&self, members: &Configuration) -> Duration {
+        let own = (self.clock)();
+        if is_on(Bug::PointDatedByOwnClock) {
+            return own;
+        }
+        let date_of = |id| match id == self.server.id() {
+            true => Some(own),
+            false => self.peers.as_ref()?.date_of(id).map(|(date, age)| date + age + RESOLUTION),
+        };
+        date_by_majority(own, members, date_of)
+    }
+}
+
+/// Returns the earliest date that the clocks of a majority have not passed, which is the median if
+/// all are known. A date that is too early would make `--at` choose a point with later changes, so a
+/// doubt is settled for the later date. Without a majority of dates, the result is the `own` one.
+fn date_by_majority(
+    own: Duration,
+    members: &Configuration,
+    date_of: impl Fn(ServerId) -> Option<Duration>,
+) -> Duration {
+    match members.reached_by_quorum(|id| date_of(id).map(Reverse)) {
+        Some(Reverse(agreed)) if own.abs_diff(agreed) > TOLERANCE => agreed,
+        _ => own,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_dates_a_point_by_its_own_clock_only_if_a_majority_does_not_contradict_it() {
+        let members = Configuration::new([1, 2, 3].map(ServerId));
+        for (dates, expected) in [
+            ([Some(1000), Some(1001), Some(1002)], 1000),
+            ([Some(280), Some(1001), Some(1002)], 1001),
+            ([Some(9000), Some(1001), Some(1002)], 1002),
+            ([Some(1000), Some(5), Some(1001)], 1000),
+            ([Some(280), Some(1001), None], 1001),
+            ([Some(280), None, None], 280),
+        ] {
+            let date_of = |ServerId(id)| dates[id as usize - 1].map(Duration::from_secs);
+            let own = date_of(ServerId(1)).unwrap();
+            assert_eq!(date_by_majority(own, &members, date_of).as_secs(), expected, "{dates:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_jump_of_the_monotonic_clock_ages_no_point() {
+        let stopwatch = Stopwatch::start();
+        for seconds in [1, 86_400, 1] {
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            stopwatch.tick();
+        }
+        assert_eq!(stopwatch.elapsed(), LONGEST_TICK + Duration::from_secs(2));
+    }
+}

@@ -1,0 +1,253 @@
+//! A restore first makes one plan of all its effects: on files, on the settings of buckets, and on
+//! credentials. Planning only reads, so a restore that is refused has changed nothing, and a dry run
+//! is a plan that is not carried out.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use easy_ext::ext;
+use jangada_engine::Consistency;
+use jangada_files::{Attributes, FeatureLevel, Timestamp};
+
+use super::buckets::BucketPlan;
+use super::credentials::CredentialPlan;
+use super::restore::differences;
+use super::source::Place;
+use super::{
+    BackupEntry, BackupSource, FailedFile, Loss, RestoreReport, RestoredCredentials, one_piece,
+};
+use crate::bucket_rules::RuleEffects;
+use crate::call::Client;
+use crate::error::Error;
+use crate::files::Precondition;
+use crate::{FileDetails, FileInfo, ReadOptions};
+
+/// What a restore may do.
+#[derive(Clone, Copy, Default)]
+pub struct RestoreOptions {
+    /// Whether it may replace files and settings that have changed, and bring back revoked keys.
+    pub replace: bool,
+    /// Whether it brings back limits, access keys and tokens.
+    pub credentials: bool,
+    /// The present time, and what to do with files that have expired by then. Without it, the rules
+    /// of buckets are not checked.
+    pub expiry: Option<(Timestamp, Expired)>,
+}
+
+/// What a restore does if the rules of a bucket would delete files at once.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Expired {
+    /// It is refused.
+    Refuse,
+    /// It restores such rules switched off. It is still refused if the rules are not from the backup.
+    Keep,
+    /// It lets the rules delete the files.
+    Delete,
+}
+
+/// All that a restore is going to do.
+pub struct RestorePlan<'a> {
+    source: &'a BackupSource,
+    files: Vec<(&'a BackupEntry, Step)>,
+    buckets: BucketPlan,
+    credentials: Option<CredentialPlan>,
+    /// What is known already: the files that are there, and all that cannot be restored.
+    pub report: RestoreReport,
+    /// What the rules of buckets are going to do to the restored files, and to other files in buckets
+    /// that get new settings.
+    pub effects: RuleEffects,
+}
+
+/// What a restore has to do for a file.
+pub(super) enum Step {
+    /// To store it, in place of what the precondition describes.
+    Store(Precondition),
+    /// To finish the file that an interrupted restore has left with all of its content.
+    Finish(Box<FileInfo>),
+}
+
+impl<'a> RestorePlan<'a> {
+    /// Returns the files that are to be stored, each with whether it replaces another.
+    pub fn files(&self) -> impl Iterator<Item = (&'a BackupEntry, bool)> {
+        let replaces = |step: &Step| matches!(step, Step::Store(Precondition::Version(..)));
+        self.files.iter().map(move |(entry, step)| (*entry, replaces(step)))
+    }
+
+    /// Returns the buckets whose settings are to change.
+    pub fn changed_buckets(&self) -> impl Iterator<Item = &str> {
+        self.buckets.changed()
+    }
+
+    /// Returns a sentence for each key, token or limit that is to change, or is to stay revoked.
+    pub fn credential_effects(&self) -> &[String] {
+        self.credentials.as_ref().map_or(&[], |it| &it.effects)
+    }
+}
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientRestoreExt)]
+pub impl Client {
+    /// Compares a backup with the cluster, and changes nothing.
+    ///
+    /// # Errors
+    /// If the restore is refused, or the cluster cannot be examined.
+    async fn plan_restore<'a>(
+        &self,
+        source: &'a BackupSource,
+        options: RestoreOptions,
+    ) -> Result<RestorePlan<'a>, Error> {
+        let (manifest, mut report) = (&source.manifest, RestoreReport::about(&source.manifest));
+        let (files, mut is_origin) =
+            self.missing_files(source, options.replace, &mut report).await?;
+        let mut credentials = None;
+        if options.credentials {
+            let mut plan = self.plan_credentials(manifest).await?;
+            is_origin |= plan.has_originals;
+            if is_origin && !options.replace {
+                plan.keep_keys_revoked();
+            }
+            credentials = Some(plan);
+        }
+        let stored = Vec::from_iter(files.iter().map(|(entry, _)| *entry));
+        let mut buckets = self.plan_buckets(manifest, options, is_origin, &mut report).await?;
+        let effects = match options.expiry {
+            Some(expiry) => self.check_rules(&mut buckets, manifest, &stored, expiry).await?,
+            None => RuleEffects::default(),
+        };
+        Ok(RestorePlan { source, files, buckets, credentials, report, effects })
+    }
+
+    /// Carries out a plan. `progress` is called before each file with the number of files done and
+    /// their total.
+    ///
+    /// # Errors
+    /// If the cluster fails before the first file. The report has all later failures.
+    async fn carry_out(
+        &self,
+        plan: RestorePlan<'_>,
+        progress: impl Fn(usize, usize),
+    ) -> Result<(RestoreReport, Option<RestoredCredentials>), Error> {
+        let RestorePlan { source, files, mut buckets, credentials, mut report, .. } = plan;
+        // The limits come before the files, which may need them.
+        let credentials = match credentials {
+            Some(plan) => Some(self.apply_credentials(plan).await?),
+            None => None,
+        };
+        if !files.is_empty() {
+            self.prepare_buckets(&mut buckets).await?;
+        }
+        let has_given_up;
+        (report, has_given_up) = self.store_files(source, &files, report, progress).await;
+        if has_given_up {
+            return Ok((report, credentials));
+        }
+        self.finish_buckets(buckets, &mut report).await;
+        if report.left_out.limits.is_some_and(|limits| limits != Default::default())
+            && let Ok(limits) = self.limits().await
+        {
+            report.left_out.without_limits_of(limits);
+        }
+        Ok((report, credentials))
+    }
+}
+
+impl Client {
+    /// Returns the sound files of a backup that are to be stored, each with its step: the largest
+    /// first, and equal contents together. Adds those that the cluster has to the report. Also returns
+    /// whether it has any of the very files that were saved, with their uuids.
+    async fn missing_files<'a>(
+        &self,
+        BackupSource { manifest, place }: &'a BackupSource,
+        replace: bool,
+        report: &mut RestoreReport,
+    ) -> Result<(Vec<(&'a BackupEntry, Step)>, bool), Error> {
+        // The cluster's list is read page by page: it may be far longer than that of the backup.
+        let mut missing = BTreeMap::new();
+        for entry in manifest.sound_files() {
+            missing.insert(entry.name.as_str(), (entry, Precondition::Absent));
+        }
+        let [first, last] = [missing.keys().next(), missing.keys().next_back()]
+            .map(|it| it.copied().unwrap_or_default());
+        let mut folders = first.rmatch_indices('/').map(|(slash, _)| &first[..=slash]);
+        let folder = folders.find(|it| last.starts_with(it)).unwrap_or_default();
+        let (mut list, mut steps) = (self.list(folder, Consistency::Linearizable), Vec::new());
+        // An undo meets a store that has gone on, and brings back what it can.
+        let is_undo = !replace && matches!(place, Place::Remote(_));
+        let keeps_all = is_undo && self.level().await?.level >= FeatureLevel::BUCKET_SETTINGS.get();
+        let mut has_originals = false;
+        while let Some(page) = list.next_page().await? {
+            for FileDetails { file, attributes, parts, ttl_ms, .. } in page.files {
+                let Some((entry, _)) = missing.remove(file.name.as_str()) else { continue };
+                has_originals |= file.uuid == entry.uuid;
+                if ttl_ms.is_some() {
+                    let reason = "a lock has this name; restore again when it is released";
+                    let error = Error::Conflict(reason.to_owned());
+                    report.failed.push(FailedFile { name: file.name, error });
+                    continue;
+                }
+                if one_piece::is_unfinished((&file, parts), entry, manifest.layout(&entry.name)) {
+                    steps.push((entry, Step::Finish(Box::new(file))));
+                    continue;
+                }
+                // An older backup knows no layouts, and may know no attributes.
+                let saved = manifest.attributes(&entry.name);
+                let mut lacks = saved.map_or(Vec::new(), |saved| differences(saved, &attributes));
+                if manifest.has_layouts() && parts as usize != manifest.layout(&entry.name).len() {
+                    lacks.push("layout");
+                }
+                let is_other =
+                    (replace && !lacks.is_empty()) || !self.has_content(&file, entry).await?;
+                let changes = match is_other {
+                    true => vec!["content"],
+                    false if keeps_all => changed_attributes(&file.name, &lacks, &attributes),
+                    false => Vec::new(),
+                };
+                if is_undo && !changes.is_empty() {
+                    let what = changes.join(" and ").replace('_', " ");
+                    let why = format!("it has changed its {what}; --replace overwrites it");
+                    report.failed.push(FailedFile { name: file.name, error: Error::Conflict(why) });
+                    continue;
+                }
+                if is_other {
+                    let seen = Precondition::Version(file.uuid, file.revision);
+                    missing.insert(&entry.name, (entry, seen));
+                    continue;
+                }
+                report.present += 1;
+                if !lacks.is_empty() {
+                    report.losses.push(Loss { name: file.name, lacks, was_present: true });
+                }
+            }
+        }
+        let mut others = missing.values().filter(|(_, replaced)| *replaced != Precondition::Absent);
+        if let Some((first, _)) = others.next().filter(|_| !replace) {
+            let (first, count) = (&first.name, 1 + others.count());
+            return Err(Error::Conflict(format!(
+                "{count} of the files exist with other contents, such as `{first}`; nothing was \
+                 restored. Use --replace to overwrite them"
+            )));
+        }
+        steps.extend(missing.into_values().map(|(entry, over)| (entry, Step::Store(over))));
+        // The sort is stable, so an unfinished file comes before its copies, and is their original.
+        steps.sort_by_key(|(entry, _)| (Reverse(entry.size), &entry.hash));
+        Ok((steps, has_originals))
+    }
+
+    /// Whether a file has the content of an entry. One without a hash has to be read.
+    async fn has_content(&self, file: &FileInfo, entry: &BackupEntry) -> Result<bool, Error> {
+        if file.hash.is_some() || file.size != entry.size {
+            return Ok(file.hash.as_ref() == Some(&entry.hash));
+        }
+        let mut download = self.read(&file.name, ReadOptions::default()).await?;
+        while download.next().await?.is_some() {}
+        Ok(download.hash().to_string() == entry.hash)
+    }
+}
+
+/// Returns those of the attributes that a file `lacks` which somebody has changed. The others follow
+/// from how and when it was stored. A folder or a bucket that was only made again has no changes.
+fn changed_attributes(name: &str, lacks: &[&'static str], found: &Attributes) -> Vec<&'static str> {
+    let is_chosen = |it: &&str| !["modified", "layout", "s3_etag", "s3_checksum"].contains(it);
+    let is_bare = !differences(&Attributes::default(), found).iter().any(is_chosen);
+    lacks.iter().copied().filter(|it| is_chosen(it) && !(is_bare && name.ends_with('/'))).collect()
+}

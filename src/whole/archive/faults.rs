@@ -1,0 +1,109 @@
+//! These activities disturb the archive: its store fails or corrupts an object, or one server has a
+//! wrong clock or wrong retention settings.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::{Audit, KEPT, SETTINGS, save, take_point};
+use crate::cluster::Cluster;
+use crate::faults::{ClockShifts, duration};
+use crate::machine::{Machine, Signal};
+use crate::operator::{chores, has_three_voters};
+use crate::random::Rng;
+use crate::setup;
+use crate::violation::{Check, ensure};
+
+/// How far the date of a point may be from the truth, by the resolution of reported dates.
+const DATE_TOLERANCE: Duration = Duration::from_secs(3);
+
+/// Whether a server of this era has had the wrong retention. Two of three would be a majority.
+#[derive(Default)]
+struct HasMistyped(Cell<bool>);
+
+/// Makes the store slow, and lets some or all of its requests fail, for a while. Or its proxy loses
+/// a route, perhaps just when the leader changes.
+pub(crate) async fn disturb_store(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let (failures, time) = (*rng.pick(&[0.0, 0.1, 0.1, 0.3, 1.0]), duration(rng) + KEPT);
+    let (audit, names) = (cluster.lasting::<Audit>(), *rng.pick(&["catalogues", "packs", ""]));
+    if rng.chance(0.7) && audit.store.deny(names, time) {
+        cluster.note(format_args!("the objects `{names}*` are denied for {time:?}"));
+        cluster.count("false 404");
+        chores::transfer(cluster, rng).await?;
+    } else {
+        cluster.note(format_args!("{failures} of the requests to the store fail for {time:?}"));
+        audit.store.disturb(failures, time);
+    }
+    sleep(time).await;
+    Ok(())
+}
+
+/// Corrupts one object of the archive for the rest of the run. Points must go on.
+pub(crate) async fn corrupt_object(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let audit = cluster.lasting::<Audit>();
+    if !cluster.setup.has_archive || audit.has_corrupted.replace(true) {
+        return Ok(());
+    }
+    save(cluster, rng.bytes(100 << 10), rng).await?;
+    _ = take_point(cluster, rng).await;
+    if let Some(what) = audit.store.corrupt(rng) {
+        cluster.note(format_args!("the object {what}"));
+        cluster.count("objects corrupted");
+    }
+    chores::transfer(cluster, rng).await
+}
+
+/// Gives one server a retention that keeps nothing, and lets it lead for a while. The audit checks
+/// that no point is retired early.
+pub(crate) async fn mistype_retention(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let Some(machine) = leader_among_three(cluster).await else { return Ok(()) };
+    if cluster.shared::<HasMistyped>().0.replace(true) {
+        return Ok(());
+    }
+    let read = machine.drive.files().read_text(Path::new(setup::SETTINGS), u64::MAX);
+    let Ok(right) = read else { return Ok(()) };
+    cluster.note(format_args!("{machine} is set to keep nothing"));
+    cluster.count("retention mistyped");
+    machine.drive.write_text(setup::SETTINGS, &right.replace(SETTINGS[1].1, "all for 1ms"));
+    drop(machine.stop(Signal::Terminate).await);
+    for _ in 0..4 {
+        sleep(rng.millis(100..800)).await;
+        _ = cluster.client(rng).transfer(Some(machine.id.0)).await;
+        save(cluster, rng.bytes(10), rng).await?;
+        _ = take_point(cluster, rng).await;
+    }
+    machine.drive.write_text(setup::SETTINGS, &right);
+    drop(machine.stop(Signal::Terminate).await);
+    Ok(())
+}
+
+/// Sets the leader's clock back, and checks that a point is not dated before a change that it has.
+pub(crate) async fn misdate_point(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let Some(machine) = leader_among_three(cluster).await else { return Ok(()) };
+    let shifts = cluster.shared::<ClockShifts>();
+    shifts.0.update(|it| it + 1);
+    sleep(DATE_TOLERANCE).await;
+    machine.skew.store(-60_000, Relaxed);
+    let (began, index) = (cluster.wall_clock(), cluster.history.committed());
+    save(cluster, rng.bytes(10), rng).await?;
+    let point = take_point(cluster, rng).await;
+    machine.skew.store(0, Relaxed);
+    if let Ok(Some(point)) = point
+        && point.index > index
+        && shifts.0.get() == 1
+    {
+        let is_early = point.time_ms < (began - DATE_TOLERANCE).as_millis() as i64;
+        ensure!(!is_early, "point_is_dated_rightly", "{point:?} has changes from after {began:?}");
+    }
+    Ok(())
+}
+
+/// Returns the leader of a healthy cluster that has an archive, and at least three voters.
+async fn leader_among_three(cluster: &Cluster) -> Option<Rc<Machine>> {
+    let is_fit = cluster.setup.has_archive && has_three_voters(cluster).await;
+    cluster.machines().into_iter().find(|it| is_fit && it.leads())
+}
