@@ -3,6 +3,7 @@ groups:
   - name: jangada
     rules:
       - alert: JangadaServerDown
+        # doctor: down
         expr: up{job=~".*jangada.*"} == 0
         for: 1m
         labels: {severity: warning}
@@ -12,6 +13,7 @@ groups:
 
       # Also holds when no server answers at all.
       - alert: JangadaNoLeader
+        # doctor: no_leader
         expr: max by (job) (up{job=~".*jangada.*"}) unless on (job) jangada_raft_is_leader == 1
         for: 30s
         labels: {severity: critical}
@@ -20,6 +22,7 @@ groups:
           description: Too few servers run, or reach each other. `jangada status` says which.
 
       - alert: JangadaPeerDisconnected
+        # doctor: no_link
         expr: jangada_peer_connected == 0
         # A server that was removed is forgotten after a minute.
         for: 2m
@@ -29,6 +32,7 @@ groups:
           description: It is down or cut off. The logs of both say why.
 
       - alert: JangadaPeerLags
+        # doctor: lags
         expr: jangada_peer_lag_entries > 100000
         for: 10m
         labels: {severity: warning}
@@ -37,6 +41,7 @@ groups:
           description: Check its disk, its machine and its network.
 
       - alert: JangadaFrequentElections
+        # doctor: frequent_elections
         expr: sum by (job) (increase(jangada_elections_total[1h])) > 10
         labels: {severity: warning}
         annotations:
@@ -44,6 +49,7 @@ groups:
           description: Disks or links are slow, or `election-timeout` is too short for them.
 
       - alert: JangadaDiskFull
+        # doctor: disk_fills
         expr: jangada_disk_full == 1
         labels: {severity: critical}
         annotations:
@@ -53,6 +59,7 @@ groups:
       # The trend of a day evens out snapshots and nightly jobs. That of the last hours ends the alert
       # after a single large upload. A server's first hours, in which it catches up, are no trend.
       - alert: JangadaDiskFillsUp
+        # doctor: disk_fills
         expr: >-
           predict_linear(jangada_disk_free_bytes[1d], 4 * 86400) < 0
           and predict_linear(jangada_disk_free_bytes[6h], 4 * 86400) < 0
@@ -64,6 +71,7 @@ groups:
           description: Enlarge the disk, or delete files.
 
       - alert: JangadaDiskNearlyFull
+        # doctor: disk_fills
         expr: jangada_disk_free_bytes < 512 * 1024 * 1024
         for: 5m
         labels: {severity: warning}
@@ -72,6 +80,7 @@ groups:
           description: Enlarge the disk, or delete files.
 
       - alert: JangadaDiskLosesData
+        # doctor: disk_loses_data
         expr: increase(jangada_chunks_repaired_total[7d]) > 0
         labels: {severity: warning}
         annotations:
@@ -79,6 +88,7 @@ groups:
           description: The other servers still had it. Replace the disk.
 
       - alert: JangadaStoreNearlyFull
+        # doctor: store_fills
         expr: >-
           max by (job) (jangada_store_bytes / jangada_store_max_bytes) > 0.8
           or max by (job) (jangada_store_files / jangada_store_max_files) > 0.8
@@ -89,6 +99,7 @@ groups:
           description: A full store refuses writes, however much space the disks have. Delete files.
 
       - alert: JangadaCertificateExpires
+        # doctor: certificate_ends
         expr: jangada_certificate_valid_until_seconds - time() < 30 * 86400
         labels: {severity: warning}
         annotations:
@@ -96,6 +107,7 @@ groups:
           description: Renew it with `jangada cert renew`. The server needs no restart.
 
       - alert: JangadaSetupWarning
+        # doctor: setup
         expr: jangada_setup_warnings > 0
         for: 5m
         labels: {severity: warning}
@@ -105,6 +117,7 @@ groups:
 
       # Only the leader reports the lag. The second case is a leader without the setting `archive`.
       - alert: JangadaArchiveBehind
+        # doctor: archive_behind
         expr: >-
           max by (job) (jangada_archive_lag_seconds - jangada_archive_interval_seconds) > 900
           or max by (job) (jangada_archive_enabled) unless on (job) jangada_archive_lag_seconds
@@ -115,6 +128,7 @@ groups:
           description: Run `jangada doctor` for the age of the last point, and the cause.
 
       - alert: JangadaArchiveFailing
+        # doctor: archive_behind
         expr: max by (job) (jangada_archive_failing) > 0
         for: 5m
         labels: {severity: warning}
@@ -123,6 +137,7 @@ groups:
           description: Run `jangada doctor` for the cause.
 
       - alert: JangadaS3SecretDiffers
+        # doctor: setup
         expr: jangada_s3_foreign_keys > 0
         labels: {severity: critical}
         annotations:
@@ -131,6 +146,7 @@ groups:
 
       # A request for a feature that is not supported has the status "501", and is no failure.
       - alert: JangadaS3Errors
+        # doctor: s3_errors
         expr: >-
           sum by (job) (rate(jangada_s3_requests_total{status="5xx"}[5m]))
           / sum by (job) (rate(jangada_s3_requests_total[5m])) > 0.05

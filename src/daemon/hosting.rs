@@ -69,6 +69,10 @@ impl Services for FileServices {
         Vec::from_iter(self.s3.iter().map(|s3| ("s3-secret", s3.secret.fingerprint())))
     }
 
+    fn s3_totals(&self) -> [u64; 2] {
+        self.s3.as_ref().map(|s3| s3.metrics.totals()).unwrap_or_default()
+    }
+
     fn register_metrics(&self, registry: &mut Registry) {
         self.s3.iter().for_each(|s3| s3.metrics.register(registry));
     }

@@ -47,6 +47,11 @@ pub trait Services: Send + Sync {
         Vec::new()
     }
 
+    /// Returns how many S3 requests were answered, and how many of those with a server error.
+    fn s3_totals(&self) -> [u64; 2] {
+        [0, 0]
+    }
+
     /// Adds the metrics of these services to those of the process.
     fn register_metrics(&self, _registry: &mut Registry) {}
 

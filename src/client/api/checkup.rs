@@ -45,6 +45,26 @@ pub struct Checkup {
     pub connected: Vec<u64>,
     /// The state of the archive, if this server leads and has one.
     pub archive: Option<ArchiveStatus>,
+    /// What has gone wrong lately.
+    #[serde(default)]
+    pub incidents: RecentIncidents,
+    /// Whether it trusts several authorities that jangada has made for its cluster.
+    #[serde(default)]
+    pub is_rotating: bool,
+}
+
+/// The recent incidents of a server. It forgets them when it restarts.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RecentIncidents {
+    /// The elections that it has started in the last hour.
+    pub elections: u64,
+    /// The hours since it has last repaired data that its disk had lost.
+    pub hours_since_repair: Option<u64>,
+    /// The S3 requests that it has answered in the last five minutes.
+    pub s3_requests: u64,
+    /// Those of them that have failed with a server error.
+    pub s3_errors: u64,
 }
 
 /// The state of a server's disk, as far as it is known.

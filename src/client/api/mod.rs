@@ -20,7 +20,7 @@ pub(crate) mod uploads;
 pub use archive::{ARCHIVE, ArchivePoint, ArchiveStatus, PointProgress, PointRequest};
 pub use author::{AttributedChange, Author};
 pub use buckets::{BucketPage, NewTags};
-pub use checkup::{CHECKUP, Checkup, DiskHealth, SERVERS};
+pub use checkup::{CHECKUP, Checkup, DiskHealth, RecentIncidents, SERVERS};
 pub use cluster::{
     ChangeMembers, Member, Membership, NewMember, Overview, Priority, Progress, Status,
 };

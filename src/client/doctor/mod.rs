@@ -5,10 +5,12 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
+use jangada_engine::Consistency;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::api::{CHECKUP, Checkup};
+use super::Endpoint;
+use super::api::{CHECKUP, Checkup, LIMITS};
 use super::call::{Client, Request};
 use super::error::Error;
 
@@ -89,11 +91,24 @@ impl Client {
         findings.extend(rules::of_cluster(&roster.status, &reports));
         findings.extend(rules::of_outsiders(&roster, &reports));
         let leader = roster.endpoints.iter().find(|(id, _)| Some(*id) == roster.status.leader);
-        if let Some((_, leader)) = leader
-            && let Ok(answer) = self.call_once(leader, Request::get(crate::api::LIMITS)).await
+        // A leader that has not answered has its finding already.
+        if let Some((_, leader)) =
+            leader.filter(|(id, _)| reports.iter().any(|it| it.checkup.status.id == *id))
         {
-            findings.extend(rules::of_limits(answer.json()?));
+            match self.examine_usage(leader).await {
+                Ok(more) => findings.extend(more),
+                Err(error) => findings.extend(rules::unknown_usage(&error)),
+            }
         }
         Ok(findings)
+    }
+
+    /// Finds the limits and quotas that are about to make writes fail.
+    async fn examine_usage(&self, leader: &Endpoint) -> Result<Vec<Finding>, Error> {
+        let limits = self.call_once(leader, Request::get(LIMITS)).await?.json()?;
+        let buckets = self.configured_buckets(Consistency::Linearizable).await?;
+        Ok(rules::of_limits(limits)
+            .chain(buckets.into_iter().filter_map(rules::of_bucket))
+            .collect())
     }
 }

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use jangada_files::ByteSize;
+use jangada_files::{Bucket, ByteSize};
 
 use super::{Finding, Report};
-use crate::api::{ArchiveStatus, Checkup, DiskHealth, Member, Membership, Status, StoreLimits};
+use crate::api::{
+    ArchiveStatus, Checkup, DiskHealth, Member, Membership, RecentIncidents, Status, StoreLimits,
+};
 use crate::error::Error;
 use crate::members::{Roster, host_of};
 
@@ -15,6 +17,10 @@ const MIN_CERTIFICATE_DAYS: i64 = 30;
 const MIN_FREE_BYTES: u64 = 512 << 20;
 const MIN_HOURS_UNTIL_FULL: u64 = 4 * 24;
 const MAX_SYNC_MS: u64 = 100;
+const MAX_LAG_ENTRIES: u64 = 100_000;
+const MAX_ELECTIONS_PER_HOUR: u64 = 10;
+const REPAIR_HOURS: u64 = 7 * 24;
+const MAX_S3_ERROR_PERCENT: u64 = 5;
 /// A server that has just been started may not have all of its connections yet.
 const SETTLING_SECONDS: u64 = 10;
 
@@ -105,6 +111,8 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
         findings.extend(checkup.archive.iter().flat_map(|it| of_archive(checkup, it)));
         findings.extend(of_disk(checkup.status.id, checkup.disk, checkup.status.disk_full));
     }
+    findings.extend(of_lag(status));
+    findings.extend(of_incidents(&checkups));
     findings.extend(of_links(&checkups));
     findings.extend(of_clocks(reports));
     findings.extend(differences(&checkups));
@@ -244,6 +252,47 @@ fn of_disk(id: u64, disk: DiskHealth, is_full: bool) -> impl Iterator<Item = Fin
     })
 }
 
+/// Finds the members that lag far behind the leader, if this is its status.
+fn of_lag(status: &Status) -> impl Iterator<Item = Finding> {
+    status.members.iter().filter_map(|&Member { id, ref progress, .. }| {
+        let lag = status
+            .last_log_index
+            .saturating_sub(progress.as_ref().filter(|it| it.alive)?.match_index);
+        let remedy = "wait if it is catching up; otherwise check its disk and its network";
+        (lag > MAX_LAG_ENTRIES)
+            .then(|| Finding::new("lags", &[id], format!("S{id} is {lag} entries behind"), remedy))
+    })
+}
+
+fn of_incidents(checkups: &[&Checkup]) -> Vec<Finding> {
+    let sum = |count: fn(&RecentIncidents) -> u64| {
+        checkups.iter().map(|it| count(&it.incidents)).sum::<u64>()
+    };
+    let (mut findings, elections) = (Vec::new(), sum(|it| it.elections));
+    if elections > MAX_ELECTIONS_PER_HOUR {
+        let problem = format!("there were {elections} elections in the last hour");
+        let remedy = "look for an overloaded machine, disk or network, or raise `election-timeout`";
+        findings.push(Finding::new("frequent_elections", &[], problem, remedy));
+    }
+    let (errors, requests) = (sum(|it| it.s3_errors), sum(|it| it.s3_requests));
+    if 100 * errors > MAX_S3_ERROR_PERCENT * requests {
+        let problem =
+            format!("{errors} of {requests} S3 requests have failed in the last five minutes");
+        findings.push(Finding::new("s3_errors", &[], problem, "read the logs of the servers"));
+    }
+    for Checkup { status: Status { id, .. }, incidents, .. } in checkups {
+        if incidents.hours_since_repair.is_some_and(|hours| hours < REPAIR_HOURS) {
+            let problem =
+                format!("the disk of S{id} has lost data, which was repaired from other servers");
+            let remedy = format!(
+                "replace the disk, or its machine with `jangada cluster replace {id} HOST --dir DIR`"
+            );
+            findings.push(Finding::new("disk_loses_data", &[*id], problem, remedy));
+        }
+    }
+    findings
+}
+
 /// Examines each pair of servers that have both answered.
 fn of_links(checkups: &[&Checkup]) -> Vec<Finding> {
     let (mut findings, mut longest) = (Vec::new(), None);
@@ -350,7 +399,12 @@ fn differences(checkups: &[&Checkup]) -> Vec<Finding> {
         "copy the files of the last step of `jangada cert rotate` to all machines",
         &|it| Some(format!("{} (signed by {})", it.authorities.join(", "), it.issuer.as_ref()?)),
     );
-    versions.into_iter().chain(authorities).chain(settings).collect()
+    let rotation = checkups.iter().any(|it| it.is_rotating).then(|| {
+        let problem = "a rotation of the authority is not finished, so the old one is still trusted";
+        let remedy = "take the remaining steps of `jangada cert rotate`, and copy their files to all machines";
+        Finding::new("rotation_unfinished", &[], problem, remedy)
+    });
+    versions.into_iter().chain(authorities.or(rotation)).chain(settings).collect()
 }
 
 pub(super) fn of_limits(limits: StoreLimits) -> impl Iterator<Item = Finding> {
@@ -358,8 +412,8 @@ pub(super) fn of_limits(limits: StoreLimits) -> impl Iterator<Item = Finding> {
         ("store-size", limits.used_bytes, limits.store_bytes),
         ("files", limits.used_files, limits.files),
     ];
-    both.into_iter().filter(|(_, used, limit)| *used >= limit - limit / 10).map(|(name, ..)| {
-        let problem = format!("the store has used at least 90% of its limit `{name}`");
+    both.into_iter().filter(|(_, used, limit)| is_nearly_full(*used, *limit)).map(|(name, ..)| {
+        let problem = format!("the store has used at least 80% of its limit `{name}`");
         Finding::new(
             "store_fills",
             &[],
@@ -367,6 +421,31 @@ pub(super) fn of_limits(limits: StoreLimits) -> impl Iterator<Item = Finding> {
             format!("delete files, or raise it with `jangada limits --{name}`"),
         )
     })
+}
+
+pub(super) fn of_bucket(Bucket { name, bytes, settings, .. }: Bucket) -> Option<Finding> {
+    let problem = format!("the bucket `{name}` has used at least 80% of its quota");
+    let remedy = format!("delete files, or raise it with `jangada bucket set {name} --quota SIZE`");
+    (settings.quota > 0 && is_nearly_full(bytes, settings.quota))
+        .then(|| Finding::new("bucket_fills", &[], problem, remedy))
+}
+
+/// Reports that the leader has not said what the store and its buckets have used, unless the cluster
+/// has no such limits.
+pub(super) fn unknown_usage(error: &Error) -> Option<Finding> {
+    let problem = format!("the limits of the store could not be read: {error}");
+    (!matches!(error.code(), "other_machine" | "needs_upgrade" | "no_such_route")).then(|| {
+        Finding::new(
+            "usage_unknown",
+            &[],
+            problem,
+            "run `jangada limits` to see whether that lasts",
+        )
+    })
+}
+
+fn is_nearly_full(used: u64, limit: u64) -> bool {
+    used >= limit - limit / 5
 }
 
 fn grouped<T: Ord>(values: impl Iterator<Item = (u64, T)>) -> BTreeMap<T, Vec<u64>> {

@@ -1,7 +1,9 @@
 //! Plants one problem at a time in the reports of a healthy cluster.
 
 use super::{Report, rules};
-use crate::api::{ArchiveStatus, Checkup, DiskHealth, Member, Membership, Status};
+use crate::api::{
+    ArchiveStatus, Checkup, DiskHealth, Member, Membership, Progress, RecentIncidents, Status,
+};
 
 const DAY: i64 = 24 * 3600;
 
@@ -40,6 +42,12 @@ fn healthy(id: u64) -> Report {
             lag_seconds: 960,
             ..Default::default()
         }),
+        incidents: RecentIncidents {
+            elections: [4, 3, 3][id as usize - 1],
+            hours_since_repair: Some(7 * 24),
+            s3_requests: 100,
+            s3_errors: 5,
+        },
         shared_settings: [("leases".into(), "false".into())].into(),
         ..Checkup::default()
     };
@@ -53,7 +61,7 @@ fn archive(reports: &mut [Report]) -> &mut ArchiveStatus {
 #[test]
 fn each_problem_is_named_alone() {
     type Plant = fn(&mut [Report; 3]);
-    let cases: [(&str, Plant); 22] = [
+    let cases: [(&str, Plant); 27] = [
         ("", |_| {}),
         ("", |it| it[2].clock = (0, 60_000)),
         ("two_voters [1, 2]", |it| {
@@ -81,6 +89,16 @@ fn each_problem_is_named_alone() {
         ("archive_behind [1]", |it| archive(it).lag_seconds += 1),
         ("archive_behind [1]", |it| archive(it).error = Some("the store is full".into())),
         ("archive_warning [1]", |it| archive(it).warning = Some("a pack is lost".into())),
+        ("frequent_elections []", |it| it[1].checkup.incidents.elections += 1),
+        ("s3_errors []", |it| it[1].checkup.incidents.s3_errors += 1),
+        ("disk_loses_data [2]", |it| it[1].checkup.incidents.hours_since_repair = Some(167)),
+        ("rotation_unfinished []", |it| it[1].checkup.is_rotating = true),
+        ("lags [3]", |it| {
+            let status = &mut it[0].checkup.status;
+            status.last_log_index = 100_001;
+            status.members[2].progress =
+                Some(Progress { match_index: 0, alive: true, snapshot: false });
+        }),
         ("level_low []", |it| it.iter_mut().for_each(|it| it.checkup.level = Some(3))),
     ];
     for (expected, plant) in cases {
@@ -91,5 +109,30 @@ fn each_problem_is_named_alone() {
             String::from_iter(found.iter().map(|it| format!("{} {:?}", it.code, it.servers))),
             expected
         );
+    }
+}
+
+/// Each alert names its finding in a comment.
+#[test]
+fn each_alert_has_a_finding_and_each_finding_is_in_the_manual() {
+    let alerts = include_str!("../../../packaging/monitoring/alerts.yml");
+    let (rules, manual) = (include_str!("rules.rs"), include_str!("../../../docs/operations.md"));
+    let table = manual.split("| code | finding |").nth(1).unwrap().split("\n\n").next().unwrap();
+    let first_cells = table.lines().filter_map(|row| row.split('|').nth(1));
+    let codes = Vec::from_iter(first_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)));
+    for code in &codes {
+        assert!(rules.contains(&format!("\"{code}\",")), "no rule has the code {code}");
+    }
+    for made in
+        rules.split("Finding::new(").skip(1).filter_map(|it| it.trim_start().strip_prefix('"'))
+    {
+        let code = made.split('"').next().unwrap();
+        assert!(codes.contains(&code), "the manual lacks the code {code}");
+    }
+    let alerts = Vec::from_iter(alerts.split("- alert: ").skip(1));
+    assert!(alerts.len() > 10);
+    for alert in alerts {
+        let code = alert.split_once("# doctor: ").and_then(|(_, rest)| rest.lines().next());
+        assert!(code.is_some_and(|it| codes.contains(&it)), "doctor does not report {alert}");
     }
 }

@@ -16,12 +16,14 @@ pub(crate) struct S3Metrics {
     pub(super) received: Counter,
     pub(super) sent: Counter,
     pub(crate) foreign_keys: Gauge,
+    /// The sums of `requests`: of all, and of those with a server error.
+    totals: [Counter; 2],
 }
 
 impl S3Metrics {
     pub(super) fn new() -> Self {
-        let (requests, received, sent, foreign_keys) = Default::default();
-        Self { requests, durations: durations(), received, sent, foreign_keys }
+        let (requests, received, sent, foreign_keys, totals) = Default::default();
+        Self { requests, durations: durations(), received, sent, foreign_keys, totals }
     }
 
     pub(super) fn record(&self, operation: &'static str, status: u16, took: Duration) {
@@ -30,6 +32,12 @@ impl S3Metrics {
         let class = if status == 501 { "501" } else { status_class(status) };
         self.requests.get_or_create(&[operation, ("status", class)]).inc();
         self.durations.get_or_create(&[operation]).observe(took.as_secs_f64());
+        self.totals[0].inc();
+        self.totals[1].inc_by((class == "5xx").into());
+    }
+
+    pub(crate) fn totals(&self) -> [u64; 2] {
+        self.totals.each_ref().map(Counter::get)
     }
 
     pub(crate) fn register(&self, registry: &mut Registry) {

@@ -39,6 +39,7 @@ use crate::http::problem::{Code, Problem, unanswered};
 use crate::members::relay::{self, Declined, Relay};
 use crate::monitoring::audit::AuditLog;
 use crate::monitoring::health::HealthMonitor;
+use crate::monitoring::incidents::Incidents;
 use crate::monitoring::metrics::encode;
 
 /// Administers the server. Shared by all workers of the HTTP server.
@@ -54,6 +55,7 @@ pub(crate) struct AdminService {
     pub(crate) relay: Option<Relay>,
     pub(crate) links: Links,
     pub(crate) health: HealthMonitor,
+    pub(crate) incidents: Incidents,
     pub(crate) registry: Registry,
     pub(crate) audit_log: Option<AuditLog>,
     pub(crate) archive: Option<ArchiveProgress>,
@@ -241,6 +243,7 @@ impl Admin for AdminService {
                 status,
                 unready: self.ready().err().unwrap_or_default(),
                 disk: self.health.latest().map(|sample| sample.disk).unwrap_or_default(),
+                incidents: self.incidents.recent(),
                 room: self.free_bytes(),
                 level: self.machine.is_none().then(|| peers.levels().current()),
                 understands: NEWEST_LEVEL,
@@ -474,6 +477,7 @@ mod tests {
             let config = PeersConfig::new(cluster, Role::Server(id), Security::Insecure);
             let peers = Peers::start(config, |_| {}).await.unwrap();
             let admin = AdminService {
+                incidents: Incidents::default(),
                 archive: None,
                 audit_log: None,
                 has_unsaved_tokens: false.into(),

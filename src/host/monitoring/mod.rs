@@ -4,6 +4,7 @@
 pub(crate) mod audit;
 mod disk_trend;
 pub(crate) mod health;
+pub(crate) mod incidents;
 pub(crate) mod logging;
 pub(crate) mod metrics;
 pub(crate) mod output;

@@ -50,6 +50,7 @@ use crate::members::relay::{self, Relay};
 use crate::members::{replicas, stale_peers};
 use crate::monitoring::audit::AuditLog;
 use crate::monitoring::health::HealthMonitor;
+use crate::monitoring::incidents::Incidents;
 use crate::monitoring::logging;
 use crate::monitoring::metrics::{ArchiveCollector, StateCollector};
 use crate::monitoring::output::QueuedOutput;
@@ -142,6 +143,7 @@ impl Process {
             start_server(&environment, &settings, &directory, machine, seed, &mut registry)?;
         observe(server.events());
         let levels = level::track(&server, &directory, own_machine.is_none());
+        let incidents = Incidents::watch(server.events());
         let failed = watch_failures(server.events(), &directory);
         let handle = server.handle();
         directory.on_progress(move || handle.wake());
@@ -230,6 +232,7 @@ impl Process {
             ),
             links,
             health: health.clone(),
+            incidents,
             began,
             chaos: settings.chaos,
             jobs: job_sender,
@@ -301,6 +304,10 @@ impl Process {
         let (files, replicas_file) =
             (&*self.environment.files, self.config.replicas_file.as_deref());
         let data = files.locate(self.directory.path());
+        let on_sample = || {
+            self.admin.incidents.note_s3(self.services.s3_totals());
+            on_sample();
+        };
         let sampling =
             self.health.clone().run(handle.clone(), peers, &self.directory, data, on_sample);
         let auditing = if_any(self.admin.audit_log.as_ref().map(|log| log.follow(handle.clone())));

@@ -39,6 +39,7 @@ pub(super) fn examiner(
         Checkup {
             authorities,
             issuer,
+            is_rotating: credentials.tls.as_ref().is_some_and(|it| it.is_rotating()),
             warnings: lock(&warnings).clone(),
             clock_ms: environment.now().as_millis() as i64,
             certificate_valid_until: credentials.valid_until(),

@@ -82,7 +82,7 @@ impl From<rcgen::Error> for CertError {
 }
 
 /// The common name of an authority is this, followed by the cluster's uuid.
-const COMMON_NAME_PREFIX: &str = "jangada cluster ";
+pub(super) const COMMON_NAME_PREFIX: &str = "jangada cluster ";
 /// Certificates are valid from a day before they are made, because clocks differ.
 const CLOCK_SKEW: Duration = Duration::from_secs(24 * 60 * 60);
 

@@ -45,6 +45,17 @@ pub impl Tls {
         (trusted, issuer.map(|it| files::mark(it)))
     }
 
+    /// Whether it trusts several authorities that jangada has made, as it does during a rotation.
+    fn is_rotating(&self) -> bool {
+        let current = self.current();
+        let subjects = current
+            .loaded
+            .authorities
+            .iter()
+            .filter_map(|it| Some(parse(it)?.subject().to_string()));
+        subjects.filter(|it| it.contains(super::authority::COMMON_NAME_PREFIX)).count() > 1
+    }
+
     /// Returns why a connection to another server would fail.
     fn refusal(&self, id: ServerId, partner: &Partner) -> Option<rustls::Error> {
         self.current().refusal_at(&self.server_name(id), partner)
