@@ -97,6 +97,10 @@ impl Arguments {
         ));
         if let Some(old) = old {
             say(format_args!("S{old} is no longer a member: stop it, if it still runs"));
+            say(
+                "the members refuse its certificate, but its folder still has a copy of the data, and any \
+                 `s3-secret` and archive key: wipe it, or see docs/security.md#removed-servers",
+            );
         }
         let findings = client.diagnose().await.unwrap_or_default();
         // These are to be expected just after a change.

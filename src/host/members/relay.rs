@@ -10,7 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use jangada_engine::{OrderError, ReplicaHandle};
 use jangada_net::{CallError, Caller, Delivery, Peers, Request, Response, Role};
-use jangada_raft::{ChangeRefusal, ChangeRequest, Configuration, HandoverRefusal, Index, ServerId};
+use jangada_raft::{
+    Change, ChangeRefusal, ChangeRequest, Configuration, HandoverRefusal, Index, ServerId,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
@@ -80,6 +82,15 @@ pub(crate) fn intercept<F: Fn(Delivery) + Send + Sync>(
         delivery => server(delivery),
     };
     (deliver, received)
+}
+
+/// Whether a call is one of the orders with which the node `sender` adds itself to a cluster.
+pub(crate) fn is_for_joining(call: &[u8], sender: ServerId) -> bool {
+    match call.strip_prefix(MARK).and_then(|order| serde_json::from_slice(order).ok()) {
+        Some(Order::Report) => true,
+        Some(Order::Change(ChangeRequest { change: Change::Add(new), .. }, _)) => new == sender,
+        _ => false,
+    }
 }
 
 impl Relay {

@@ -31,6 +31,8 @@ pub(crate) struct HealthSample {
     pub(crate) disk: DiskHealth,
     /// The disk is full, and writes wait for space.
     pub(crate) full: bool,
+    /// Since when the server has known no leader, if it knows none.
+    pub(crate) leaderless_since: Option<Instant>,
 }
 
 /// The time between two samples.
@@ -40,6 +42,11 @@ impl HealthMonitor {
     /// The latest sample; `None` before the first.
     pub(crate) fn latest(&self) -> Option<HealthSample> {
         lock(&self.0).clone()
+    }
+
+    /// Reads the latest sample without copying it.
+    pub(crate) fn with_latest<T>(&self, read: impl FnOnce(&HealthSample) -> T) -> Option<T> {
+        lock(&self.0).as_ref().map(read)
     }
 
     /// Takes samples until the server has ended, and calls `on_sample` after each.
@@ -55,6 +62,7 @@ impl HealthMonitor {
         turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut disk_full, mut no_leader) = (Notice::disk_full(), Notice::no_leader());
         let (mut trend, syncs) = (DiskTrend::default(), directory.metrics().sync_seconds);
+        let mut leaderless_since = None;
         loop {
             turns.tick().await;
             let Some(seen) = handle.observe().await else { return };
@@ -68,7 +76,8 @@ impl HealthMonitor {
             let (at, free_bytes) = (Instant::now(), data.space().map(|(free, _)| free));
             let disk =
                 trend.update(Measurement { at, free_bytes, syncs: (syncs.count(), syncs.sum()) });
-            *lock(&self.0) = Some(HealthSample { at, disk, seen, sizes, full });
+            leaderless_since = leaderless_since.or(Some(at)).filter(|_| seen.raft.leader.is_none());
+            *lock(&self.0) = Some(HealthSample { at, disk, seen, sizes, full, leaderless_since });
             on_sample();
         }
     }

@@ -56,14 +56,12 @@ pub(super) fn start_http(
     limits.connections = limit_connections(limits.connections, files);
     let handle = control.handle.clone();
     let own = settings.advertise_http.iter().chain([&settings.http]).map(|it| host(it).to_owned());
-    // Other servers forward requests to one of these.
-    let certified: Vec<_> = tls.iter().flat_map(|tls| tls.names()).collect();
     let config = HttpConfig {
         environment: environment.clone(),
         server: settings.id,
         machine: control.machine,
         tls,
-        hosts: hosts.into_iter().chain(own).chain(certified).collect(),
+        hosts: hosts.into_iter().chain(own).collect(),
         origins,
         tokens,
         s3_tls,

@@ -8,6 +8,7 @@ pub(crate) mod check;
 pub(crate) mod credentials;
 mod listeners;
 mod native_clients;
+mod non_members;
 mod reload;
 mod replica;
 mod replicated_tokens;
@@ -159,6 +160,8 @@ impl Process {
         let inbound =
             native_clients::guard(own_machine.is_none(), credentials.tokens.clone(), inbound);
         let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
+        let health = HealthMonitor::default();
+        let inbound = non_members::guard((server.handle(), health.clone()), timing, inbound);
         let peers =
             Peers::start_with(Some(name), of_peers, levels, own_founding.clone(), inbound).await?;
         // A node writes down all addresses, because its program may name fewer at the next start.
@@ -195,7 +198,6 @@ impl Process {
             warnings,
         )?;
         services.register_metrics(&mut registry);
-        let health = HealthMonitor::default();
         let archive = archiving.as_ref().map(|it| it.progress.clone());
         if let Some(progress) = archive.clone() {
             registry.register_collector(Box::new(ArchiveCollector(progress, environment.clone())));

@@ -1,11 +1,11 @@
 //! Checks for each call of a native client that its token is still valid, and names it as the
 //! author of its changes. Only servers are believed when they name an author themselves.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use jangada_files::Via;
 use jangada_files::internal::{Author, reads_tokens};
-use jangada_net::internal::{CallerExt, Origin, Proof};
+use jangada_net::internal::{CallerExt, LogLimiter, Origin, Proof, lock};
 use jangada_net::{Delivery, Request, Role};
 
 use crate::http::access::tokens::Tokens;
@@ -16,16 +16,22 @@ pub(super) fn guard(
     tokens: Option<Arc<Tokens>>,
     server: impl Fn(Delivery) + Send + Sync,
 ) -> impl Fn(Delivery) + Send + Sync {
+    let log_limiter = Mutex::new(LogLimiter::default());
     move |delivery| {
         let Delivery::Call { caller, mut request } = delivery else { return server(delivery) };
-        if let Origin { role: Role::Client(name), address, proof, .. } = caller.origin() {
-            let address = Some(*address);
+        if let Origin { role: Role::Client(name), address: ip, proof, .. } = caller.origin() {
+            let address = Some(*ip);
             let token;
             let author = match proof {
                 Proof::Certificate => Author::new(Via::Certificate, name, address),
                 Proof::Token(secret) => {
                     token = tokens.as_ref().and_then(|tokens| tokens.find_native(secret));
-                    let Some(token) = &token else { return caller.expel() };
+                    let Some(token) = &token else {
+                        if let Some(left_out) = lock(&log_limiter).allow_new(ip.to_string()) {
+                            log::warn!(address:% = ip, left_out; "refused a revoked token on the native port");
+                        }
+                        return caller.expel();
+                    };
                     token.as_author(Via::Native, address)
                 }
                 Proof::Nothing => Author::new(Via::Native, "", address),

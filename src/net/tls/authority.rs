@@ -260,8 +260,10 @@ fn check_role(role: &Role) -> Result<(), CertError> {
 }
 
 /// Whether this is an address or a host name. A mistyped address, such as `10.0.0.256`, is neither.
+/// A name may have underscores, as those of Docker's services do.
 pub fn is_host(host: &str) -> bool {
-    let is_name = host.split('.').all(is_label) && DnsName::try_from(host).is_ok();
+    let is_name =
+        host.replace('_', "x").split('.').all(is_label) && DnsName::try_from(host).is_ok();
     is_name || host.parse::<IpAddr>().is_ok()
 }
 

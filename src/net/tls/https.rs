@@ -12,7 +12,7 @@ use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
 use super::chain::{self, Chain};
-use super::files::{self, IdentityFiles};
+use super::files::IdentityFiles;
 use super::verifier::AnyServer;
 use super::{Certified, Tls, TlsError, certificate_name, has_name, only_tls13};
 use crate::mutex::lock;
@@ -91,10 +91,10 @@ impl Https {
         self.own.is_none()
     }
 
-    /// The names in the certificates.
-    pub fn names(&self) -> Vec<String> {
-        let all = self.own().into_iter().chain(self.of_cluster());
-        all.filter_map(|it| files::info(&it.key.cert[0])).flat_map(|info| info.names).collect()
+    /// Whether one of the current certificates has exactly this name.
+    pub fn has_name(&self, name: &str) -> bool {
+        let mut all = self.own().into_iter().chain(self.of_cluster());
+        all.any(|it| it.names.iter().any(|known| known.eq_ignore_ascii_case(name)))
     }
 
     /// The configuration of the server. Clients need no certificate.

@@ -74,6 +74,8 @@ struct Current {
 struct Certified {
     key: Arc<CertifiedKey>,
     chain: Chain,
+    /// The host names and addresses in the certificate.
+    names: Vec<String>,
 }
 
 /// Why certificates cannot be used.
@@ -339,7 +341,8 @@ impl Certified {
         let provider = ring::default_provider();
         let key = CertifiedKey::from_der(certificates.clone(), key.clone_key(), &provider)
             .map_err(|error| TlsError::Unusable { path: path.clone(), error })?;
-        Ok(Arc::new(Self { key: Arc::new(key), chain }))
+        let names = files::info(&key.cert[0]).map(|info| info.names).unwrap_or_default();
+        Ok(Arc::new(Self { key: Arc::new(key), chain, names }))
     }
 }
 

@@ -12,7 +12,7 @@ const LOAD: &str = "jangada put -q - logs/a/numbers </dev/null
 
 impl Site {
     /// Runs a command that adds a server, and does what it says.
-    fn bring_in(&mut self, command: &str, id: usize) {
+    pub(super) fn bring_in(&mut self, command: &str, id: usize) {
         let mut command = self.spawn(&format!("exec {command}"));
         command.wait_for(&format!("  jangada serve --config {id}/{id}.toml"));
         self.start(id, id, "");
@@ -21,7 +21,7 @@ impl Site {
 
     /// Runs a command of `cert`, copies the files that it lists, and waits until all servers have
     /// loaded them.
-    fn distribute(&self, command: &str) {
+    pub(super) fn distribute(&self, command: &str) {
         let reloads = || {
             Vec::from_iter(
                 self.servers.values().map(|it| it.text().matches("certificates reloaded").count()),

@@ -2,6 +2,7 @@
 //! `jangada cluster create` has prepared. Network namespaces stand in for its machines.
 
 mod authors;
+mod bad_day;
 mod chores;
 mod doctor;
 mod tokens;

@@ -15,9 +15,11 @@ use jangada_engine::Client;
 use jangada_engine::internal::ClientExt;
 use jangada_files::Via;
 use jangada_files::internal::Author;
+use jangada_net::internal::lock;
 use tokio::time::Instant;
 
 use super::tokens::{Role, Token};
+use crate::http::config::HttpConfig;
 use crate::http::problem::{Code, Problem};
 use crate::http::routes::operation::{Hosts, Operation};
 use crate::http::worker::shared::Shared;
@@ -57,7 +59,7 @@ impl AuthContext {
         }
         let host = request_host(request)?;
         if let Some(host) = host.filter(|_| !takes_any_host)
-            && !host_name(host).is_some_and(|name| is_allowed_host(name, &shared.config.hosts))
+            && !host_name(host).is_some_and(|name| is_allowed_host(name, &shared.config))
         {
             let detail = format!(
                 "`{}` is not a name of this server: add it to the server's `http-hosts`, or use \
@@ -108,6 +110,23 @@ impl AuthContext {
                 );
                 Err(Problem::new(Code::Unauthorized, detail))
             }
+        }
+    }
+
+    /// Logs that the token of a request was refused, at a limited rate. A request without a token is
+    /// not logged.
+    pub(crate) fn log_refusal(&self, request: &HttpRequest, shared: &Shared) {
+        let what = match &self.token {
+            Some(token) => {
+                format!("the token `{}`, which lacks the role for the request", token.name)
+            }
+            None if self.has_unknown_token => "an unknown or revoked token".to_owned(),
+            None => return,
+        };
+        let address = request.peer_addr().map(|it| it.ip().to_string()).unwrap_or_default();
+        if let Some(left_out) = lock(&shared.logged_refusals).allow_new(format!("{address} {what}"))
+        {
+            log::warn!(address, method:% = request.method(), left_out; "refused {what}");
         }
     }
 
@@ -194,11 +213,12 @@ fn host_name(host: &str) -> Option<&str> {
 
 /// Whether the server may be addressed by this name. IP addresses are always allowed: unlike a
 /// name, an attacker cannot make them resolve to this server (DNS rebinding).
-fn is_allowed_host(name: &str, known: &[String]) -> bool {
+fn is_allowed_host(name: &str, config: &HttpConfig) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
     name.parse::<IpAddr>().is_ok()
         || name.eq_ignore_ascii_case("localhost")
-        || known.iter().any(|known| known.eq_ignore_ascii_case(name))
+        || config.hosts.iter().any(|known| known.eq_ignore_ascii_case(name))
+        || config.tls.as_ref().is_some_and(|tls| tls.has_name(name))
 }
 
 /// Whether the origin is this server itself, as the request addressed it.

@@ -137,7 +137,8 @@ impl Worker {
         handle: impl AsyncFnOnce(&AuthContext) -> Result<HttpResponse, Problem>,
     ) -> Result<HttpResponse, Problem> {
         let Some(operation) = operation else { return handle(auth).await };
-        auth.authorize(operation, &self.shared)?;
+        auth.authorize(operation, &self.shared)
+            .inspect_err(|_| auth.log_refusal(request, &self.shared))?;
         if let Some(token) = auth.token.as_ref().filter(|_| operation.method != "GET") {
             request.extensions_mut().insert(Arc::clone(token));
         }

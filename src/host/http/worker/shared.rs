@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
+use jangada_net::internal::LogLimiter;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::config::limits::Limits;
@@ -31,6 +32,8 @@ pub struct Shared {
     pub(crate) anonymous_limiter: RateLimiter,
     /// Limits the refused requests that the audit log gets.
     pub(crate) audited_refusals: RateLimiter,
+    /// Limits the log lines about refused tokens.
+    pub(crate) logged_refusals: Mutex<LogLimiter>,
     requests: Arc<Semaphore>,
     watches: Arc<Semaphore>,
     /// Limits the requests that wait, with one semaphore for each kind of [`Wait`].
@@ -82,6 +85,7 @@ impl Shared {
             connections_by_host: Mutex::default(),
             anonymous_limiter: RateLimiter::default(),
             audited_refusals: RateLimiter::default(),
+            logged_refusals: Mutex::default(),
             config,
             admin,
         }
