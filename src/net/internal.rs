@@ -7,8 +7,9 @@ pub use crate::hosts::host_of;
 pub use crate::link_rule::{LinkOutcome, LinkRuleExt};
 pub use crate::mutex::lock;
 pub use crate::packet::PacketExt;
-#[cfg(feature = "tcp")]
 pub use crate::peers::caller::{CallerExt, Origin, Proof};
+#[cfg(feature = "tcp")]
+pub use crate::peers::roster::Roster;
 #[cfg(feature = "tcp")]
 pub use crate::peers::{
     Founding, FoundingError, Levels, LogLimiter, Machines, NEWEST_LEVEL, PeersExt,

@@ -228,8 +228,8 @@ impl<M: AnyMachine> Node<M> {
     /// Adds the node that runs at this address, and was started with [`join`](Builder::join).
     /// Returns when it has caught up, votes and serves; at once if it votes already.
     ///
-    /// Any node can do this, whether it leads or not. All nodes learn the address, and keep it in
-    /// their directories.
+    /// Any member can do this, whether it leads or not. So can the new node itself, unless it was
+    /// removed before. All nodes learn the address, and keep it in their directories.
     ///
     /// # Errors
     /// If the new node cannot be reached, or there is no progress for 10 s. If the change is

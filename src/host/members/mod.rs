@@ -6,5 +6,6 @@ pub(crate) mod address_book;
 pub(crate) mod goal;
 pub(crate) mod grace_period;
 pub(crate) mod relay;
+pub(crate) mod removed;
 pub(crate) mod replicas;
 pub(crate) mod stale_peers;

@@ -84,13 +84,23 @@ pub(crate) fn intercept<F: Fn(Delivery) + Send + Sync>(
     (deliver, received)
 }
 
-/// Whether a call is one of the orders with which the node `sender` adds itself to a cluster.
-pub(crate) fn is_for_joining(call: &[u8], sender: ServerId) -> bool {
-    match call.strip_prefix(MARK).and_then(|order| serde_json::from_slice(order).ok()) {
-        Some(Order::Report) => true,
-        Some(Order::Change(ChangeRequest { change: Change::Add(new), .. }, _)) => new == sender,
-        _ => false,
+impl Order {
+    /// Decodes a call, if it is an order.
+    pub(crate) fn of(request: &Request) -> Option<Self> {
+        let Request::Write(bytes) = request else { return None };
+        serde_json::from_slice(bytes.strip_prefix(MARK)?).ok()
     }
+
+    /// Whether the order adds this server, and changes nothing else.
+    pub(crate) fn only_adds(&self, id: ServerId) -> bool {
+        let Self::Change(request, address) = self else { return false };
+        request.change == Change::Add(id) && address.as_ref().is_none_or(|(of, _)| *of == id)
+    }
+}
+
+/// Sends the response to an order.
+pub(crate) fn respond(caller: Caller, response: &Result<Report, Declined>) {
+    caller.answer(Ok(Response { index: Index(0), answer: encode(&[], response) }));
 }
 
 impl Relay {
@@ -104,7 +114,7 @@ impl Relay {
                     self.handle.id()
                 ))),
             };
-            caller.answer(Ok(Response { index: Index(0), answer: encode(&[], &answer) }));
+            respond(caller, &answer);
         }
     }
 

@@ -48,6 +48,7 @@ use crate::hosted::{Hosted, Services};
 use crate::http::server::HttpAddresses;
 use crate::members::address_book::AddressBook;
 use crate::members::relay::{self, Relay};
+use crate::members::removed::RemovedServers;
 use crate::members::{replicas, stale_peers};
 use crate::monitoring::audit::AuditLog;
 use crate::monitoring::health::HealthMonitor;
@@ -71,6 +72,7 @@ pub(crate) struct Process {
     config: Config,
     reloader: Reloader,
     book: AddressBook,
+    removed: RemovedServers,
     tokens: Option<ReplicatedTokens>,
     health: HealthMonitor,
     stopping: watch::Sender<bool>,
@@ -145,10 +147,14 @@ impl Process {
         observe(server.events());
         let levels = level::track(&server, &directory, own_machine.is_none());
         let incidents = Incidents::watch(server.events());
+        let removed = RemovedServers::open(environment.clone(), directory.path(), server.events());
         let failed = watch_failures(server.events(), &directory);
         let handle = server.handle();
         directory.on_progress(move || handle.wake());
         let initial = server.handle().observe().await;
+        if let Some(seen) = &initial {
+            removed.start_with(seen.raft.configured_at, seen.raft.configuration.members());
+        }
 
         let (acceptor, http) = listen_for_http(network, &settings, HttpAddresses { api, s3 })?;
         let own_http = advertised_http(&settings, &credentials, http.api[0]);
@@ -161,7 +167,14 @@ impl Process {
             native_clients::guard(own_machine.is_none(), credentials.tokens.clone(), inbound);
         let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
         let health = HealthMonitor::default();
-        let inbound = non_members::guard((server.handle(), health.clone()), timing, inbound);
+        let gate = non_members::MemberGate {
+            server: server.handle(),
+            health: health.clone(),
+            removed: removed.clone(),
+            timing,
+            is_node: own_machine.is_some(),
+        };
+        let inbound = gate.guard(inbound);
         let peers =
             Peers::start_with(Some(name), of_peers, levels, own_founding.clone(), inbound).await?;
         // A node writes down all addresses, because its program may name fewer at the next start.
@@ -263,6 +276,7 @@ impl Process {
             services,
             config,
             book,
+            removed,
             tokens,
             reloader,
             health,
@@ -326,6 +340,7 @@ impl Process {
             () = run_jobs(&self.server, jobs) => None,
             () = self.services.run(handle.clone()) => None,
             () = replicas::follow(files, replicas_file, handle.clone(), peers) => None,
+            () = self.removed.follow(&self.health, peers) => None,
             () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,
         };
         failure.unwrap_or_else(unexpected_end)

@@ -1,9 +1,9 @@
 //! A removed server keeps a valid certificate. So a server also checks that the sender of each call
 //! and message is a member.
 //!
-//! A server that lags may not know all members, and its next leader may be one of those. So it
-//! accepts their Raft messages once it has been without a leader for a while. It never accepts their
-//! calls.
+//! A server that lags may not know all members, and its next leader may be one of those. So once it
+//! has been without a leader for a while, it accepts Raft messages from any server that was not
+//! removed.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -14,39 +14,97 @@ use jangada_net::internal::{CallerExt, LogLimiter, lock};
 use jangada_net::{CallError, Delivery, Request, Role};
 use jangada_raft::{Message, ServerId, Timing};
 
-use crate::members::relay;
+use crate::members::relay::{self, Declined, Order};
+use crate::members::removed::RemovedServers;
 use crate::monitoring::health::{HealthMonitor, HealthSample};
 
 /// An ordinary election ends well within this time, and within three election timeouts.
 const MIN_TIME_WITHOUT_LEADER: Duration = Duration::from_secs(3);
 
-/// Returns what passes the deliveries of members and clients on to `next`.
-pub(super) fn guard(
-    (server, health): (ReplicaHandle, HealthMonitor),
-    timing: Timing,
-    next: impl Fn(Delivery) + Send + Sync,
-) -> impl Fn(Delivery) + Send + Sync {
-    let patience = MIN_TIME_WITHOUT_LEADER.max(3 * timing.election_timeout_max);
-    let log_limiter = Mutex::new(LogLimiter::default());
-    move |delivery| {
-        let Some(from) = sender(&delivery) else { return next(delivery) };
-        let is_admitted = |sample: &HealthSample| {
-            sample.seen.raft.configuration.is_member(from)
-                || may_be_unknown_member(&delivery, sample, patience)
-        };
-        // The sample has the latest configuration, but may be some 200 ms old.
-        if health.with_latest(is_admitted) == Some(true)
-            || is_known(&server, from)
-            || is_open_to_all(&delivery, from)
-        {
-            return next(delivery);
-        }
-        if let Delivery::Call { caller, .. } = delivery {
-            let address = caller.origin().address;
-            if let Some(left_out) = lock(&log_limiter).allow_new(format!("{from} {address}")) {
-                log::warn!(address:%, left_out; "refused a call from {from}, which is not a member");
+/// Decides which deliveries from other servers reach this one.
+pub(super) struct MemberGate {
+    pub(super) server: ReplicaHandle,
+    /// Its sample has the latest configuration, but may be some 200 ms old.
+    pub(super) health: HealthMonitor,
+    pub(super) removed: RemovedServers,
+    pub(super) timing: Timing,
+    /// Whether the server runs a program's own state machine instead of the file store.
+    pub(super) is_node: bool,
+}
+
+impl MemberGate {
+    /// Returns a function that passes the admitted deliveries on to `next`, and refuses the rest.
+    pub(super) fn guard(
+        self,
+        next: impl Fn(Delivery) + Send + Sync,
+    ) -> impl Fn(Delivery) + Send + Sync {
+        let log_limiter = Mutex::new(LogLimiter::default());
+        move |delivery| match sender(&delivery) {
+            Some(from) if !self.admits(from, &delivery) => {
+                self.refuse(from, delivery, &log_limiter)
             }
-            caller.answer(Err(CallError::Unreachable));
+            _ => next(delivery),
+        }
+    }
+
+    fn admits(&self, from: ServerId, delivery: &Delivery) -> bool {
+        if self.sample_shows(|it| it.seen.raft.configuration.is_member(from)) {
+            return true;
+        }
+        let (view, is_removed) = (self.server.cluster_view(), self.removed.contains(from));
+        // A server that has just joined knows no members.
+        let may_be_member = view.members.is_empty() || view.members.contains(&from);
+        if view.leader == Some(from) || may_be_member && !is_removed {
+            return true;
+        }
+        match delivery {
+            Delivery::Message { message, .. } => self.sample_shows(|it| {
+                is_harmless(message, it) || !is_removed && self.may_have_missed_a_change(it)
+            }),
+            Delivery::Call { request, .. } if self.is_node => Order::of(request)
+                .is_some_and(|it| matches!(it, Order::Report) || !is_removed && it.only_adds(from)),
+            // A former member learns of revoked tokens that way. It gets only their hashes.
+            Delivery::Call { request: Request::Read(query, _), .. } => reads_tokens(query),
+            _ => false,
+        }
+    }
+
+    fn may_have_missed_a_change(&self, sample: &HealthSample) -> bool {
+        let patience = MIN_TIME_WITHOUT_LEADER.max(3 * self.timing.election_timeout_max);
+        sample.seen.raft.recovering
+            || sample.leaderless_since.is_some_and(|since| sample.at - since >= patience)
+    }
+
+    fn sample_shows(&self, condition: impl FnOnce(&HealthSample) -> bool) -> bool {
+        self.health.with_latest(condition) == Some(true)
+    }
+
+    fn refuse(&self, from: ServerId, delivery: Delivery, log_limiter: &Mutex<LogLimiter>) {
+        let Delivery::Call { caller, request } = delivery else {
+            if self.sample_shows(|it| self.may_have_missed_a_change(it))
+                && self.removed.contains(from)
+                && lock(log_limiter).allow_new(from.to_string()).is_some()
+            {
+                log::warn!(
+                    "ignored a message from {from}, which was removed. If it has been added again, \
+                     start another member, or delete the file `removed` in the data directory and \
+                     restart this server"
+                );
+            }
+            return;
+        };
+        let address = caller.origin().address;
+        if let Some(left_out) = lock(log_limiter).allow_new(format!("{from} {address}")) {
+            log::warn!(address:%, left_out; "refused a call from {from}, which is not a member");
+        }
+        let why = format!("{from} is not a member: make this call on a member");
+        match Order::of(&request).filter(|_| self.is_node) {
+            Some(it) if it.only_adds(from) => {
+                relay::respond(caller, &Err(Declined::Impossible(why)))
+            }
+            // The sender may have been added a moment ago.
+            Some(_) => relay::respond(caller, &Err(Declined::NotNow(why))),
+            None => caller.answer(Err(CallError::Unreachable)),
         }
     }
 }
@@ -63,32 +121,14 @@ fn sender(delivery: &Delivery) -> Option<ServerId> {
     }
 }
 
-/// Whether a server leads or is a committed member, or this server has just joined and knows nobody.
-fn is_known(server: &ReplicaHandle, other: ServerId) -> bool {
-    let view = server.cluster_view();
-    view.leader == Some(other) || view.members.is_empty() || view.members.contains(&other)
-}
-
-/// Whether Raft may need a message, although its sender is not among the known members.
-fn may_be_unknown_member(delivery: &Delivery, sample: &HealthSample, patience: Duration) -> bool {
-    let (Delivery::Message { message, .. }, raft) = (delivery, &sample.seen.raft) else {
-        return false;
-    };
-    // A leader also replicates to a server that it has just added or removed.
-    let is_reply =
-        matches!(message, Message::AppendEntriesReply(_) | Message::InstallSnapshotReply(_));
-    is_reply && message.term() <= raft.term
-        || raft.recovering
-        || sample.leaderless_since.is_some_and(|since| sample.at - since >= patience)
-}
-
-/// Whether a delivery changes nothing and reads no data, or is how a node asks to be added.
-fn is_open_to_all(delivery: &Delivery, from: ServerId) -> bool {
-    match delivery {
-        Delivery::Message { message: Message::RequestVote(request), .. } => request.pre_vote,
-        // A former member learns of revoked tokens that way. It gets only their hashes.
-        Delivery::Call { request: Request::Read(query, _), .. } => reads_tokens(query),
-        Delivery::Call { request: Request::Write(order), .. } => relay::is_for_joining(order, from),
+/// Whether a message can change neither the term nor the log of this server.
+fn is_harmless(message: &Message, sample: &HealthSample) -> bool {
+    match message {
+        Message::RequestVote(request) => request.pre_vote,
+        // A leader also replicates to a server that it has just added or removed.
+        Message::AppendEntriesReply(_) | Message::InstallSnapshotReply(_) => {
+            message.term() <= sample.seen.raft.term
+        }
         _ => false,
     }
 }

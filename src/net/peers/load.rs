@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::connection::KEEPALIVE_TIMEOUT;
 use super::date::ToldDate;
 use super::retention::RetentionReport;
+use super::roster::Roster;
 use crate::mutex::lock;
 use crate::room::Room;
 
@@ -33,6 +34,8 @@ pub(super) struct LinkLoad {
     pub(super) date: Mutex<Option<ToldDate>>,
     /// What it last said about the retention of its archive.
     pub(super) retention: Mutex<Option<RetentionReport>>,
+    /// What it last said about the membership.
+    pub(super) roster: Mutex<Roster>,
 }
 
 /// Until when one direction of a link counts as busy.
@@ -52,6 +55,7 @@ impl LinkLoad {
     pub(super) fn clear(&self) {
         (*lock(&self.incoming.0), *lock(&self.outgoing.0)) = (None, None);
         *lock(&self.room) = None;
+        *lock(&self.roster) = Roster::default();
     }
 
     /// Takes the number of a ping from the other end. Returns whether it was a notice.
@@ -62,6 +66,8 @@ impl LinkLoad {
             *lock(&self.date) = Some(date);
         } else if let Some(retention) = RetentionReport::from_ping(number) {
             *lock(&self.retention) = Some(retention);
+        } else if Roster::is_part(number) {
+            lock(&self.roster).update(number);
         } else if is_notice(number) {
             self.outgoing.extend(Instant::now(), Duration::from_nanos(number & !NOTICE));
         }
@@ -69,12 +75,13 @@ impl LinkLoad {
     }
 }
 
-/// Whether a ping reports the load, the room, the date or the retention, and measures no round trip.
+/// Whether a ping carries a report, and measures no round trip.
 pub(super) fn is_notice(number: u64) -> bool {
     number & NOTICE != 0
         || Room::from_ping(number).is_some()
         || ToldDate::from_ping(number).is_some()
         || RetentionReport::from_ping(number).is_some()
+        || Roster::is_part(number)
 }
 
 impl BusyUntil {

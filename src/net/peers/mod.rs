@@ -35,6 +35,7 @@ mod log_limiter;
 mod machine;
 mod outbox;
 mod retention;
+pub(crate) mod roster;
 mod stats;
 mod transport;
 
@@ -65,6 +66,7 @@ use self::connection::MAX_LARGE_FRAMES;
 use self::load::LinkLoad;
 use self::outbox::{MAX_CLIENT_ANSWER_BYTES, Outbox};
 use self::retention::RetentionReport;
+use self::roster::Roster;
 use self::stats::Counters;
 use super::handshake::{AdvertisedAddresses, FIRST_LEVEL, Hello, Lane, Role};
 use super::mutex::lock;
@@ -553,6 +555,16 @@ pub impl Peers {
     fn has_retention(&self, id: ServerId, fingerprint: u64) -> bool {
         let report = self.shared.peer(id).and_then(|peer| *lock(&peer.load.retention));
         report.is_some_and(|it| it.confirms(fingerprint))
+    }
+
+    /// Sends all servers a roster, which may be lost. Returns the latest one of each.
+    fn exchange_rosters(&self, own: &Roster) -> Vec<(ServerId, Roster)> {
+        let mut others = Vec::new();
+        for (id, peer) in self.shared.peers().iter() {
+            peer.lane(Lane::Consensus).outbox.tell_roster(own.to_pings());
+            others.push((*id, lock(&peer.load.roster).clone()));
+        }
+        others
     }
 }
 

@@ -1,15 +1,15 @@
 //! Each server with an archive sends all others a fingerprint of its retention settings, so that a
 //! leader can check that a majority agrees before it deletes anything.
 //!
-//! The report travels as a ping whose number has 0001 as its highest bits, and the fingerprint
-//! below them. A server of an earlier release just sends it back.
+//! The report travels as a ping whose number has 0x10 as its highest byte, and the fingerprint
+//! below it. A server of an earlier release just sends it back.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-const BITS: u32 = 60;
-const TAG: u64 = 0b0001;
+const BITS: u32 = 56;
+const TAG: u64 = 0x10;
 /// A report counts for this long, because its server may restart without an archive.
 const LIFETIME: Duration = Duration::from_secs(10);
 

@@ -181,6 +181,24 @@ fn followers_change_the_members_and_the_leader() {
 }
 
 #[test]
+fn a_new_node_may_add_itself_but_a_removed_one_may_not() {
+    let site = Site::new();
+    let one = site.alone::<Bank>().start_blocking().unwrap();
+    let two = site.join::<Bank>(2, &[&one]);
+    wait(two.add_member(2, two.address())).unwrap();
+    wait(one.remove_member(2)).unwrap();
+    upgrades::until(|| site.0.path().join("1/removed").exists());
+    one.stop_blocking().unwrap();
+    let one = site.alone::<Bank>().start_blocking().unwrap();
+    assert_eq!(client(&one).propose(1), Ok(1));
+
+    let refused = wait(two.add_member(2, two.address())).unwrap_err();
+    assert_eq!(refused.to_string(), "not done: S2 is not a member: make this call on a member");
+    wait(one.add_member(2, two.address())).unwrap();
+    assert_eq!(client(&two).propose(1), Ok(2));
+}
+
+#[test]
 fn a_node_that_cannot_take_part_is_not_added() {
     let site = Site::new();
     let one = site.alone::<Bank>().start_blocking().unwrap();
