@@ -73,6 +73,7 @@ pub(crate) const DISTURBANCES: &[Activity] = table! {
     "chaos", 2, chores::chaos;
     "change-members", 3, members::change;
     "wipe-disk", 2, members::wipe_disk;
+    "delete-data", 1, members::delete_data;
 };
 
 /// What ends the first era. Each returns the cluster of the second.

@@ -49,10 +49,13 @@ pub(crate) struct Machine {
     pub(crate) is_unreliable: Cell<bool>,
     /// Whether the drive is short of space. The server may then fail to start.
     pub(crate) is_full: Cell<bool>,
+    /// Whether the data directory was deleted under the running server, which then has to fail.
+    pub(crate) is_deleted: Cell<bool>,
     /// What its last process held when it ended.
     pub(crate) last_heap: Cell<Heap>,
     starts: Cell<u64>,
     is_retired: Cell<bool>,
+    is_paused: Cell<bool>,
     leads: Cell<bool>,
     /// No process is started while this has other owners.
     downtime: Rc<()>,
@@ -93,9 +96,11 @@ impl Machine {
             is_damaged: Cell::new(false),
             is_unreliable: Cell::new(false),
             is_full: Cell::new(false),
+            is_deleted: Cell::new(false),
             last_heap: Cell::default(),
             starts: Cell::new(0),
             is_retired: Cell::new(false),
+            is_paused: Cell::new(false),
             leads: Cell::new(false),
             downtime: Rc::default(),
             signals: RefCell::new(mpsc::unbounded_channel().0),
@@ -120,6 +125,10 @@ impl Machine {
 
     pub(crate) fn leads(&self) -> bool {
         self.leads.get()
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused.get()
     }
 
     pub(crate) fn is_retired(&self) -> bool {
@@ -175,6 +184,7 @@ impl Machine {
                 cluster.note(format_args!("{self} fails: {error}"));
                 let is_explained = self.is_damaged.get()
                     || self.is_full.get()
+                    || self.is_deleted.get()
                     || matches!(error, ServerError::Archive { .. });
                 let is_bug = matches!(error, ServerError::Assertion(_) | ServerError::Config(_));
                 ensure!(is_explained && !is_bug, "server_runs", "{self} has failed: {error}");
@@ -224,7 +234,9 @@ impl Machine {
                 Signal::Pause(time) => {
                     // The tasks of `Peers` run on, so the other servers must not hear them.
                     let _cut = cluster.network.between(self.host(), Hosts::SERVERS, Effect::Cut);
+                    self.is_paused.set(true);
                     sleep(time).await;
+                    self.is_paused.set(false);
                 }
             }
         };

@@ -1,21 +1,26 @@
 //! The operator adds, replaces and removes servers, and brings back one that has lost its disk.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use jangada_client::internal::ClientMembersExt;
 use jangada_client::{ChangeMembers, NewMember, Status};
+use jangada_engine::Consistency;
 use jangada_raft::ServerId;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-use super::{Expendable, chores, eventually, expendable, health, voters};
+use super::{Expendable, POLL_INTERVAL, chores, eventually, expendable, health, voters};
 use crate::cluster::Cluster;
 use crate::drive::Drive;
 use crate::faults::duration;
 use crate::machine::{CAPACITY, DATA, Machine, Signal};
 use crate::random::Rng;
 use crate::setup::REPLICAS;
-use crate::violation::Check;
+use crate::violation::{Check, ensure};
+
+/// How long a server may take to notice a removal, or the loss of its data directory.
+const NOTICE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The operator sees one change of members through before it begins the next.
 #[derive(Default)]
@@ -42,7 +47,18 @@ pub(crate) async fn change(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
     // The operator is in no hurry to switch the old server off.
     sleep(duration(rng)).await;
+    check_locked_out(cluster, rng, &old).await?;
     old.retire(Signal::Terminate).await;
+    Ok(())
+}
+
+/// Checks that a server whose removal is committed cannot read the cluster's current state.
+async fn check_locked_out(cluster: &Cluster, rng: &mut Rng, old: &Rc<Machine>) -> Check {
+    sleep(NOTICE_WITHIN).await;
+    let client = cluster.client_of(std::slice::from_ref(old), rng).with_timeout(NOTICE_WITHIN);
+    let read = client.configured_buckets(Consistency::Linearizable).await;
+    cluster.count("reads at removed servers");
+    ensure!(read.is_err(), "removed_has_no_access", "{old} was removed, and reads {read:?}");
     Ok(())
 }
 
@@ -136,6 +152,27 @@ async fn carry_out(
         Err(format!("{change:?} gives {:?} at {now:?}", client.change_members(&change).await))
     })
     .await
+}
+
+/// Deletes the data directory of a running server, which has to exit by itself. The operator then
+/// runs `jangada join`.
+pub(crate) async fn delete_data(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let Some(machine) = expendable(cluster, rng).await else { return Ok(()) };
+    let _downtime = machine.prevent_starts();
+    cluster.note(format_args!("the data directory of {machine} is deleted"));
+    cluster.count("data directories deleted");
+    machine.is_deleted.set(true);
+    machine.drive.wipe(machine.data);
+    let mut running = Duration::ZERO;
+    while machine.process().is_some() {
+        ensure!(running < 3 * NOTICE_WITHIN, "loss_is_noticed", "{machine} runs without its data");
+        sleep(POLL_INTERVAL).await;
+        running += if machine.is_paused() { Duration::ZERO } else { POLL_INTERVAL };
+    }
+    machine.is_deleted.set(false);
+    machine.is_damaged.set(false);
+    machine.rejoin(cluster).await;
+    Ok(())
 }
 
 /// Wipes the disk of a server. The operator then runs `jangada join` as the manual says, or just
