@@ -147,6 +147,11 @@ pub(super) fn directory() -> impl TypedValueParser<Value = PathBuf> {
     })
 }
 
+/// Parses `3`, or `S3` as `jangada status` prints it. The caller checks the range.
+pub(super) fn server_number(text: &str) -> Result<u64, String> {
+    text.parse().or_else(|_| parse_server_id(text).map(|id| id.0))
+}
+
 pub(super) fn parse_server_id(text: &str) -> Result<ServerId, String> {
     match server_ids(text)?[..] {
         [id] => Ok(id),

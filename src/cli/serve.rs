@@ -11,7 +11,7 @@ use jangada::daemon::config::{self, ConfigError, KEYS, Layers};
 use jangada::daemon::{ServerError, start_logging};
 use jangada::files::escape_control;
 use jangada_daemon::internal::{
-    is_stream, months_warnings, print_after_log, print_panics_after_log,
+    is_stream, print_after_log, print_panics_after_log, setting_warnings,
 };
 
 use super::{Failure, Outcome};
@@ -111,7 +111,7 @@ impl SettingsArguments {
 /// Serves until the process is stopped.
 pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
     let layers = if check { given.print() } else { given.layers() };
-    let config = layers.and_then(|layers| Ok((layers.config()?, months_warnings(&layers))));
+    let config = layers.and_then(|layers| Ok((layers.config()?, setting_warnings(&layers))));
     let served = config.map_err(ServerError::Config).and_then(|(config, warnings)| {
         start_logging(&config.settings.log, config.settings.log_format);
         print_panics_after_log();

@@ -14,7 +14,7 @@ pub use jangada_host::internal::{
     print_panics_after_log, toml_string,
 };
 
-/// Returns a warning for each setting with a time such as `2M`.
-pub fn months_warnings(layers: &crate::config::Layers) -> Vec<String> {
-    jangada_host::internal::months_warnings(&layers.0)
+/// Returns a warning for each setting that probably does not mean what its author meant.
+pub fn setting_warnings(layers: &crate::config::Layers) -> Vec<String> {
+    jangada_host::internal::setting_warnings(&layers.0)
 }

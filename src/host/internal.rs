@@ -2,13 +2,13 @@
 //! programs under these paths, which may change in any release.
 
 pub use crate::admin::control::Control;
-pub use crate::config::archive::months_warnings;
 pub use crate::config::archive::{ArchiveSettings, ArchiveSettingsExt, OpenArchive};
 pub use crate::config::limits::Limits;
 pub use crate::config::peers::{PeerAddresses, parse_address, server_ids};
 pub use crate::config::program::cluster_uuid;
 pub use crate::config::s3::S3Settings;
 pub use crate::config::values::{log_filter, toml_string};
+pub use crate::config::warnings::setting_warnings;
 pub use crate::config::{
     Config, ConfigError, ConfigErrorExt, HttpSettings, KEYS, Key, Layers, LogFormat, Settings,
     is_stream, read_text,

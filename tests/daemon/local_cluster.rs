@@ -203,3 +203,18 @@ fn s3_is_added_to_a_cluster_and_stays_with_its_key_when_the_folder_moves() {
     let address = desk.client("printf %s \"${AWS_ENDPOINT_URL#http://}\"");
     assert_eq!(key.ask(&address, "PUT", "/notes", "").status, 200);
 }
+
+#[test]
+fn the_printed_address_is_the_one_that_a_variable_has_set() {
+    let desk = Desk::new("cluster");
+    let address = format!("127.0.0.1:{}", desk.port + 2);
+    let mut command =
+        desk.shell("exec jangada cluster up --servers 1 --s3 --dir $DIR --port $PORT");
+    command.env("JANGADA_S3", &address);
+    let up = Terminal::open(command, desk.folder.path());
+    up.wait_for(" cluster status --dir ");
+    assert_eq!(desk.client("printf %s $AWS_ENDPOINT_URL"), format!("http://{address}"));
+
+    let bucket = desk.client("jangada bucket create site --cors https://app.test -o json");
+    assert!(bucket.contains(r#""Location""#), "a page cannot read where its form went: {bucket}");
+}

@@ -47,13 +47,14 @@ enum CertCommand {
     /// Create the certificate of a server.
     Server {
         /// The server's number
+        #[arg(value_parser = super::bootstrap::server_number)]
         id: u64,
         /// The folder of the authority, where the certificate is written, too
         #[arg(long, value_parser = directory())]
         dir: PathBuf,
         /// A host name, `*.DOMAIN` or address that HTTPS clients use for the server; may be
         /// repeated
-        #[arg(long = "host", value_name = "HOST")]
+        #[arg(long = "host", value_name = "HOST", value_delimiter = ',')]
         hosts: Vec<String>,
         #[command(flatten)]
         days: Days,

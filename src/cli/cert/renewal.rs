@@ -22,7 +22,7 @@ pub(super) struct Renew {
     #[arg(value_name = "N")]
     owners: Vec<String>,
     /// A further name or address for these servers; may be repeated
-    #[arg(long = "host", value_name = "HOST")]
+    #[arg(long = "host", value_name = "HOST", value_delimiter = ',')]
     hosts: Vec<String>,
     /// Replace the private keys, too
     #[arg(long)]

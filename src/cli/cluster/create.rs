@@ -45,7 +45,7 @@ pub(super) struct Arguments {
     hosts: Vec<String>,
     /// A further name in every server's certificate, such as that of a load balancer; may be
     /// repeated
-    #[arg(long = "host", value_name = "HOST")]
+    #[arg(long = "host", value_name = "HOST", value_delimiter = ',')]
     more_hosts: Vec<String>,
 }
 

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::failure::{Failure, UNAVAILABLE, code_of};
 use super::{ClientCommand, Screen, buckets, options, print_error, print_result};
+use crate::cli::bootstrap::server_number;
 
 #[derive(Args)]
 pub(crate) struct Status {}
@@ -32,7 +33,7 @@ struct Expected {
 #[derive(Args)]
 pub(crate) struct Add {
     /// The number of the server
-    #[arg(value_name = "N")]
+    #[arg(value_name = "N", value_parser = server_number)]
     id: u64,
     /// Add it as a learner, which receives the log and never votes
     #[arg(long)]
@@ -44,7 +45,7 @@ pub(crate) struct Add {
 #[derive(Args)]
 pub(crate) struct Remove {
     /// The number of the server
-    #[arg(value_name = "N")]
+    #[arg(value_name = "N", value_parser = server_number)]
     id: u64,
     #[command(flatten)]
     condition: Expected,
@@ -54,6 +55,7 @@ pub(crate) struct Remove {
 pub(crate) struct Set {
     /// The numbers of the voters
     #[arg(required = true, value_name = "N,...")]
+    #[arg(value_parser = |text: &str| options::List::parse(text, server_number))]
     voters: Vec<options::List<u64>>,
     #[command(flatten)]
     condition: Expected,
@@ -62,7 +64,7 @@ pub(crate) struct Set {
 #[derive(Args)]
 pub(crate) struct Transfer {
     /// The new leader [default: the best candidate]
-    #[arg(value_name = "N")]
+    #[arg(value_name = "N", value_parser = server_number)]
     to: Option<u64>,
 }
 

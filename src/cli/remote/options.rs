@@ -86,20 +86,21 @@ pub(super) struct Fence {
 pub(super) struct List<T>(Vec<T>);
 
 impl<T: Clone> List<T> {
+    pub(super) fn parse(text: &str, item: fn(&str) -> Result<T, String>) -> Result<Self, String> {
+        let items: Vec<_> = jangada_text::list(text).map(item).collect::<Result<_, _>>()?;
+        if items.is_empty() { Err("the list is empty".to_owned()) } else { Ok(Self(items)) }
+    }
+
     pub(super) fn join(lists: &[Self]) -> Vec<T> {
         lists.iter().flat_map(|list| list.0.clone()).collect()
     }
 }
 
-impl<T: FromStr<Err: Display>> FromStr for List<T> {
+impl<T: Clone + FromStr<Err: Display>> FromStr for List<T> {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let items: Result<Vec<T>, _> = jangada_text::list(text).map(str::parse).collect();
-        match items.map_err(|error| error.to_string())? {
-            items if items.is_empty() => Err("the list is empty".to_owned()),
-            items => Ok(Self(items)),
-        }
+        Self::parse(text, |item| item.parse().map_err(|error: T::Err| error.to_string()))
     }
 }
 
@@ -220,6 +221,8 @@ mod tests {
     fn lists_may_have_blanks() {
         let lists = ["1,", "2, 3\u{a0}4"].map(|text| text.parse().unwrap());
         assert_eq!(List::<u64>::join(&lists), [1, 2, 3, 4]);
+        let servers = List::parse("S1, s2,3", crate::cli::bootstrap::server_number);
+        assert_eq!(servers.unwrap().0, [1, 2, 3]);
         assert!(["", ",", "1,x"].iter().all(|text| text.parse::<List<u64>>().is_err()));
     }
 

@@ -171,8 +171,7 @@ fn grace(text: &str) -> Result<Duration, String> {
 }
 
 /// Returns a warning for each setting with a time such as `2M`, which says how the server reads it.
-/// Releases have accepted such settings, so they cannot be refused.
-pub fn months_warnings(layers: &Layers) -> Vec<String> {
+pub(super) fn months_warnings(layers: &Layers) -> Vec<String> {
     let plan = layers.archive().ok().flatten().and_then(|it| it.plan().ok());
     let span = plan.as_ref().map(|it| Duration::from_millis(it.retention.longest_span()));
     let scrub = layers.required("scrub", scrub_period).ok().flatten();

@@ -13,6 +13,7 @@ mod portable;
 pub(crate) mod program;
 pub(crate) mod s3;
 pub(crate) mod values;
+pub(crate) mod warnings;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -19,6 +19,11 @@ pub(super) fn parse_name(text: &str) -> Result<String, String> {
 
 pub(super) fn parse_prefix(text: &str) -> Result<String, String> {
     let prefix = text.strip_suffix('*').unwrap_or(text);
+    if prefix == text && (text.contains("/,") || text.contains("/;")) {
+        return Err("that looks like several prefixes: repeat the flag for each. If it is one \
+                    prefix, end it with `*`"
+            .to_owned());
+    }
     match text.is_empty() || is_none(text) || prefix.starts_with('/') || prefix.contains('*') {
         true => {
             Err("write a prefix such as `avatars/`, or '*' for all; --private makes nothing public"
@@ -46,10 +51,16 @@ pub(super) fn parse_origin(text: &str) -> Result<String, String> {
 /// Parses `[PREFIX=]DAYS`, the rule at this place among those given.
 pub(super) fn parse_rule(place: usize, text: &str) -> Result<ExpiryRule, String> {
     let (prefix, days) = text.rsplit_once('=').unwrap_or(("*", text));
-    let days = jangada_text::trim(days);
-    let (Ok(prefix), Ok(days)) =
-        (parse_prefix(prefix), days.strip_suffix('d').unwrap_or(days).parse())
-    else {
+    // Otherwise `a/=1,b/=2` would be one rule, for the prefix `a/=1,b/`.
+    let ends_rule = |rest: &str| rest.split_once([',', ';']).and_then(|it| parse_days(it.0));
+    if prefix.split('=').any(|rest| ends_rule(rest).is_some()) && !prefix.ends_with('*') {
+        return Err(format!(
+            "--expire: `{}` looks like several rules: repeat the flag for each. If it is one \
+             prefix, end that with `*`",
+            text.escape_debug()
+        ));
+    }
+    let (Ok(prefix), Some(days)) = (parse_prefix(prefix), parse_days(days)) else {
         return Err(format!(
             "--expire: write `{}` in the form `30` or `tmp/=7`, in days",
             text.escape_debug()
@@ -58,6 +69,11 @@ pub(super) fn parse_rule(place: usize, text: &str) -> Result<ExpiryRule, String>
     let mut rule = ExpiryRule::default();
     (rule.id, rule.prefix, rule.days) = (format!("expire-{place}"), prefix, Some(days));
     Ok(rule)
+}
+
+fn parse_days(text: &str) -> Option<u32> {
+    let text = jangada_text::trim(text);
+    text.strip_suffix('d').unwrap_or(text).parse().ok()
 }
 
 pub(super) fn parse_quota(text: &str) -> Result<u64, String> {
@@ -92,4 +108,21 @@ pub(super) fn read_settings(path: &Path) -> Result<BucketChange, String> {
         return Err("an expiry rule needs `days`, `date` or `upload_days`".to_owned());
     }
     Ok(change)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_not_taken_for_one_prefix() {
+        assert!(parse_prefix("css/,img/").unwrap_err().contains("repeat the flag"));
+        for rules in ["tmp/=1,logs/=30", "tmp/=1d; logs/=30d", "90,tmp/=1"] {
+            assert!(parse_rule(1, rules).unwrap_err().contains("repeat the flag"), "{rules}");
+        }
+        for (rule, prefix) in [("year=2024/=7", "year=2024/"), ("x=1,y=2/*=7", "x=1,y=2/")] {
+            assert_eq!(parse_rule(1, rule).unwrap().prefix, prefix);
+        }
+        assert_eq!(parse_prefix("Doe, Jane/").unwrap(), "Doe, Jane/");
+    }
 }

@@ -1,0 +1,68 @@
+//! Finds settings that are valid, but probably do not mean what their author meant. Releases have
+//! accepted them, so the server starts, with a warning that gives the correct form.
+
+use jangada_text::{list, trim};
+
+use super::archive::months_warnings;
+use super::{KEYS, Layers};
+
+/// A size without a unit that is below this was probably meant in a larger unit.
+const PLAUSIBLE_BYTES: u64 = 1024;
+
+/// Returns a warning for each doubtful setting.
+pub fn setting_warnings(layers: &Layers) -> Vec<String> {
+    let mut warnings = months_warnings(layers);
+    for key in KEYS {
+        let Some((text, origin)) = layers.0.get(key.name) else { continue };
+        let doubt = match (key.name, key.value) {
+            ("http-hosts" | "http-origins", _) => list(text).find_map(never_matches),
+            (_, Some("SIZE")) => missing_unit(trim(text)),
+            _ => None,
+        };
+        warnings.extend(doubt.map(|why| format!("`{}` = `{text}` ({origin}): {why}", key.name)));
+    }
+    warnings
+}
+
+/// Checks a host or an origin, which the server compares literally with a header.
+fn never_matches(word: &str) -> Option<String> {
+    if word.contains('*') {
+        return Some(format!("`{word}` matches no request: list each name, without a wildcard"));
+    }
+    let usual_port = if word.to_ascii_lowercase().starts_with("https:") { ":443" } else { ":80" };
+    let sent = word.strip_suffix(if word.contains("://") { usual_port } else { "." })?;
+    Some(format!("`{word}` matches no request: write `{sent}`"))
+}
+
+fn missing_unit(text: &str) -> Option<String> {
+    let bytes = text.parse::<u64>().ok().filter(|it| *it < PLAUSIBLE_BYTES)?;
+    Some(format!("that is {bytes} bytes: write `{bytes}MiB`, or `{bytes}B` if you mean it"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_doubtful_setting_is_accepted_with_a_warning() {
+        for (key, value, advice) in [
+            ("http-hosts", "a.test, *.b.test", "without a wildcard"),
+            ("http-hosts", "a.test.", "write `a.test`"),
+            ("http-origins", "https://*.a.test", "without a wildcard"),
+            ("http-origins", "https://a.test:443", "write `https://a.test`"),
+            ("snapshot-bytes", "24", "write `24MiB`"),
+            ("http-body", "100", "write `100MiB`"),
+            ("http-body", "100B", ""),
+            ("http-hosts", "fe80::80", ""),
+            ("http-origins", "http://a.test:443", ""),
+        ] {
+            let flags = [("id", "1"), ("data", "data"), ("insecure", "true"), (key, value)];
+            let flags = flags.map(|(key, value)| (key, value.to_owned())).into();
+            let layers = Layers::new(&flags, |_| None, None).unwrap();
+            layers.config().unwrap();
+            let warnings = setting_warnings(&layers).concat();
+            assert!(warnings.contains(advice), "{value}: {warnings}");
+            assert_eq!(warnings.is_empty(), advice.is_empty(), "{warnings}");
+        }
+    }
+}
