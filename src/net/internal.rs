@@ -7,6 +7,7 @@ pub use crate::hosts::host_of;
 pub use crate::link_rule::{LinkOutcome, LinkRuleExt};
 pub use crate::mutex::lock;
 pub use crate::packet::PacketExt;
+#[cfg(feature = "tcp")]
 pub use crate::peers::caller::{CallerExt, Origin, Proof};
 #[cfg(feature = "tcp")]
 pub use crate::peers::roster::Roster;

@@ -153,6 +153,9 @@ pub enum NotDone {
     /// The server that was asked last is down.
     #[error("{0} is down")]
     Down(ServerId),
+    /// The client runs beside a server that was removed, so the members refuse its calls.
+    #[error("{0} is not a member of the cluster: use another server")]
+    NotMember(ServerId),
     /// No server confirmed a chunk of an upload in time.
     #[error("the upload was interrupted: no server confirmed one of its chunks; load it again")]
     UploadLost,
@@ -210,6 +213,8 @@ pub(crate) const BUSY_WITHIN: Duration = Duration::from_millis(500);
 const LAST_ANSWER_TIME: Duration = Duration::from_millis(100);
 /// The longest pause between two attempts.
 pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_millis(40);
+/// How long a server that is not a member keeps trying, because it may just have been added.
+const NON_MEMBER_PATIENCE: Duration = Duration::from_secs(1);
 
 impl Requester {
     pub(crate) fn new(transport: Rc<dyn ClientTransport>, clock: Clock, rng: ChaCha8Rng) -> Self {
@@ -288,6 +293,11 @@ impl Requester {
                     full.unwrap_or(refused)
                 }
                 Err(CallError::Unreachable) => {
+                    if began.elapsed() >= patience.min(NON_MEMBER_PATIENCE)
+                        && let Some(own) = self.transport.non_member()
+                    {
+                        break Err(NotDone::NotMember(own));
+                    }
                     mismatch = unsuited.or(mismatch);
                     last_refusal.or(mismatch).unwrap_or(NotDone::Down(target))
                 }

@@ -37,6 +37,11 @@ pub(crate) trait ClientTransport {
         None
     }
 
+    /// Returns the server that the client runs beside, if that knows that it is not a member.
+    fn non_member(&self) -> Option<ServerId> {
+        None
+    }
+
     /// Returns whether the disk of a server is known to be nearly full after so many more bytes.
     fn is_short_of_room(&self, _rest: u64) -> bool {
         false

@@ -85,6 +85,10 @@ impl ClientTransport for BatchingTransport {
         NotDone::of_machine(server, self.handle.machine(), wanted?)
     }
 
+    fn non_member(&self) -> Option<ServerId> {
+        Some(self.handle.0.id).filter(|id| !self.servers().contains(id))
+    }
+
     fn upload_window(&self) -> Option<&UploadWindow> {
         Some(&self.handle.0.upload_window)
     }

@@ -353,6 +353,7 @@ impl Problem {
                 },
                 NotDone::UploadLost => Code::UploadLost,
                 NotDone::Down(_)
+                | NotDone::NotMember(_)
                 | NotDone::Timeout(_)
                 | NotDone::OtherMachine { .. }
                 | NotDone::OtherCluster { .. } => Code::Unavailable,

@@ -17,7 +17,6 @@ use jangada_raft::{Index, ServerId};
 
 use crate::config::peers::server_id;
 use crate::environment::Environment;
-use crate::monitoring::health::HealthMonitor;
 
 type Servers = BTreeSet<ServerId>;
 
@@ -79,10 +78,14 @@ impl RemovedServers {
     }
 
     /// Stores the removals, and exchanges them with the other servers. Runs until it is dropped.
-    pub(crate) async fn follow(&self, health: &HealthMonitor, peers: &Peers) {
+    pub(crate) async fn follow(
+        &self,
+        peers: &Peers,
+        latest_members: impl Fn() -> Option<Vec<ServerId>>,
+    ) {
         let mut saved = lock(&self.state).own.removed.clone();
         loop {
-            let latest = health.with_latest(|it| it.seen.raft.configuration.members());
+            let latest = latest_members();
             lock(&self.state).own.members = latest.into_iter().flatten().collect();
             let own = lock(&self.state).own.clone();
             let others = peers.exchange_rosters(&own);

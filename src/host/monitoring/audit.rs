@@ -21,11 +21,14 @@ use jangada_net::internal::lock;
 use jangada_raft::MachineName;
 use serde::Serialize;
 use serde_json::json;
+use tokio::time::Instant;
 
 use crate::config::{ConfigError, ConfigErrorExt};
 use crate::environment::Environment;
 
 const INTERVAL: Duration = Duration::from_millis(100);
+/// A write that takes longer is reported to `doctor`.
+const LONGEST_WRITE: Duration = Duration::from_secs(5);
 /// The most bytes of changes that wait to be written. Requests may take as many again.
 const MAX_WAITING: usize = 8 << 20;
 /// The file in the data directory, and what precedes the index in it.
@@ -51,6 +54,7 @@ struct Queue {
     lost_requests: u64,
     /// Why the last write has failed.
     error: Option<String>,
+    writing_since: Option<Instant>,
     is_dirty: bool,
 }
 
@@ -88,7 +92,10 @@ impl AuditLog {
 
     /// Says why the file cannot be written, if it cannot.
     pub(crate) fn error(&self) -> Option<String> {
-        lock(&self.queue).error.clone()
+        let queue = lock(&self.queue);
+        let hangs = queue.writing_since.is_some_and(|it| it.elapsed() >= LONGEST_WRITE);
+        let hanging = || format!("a write to the audit log {} hangs", self.path.display());
+        queue.error.clone().or(hangs.then(hanging))
     }
 
     /// Adds the line of a request.
@@ -128,7 +135,9 @@ impl AuditLog {
         {}
         if mem::take(&mut lock(&self.queue).is_dirty) {
             let this = self.clone();
+            lock(&self.queue).writing_since = Some(Instant::now());
             self.environment.threads.run_blocking(Box::new(move || this.write())).await;
+            lock(&self.queue).writing_since = None;
         }
     }
 

@@ -172,6 +172,7 @@ impl Process {
             health: health.clone(),
             removed: removed.clone(),
             timing,
+            is_open: settings.tls.is_none() || config.replicas_file.is_some(),
             is_node: own_machine.is_some(),
         };
         let inbound = gate.guard(inbound);
@@ -326,6 +327,7 @@ impl Process {
         };
         let sampling =
             self.health.clone().run(handle.clone(), peers, &self.directory, data, on_sample);
+        let members = || self.health.with_latest(|it| it.seen.raft.configuration.members());
         let auditing = if_any(self.admin.audit_log.as_ref().map(|log| log.follow(handle.clone())));
         let failure = tokio::select! {
             // The failure comes first, because it has the reason. The other tasks only notice that
@@ -340,7 +342,7 @@ impl Process {
             () = run_jobs(&self.server, jobs) => None,
             () = self.services.run(handle.clone()) => None,
             () = replicas::follow(files, replicas_file, handle.clone(), peers) => None,
-            () = self.removed.follow(&self.health, peers) => None,
+            () = self.removed.follow(peers, members) => None,
             () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,
         };
         failure.unwrap_or_else(unexpected_end)

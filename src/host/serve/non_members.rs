@@ -28,6 +28,9 @@ pub(super) struct MemberGate {
     pub(super) health: HealthMonitor,
     pub(super) removed: RemovedServers,
     pub(super) timing: Timing,
+    /// Whether a removed server could get in anyway: without TLS, or with `replicas-file`. To refuse
+    /// its Raft messages would then gain nothing, and could prevent an election.
+    pub(super) is_open: bool,
     /// Whether the server runs a program's own state machine instead of the file store.
     pub(super) is_node: bool,
 }
@@ -58,9 +61,12 @@ impl MemberGate {
             return true;
         }
         match delivery {
-            Delivery::Message { message, .. } => self.sample_shows(|it| {
-                is_harmless(message, it) || !is_removed && self.may_have_missed_a_change(it)
-            }),
+            Delivery::Message { message, .. } => {
+                self.sample_shows(|it| match self.may_have_missed_a_change(it) {
+                    true => !is_removed || self.is_open,
+                    false => is_harmless(message, it),
+                })
+            }
             Delivery::Call { request, .. } if self.is_node => Order::of(request)
                 .is_some_and(|it| matches!(it, Order::Report) || !is_removed && it.only_adds(from)),
             // A former member learns of revoked tokens that way. It gets only their hashes.

@@ -32,6 +32,7 @@ pub(super) fn is_final(reason: NotDone) -> bool {
     matches!(
         reason,
         NotDone::OtherMachine { .. }
+            | NotDone::NotMember(_)
             | NotDone::OtherCluster { .. }
             | NotDone::Refused { refusal: Refusal::TooLarge, .. }
     )

@@ -313,7 +313,9 @@ fn a_failed_disk_is_reported() {
         while node.client().with_timeout(PATIENCE).propose("a".repeat(500_000)).await.is_ok() {}
         node.failed().await
     });
-    assert!(matches!(&failure, NodeError::Failed(why) if why.contains("storage")), "{failure}");
+    // The node may notice the missing folder before a write fails.
+    let is_reason = |why: &str| why.contains("storage") || why.contains("log was deleted");
+    assert!(matches!(&failure, NodeError::Failed(why) if is_reason(why)), "{failure}");
 }
 
 #[test]

@@ -14,12 +14,14 @@ pub(super) struct Presence {
     pinned: [(DataPath, Option<u64>); 2],
     /// The oldest and the newest segment, as far as they existed at the last check.
     segments: Vec<u64>,
+    /// The newest of those, which takes the writes, and its inode.
+    newest: Option<(u64, u64)>,
 }
 
 impl Presence {
     pub(super) fn of(data: &DataPath) -> Self {
         let pin = |name| (data.join(name), data.join(name).metadata().ok().map(|it| it.inode));
-        Self { pinned: [LOCK, LOG].map(pin), segments: Vec::new() }
+        Self { pinned: [LOCK, LOG].map(pin), segments: Vec::new(), newest: None }
     }
 
     /// `segments` are those that the log has, or is about to create. An error other than a missing
@@ -42,6 +44,14 @@ impl Presence {
         if let Some(path) = kept.map(path_of).find(|it| inode(it) == Err(ErrorKind::NotFound)) {
             return gone(&path);
         }
+        let newest = segments.last().and_then(|it| Some((*it, inode(&path_of(it)).ok()?)));
+        if let (Some((number, before)), Some(now)) = (self.newest, newest)
+            && now.0 == number
+            && now.1 != before
+        {
+            return gone(&path_of(&number));
+        }
+        self.newest = newest;
         let ends = segments.first().into_iter().chain(segments.last());
         self.segments = ends.filter(|number| path_of(number).exists()).copied().collect();
         Ok(())

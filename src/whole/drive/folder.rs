@@ -98,11 +98,11 @@ impl Node {
         }
     }
 
-    fn is(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::File(one), Self::File(other)) => Arc::ptr_eq(one, other),
-            (Self::Folder(one), Self::Folder(other)) => Arc::ptr_eq(one, other),
-            _ => false,
+    /// Returns a number that no other node has. It differs between runs, so only compare it.
+    pub(super) fn inode(&self) -> u64 {
+        match self {
+            Self::File(file) => Arc::as_ptr(file).addr() as u64,
+            Self::Folder(folder) => Arc::as_ptr(folder).addr() as u64,
         }
     }
 }
@@ -155,7 +155,7 @@ impl Folder {
 impl NameChange {
     fn apply(&self, names: &mut Names) {
         let Self(node, name) = self;
-        names.retain(|_, other| !other.is(node));
+        names.retain(|_, other| other.inode() != node.inode());
         names.extend(name.clone().map(|name| (name, node.clone())));
     }
 }

@@ -162,7 +162,7 @@ impl Volume for Mount {
             bytes,
             allocated_bytes: bytes,
             owner: None,
-            inode: 0,
+            inode: node.inode(),
         })
     }
 
