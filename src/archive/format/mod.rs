@@ -162,6 +162,11 @@ impl Archive {
         }
     }
 
+    /// Whether the store fails to return an object. Unlike an alteration, that may pass.
+    pub(crate) async fn is_unreadable(&self, name: &str) -> bool {
+        self.bucket.get(name, 0..MAX_OBJECT_BYTES).await.is_err()
+    }
+
     /// Encrypts an object that consists of one part.
     fn seal(&self, name: &str, salt: &[u8; SALT_BYTES], plain: &[u8]) -> Bytes {
         let mut object = salt.to_vec();

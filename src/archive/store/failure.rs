@@ -123,6 +123,9 @@ impl Failure {
     pub(super) fn explain(&self, store: &str, operation: Operation, name: &str) -> Error {
         let what = match operation {
             Operation::Put => format!("{store} cannot be written"),
+            Operation::Get if !name.contains('/') => {
+                format!("`{name}` cannot be read from {store}")
+            }
             Operation::Get => format!("the object {name} cannot be read from {store}"),
             Operation::List => format!("{store} cannot be listed"),
             Operation::Delete => format!("the object {name} cannot be deleted from {store}"),
@@ -183,7 +186,6 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotFound => f.write_str("NoSuchKey"),
-            Self::Refused { status: 416, .. } => f.write_str("the range is not satisfiable"),
             Self::Refused { status, code, .. } if code.is_empty() => {
                 write!(f, "the response has the status {status}")
             }

@@ -40,11 +40,13 @@ impl Objects {
             Err(error) => error,
         };
         // Stores report a range that begins after the end of an object in many ways.
-        let is_truncated = error.to_string().to_lowercase().contains("range")
-            && self.store.head(&path).await.is_ok_and(|it| it.size <= start);
+        let may_be_truncated = error.to_string().to_lowercase().contains("range");
         match error.into() {
-            _ if is_truncated => Ok(Some(Bytes::new())),
             Failure::NotFound => Ok(None),
+            Failure::Refused { status: 416, .. } => Ok(Some(Bytes::new())),
+            _ if may_be_truncated && self.store.head(&path).await?.size <= start => {
+                Ok(Some(Bytes::new()))
+            }
             failure => Err(failure),
         }
     }

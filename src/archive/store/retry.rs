@@ -129,6 +129,8 @@ impl Retrying {
         match (self.read_once(PROBE, 0..1).await, error) {
             (Ok(_), error) => Error::Damaged(error.to_string()),
             (Err(_), Error::Damaged(why)) => Error::Unavailable(why),
+            // A probe that is throttled decides nothing, so both requests are repeated.
+            (Err(outage @ Error::Unavailable(_)), _) => outage,
             (Err(_), error) => error,
         }
     }
@@ -168,8 +170,10 @@ impl Retrying {
                     let tried = first_failure.get_or_insert_with(Instant::now).elapsed();
                     let is_lasting = failures >= UNREADABLE_READS
                         && tried >= UNREADABLE_AFTER.min(self.patience.later);
-                    if is_refusal || is_lasting || self.history_of(name).is_some() {
+                    if is_refusal {
                         return Err(self.give_up_on(name, why));
+                    } else if is_lasting || self.history_of(name).is_some() {
+                        return Err(self.give_up_on(name, why + " (a later attempt may succeed)"));
                     }
                     backoff.wait(&Error::Damaged(why)).await;
                 }
@@ -326,6 +330,13 @@ mod tests {
         assert!(matches!(all, Err(Error::InvalidRequest(_))));
         let one = retrying(move |name| (name == "a").then(denied)).get("a", 0..9).await;
         assert!(matches!(one, Err(Error::Damaged(_))));
+
+        let is_first = AtomicBool::new(true);
+        let throttled = retrying(move |name| match name {
+            PROBE => is_first.swap(false, Relaxed).then(|| Error::Unavailable("slow down".into())),
+            _ => Some(denied()),
+        });
+        assert!(matches!(throttled.get("a", 0..9).await, Err(Error::Damaged(_))));
     }
 
     #[tokio::test(start_paused = true)]

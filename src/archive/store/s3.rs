@@ -166,7 +166,7 @@ impl S3 {
 /// Returns the server to which all requests go.
 fn endpoint_of(location: &S3Location, credentials: &Credentials, region: &str) -> Result<Endpoint> {
     let of_variables =
-        credentials.get("AWS_ENDPOINT_URL_S3").or(credentials.get("AWS_ENDPOINT_URL"));
+        credentials.get("AWS_ENDPOINT_URL").or(credentials.get("AWS_ENDPOINT_URL_S3"));
     let endpoint = match (&location.endpoint, of_variables) {
         (Some(endpoint), _) => endpoint.clone(),
         (None, Some(url)) => url.parse().map_err(invalid)?,

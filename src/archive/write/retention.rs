@@ -9,6 +9,7 @@ use jangada_text::{duration, months_or_minutes, trim};
 use crate::format::catalogue::PointRecord;
 
 const FOR: &str = " for ";
+const HOUR: u64 = 3_600_000;
 
 /// How far back states can be restored, and in which steps.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,7 +27,7 @@ impl FromStr for Retention {
 
     /// Reads `2M` as minutes; see [`Retention::readings`].
     fn from_str(text: &str) -> Result<Self, String> {
-        Self::parse(text, [false, false])
+        Self::parse(text, false)
     }
 }
 
@@ -53,21 +54,32 @@ fn millis(text: &str, is_m_a_month: bool) -> Result<u64, String> {
 
 impl Retention {
     /// Returns the valid meanings of a rule in which `M` may stand for months or minutes. Those that
-    /// keep more come first.
-    pub fn readings(text: &str) -> impl Iterator<Item = Self> {
-        let units = [[false, true], [true, true], [false, false]];
-        units.into_iter().filter_map(|months| Self::parse(text, months).ok())
+    /// keep more come first. Months may need too many points, so they also come with longer steps.
+    pub fn readings(text: &str) -> Vec<Self> {
+        let [minutes, months] = [false, true].map(|it| Self::parse(text, it).ok());
+        let Some(months) = months.filter(|it| Some(it) != minutes.as_ref()) else {
+            return Vec::from_iter(minutes);
+        };
+        let coarser = [HOUR, 24 * HOUR].map(|least| {
+            let widen = |&Tier { step, span }| Tier { step: step.max(least.min(span)), span };
+            Self(months.0.iter().map(widen).collect())
+        });
+        let both =
+            coarser.iter().filter_map(|it| Some(Self([&it.0[..], &minutes.as_ref()?.0].concat())));
+        [months].into_iter().chain(both).chain(minutes.clone()).chain(coarser.clone()).collect()
     }
 
-    /// `months` says whether `M` stands for months in a step, and in a span.
-    fn parse(text: &str, months: [bool; 2]) -> Result<Self, String> {
+    /// In a step, `M` always stands for minutes, because that keeps more.
+    fn parse(text: &str, has_spans_in_months: bool) -> Result<Self, String> {
         let (text, mut tiers) = (jangada_text::plain_blanks(text), Vec::new());
         for tier in text.split(',').map(trim) {
             let middle = tier.to_ascii_lowercase().find(FOR);
             let middle = middle.ok_or("expected a rule such as `all for 1d, 1h for 7d`")?;
-            let step = millis(&tier[..middle], months[0])?.max(1);
-            let span = millis(&tier[middle + FOR.len()..], months[1])?;
-            if step > span {
+            let step = millis(&tier[..middle], false)?.max(1);
+            let span = millis(&tier[middle + FOR.len()..], has_spans_in_months)?;
+            if span == 0 {
+                return Err(format!("`{tier}` keeps nothing: give a time above zero"));
+            } else if step > span {
                 return Err(format!(
                     "`{tier}` keeps nothing for certain: the shorter time comes first"
                 ));
@@ -130,6 +142,18 @@ mod tests {
     fn a_rule_may_have_the_words_of_a_calendar() {
         let plain: Retention = "1d for 62d, 7d for 366d".parse().unwrap();
         assert_eq!("Daily for 2 months, 1w for 1y".parse(), Ok(plain));
+    }
+
+    #[test]
+    fn a_rule_with_a_capital_m_keeps_what_either_meaning_would() {
+        let fits = |it: &Retention| it.most_points(Duration::from_secs(60)) <= 100_000;
+        for (rule, meaning) in [
+            ("all for 2M", "all for 62d"),
+            ("all for 3M", "1h for 93d, all for 3min"),
+            ("1M for 60M", "1h for 1860d, 1min for 60min"),
+        ] {
+            assert_eq!(Retention::readings(rule).into_iter().find(fits), meaning.parse().ok());
+        }
     }
 
     /// Takes a point just after each of these minutes, and returns the minutes of those that stay.

@@ -58,6 +58,8 @@ pub(super) struct Series<'a> {
     pub(super) exported: Option<Index>,
     /// Whether the machine has been exported in this round.
     pub(super) has_exported: bool,
+    /// Another series of this cluster, if this one is old enough to do without it.
+    pub(super) obsolete_series: Option<String>,
     /// Whether this leader must neither write to it nor delete from it any more.
     pub(super) is_abandoned: bool,
 }
@@ -69,7 +71,7 @@ impl<'a> Series<'a> {
         term: u64,
         stopwatch: &'a Stopwatch,
     ) -> Result<Self> {
-        let (name, latest) = succession::find(archiver, term).await?;
+        let (name, latest) = succession::find(archiver, term, stopwatch.elapsed()).await?;
         let mut next_pack = PackId { term, writer: (archiver.random)().as_fields().0, number: 0 };
         if is_on(Bug::PackNamesRepeat) {
             next_pack = PackId::default();
@@ -97,6 +99,7 @@ impl<'a> Series<'a> {
             missing: Vec::new(),
             exported: None,
             has_exported: false,
+            obsolete_series: None,
             is_abandoned: false,
         };
         series.report_last_point();

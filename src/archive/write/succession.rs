@@ -6,6 +6,7 @@
 //! that runs on copies of this one's disks has the same identity.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use jangada_client::{ArchivePoint, Error};
 use jangada_museum::Bug;
@@ -16,11 +17,20 @@ use crate::Result;
 use crate::format::Version;
 use crate::format::catalogue::{Catalogue, SHORT_DIGITS};
 
+/// A leader waits so many intervals for unreadable catalogues, and at most [`LONGEST_WAIT`], because
+/// a series that it abandons gets no more retention.
+const WAITING_INTERVALS: u32 = 30;
+const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 const CLAIM: &str = "claim\n";
 pub(super) const RIVAL: &str = "a copy of this cluster may have written to its series";
 
-/// Returns the name of the series, and its latest catalogue unless it is new.
-pub(super) async fn find(archiver: &Archiver, term: u64) -> Result<(String, Option<Catalogue>)> {
+/// Returns the name of the series, and its latest catalogue unless it is new. The server has been
+/// the leader for `has_led`.
+pub(super) async fn find(
+    archiver: &Archiver,
+    term: u64,
+    has_led: Duration,
+) -> Result<(String, Option<Catalogue>)> {
     let (archive, identity) = (&archiver.archive, (archiver.identity)());
     let (mut own, first) = (archive.all_series().await?, Version { term, sequence: 1 });
     let mut trusts_any = false;
@@ -35,6 +45,10 @@ pub(super) async fn find(archiver: &Archiver, term: u64) -> Result<(String, Opti
         loop {
             let catalogue = match archive.catalogue_at(name, version).await {
                 Err(Error::Damaged(fault)) => {
+                    let patience = LONGEST_WAIT.min(archiver.plan.interval * WAITING_INTERVALS);
+                    if has_led < patience && archive.is_unreadable(&version.name_in(name)).await {
+                        return Err(Error::Unavailable(fault));
+                    }
                     reason = fault;
                     break;
                 }

@@ -91,11 +91,21 @@ impl Series<'_> {
         for pack in listed.union(&copied).filter(|it| it.term <= self.version.term) {
             self.catalogue.packs.entry(*pack).or_insert(Lifetime::OVER);
         }
+        self.obsolete_series = self.find_obsolete_series().await?;
         self.report_trouble(None);
         if is_due {
             (self.surveyed, self.is_dirty) = (Some(Instant::now()), true);
         }
         Ok(())
+    }
+
+    async fn find_obsolete_series(&self) -> Result<Option<String>> {
+        if self.elapsed() < self.archiver.plan.retention.longest_span() {
+            return Ok(None);
+        }
+        let (archive, identity) = (&self.archiver.archive, (self.archiver.identity)());
+        let mut all = archive.all_series().await?.into_keys();
+        Ok(all.find(|name| *name != self.name && archive.is_series_of(name, &identity)))
     }
 
     /// Lists the packs, or their metadata copies.
@@ -148,8 +158,13 @@ impl Series<'_> {
         let obstacle = self.compaction.obstacle.as_ref();
         let warning = failure
             .or(is_disputed.then(|| DISAGREEMENT.to_owned()))
-            .or(lost.map(|it| format!("an earlier point has lost the object {it}")))
-            .or(obstacle.map(|it| format!("deleted data may stay in the archive, because {it}")));
+            .or(lost.map(|it| format!("{it} is missing, so earlier points may lack files")))
+            .or(obstacle.map(|it| format!("deleted data may stay in the archive, because {it}")))
+            .or(self.obsolete_series.as_ref().map(|it| {
+                format!(
+                    "retention does not apply to the other series {it}: delete it if it is unused"
+                )
+            }));
         self.archiver.progress.report(|status| {
             if let Some(new) = warning.as_ref().filter(|_| status.warning.is_none()) {
                 log::warn!("{new}");

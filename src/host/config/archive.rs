@@ -60,7 +60,7 @@ impl ArchiveSettings {
         }
         let wrong = |why| ConfigError(format!("`archive-keep` = `{}`: {why}", self.keep));
         let fits = |it: &Retention| it.most_points(self.interval) <= MAX_POINTS;
-        let Some(retention) = Retention::readings(&self.keep).find(fits) else {
+        let Some(retention) = Retention::readings(&self.keep).into_iter().find(fits) else {
             self.keep.parse::<Retention>().map_err(wrong)?;
             return Err(wrong(format!(
                 "that may be over {MAX_POINTS} points: keep fewer, or raise `archive-interval`"
@@ -179,15 +179,18 @@ pub(super) fn months_warnings(layers: &Layers) -> Vec<String> {
         [("archive-keep", span), ("archive-grace", plan.map(|it| it.grace)), ("scrub", scrub)];
     let warning = |(key, time): (&'static str, Option<Duration>)| {
         let (text, time) = (&layers.0.get(key)?.0, time?);
+        // Other programs take a small `m` for months, too. Few people mean so short a time.
+        let spelled =
+            if time <= Duration::from_secs(24 * 60) { text.to_uppercase() } else { text.clone() };
         let is_in_doubt = |word| word == "M" || months_or_minutes(word).is_some();
         let meaning = match time.as_secs() / DAY.as_secs() {
             0 => format!("{} minutes", time.as_secs() / 60),
             days => format!("{days} days"),
         };
-        text.split([' ', ',']).any(is_in_doubt).then(|| {
+        spelled.split([' ', ',']).any(is_in_doubt).then(|| {
             format!(
-                "`{key}` = `{text}`: `M` can mean months or minutes, and this server takes the setting \
-                 for {meaning}. Write `min` for minutes, or a number of days"
+                "`{key}` = `{text}`: the unit can mean months or minutes, and this server takes the \
+                 setting for {meaning}. Write `min` for minutes, or a number of days"
             )
         })
     };
@@ -230,10 +233,12 @@ mod tests {
         for (key, value, meaning) in [
             ("archive-keep", "all for 2M", "62 days"),
             ("archive-keep", "1M for 1y", "366 days"),
-            ("archive-keep", "ALL FOR 90 M", "90 minutes"),
+            ("archive-keep", "ALL FOR 90 M", "2790 days"),
             ("archive-grace", "1M", "31 days"),
             ("scrub", "1M", "1 minutes"),
-            ("archive-keep", "all for 2m", ""),
+            ("archive-keep", "all for 6m", "6 minutes"),
+            ("archive-keep", "all for 6min", ""),
+            ("archive-keep", "5m for 1d", ""),
             ("archive-grace", "1H30M", ""),
         ] {
             let flags = [("archive", "file:///a"), ("archive-key", "key"), (key, value)];

@@ -1,6 +1,9 @@
 //! Finds settings that are valid, but probably do not mean what their author meant. Releases have
 //! accepted them, so the server starts, with a warning that gives the correct form.
 
+use std::net::SocketAddr;
+use std::path::Path;
+
 use jangada_text::{list, trim};
 
 use super::archive::months_warnings;
@@ -16,6 +19,14 @@ pub fn setting_warnings(layers: &Layers) -> Vec<String> {
         let Some((text, origin)) = layers.0.get(key.name) else { continue };
         let doubt = match (key.name, key.value) {
             ("http-hosts" | "http-origins", _) => list(text).find_map(never_matches),
+            ("advertise" | "advertise-http", _) => is_unspecified(text)
+                .then(|| "other machines cannot connect to that: name this machine".to_owned()),
+            (_, Some("FILE" | "DIR")) => is_switch(text)
+                .then(|| "that is the name of a file: to have none, remove the setting".to_owned()),
+            ("archive-keep" | "archive-interval" | "archive-grace", _) => {
+                (key.default != Some(text) && matches!(layers.archive(), Ok(None)))
+                    .then(|| "that has no effect while `archive` is off".to_owned())
+            }
             (_, Some("SIZE")) => missing_unit(trim(text)),
             _ => None,
         };
@@ -32,6 +43,14 @@ fn never_matches(word: &str) -> Option<String> {
     let usual_port = if word.to_ascii_lowercase().starts_with("https:") { ":443" } else { ":80" };
     let sent = word.strip_suffix(if word.contains("://") { usual_port } else { "." })?;
     Some(format!("`{word}` matches no request: write `{sent}`"))
+}
+
+fn is_unspecified(address: &str) -> bool {
+    trim(address).parse::<SocketAddr>().is_ok_and(|it| it.ip().is_unspecified())
+}
+
+fn is_switch(path: &str) -> bool {
+    ["off", "on", "none", "true", "false"].iter().any(|word| Path::new(path).ends_with(word))
 }
 
 fn missing_unit(text: &str) -> Option<String> {
@@ -52,6 +71,9 @@ mod tests {
             ("http-origins", "https://a.test:443", "write `https://a.test`"),
             ("snapshot-bytes", "24", "write `24MiB`"),
             ("http-body", "100", "write `100MiB`"),
+            ("advertise", "0.0.0.0:4001", "name this machine"),
+            ("audit-log", "off", "remove the setting"),
+            ("archive-keep", "30d", "no effect"),
             ("http-body", "100B", ""),
             ("http-hosts", "fe80::80", ""),
             ("http-origins", "http://a.test:443", ""),
