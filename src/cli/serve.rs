@@ -116,6 +116,7 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
         start_logging(&config.settings.log, config.settings.log_format);
         print_panics_after_log();
         warnings.iter().for_each(|warning| log::warn!("{warning}"));
+        warn_of_misspelled_variables();
         if check {
             return config.check();
         }
@@ -129,6 +130,18 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
     let Err(error) = served else { return Ok(ExitCode::SUCCESS) };
     print_after_log(&escape_control(&format!("jangada serve: {error}")));
     Ok(ExitCode::from(error.exit_code()))
+}
+
+/// Other commands and Kubernetes set variables with the same prefix, so only near misses count.
+fn warn_of_misspelled_variables() {
+    for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+        let Some(key) = name.strip_prefix("JANGADA_") else { continue };
+        let key = key.to_ascii_lowercase().replace('_', "-");
+        let meant = jangada_script::internal::nearest(&key, KEYS.iter().map(|it| it.name));
+        if let Some(meant) = meant.filter(|it| *it != key && key.len() > 5) {
+            log::warn!("the variable {name} is ignored: did you mean the setting `{meant}`?");
+        }
+    }
 }
 
 /// Prints the settings, and the first error in them.

@@ -64,6 +64,9 @@ pub(crate) fn run(Arguments { command, for_file }: Arguments) -> Outcome {
     let failed = |why| failed(format!("jangada token: {why}"));
     check_is_no_command(name, roles, file).map_err(failed)?;
     let token = generate(name, roles, file).map_err(failed)?;
+    if roles == "admin" {
+        super::print_error(&format!("created the token `{name}` with the role `admin`"));
+    }
     writeln!(io::stdout(), "{token}").map_err(|error| {
         let file = file.display();
         failed(format!("standard output: {error}; the token is lost: remove `{name}` from {file}"))
@@ -79,10 +82,14 @@ fn check_is_no_command(name: &str, roles: &str, file: &Path) -> Result<(), Strin
     let is_in_file = lines.lines().any(|line| jangada_text::words(line).next() == Some(roles));
     let may_be_name = is_in_file || roles == "admin";
     let path = file.display();
-    let advice = match &*name.to_ascii_lowercase() {
-        _ if std::env::args_os().any(|it| it == "--") => return Ok(()),
-        verb if verb != "revoke" && !may_be_name => return Ok(()),
-        "revoke" | "remove" | "delete" | "rm" | "del" | "disable" => format!(
+    let is_escaped = std::env::args_os().take_while(|it| it != name).any(|it| it == "--");
+    let verb = name.to_ascii_lowercase();
+    let is_misspelled = verb.contains('v')
+        && jangada_script::internal::nearest(&verb, ["revoke"].into_iter()).is_some();
+    let advice = match if is_misspelled { "revoke" } else { &verb } {
+        _ if is_escaped || verb != "revoke" && !may_be_name => return Ok(()),
+        "list" | "ls" | "show" => "run `jangada token list` without --file".to_owned(),
+        "revoke" | "remove" | "delete" | "rm" | "del" | "drop" | "disable" => format!(
             "to revoke `{roles}`, run `jangada token revoke {roles}` without --file, or delete its \
              line from {path} on every server"
         ),

@@ -24,6 +24,7 @@ pub use crate::exchange::OtherServer;
 pub use crate::forward::{ClientForwardExt, Forwarded};
 pub use crate::guard::LockExt;
 pub use crate::members::{ClientMembersExt, host_of};
+pub use crate::procedure::Procedure;
 
 pub mod api {
     pub use crate::api::*;

@@ -84,6 +84,7 @@ mod machine;
 mod members;
 mod pool;
 mod probe;
+mod procedure;
 mod proxy;
 mod put;
 mod request;

@@ -18,7 +18,9 @@ class Request(BaseHTTPRequestHandler):
         if not self.server.passes(self):
             return self.send_error(404)
         if self.server.throttles(self):
-            return self.slow_down()
+            return self.refuse(503, "SlowDown")
+        if self.server.denies(self):
+            return self.refuse(403, "AccessDenied")
         with closing(HTTPConnection(self.server.store)) as store:
             store.request(self.command, self.path, body, dict(self.headers))
             response = store.getresponse()
@@ -31,9 +33,9 @@ class Request(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
-    def slow_down(self) -> None:
-        body = b"<Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>"
-        self.send_response_only(503)
+    def refuse(self, status: int, code: str) -> None:
+        body = f"<Error><Code>{code}</Code><Message>Not now.</Message></Error>".encode()
+        self.send_response_only(status)
         self.send_header("content-length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
@@ -58,6 +60,7 @@ class Proxy(ThreadingHTTPServer):
         # A request that does not pass gets the 404 of a proxy that has lost its route.
         self.passes: Callable[[Request], bool] = lambda _: True
         self.throttles: Callable[[Request], bool] = lambda _: False
+        self.denies: Callable[[Request], bool] = lambda _: False
         # These headers of the store do not reach the client.
         self.withheld = {"transfer-encoding"}
         # The size of each response of the store.

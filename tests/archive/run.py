@@ -142,19 +142,18 @@ def a_cluster_is_rebuilt_from_garage():
 
 
 def corrupt_three_objects():
-    """Flips a bit in the largest pack, cuts another pack's metadata copy short, and deletes the last catalogue."""
+    """Flips a bit in the largest pack, cuts another pack short, and deletes the last catalogue."""
     bucket = os.environ["AWS_ENDPOINT_URL"] + "/offsite"
     listing = re.findall(r"<Key>(.*?)</Key>.*?<Size>(\d+)", shell(f"{CURL} {bucket}?list-type=2"))
     by_size = [name for name, _ in sorted(listing, key=lambda it: int(it[1]))]
     *_, other, pack = [it for it in by_size if "/packs/" in it]
-    copy = other.replace("/packs/", "/metadata/")
-    for name, corrupt in (pack, flip_middle), (copy, lambda it: it[: len(it) // 2]):
+    for name, corrupt in (pack, flip_middle), (other, lambda it: it[: -2 << 20]):
         shell(f"{CURL} {bucket}/{name} -o object")
         Path("object").write_bytes(corrupt(Path("object").read_bytes()))
         shell(f"{CURL} {bucket}/{name} -T object")
     catalogue = max((it for it in by_size if "/catalogues/" in it), key=lambda it: int(it.rsplit("-")[-1]))
     shell(f"{CURL} {bucket}/{catalogue} -X DELETE")
-    return [it.removeprefix("jangada/") for it in (pack, copy, catalogue)]
+    return [it.removeprefix("jangada/") for it in (pack, other, catalogue)]
 
 
 def flip_middle(content):
@@ -215,13 +214,16 @@ def a_cluster_is_rebuilt_from_minio_on_a_bad_day():
             for end in signal.SIGINT, signal.SIGKILL:
                 interrupt(restore, between, end)
             between.passes = lambda _: True
+            assert "files is not finished" in attempt(ENV + "jangada doctor").stdout
             restored = attempt(ENV + restore + " -o json")
             report = json.loads(restored.stdout)
-            (lost,) = [it["name"] for it in report["failed"]]
-            assert restored.returncode == 1 and report["present"] > 0 and f"`{lost}`" in verified.stderr, restored
-            Path(lost).unlink()
+            # One file has the flipped bit, and at most four had bytes in what was cut off.
+            assert restored.returncode == 1 and report["present"] > 0 and 1 <= len(report["failed"]) <= 5, restored
+            for lost in report["failed"]:
+                assert f"`{lost['name']}`" in verified.stderr, verified
+                Path(lost["name"]).unlink()
             assert_cluster_has_photos()
-            assert access_rules() == before
+            assert access_rules() == before and "not finished" not in attempt(ENV + "jangada doctor").stdout
             status = "curl -s -o /dev/null -w '%{http_code} ' $AWS_ENDPOINT_URL/photos"
             signed = "--aws-sigv4 aws:amz:us-east-1:s3 --user $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY"
             reads = (
@@ -293,6 +295,20 @@ def in_an_outage_a_new_leader_knows_the_last_point_and_a_new_disk_joins():
             between.passes = lambda _: True
             with running("env AWS_SECRET_ACCESS_KEY=wrong " + serve(3), signal.SIGTERM):
                 eventually(f"({client} doctor || true) | grep 'S3 warns: it cannot use the archive.*ignature'")
+
+
+@test
+def a_new_leader_waits_for_catalogues_that_are_unreadable_for_a_while():
+    with garage(), proxy() as between:
+        with cluster(TURN_ON.strip() + " --servers 1"):
+            first = write("one")
+        stored = shell(f"{CURL} http://{between.store}/offsite?list-type=2")
+        catalogues = tuple(re.findall(r"catalogues/[^<]*", stored))
+        between.denies = lambda it: it.command == "GET" and it.path.endswith(catalogues)
+        with cluster("jangada cluster up", asks_for_point=False):
+            eventually(ENV + "(jangada doctor || true) | grep 'the archive fails.*AccessDenied'")
+            between.denies = lambda _: False
+            assert write("two")[:8] == first[:8]
 
 
 @test

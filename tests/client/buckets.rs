@@ -105,7 +105,19 @@ fn a_dry_run_prints_the_plan_and_neither_it_nor_a_refused_restore_changes_anythi
         jangada restore saved --credentials --replace --dry-run > plan 2> notes
         state | cmp - before
         test "$(head -3 plan | xargs)" = "store media/a replace media/b configure media"
+        grep -F '+ public  all files' plan
         grep 'the limit `files` is 77' plan; grep 'shows everybody' notes"#,
+    );
+}
+
+#[test]
+fn a_dry_run_names_the_limits_that_the_files_exceed() {
+    Place::new(Cluster::alone(&[])).sh(
+        "echo one | jangada put - media/a; echo two | jangada put - media/b; jangada backup saved
+        jangada rm media/a media/b; jangada restore saved -n
+        jangada bucket create media --quota 5; jangada limits --files 1
+        fails 1 jangada restore saved -n 2> notes
+        grep 'quota of `media` above 8 B' notes; grep 'limits --files' notes",
     );
 }
 
@@ -117,6 +129,9 @@ fn each_way_to_write_says_when_a_rule_deletes_or_publishes_the_file() {
         for command in "put folder/new media/tmp/a" "sync folder media/tmp/b/" "mv new media/tmp/c"; do
             jangada $command 2>&1 | grep 'the bucket media deletes'
         done
+        touch -d 2020-06-01T00:00:00Z old; jangada put -p old logs/old
+        jangada bucket set logs --expire 7 -q 2>&1 | grep 'includes `logs/old`'
+        jangada bucket set logs --quota 50 -q 2>&1 | grep 'only 50 B'
         echo secret | jangada put - private
         jangada cp private media/open/a -q 2>&1 | grep 'shows everybody'
         test -z "$(jangada cp private media/closed -q 2>&1)""#,

@@ -148,7 +148,10 @@ impl Setup {
             .relative_to(Path::new(""))
             .to_string();
         let used = opened.credentials.to_string();
-        if !exported.is_empty() && !used.is_empty() && exported != used {
+        if ["AWS_ACCESS_KEY_ID", "AWS_ENDPOINT_URL"].iter().any(|it| exported.contains(it))
+            && !used.is_empty()
+            && exported != used
+        {
             let file = settings
                 .credentials
                 .unwrap_or_else(|| settings.key.with_file_name(Credentials::FILE));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use jangada::client::{Client, Error, Membership, Options, Status, read_token};
 use jangada::raft::ServerId;
-use jangada_client::internal::{ClientMembersExt, host_of};
+use jangada_client::internal::{ClientMembersExt, Procedure, host_of};
 use jangada_daemon::internal::replace;
 use tokio::time::{Instant, sleep};
 
@@ -22,6 +22,7 @@ use super::{DEFAULT_PORT, Result, S3_PORT_OFFSET, at, joined, quote_path, say};
 use crate::cli::bootstrap::{file, parse_server_id};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const PROCEDURE: &str = "addition-of-a-server";
 const BY_HAND: &str = "Without one, use `jangada join` and `jangada member add`";
 
 #[derive(Args)]
@@ -77,6 +78,7 @@ impl Arguments {
             say(format_args!("  jangada serve --config {id}/{id}.toml"));
         }
         let client = client_of(dir, token_file, Some(&new))?;
+        Procedure::new(&client, PROCEDURE).begin().await;
         self.wait_for_vote(&client, &new, old).await?;
         let announced = read_urls(&dir.join(CLIENT).join(ENDPOINTS))?;
         let has_left = |it: &&Machine| {
@@ -88,7 +90,10 @@ impl Arguments {
         let former: Vec<_> = folders.iter().map(|it| &it.machine).filter(has_left).collect();
         update_endpoints(dir, &new, &former)?;
         for machine in former {
-            fs::rename(dir.join(machine.folder()), retired(dir, machine.id.0)).map_err(at(dir))?;
+            let (from, to) = (dir.join(machine.folder()), retired(dir, machine.id.0));
+            fs::rename(&from, &to).map_err(at(dir))?;
+            let [from, to] = [&from, &to].map(|it| quote_path(it));
+            say(format_args!("moved {from} to {to}; a server that runs from there exits"));
         }
         say(format_args!(
             "{} votes, and {} names it for new clients",
@@ -102,6 +107,8 @@ impl Arguments {
                  `s3-secret` and archive key: wipe it, or see docs/security.md#removed-servers",
             );
         }
+        // The first client may only know a server that has just been removed.
+        Procedure::new(&client_of(dir, token_file, None)?, PROCEDURE).finish().await;
         let findings = client.diagnose().await.unwrap_or_default();
         // These are to be expected just after a change.
         warn_of(

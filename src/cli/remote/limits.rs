@@ -41,6 +41,8 @@ impl ClientCommand for Limits {
             true => client.limits().await?,
             false => client.set_limits(&new).await?,
         };
+        self.file_size.inspect(|it| warn_if_tight("file-size", *it, 0));
+        self.store_size.inspect(|it| warn_if_tight("store-size", *it, limits.used_bytes));
         // A server of an older version has no checkup.
         let room = client
             .checkup()
@@ -66,6 +68,16 @@ impl ClientCommand for Limits {
             ));
         }
         Ok(())
+    }
+}
+
+/// Warns of a size that makes writes fail from the start, as one without its unit does.
+pub(super) fn warn_if_tight(flag: &str, limit: u64, used: u64) {
+    if limit < used.max(1024) {
+        super::print_error(&format!(
+            "jangada: warning: --{flag} is only {}, so writes will fail: write a size such as `50GiB`",
+            ByteSize(limit)
+        ));
     }
 }
 

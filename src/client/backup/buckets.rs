@@ -55,6 +55,22 @@ impl BucketPlan {
         without_quota(&settings)
     }
 
+    pub(super) fn before_and_after(&self, bucket: &str) -> [BucketSettings; 2] {
+        [self.present(bucket), self.wanted[bucket].clone()]
+    }
+
+    pub(super) fn interim_quota(&self, bucket: &str) -> u64 {
+        match self.wanted.contains_key(bucket) {
+            true => self.interim(bucket).quota,
+            false => self.present(bucket).quota,
+        }
+    }
+
+    /// Whether a bucket must lose public access or expiry rules before it gets any file.
+    fn must_lose_rules(&self, bucket: &str) -> bool {
+        self.replace && self.interim(bucket) != without_quota(&self.present(bucket))
+    }
+
     /// Adds a file to the effects of the rules that its bucket is going to have.
     fn examine(&mut self, file: FileFacts<'_>, expiry: (Timestamp, Expired), to: &mut RuleEffects) {
         let (Some(bucket), (now, expired)) = (file.bucket(), expiry) else { return };
@@ -193,8 +209,21 @@ impl Client {
         )))
     }
 
-    /// Gives buckets the settings that they need while files are stored. A refusal is met again
-    /// after the files, and is reported then.
+    /// Fails if the plan relies on the removal of rules that this client may not remove.
+    pub(super) async fn check_may_prepare(&self, plan: &BucketPlan) -> Result<(), Error> {
+        if let Some(name) = plan.changed().find(|it| plan.must_lose_rules(it))
+            && self.tokens().await.is_err_and(|it| it.code() == "forbidden")
+        {
+            return Err(Error::Conflict(format!(
+                "nothing was restored, because the present rules of `{name}` could publish or delete \
+                 the files: use a token with the role `admin`, or add --no-settings"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Gives buckets the settings that they need while files are stored. A harmless refusal is met
+    /// again after the files, and is reported then.
     ///
     /// # Errors
     /// If the cluster does not answer. No file may be stored before these settings are in force.
@@ -203,7 +232,7 @@ impl Client {
             let interim = plan.interim(&name);
             match self.change_settings(&name, plan.present(&name), &interim).await {
                 Ok(()) => drop(plan.present.insert(name, interim)),
-                Err(Error::Refused(_)) => {}
+                Err(Error::Refused(_)) if !plan.must_lose_rules(&name) => {}
                 Err(error) => return Err(error),
             }
         }

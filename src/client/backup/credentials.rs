@@ -8,6 +8,7 @@ use crate::NewLimits;
 use crate::api::{CREDENTIALS, Credentials};
 use crate::call::{Client, Request};
 use crate::error::Error;
+use crate::members::ClientMembersExt;
 
 /// What [`Client::restore_credentials`] has done.
 #[derive(Debug)]
@@ -25,13 +26,15 @@ pub(super) struct CredentialPlan {
     /// The keys and tokens to send, and those that the cluster has.
     saved: Credentials,
     before: Credentials,
-    limits: Option<NewLimits>,
+    pub(super) limits: Option<NewLimits>,
+    /// The fingerprint of the servers' `s3-secret`, if they report one.
+    secret: Option<String>,
     /// The sentences about limits, and about keys that are not sent.
     notes: Vec<String>,
     /// What [`RestoredCredentials::effects`] is going to say, unless the cluster refuses something.
     pub(super) effects: Vec<String>,
-    /// Whether the cluster has one of the very keys or tokens that were saved.
-    pub(super) has_originals: bool,
+    /// Whether the cluster has the saved founding id, or one of the very keys or tokens.
+    pub(super) is_origin: bool,
 }
 
 impl CredentialPlan {
@@ -43,6 +46,16 @@ impl CredentialPlan {
             format!("the access key `{}` stays revoked; --replace brings it back", key.label)
         }));
         self.predict();
+    }
+
+    /// Says why the cluster is going to refuse a saved key, if it is.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        let secret = self.secret.as_ref()?;
+        let fits = |[a, b, ..]: [u8; 32]| secret.ends_with(&format!("{a:02x}{b:02x}"));
+        let name = &self.saved.keys.iter().find(|it| !fits(it.check))?.label;
+        Some(format!(
+            "the access key `{name}` cannot be restored: give all servers the old `s3-secret`"
+        ))
     }
 
     fn predict(&mut self) {
@@ -108,8 +121,9 @@ impl Client {
                           versions";
             return Err(Error::Conflict(reason.to_owned()));
         };
+        let client = self.in_one_cluster();
         let before: Credentials =
-            self.call_recent_route(Request::get(CREDENTIALS)).await?.json()?;
+            client.call_recent_route(Request::get(CREDENTIALS)).await?.json()?;
         let (mut of_limits, mut limits) = (Vec::new(), manifest.left_out().limits);
         limits.take_if(|it| *it == Default::default());
         if let Some(limits) = limits {
@@ -126,12 +140,14 @@ impl Client {
             }
         }
         // A restored key or token gets a new time of creation.
-        let has_originals =
-            saved.keys.iter().any(|it| it.created.is_some() && before.keys.contains(it))
-                || saved.tokens.iter().any(|it| it.created.is_some() && before.tokens.contains(it));
+        let is_origin = manifest.founding().is_some_and(|it| Some(it) == client.founding())
+            || saved.keys.iter().any(|it| it.created.is_some() && before.keys.contains(it))
+            || saved.tokens.iter().any(|it| it.created.is_some() && before.tokens.contains(it));
+        let secret =
+            self.checkup().await.ok().and_then(|mut it| it.shared_settings.remove("s3-secret"));
         let (saved, effects) = (saved.clone(), Vec::new());
         let mut plan =
-            CredentialPlan { saved, before, limits, notes: of_limits, effects, has_originals };
+            CredentialPlan { saved, before, limits, secret, notes: of_limits, effects, is_origin };
         plan.predict();
         Ok(plan)
     }

@@ -126,7 +126,8 @@ impl Client {
         let buckets = client.configured_buckets(consistency).await?.into_iter();
         let buckets = buckets.map(|bucket| (bucket.name, bucket.settings)).collect();
         let credentials = client.credentials(consistency).await?;
-        Ok(Manifest::new(index, saved, buckets, credentials, left_out, incomplete))
+        let manifest = Manifest::new(index, saved, buckets, credentials, left_out, incomplete);
+        Ok(manifest.with_founding(client.founding()))
     }
 
     /// Returns why the server is not ready, if it is not. It may be far behind the others, or still

@@ -8,6 +8,9 @@
 //! files. Minor version 1 adds `layouts`, by name, `left_out` and `checksum` to either format. Minor
 //! version 2 adds the settings of `buckets`, by name, and `credentials`. It is written only with
 //! one of them.
+//!
+//! A manifest with access keys also has the `founding` id of its cluster. That is only a hint, which
+//! the checksum does not cover, so that a program without it still finds the backup sound.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -93,10 +96,12 @@ struct Additions {
     buckets: BTreeMap<String, BucketSettings>,
     #[serde(skip_serializing_if = "Option::is_none")]
     credentials: Option<Credentials>,
-    /// The BLAKE3 hash of all other fields, as compact JSON: it does not depend on blanks or on the
+    /// The BLAKE3 hash of the fields before it, as compact JSON: it does not depend on blanks or on the
     /// encoding of the file.
     #[serde(skip_serializing_if = "Option::is_none")]
     checksum: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    founding: Option<String>,
 }
 
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -139,6 +144,17 @@ impl Manifest {
         let mut manifest = Self::from_parts(backup, additions);
         manifest.additions.checksum = Some(manifest.checksum());
         manifest
+    }
+
+    /// Records which cluster was saved, so that a restore can tell that it has revoked a key since.
+    pub(super) fn with_founding(mut self, founding: Option<Uuid>) -> Self {
+        let has_keys = self.credentials().is_some_and(|it| !it.keys.is_empty());
+        self.additions.founding = founding.filter(|_| has_keys).map(|it| it.to_string());
+        self
+    }
+
+    pub(super) fn founding(&self) -> Option<Uuid> {
+        self.additions.founding.as_ref()?.parse().ok()
     }
 
     /// The hash of a manifest that does not have its checksum.
@@ -250,9 +266,9 @@ impl Manifest {
     }
 
     fn check_checksum(&mut self) -> Result<(), String> {
-        let found = self.additions.checksum.take();
+        let (found, founding) = (self.additions.checksum.take(), self.additions.founding.take());
         let is_right = found.as_ref().map(|found| *found == self.checksum());
-        self.additions.checksum = found;
+        (self.additions.checksum, self.additions.founding) = (found, founding);
         match (self.additions.minor_version, is_right) {
             (_, Some(true)) | (0, None) => Ok(()),
             (0..=MINOR_VERSION, _) => Err(

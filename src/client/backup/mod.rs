@@ -14,6 +14,7 @@
 
 pub(crate) mod archive;
 mod buckets;
+mod capacity;
 mod credentials;
 mod directory;
 pub(crate) mod folder;

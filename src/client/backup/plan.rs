@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use easy_ext::ext;
 use jangada_engine::Consistency;
-use jangada_files::{Attributes, FeatureLevel, Timestamp};
+use jangada_files::{Attributes, BucketSettings, FeatureLevel, Timestamp};
 
 use super::buckets::BucketPlan;
 use super::credentials::CredentialPlan;
@@ -29,6 +29,8 @@ pub struct RestoreOptions {
     pub replace: bool,
     /// Whether it brings back limits, access keys and tokens.
     pub credentials: bool,
+    /// Whether the caller knows that this is the cluster whose credentials were saved.
+    pub is_origin: bool,
     /// The present time, and what to do with files that have expired by then. Without it, the rules
     /// of buckets are not checked.
     pub expiry: Option<(Timestamp, Expired)>,
@@ -56,6 +58,8 @@ pub struct RestorePlan<'a> {
     /// What the rules of buckets are going to do to the restored files, and to other files in buckets
     /// that get new settings.
     pub effects: RuleEffects,
+    /// Why the cluster is going to refuse some files or keys, and what to do about it.
+    pub obstacles: Vec<String>,
 }
 
 /// What a restore has to do for a file.
@@ -73,9 +77,9 @@ impl<'a> RestorePlan<'a> {
         self.files.iter().map(move |(entry, step)| (*entry, replaces(step)))
     }
 
-    /// Returns the buckets whose settings are to change.
-    pub fn changed_buckets(&self) -> impl Iterator<Item = &str> {
-        self.buckets.changed()
+    /// Returns the buckets whose settings are to change, with their present and their new ones.
+    pub fn changed_buckets(&self) -> impl Iterator<Item = (&str, [BucketSettings; 2])> {
+        self.buckets.changed().map(|name| (name, self.buckets.before_and_after(name)))
     }
 
     /// Returns a sentence for each key, token or limit that is to change, or is to stay revoked.
@@ -102,7 +106,7 @@ pub impl Client {
         let mut credentials = None;
         if options.credentials {
             let mut plan = self.plan_credentials(manifest).await?;
-            is_origin |= plan.has_originals;
+            is_origin |= plan.is_origin || options.is_origin;
             if is_origin && !options.replace {
                 plan.keep_keys_revoked();
             }
@@ -110,11 +114,20 @@ pub impl Client {
         }
         let stored = Vec::from_iter(files.iter().map(|(entry, _)| *entry));
         let mut buckets = self.plan_buckets(manifest, options, is_origin, &mut report).await?;
+        if !files.is_empty() {
+            self.check_may_prepare(&buckets).await?;
+        }
         let effects = match options.expiry {
             Some(expiry) => self.check_rules(&mut buckets, manifest, &stored, expiry).await?,
             None => RuleEffects::default(),
         };
-        Ok(RestorePlan { source, files, buckets, credentials, report, effects })
+        let new =
+            files.iter().filter(|(_, step)| matches!(step, Step::Store(Precondition::Absent)));
+        let new = Vec::from_iter(new.map(|(entry, _)| *entry));
+        let limits = credentials.as_ref().and_then(|it| it.limits).unwrap_or_default();
+        let mut obstacles = self.exceeded_limits(&new, limits, &buckets).await;
+        obstacles.extend(credentials.as_ref().and_then(CredentialPlan::obstacle));
+        Ok(RestorePlan { source, files, buckets, credentials, report, effects, obstacles })
     }
 
     /// Carries out a plan. `progress` is called before each file with the number of files done and

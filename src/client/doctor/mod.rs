@@ -103,11 +103,13 @@ impl Client {
         Ok(findings)
     }
 
-    /// Finds the limits and quotas that are about to make writes fail.
+    /// Finds the limits and quotas that are about to make writes fail, and unfinished commands.
     async fn examine_usage(&self, leader: &Endpoint) -> Result<Vec<Finding>, Error> {
         let limits = self.call_once(leader, Request::get(LIMITS)).await?.json()?;
         let buckets = self.configured_buckets(Consistency::Linearizable).await?;
+        let markers = self.uploads(crate::procedure::PREFIX).await.unwrap_or_default();
         Ok(rules::of_limits(limits)
+            .chain(markers.iter().map(|it| rules::unfinished(&it.name)))
             .chain(buckets.into_iter().filter_map(rules::of_bucket))
             .collect())
     }

@@ -13,13 +13,13 @@ use crate::error::Error;
 use crate::members::{Roster, host_of};
 
 const MAX_CLOCK_OFFSET_MS: i64 = 2000;
-const MIN_CERTIFICATE_DAYS: i64 = 30;
-const MIN_FREE_BYTES: u64 = 512 << 20;
+pub(super) const MIN_CERTIFICATE_DAYS: i64 = 30;
+pub(super) const MIN_FREE_BYTES: u64 = 512 << 20;
 const MIN_HOURS_UNTIL_FULL: u64 = 4 * 24;
 const MAX_SYNC_MS: u64 = 100;
-const MAX_LAG_ENTRIES: u64 = 100_000;
-const MAX_ELECTIONS_PER_HOUR: u64 = 10;
-const REPAIR_HOURS: u64 = 7 * 24;
+pub(super) const MAX_LAG_ENTRIES: u64 = 100_000;
+pub(super) const MAX_ELECTIONS_PER_HOUR: u64 = 10;
+pub(super) const REPAIR_HOURS: u64 = 7 * 24;
 const MAX_S3_ERROR_PERCENT: u64 = 5;
 /// A server that has just been started may not have all of its connections yet.
 const SETTLING_SECONDS: u64 = 10;
@@ -92,8 +92,16 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
     let hosts: Vec<_> = voters.map(|it| (it.id, it.peer.as_deref().map_or("", host_of))).collect();
     let mut findings = layout_warnings(&hosts);
     if status.leader.is_none() {
-        let remedy =
-            "start a majority of the servers; if that is lost for good, see `jangada salvage`";
+        let remedy = match unaware_of_member(reports) {
+            Some((id, member)) => format!(
+                "S{id} does not know that S{member} is a member. If that lasts, start another \
+                 member, or delete the file `removed` in the data directory of S{id} and restart it"
+            ),
+            None => {
+                "start a majority of the servers; if that is lost for good, see `jangada salvage`"
+                    .to_owned()
+            }
+        };
         findings.push(Finding::new(
             "no_leader",
             &[],
@@ -131,6 +139,15 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
         ));
     }
     findings
+}
+
+/// Finds a running member whose configuration lacks another one. It may know that one as removed.
+fn unaware_of_member(reports: &[Report]) -> Option<(u64, u64)> {
+    let all = || reports.iter().map(|it| &it.checkup.status);
+    all().filter(|it| !it.members.is_empty()).find_map(|one| {
+        let is_unknown = |id| id != one.id && one.members.iter().all(|it| it.id != id);
+        Some((one.id, all().find(|it| is_unknown(it.id))?.id))
+    })
 }
 
 /// Returns what is unwise about voters on these hosts. A cluster on the loopback addresses of one
@@ -215,8 +232,9 @@ fn of_archive(leader: &Checkup, archive: &ArchiveStatus) -> impl Iterator<Item =
         format!("its last point is {} min old", (leader.clock_ms - it.time_ms).max(0) / 60_000)
     });
     let behind = (archive.error.is_some() || archive.is_late()).then(|| {
+        let state = if archive.is_late() { "is behind" } else { "fails" };
         let problem =
-            format!("the archive is behind, and {last}{}", reason(archive.error.as_deref()));
+            format!("the archive {state}, and {last}{}", reason(archive.error.as_deref()));
         ("archive_behind", problem, "check the object store, and run `jangada archive now`")
     });
     let remedy = "check the rules and rights of the bucket, and run `jangada archive verify`";
@@ -412,22 +430,36 @@ pub(super) fn of_limits(limits: StoreLimits) -> impl Iterator<Item = Finding> {
         ("store-size", limits.used_bytes, limits.store_bytes),
         ("files", limits.used_files, limits.files),
     ];
-    both.into_iter().filter(|(_, used, limit)| is_nearly_full(*used, *limit)).map(|(name, ..)| {
-        let problem = format!("the store has used at least 80% of its limit `{name}`");
-        Finding::new(
-            "store_fills",
-            &[],
-            problem,
-            format!("delete files, or raise it with `jangada limits --{name}`"),
-        )
-    })
+    both.into_iter().filter(|(_, used, limit)| is_nearly_full(*used, *limit)).map(
+        |(name, used, limit)| {
+            let problem =
+                format!("the store has used {} of its limit `{name}`", share(used, limit));
+            Finding::new(
+                "store_fills",
+                &[],
+                problem,
+                format!("delete files, or raise it with `jangada limits --{name}`"),
+            )
+        },
+    )
 }
 
 pub(super) fn of_bucket(Bucket { name, bytes, settings, .. }: Bucket) -> Option<Finding> {
-    let problem = format!("the bucket `{name}` has used at least 80% of its quota");
+    let problem =
+        format!("the bucket `{name}` has used {} of its quota", share(bytes, settings.quota));
     let remedy = format!("delete files, or raise it with `jangada bucket set {name} --quota SIZE`");
     (settings.quota > 0 && is_nearly_full(bytes, settings.quota))
         .then(|| Finding::new("bucket_fills", &[], problem, remedy))
+}
+
+/// Reports the marker of a command that runs, or was interrupted.
+pub(super) fn unfinished(marker: &str) -> Finding {
+    let what = marker.trim_start_matches(crate::procedure::PREFIX).replace('-', " ");
+    let remedy = format!(
+        "if it was interrupted, repeat its command, or give it up with `jangada uploads --abort {}`",
+        crate::procedure::PREFIX
+    );
+    Finding::new("unfinished", &[], format!("the {what} is not finished"), remedy)
 }
 
 /// Reports that the leader has not said what the store and its buckets have used, unless the cluster
@@ -442,6 +474,10 @@ pub(super) fn unknown_usage(error: &Error) -> Option<Finding> {
             "run `jangada limits` to see whether that lasts",
         )
     })
+}
+
+fn share(used: u64, limit: u64) -> &'static str {
+    if used >= limit { "all" } else { "at least 80%" }
 }
 
 fn is_nearly_full(used: u64, limit: u64) -> bool {

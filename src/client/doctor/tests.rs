@@ -131,6 +131,16 @@ fn each_alert_has_a_finding_and_each_finding_is_in_the_manual() {
     }
     let alerts = Vec::from_iter(alerts.split("- alert: ").skip(1));
     assert!(alerts.len() > 10);
+    for (code, threshold) in [
+        ("lags", format!("> {}\n", rules::MAX_LAG_ENTRIES)),
+        ("frequent_elections", format!("[1h])) > {}\n", rules::MAX_ELECTIONS_PER_HOUR)),
+        ("disk_fills", format!("< {} * 1024 * 1024\n", rules::MIN_FREE_BYTES >> 20)),
+        ("disk_loses_data", format!("[{}d]", rules::REPAIR_HOURS / 24)),
+        ("certificate_ends", format!("< {} * 86400\n", rules::MIN_CERTIFICATE_DAYS)),
+    ] {
+        let mut of_code = alerts.iter().filter(|it| it.contains(&format!("# doctor: {code}")));
+        assert!(of_code.any(|it| it.contains(&threshold)), "no alert for {code} has {threshold}");
+    }
     for alert in alerts {
         let code = alert.split_once("# doctor: ").and_then(|(_, rest)| rest.lines().next());
         assert!(code.is_some_and(|it| codes.contains(&it)), "doctor does not report {alert}");

@@ -67,7 +67,7 @@ pub(crate) fn names(
 /// Returns the known word that was probably meant, allowing for one typo in a short word and two in
 /// a longer one. Long words are skipped and only the first 256 are compared, because a scenario may
 /// have very many variables, and as many mistakes.
-pub(crate) fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     const LONGEST: usize = 32;
     const MOST: usize = 256;
     if word.len() > LONGEST {

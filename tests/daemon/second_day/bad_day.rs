@@ -18,6 +18,10 @@ fn a_replaced_server_can_neither_read_nor_change_the_cluster() {
     for command in ["cat file", "rm file", "token create stays admin", "member add 3"] {
         site.run(&format!("! jangada {command} {through_3}"));
     }
+    site.expect_refusal(
+        &format!("jangada cat file {}", through_3.replace("1s", "5s")),
+        "S3 is not a member",
+    );
     assert_eq!(
         site.run("jangada cat file; jangada token list | grep -c stays || true"),
         "after\n0\n"
@@ -46,6 +50,51 @@ fn a_server_ends_when_its_data_is_deleted_or_replaced() {
 }
 
 #[test]
+fn a_server_ends_when_its_newest_segment_is_replaced_by_a_copy() {
+    let Some(site) = Site::of_three() else { return };
+    site.run("cd disk/1/data/log; for it in *.log; do cp $it copy; mv copy $it; done");
+    site.servers[&1].wait_for("was deleted or replaced while the server ran");
+}
+
+#[test]
+fn a_member_without_a_leader_refuses_a_removed_server_and_doctor_says_so() {
+    let Some(mut site) = Site::of_three() else { return };
+    site.bring_in("jangada cluster replace 3 10.0.0.4 --dir prod", 4);
+    until("S2 has stored the removal", || site.read("disk/2/data/removed").find('3'));
+    site.servers.remove(&2);
+    site.run("jangada member set 1,2,3");
+    until("the change is complete", || site.read("disk/3/data/removed").find('4'));
+    site.servers.retain(|id, _| *id == 3);
+    site.start(2, 2, "");
+    site.servers[&2].wait_for("ignored a message from S3, which was removed");
+    site.expect(
+        "! jangada doctor --endpoints https://10.0.0.3:3003",
+        "S2 does not know that S3 is",
+    );
+
+    site.run("rm disk/2/data/removed");
+    site.start(2, 2, "");
+    site.run("echo text | jangada put - file");
+}
+
+#[test]
+fn a_restore_neither_revives_a_key_nor_publishes_files_by_surprise() {
+    let Some(site) = Site::of_three() else { return };
+    site.run(
+        "echo secret | jangada put - scans/a; jangada key create leaked --read scans
+        jangada backup saved; jangada key revoke leaked; jangada rm scans/a",
+    );
+    site.expect("jangada restore saved --credentials -q", "`leaked` stays revoked");
+    site.run(
+        "jangada bucket set scans --public '*'; jangada rm scans/a
+        jangada token create writer read,write >writer",
+    );
+    site.expect_refusal("jangada restore saved --replace --token-file writer", "could publish");
+    site.run("! jangada stat scans/a");
+    site.expect("jangada restore saved --credentials --replace -q", "`leaked` is accepted again");
+}
+
+#[test]
 fn a_server_serves_and_stops_although_nobody_reads_its_output() {
     let Some(site) = Site::create("10.0.0.1") else { return };
     let script = "mkfifo pipe; exec 3<>pipe
@@ -63,10 +112,21 @@ fn a_server_serves_and_stops_although_nobody_reads_its_output() {
 fn a_refused_token_is_logged_and_no_mistake_with_tokens_grants_access() {
     let Some(site) = Site::of_three() else { return };
     site.run("cp prod/authority/tokens before");
-    for command in ["revoke admin", "revoke deploy", "delete metrics", "create admin"] {
+    for command in [
+        "revoke admin",
+        "revoke deploy",
+        "delete metrics",
+        "create admin",
+        "revok admin",
+        "list admin",
+    ] {
         let command = format!("jangada token {command} --file prod/authority/tokens");
         site.expect_refusal(&command, "nothing was changed");
     }
+    site.expect_refusal(
+        "jangada token revoke --file prod/authority/tokens -- admin",
+        "nothing was",
+    );
     site.run("cmp before prod/authority/tokens; jangada token --file others -- revoke admin");
 
     site.run("jangada token create operator read,admin >operator.token");

@@ -79,7 +79,10 @@ impl Source {
     }
 
     pub(super) fn no_point(&self) -> Failure {
-        not_found(format!("there is no point in {}", self.archive.as_deref().unwrap_or_default()))
+        let url = self.archive.as_deref().unwrap_or_default();
+        not_found(format!(
+            "there is no restore point in {url}: check the URL, including its prefix"
+        ))
     }
 }
 
@@ -226,8 +229,8 @@ fn by_time<'a>(
             let each =
                 candidates.iter().map(|(_, it)| format!("--at {}{}", describe(it), whose(it)));
             Err(Error::Conflict(format!(
-                "several clusters have used this archive{doubt}. Give --series, or one of {}",
-                Vec::from_iter(each).join("; ")
+                "several clusters have used this archive{doubt}. Give --series, or one of these:\n  {}",
+                Vec::from_iter(each).join("\n  ")
             ))
             .into())
         }

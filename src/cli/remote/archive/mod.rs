@@ -223,7 +223,9 @@ impl ClientCommand for Verify {
             let affected = verdict.damaged_points.len();
             let mut message =
                 format!("the archive is not sound: the damage affects {affected} of {count}");
-            if !verdict.damaged_points.contains(&last.id) {
+            // The latest point of a rebuilt cluster may lack just what the corruption has hit.
+            let has_one_series = points.iter().all(|it| last.id.starts_with(it.series()));
+            if has_one_series && !verdict.damaged_points.contains(&last.id) {
                 message += &format!(". The latest, {}, is whole", last.id);
             }
             if !verdict.objects_to_resend.is_empty() {
@@ -260,6 +262,7 @@ async fn files_of(point: &Point, prefix: Option<&str>, screen: &Screen) -> Resul
             let advice = match name.contains(['*', '?']) {
                 true => "name a folder, without a pattern",
                 false if found.is_lock => "that was a lock, and locks are not restored",
+                false if name.starts_with(point.series()) => "name a point with --at",
                 false => "if that was deleted, give an earlier time with --at",
             };
             let id = &point.summary.id;

@@ -81,7 +81,10 @@ impl ClientCommand for Restore {
                 let counted = bar.clone();
                 let backup = found.into_backup(Arc::new(move |bytes| counted.inc(bytes))).await?;
                 let source = self.rules.select(backup);
-                self.rules.restore_files((client, screen), (&source, "the point"), Some(&bar)).await
+                let is_origin = self.rules.credentials
+                    && series_of(client).await?.is_some_and(|it| it == point.series());
+                let source = (&source, "the point");
+                self.rules.restore_files((client, screen), source, Some(&bar), is_origin).await
             }
         };
         match restored {

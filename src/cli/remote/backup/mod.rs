@@ -16,7 +16,9 @@ use jangada::actors::Consistency;
 use jangada::client::{
     self, BackupSource, Client, Content, Error, MachineBackup, MachineSource, Verification,
 };
-use jangada_client::internal::{BackupSourceArchiveExt, ClientRestoreExt, Expired, RestoreOptions};
+use jangada_client::internal::{
+    BackupSourceArchiveExt, ClientRestoreExt, Expired, Procedure, RestoreOptions,
+};
 use serde_json::{Value, json};
 
 use self::machine::Input;
@@ -70,7 +72,7 @@ pub(super) struct RestoreRules {
     pub(super) replace: bool,
     /// Also bring back the access keys, tokens and limits; needs the role `admin`
     #[arg(long)]
-    credentials: bool,
+    pub(super) credentials: bool,
     /// Leave the settings of all buckets as they are
     #[arg(long)]
     no_settings: bool,
@@ -115,11 +117,13 @@ impl RestoreRules {
 
     /// Restores a backup whose settings have been [selected](Self::select), and reports on that.
     /// `fetched` is the progress bar of a source that reports the bytes which it fetches.
+    /// `is_origin` says that the cluster is known to be the one that was saved.
     pub(super) async fn restore_files(
         &self,
         (client, screen): (&Client, &Screen),
         (source, what): (&BackupSource, &str),
         fetched: Option<&ProgressBar>,
+        is_origin: bool,
     ) -> Result<(), Failure> {
         let expired = match self.expired {
             None => Expired::Refuse,
@@ -127,8 +131,12 @@ impl RestoreRules {
             Some(ExpiredFlag::Delete) => Expired::Delete,
         };
         let (replace, credentials) = (self.replace, self.credentials);
-        let options =
-            RestoreOptions { replace, credentials, expiry: Some((buckets::now(), expired)) };
+        let options = RestoreOptions {
+            replace,
+            credentials,
+            is_origin,
+            expiry: Some((buckets::now(), expired)),
+        };
         let plan = match client.plan_restore(source, options).await {
             Err(Error::Refused(mut refusal)) if refusal.code == OTHER_MACHINE => {
                 refusal.detail =
@@ -138,6 +146,7 @@ impl RestoreRules {
             plan => plan?,
         };
         buckets::print_effects(screen, &plan.effects, true);
+        plan.obstacles.iter().for_each(|it| print_error(&format!("jangada: warning: {it}")));
         if self.dry_run {
             return report::plan(screen, &plan);
         }
@@ -149,13 +158,21 @@ impl RestoreRules {
             }
             None => screen.files("restore"),
         };
+        let name = format!("restore-of-{}-files", source.backup().files.len());
+        let procedure = Procedure::new(client, &name);
+        if plan.files().count() > 1 {
+            procedure.begin().await;
+        }
         let done = client.carry_out(plan, progress_on(&bar)).await;
         fetched.unwrap_or(&bar).finish_and_clear();
         let (mut done, credentials) = done?;
+        if done.not_tried == 0 {
+            procedure.finish().await;
+        }
         if credentials.is_some() {
             done.left_out.keys = Some(Vec::new());
         }
-        let credentials = credentials.map_or(Ok(()), |it| report::credentials(screen, &it));
+        let credentials = credentials.map_or(Ok(()), |it| report::credentials(&it));
         report::restore(screen, &done).and(credentials)
     }
 }
@@ -337,10 +354,14 @@ impl ClientCommand for Restore {
         }
         let source = match &self.archive {
             Some(archive) => archive,
+            None if self.dir.join("catalogues").is_dir() => {
+                let why = "that folder is an archive: use `jangada archive restore`";
+                return Err(Failure::Usage(why.to_owned()));
+            }
             None => &self.rules.select(BackupSource::folder(&self.dir).await?),
         };
         self.rules
-            .restore_files((client, screen), (source, &jangada_text::name(&self.dir)), None)
+            .restore_files((client, screen), (source, &jangada_text::name(&self.dir)), None, false)
             .await
     }
 }

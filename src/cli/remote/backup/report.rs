@@ -11,6 +11,7 @@ use jangada::files::escape_control;
 use jangada_client::internal::RestorePlan;
 use serde_json::{Value, json};
 
+use super::super::buckets::describe_settings;
 use super::super::failure::{FAILED, code_of};
 use super::super::{Failure, Screen, print_error};
 use super::files;
@@ -45,10 +46,8 @@ pub(super) fn verification(
 
 /// Reports what a restore has done to keys, tokens and limits, and returns the failure with which
 /// to end.
-pub(super) fn credentials(screen: &Screen, done: &RestoredCredentials) -> Result<(), Failure> {
-    if !screen.is_json() {
-        done.effects.iter().for_each(|it| screen.say(it));
-    }
+pub(super) fn credentials(done: &RestoredCredentials) -> Result<(), Failure> {
+    done.effects.iter().for_each(|effect| print_error(effect));
     for FailedFile { name, error, .. } in &done.refused {
         warn(format!("not restored: the key or token `{name}`: {error}"));
     }
@@ -63,18 +62,26 @@ pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failur
     let mut written =
         Vec::from_iter(plan.files().map(|(entry, replaces)| (&*entry.name, replaces)));
     written.sort_unstable();
-    let buckets = Vec::from_iter(plan.changed_buckets());
+    let buckets = Vec::from_iter(plan.changed_buckets().map(|(name, _)| name));
     doubts.iter().for_each(warn);
     print_failures(failed);
     print_unconfigured(unconfigured_buckets);
-    let mut lines = Vec::from_iter(buckets.iter().map(|it| format!("configure {it}")));
+    let mut lines = Vec::new();
+    for (name, settings) in plan.changed_buckets() {
+        let [before, after] = settings.each_ref().map(describe_settings);
+        lines.push(format!("configure {name}"));
+        lines.extend(before.iter().filter(|it| !after.contains(it)).map(|it| format!("  - {it}")));
+        lines.extend(after.iter().filter(|it| !before.contains(it)).map(|it| format!("  + {it}")));
+    }
     lines.extend(plan.credential_effects().iter().map(|it| format!("afterwards, {it}")));
     let more = json!({
         "failed": failed, "configured_buckets": buckets, "unconfigured_buckets": unconfigured_buckets,
         "credentials": plan.credential_effects(), "rules": plan.effects, "doubts": doubts,
+        "obstacles": plan.obstacles,
     });
     dry_run(screen, &written, *present, (lines, more))?;
-    outcome(&plan.report)
+    outcome(&plan.report)?;
+    if plan.obstacles.is_empty() { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
 }
 
 /// Prints the files that a dry run would write, each with whether it would replace another, and then

@@ -19,7 +19,7 @@ pub(super) fn parse_name(text: &str) -> Result<String, String> {
 
 pub(super) fn parse_prefix(text: &str) -> Result<String, String> {
     let prefix = text.strip_suffix('*').unwrap_or(text);
-    if prefix == text && (text.contains("/,") || text.contains("/;")) {
+    if prefix == text && has_several_folders(text) {
         return Err("that looks like several prefixes: repeat the flag for each. If it is one \
                     prefix, end it with `*`"
             .to_owned());
@@ -53,7 +53,9 @@ pub(super) fn parse_rule(place: usize, text: &str) -> Result<ExpiryRule, String>
     let (prefix, days) = text.rsplit_once('=').unwrap_or(("*", text));
     // Otherwise `a/=1,b/=2` would be one rule, for the prefix `a/=1,b/`.
     let ends_rule = |rest: &str| rest.split_once([',', ';']).and_then(|it| parse_days(it.0));
-    if prefix.split('=').any(|rest| ends_rule(rest).is_some()) && !prefix.ends_with('*') {
+    let is_list =
+        has_several_folders(prefix) || prefix.split('=').any(|it| ends_rule(it).is_some());
+    if is_list && !prefix.ends_with('*') {
         return Err(format!(
             "--expire: `{}` looks like several rules: repeat the flag for each. If it is one \
              prefix, end that with `*`",
@@ -69,6 +71,10 @@ pub(super) fn parse_rule(place: usize, text: &str) -> Result<ExpiryRule, String>
     let mut rule = ExpiryRule::default();
     (rule.id, rule.prefix, rule.days) = (format!("expire-{place}"), prefix, Some(days));
     Ok(rule)
+}
+
+fn has_several_folders(text: &str) -> bool {
+    ["/,", "/;", "/ "].iter().any(|it| text.contains(it))
 }
 
 fn parse_days(text: &str) -> Option<u32> {
@@ -117,7 +123,7 @@ mod tests {
     #[test]
     fn a_list_is_not_taken_for_one_prefix() {
         assert!(parse_prefix("css/,img/").unwrap_err().contains("repeat the flag"));
-        for rules in ["tmp/=1,logs/=30", "tmp/=1d; logs/=30d", "90,tmp/=1"] {
+        for rules in ["tmp/=1,logs/=30", "tmp/=1d; logs/=30d", "90,tmp/=1", "tmp/ logs/=3"] {
             assert!(parse_rule(1, rules).unwrap_err().contains("repeat the flag"), "{rules}");
         }
         for (rule, prefix) in [("year=2024/=7", "year=2024/"), ("x=1,y=2/*=7", "x=1,y=2/")] {

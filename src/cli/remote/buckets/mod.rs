@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use jangada::actors::Consistency;
-use jangada::client::Client;
+use jangada::client::{Client, Error};
 use jangada::files::{Bucket, BucketChange, BucketSettings, ByteSize, CorsRule};
 use jangada_client::internal::api::is_bucket;
 use serde_json::json;
@@ -19,9 +19,10 @@ use self::flags::{
     parse_name, parse_origin, parse_prefix, parse_quota, parse_rule, read_settings, unless_none,
 };
 pub(super) use self::report::{
-    Written, expiry_of, now, print_effects, public_buckets, warn_of_expiry,
+    Written, describe_settings, expiry_of, now, print_effects, public_buckets, warn_of_expiry,
 };
 use self::report::{describe, public, quota};
+use super::limits::warn_if_tight;
 use super::{ClientCommand, Failure, Screen, WithOptions, print_result};
 
 /// Returns the rule for `--cors`. A page that posts a form finds the file's address in `Location`.
@@ -146,10 +147,39 @@ impl Set {
                 "a prefix begins within the bucket, so `{prefix}` means {name}/{prefix}"
             ));
         }
-        if self.change.expiry.as_ref().is_some_and(|rules| !rules.is_empty()) && bucket.files > 0 {
-            screen.say("files that are too old already are deleted now");
+        let mut new = self.public.iter().chain(&self.public_list).flatten();
+        if let Some(prefix) =
+            new.find(|it| it.contains([',', ' ']) || jangada_text::boolean(it).is_ok())
+        {
+            screen.say(format!(
+                "`{prefix}` is one prefix: repeat the flag for several, or use '*' or --private"
+            ));
+        }
+        if let Some(quota @ 1..) = self.quota {
+            warn_if_tight("quota", quota, bucket.bytes);
         }
         Ok(())
+    }
+
+    /// Makes the change, and names the files that its expiry rules delete. They are looked up first,
+    /// because they may be gone at once.
+    async fn apply(
+        &self,
+        (client, screen): (&Client, &Screen),
+        change: impl Future<Output = Result<(), Error>>,
+    ) -> Result<(), Failure> {
+        let files = Written { name: &format!("{}/", self.name), was_stored: false };
+        let effects = match self.change.expiry.as_deref() {
+            Some([_, ..]) => files.effects(client, (*self.change).clone()).await,
+            _ => Ok(Default::default()),
+        };
+        change.await?;
+        match effects {
+            Ok(effects) => print_effects(screen, &effects, false),
+            Err(error) if error.code() == "no_such_file" => {}
+            Err(_) => screen.say("files that are too old already are deleted now"),
+        }
+        self.report(client, screen).await
     }
 
     /// Returns the change that the file and the flags ask for together.
@@ -200,8 +230,7 @@ impl ClientCommand for Set {
         if *self.change == BucketChange::default() {
             return Err(Failure::Usage("name a setting to change; see --help".to_owned()));
         }
-        client.configure_bucket(&self.name, &self.change).await?;
-        self.report(client, screen).await
+        self.apply((client, screen), client.configure_bucket(&self.name, &self.change)).await
     }
 }
 
@@ -219,8 +248,8 @@ impl ClientCommand for Create {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        client.create_bucket_with(&self.set.name, &self.set.change).await?;
-        self.set.report(client, screen).await
+        let creation = client.create_bucket_with(&self.set.name, &self.set.change);
+        self.set.apply((client, screen), creation).await
     }
 }
 

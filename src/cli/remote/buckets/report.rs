@@ -5,7 +5,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use jangada::actors::Consistency;
 use jangada::client::{Client, Error, FileDetails};
-use jangada::files::{Bucket, BucketSettings, ByteSize, ExpiryRule, Timestamp, escape_control};
+use jangada::files::{
+    Bucket, BucketChange, BucketSettings, ByteSize, ExpiryRule, Timestamp, escape_control,
+};
 use jangada_client::internal::api::attributes::format_time;
 use jangada_client::internal::{BucketEffects, FileFacts, RuleEffects};
 
@@ -39,7 +41,7 @@ pub(in crate::cli) struct Written<'a> {
 impl Written<'_> {
     /// Says what the rules of the bucket do to these files. A token that may not read gets no report.
     pub(in crate::cli) async fn report(&self, client: &Client, screen: &Screen) {
-        match self.effects(client).await {
+        match self.effects(client, BucketChange::default()).await {
             Ok(effects) => print_effects(screen, &effects, self.was_stored),
             // A rule may have deleted the file already.
             Err(error) if error.code() == "no_such_file" => warn_of_expiry(client, self.name).await,
@@ -50,11 +52,17 @@ impl Written<'_> {
         }
     }
 
-    async fn effects(&self, client: &Client) -> Result<RuleEffects, Error> {
+    /// Returns what the rules do to these files after a change of the settings.
+    pub(super) async fn effects(
+        &self,
+        client: &Client,
+        change: BucketChange,
+    ) -> Result<RuleEffects, Error> {
         let (mut effects, client, now) =
             (RuleEffects::default(), client.with_timeout(PATIENCE), now());
         let Some((bucket, _)) = self.name.split_once('/') else { return Ok(effects) };
         let Bucket { settings, .. } = client.bucket_details(bucket).await?;
+        let settings = settings.clone().changed(change).unwrap_or(settings);
         if !settings.is_public() && settings.expiry.is_empty() {
             return Ok(effects);
         }
@@ -92,7 +100,7 @@ pub(in crate::cli) fn print_effects(
         let shown = if readable.count > 0 { readable } else { listed };
         if shown.count > 0 {
             let note = format!(
-                "jangada: the bucket {name} shows everybody {}, and so {shown}",
+                "jangada: the bucket {name} shows everybody {}: that includes {shown}",
                 public(settings)
             );
             if may_have_been_private { print_error(&note) } else { screen.say(note) }
@@ -101,12 +109,12 @@ pub(in crate::cli) fn print_effects(
         let start = format!("the bucket {name} deletes {}", expiry(rule));
         match expired.count {
             0 => screen.say(format!(
-                "jangada: {start}, and so {expiring} from {:.10} on",
+                "jangada: {start}: that includes {expiring}, from {:.10} on",
                 format_time(*date)
             )),
             _ => print_error(&format!(
-                "jangada: warning: {start}, counted from their times, and so {expired} within an hour. \
-                 To keep a file, move it elsewhere, or change the rule with `jangada bucket set`"
+                "jangada: warning: {start}, counted from their times: that includes {expired}, \
+                 within an hour. To keep a file, move it elsewhere, or change the rule with `jangada bucket set`"
             )),
         }
     }
@@ -137,19 +145,27 @@ pub(in crate::cli) async fn expiry_of(client: &Client, details: &FileDetails) ->
 
 /// Returns a line for the size of a bucket, and for each of its settings and rules.
 pub(super) fn describe(Bucket { name, files, bytes, settings, .. }: &Bucket) -> Vec<String> {
-    let mut lines = vec![
+    let sizes = [
         ("bucket", name.clone()),
         ("files", files.to_string()),
         ("size", ByteSize(*bytes).to_string()),
-        ("quota", quota(settings)),
-        ("public", public(settings)),
     ];
+    sizes.iter().map(labelled).chain(describe_settings(settings)).collect()
+}
+
+/// Returns a line for each setting and rule.
+pub(in crate::cli) fn describe_settings(settings: &BucketSettings) -> Vec<String> {
+    let mut lines = vec![("quota", quota(settings)), ("public", public(settings))];
     lines.extend(settings.cors.iter().map(|rule| {
         ("cors", format!("{} from {}", rule.methods.join(", "), rule.origins.join(", ")))
     }));
     lines.extend(settings.expiry.iter().map(|rule| ("expire", expiry(rule))));
     lines.extend(settings.tags.iter().map(|(key, value)| ("tag", format!("{key}={value}"))));
-    lines.iter().map(|(label, text)| format!("{label:<8}{}", escape_control(text))).collect()
+    lines.iter().map(labelled).collect()
+}
+
+fn labelled((label, text): &(&str, String)) -> String {
+    format!("{label:<8}{}", escape_control(text))
 }
 
 pub(super) fn quota(settings: &BucketSettings) -> String {

@@ -129,6 +129,9 @@ pub fn plan_extraction<'a>(
             Err(error) => drop(others.failed.insert(name.to_owned(), error)),
         }
     }
+    for folder in point.files.iter().map(name_of).filter(|it| is_folder(it)) {
+        if dir.join(folder).is_dir() { others.present += 1 } else { written.push((folder, false)) }
+    }
     (written, others)
 }
 
