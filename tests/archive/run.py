@@ -188,7 +188,7 @@ def a_cluster_is_rebuilt_from_minio_on_a_bad_day():
     rules = ENV + "jangada bucket show photos -o json; jangada key list -o json"
 
     def access_rules():
-        bucket, keys = map(json.loads, shell(rules).splitlines())
+        bucket, *keys = map(json.loads, shell(rules).splitlines())
         return bucket["settings"], sorted((it["id"], it["read"], it["write"]) for it in keys if it["name"] == "app")
 
     with minio():
@@ -391,6 +391,9 @@ def a_folder_that_hangs_is_given_up():
         write("one")
         refused(IN_FOLDER + "2", "already up")
     shell("rm archive/format; mkfifo archive/format")
+    shell(ENV + "jangada archive list --timeout 2s")
+    # Now the read that tells one bad object from an outage hangs, too.
+    shell("mkfifo archive/probe")
     refused(ENV + "jangada archive list --timeout 200ms", "silent for 200ms")
 
 

@@ -87,7 +87,8 @@ impl Archiving {
         if record.as_ref() == Some(&self.record) {
             return Ok(());
         }
-        let may_have_worked = record.is_some_and(|it| !it.starts_with(CHECKED_PREFIX));
+        let pending = format!("{} pending", self.record);
+        let has_run = record.is_some_and(|it| it == pending || !it.starts_with(CHECKED_PREFIX));
         let late = || Err(Error::Unavailable(format!("its store is silent for {CHECK_TIMEOUT:?}")));
         let checked = timeout(CHECK_TIMEOUT, self.archive.check(environment.new_uuid())).await;
         let Err(error) = checked.unwrap_or_else(|_| late()) else {
@@ -95,7 +96,7 @@ impl Archiving {
             return Ok(());
         };
         let is_outage = matches!(error, Error::Unavailable(_));
-        let may_start = may_have_worked
+        let may_start = has_run
             || is_outage
                 && (!founding::is_empty(directory)
                     || directory.founders().is_empty()
@@ -105,6 +106,7 @@ impl Archiving {
             return Err(refusal(&error));
         }
         log::warn!("this server starts, although its archive fails: {error}");
+        write_record(&file, &pending);
         self.unchecked = Some(file);
         Ok(())
     }
