@@ -196,7 +196,12 @@ pub impl MachineBackup {
 
     /// Returns the file that a path stands for: itself, or the backup in that folder.
     fn file_at(path: &Path) -> PathBuf {
-        if path.is_dir() { path.join(FILE) } else { path.to_owned() }
+        if path.is_dir() { Self::file_in(path) } else { path.to_owned() }
+    }
+
+    /// Returns the file of a backup in a folder, which need not exist yet.
+    fn file_in(folder: &Path) -> PathBuf {
+        folder.join(FILE)
     }
 
     /// Writes the pieces of a backup to a file, which is replaced only by a whole one. It blocks.

@@ -307,15 +307,13 @@ fn a_panic_in_apply_is_reported_and_frees_the_ports() {
 fn a_failed_disk_is_reported() {
     let site = Site::new();
     let node = site.alone::<Other>().start_blocking().unwrap();
-    // The next segment of the log cannot be made there.
-    fs::rename(site.0.path().join("1/log"), site.0.path().join("gone")).unwrap();
+    // The next segment of the log cannot get its name.
+    fs::create_dir(site.0.path().join("1/log/00000002.log")).unwrap();
     let failure = wait(async {
         while node.client().with_timeout(PATIENCE).propose("a".repeat(500_000)).await.is_ok() {}
         node.failed().await
     });
-    // The node may notice the missing folder before a write fails.
-    let is_reason = |why: &str| why.contains("storage") || why.contains("log was deleted");
-    assert!(matches!(&failure, NodeError::Failed(why) if is_reason(why)), "{failure}");
+    assert!(matches!(&failure, NodeError::Failed(why) if why.contains("storage")), "{failure}");
 }
 
 #[test]

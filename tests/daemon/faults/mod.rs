@@ -42,7 +42,8 @@ fn a_disk_that_fails_ends_the_process_with_a_code_and_a_reason() {
     let mut cluster = Cluster::insecure(1);
     let log = cluster.data(1).join("log");
     cluster.leader();
-    std::fs::remove_dir_all(&log).expect("the log is there");
+    // The next segment cannot get its name.
+    std::fs::create_dir(log.join("00000002.log")).expect("the log is there");
     fails_when_written_to(&mut cluster);
 }
 

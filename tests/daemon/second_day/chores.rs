@@ -114,6 +114,8 @@ fn a_mistake_is_refused_and_changes_nothing() {
         "jangada cluster add 10.0.0.77 --dir prod --wait 1ms",
         "S4 has not connected",
     );
+    site.expect_findings(&["down", "unfinished"]);
+    site.run("jangada uploads --abort .jangada-unfinished-");
     site.expect_findings(&["down"]);
     site.expect_refusal(
         "jangada serve --check --config prod/1/1.toml --audit-log created/below",

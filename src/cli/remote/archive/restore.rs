@@ -140,7 +140,7 @@ impl Restore {
     ) -> Result<(), Failure> {
         let dir = self.to.clone().unwrap_or_else(std::env::temp_dir);
         let failed = |error| local_error(&dir, error);
-        let path = MachineBackup::file_at(&dir);
+        let path = MachineBackup::file_in(&dir);
         if self.to.is_some() && path.exists() && !self.rules.replace {
             return Err(Error::Conflict(format!(
                 "{} exists; --replace overwrites it",
