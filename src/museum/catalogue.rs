@@ -373,4 +373,8 @@ catalogue! {
     OneServerPrunesHistory: "archive", "jangada 87e592b3";
     /// A leader whose clock is behind dates a point before the changes that it has.
     PointDatedByOwnClock: "archive", "jangada 87e592b3";
+    /// The members serve the calls of a server that was removed.
+    ServesRemovedServer: "net", "jangada 87e592b3";
+    /// A server keeps acknowledging writes after its data directory was deleted.
+    RunsWithoutDirectory: "storage", "jangada 87e592b3";
 }

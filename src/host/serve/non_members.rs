@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use jangada_engine::ReplicaHandle;
 use jangada_files::internal::reads_tokens;
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_net::internal::{CallerExt, LogLimiter, lock};
 use jangada_net::{CallError, Delivery, Request, Role};
 use jangada_raft::{Message, ServerId, Timing};
@@ -44,7 +46,7 @@ impl MemberGate {
         let log_limiter = Mutex::new(LogLimiter::default());
         move |delivery| match sender(&delivery) {
             Some(from) if !self.admits(from, &delivery) => {
-                self.refuse(from, delivery, &log_limiter)
+                self.refuse(from, delivery, &log_limiter);
             }
             _ => next(delivery),
         }
@@ -52,6 +54,9 @@ impl MemberGate {
 
     fn admits(&self, from: ServerId, delivery: &Delivery) -> bool {
         if self.sample_shows(|it| it.seen.raft.configuration.is_member(from)) {
+            return true;
+        }
+        if is_on(Bug::ServesRemovedServer) {
             return true;
         }
         let (view, is_removed) = (self.server.cluster_view(), self.removed.contains(from));
@@ -106,7 +111,7 @@ impl MemberGate {
         let why = format!("{from} is not a member: make this call on a member");
         match Order::of(&request).filter(|_| self.is_node) {
             Some(it) if it.only_adds(from) => {
-                relay::respond(caller, &Err(Declined::Impossible(why)))
+                relay::respond(caller, &Err(Declined::Impossible(why)));
             }
             // The sender may have been added a moment ago.
             Some(_) => relay::respond(caller, &Err(Declined::NotNow(why))),

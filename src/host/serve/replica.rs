@@ -7,6 +7,8 @@ use std::rc::Rc;
 use jangada_engine::internal::{ReplicaExt, claim_disk};
 use jangada_engine::{EventKind, Recorder, Replica, ReplicaOptions};
 use jangada_invariants::blackbox::{self, BlackBox};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
 use jangada_raft::{Limits, MachineName, Options};
 use jangada_storage::internal::DataDirExt;
 use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
@@ -152,6 +154,9 @@ pub(super) fn watch_failures(
 
 /// Completes when the data directory has been deleted or replaced.
 pub(super) async fn watch_directory(directory: &DataDir) -> ServerError {
+    if is_on(Bug::RunsWithoutDirectory) {
+        return std::future::pending().await;
+    }
     loop {
         if let Err(error) = directory.check_presence() {
             return error.into();

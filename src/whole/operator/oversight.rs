@@ -69,8 +69,11 @@ pub(crate) async fn inspect(cluster: &Cluster, rng: &mut Rng) -> Check {
     note(cluster, "doctor", &findings)?;
     for finding in findings.into_iter().flatten() {
         let has_cause = match finding.code {
-            "clock_apart" => cluster.has_happened("shift-clock"),
-            "settings_differ" | "versions_differ" | "token_refused" | "shared_host" => false,
+            "clock_apart" => {
+                ["shift-clock", "misdate-point"].iter().any(|it| cluster.has_happened(it))
+            }
+            "settings_differ" => cluster.has_happened("retention mistyped"),
+            "versions_differ" | "token_refused" | "shared_host" => false,
             _ => true,
         };
         ensure!(has_cause, "commands_work", "the doctor imagines {finding:?}");
