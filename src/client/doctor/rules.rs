@@ -77,7 +77,12 @@ pub(super) fn of_outsiders(roster: &Roster, reports: &[Report]) -> impl Iterator
         .copied()
         .collect();
     running.retain(|id| roster.status.members.iter().all(|member| member.id != *id));
-    let remedy = "finish adding it, or stop it: it still has the files and tokens of its time";
+    let remedy = match roster.status.leader {
+        Some(_) => "finish adding it, or stop it: it still has the files and tokens of its time",
+        None => {
+            "it may know a later change: run `jangada doctor` with only its address in --endpoints"
+        }
+    };
     running.into_iter().map(move |id| {
         Finding::new("not_member", &[id], format!("S{id} runs, but is not a member"), remedy)
     })
@@ -94,8 +99,8 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
     if status.leader.is_none() {
         let remedy = match unaware_of_member(reports) {
             Some((id, member)) => format!(
-                "S{id} does not know that S{member} is a member. If that lasts, start another \
-                 member, or delete the file `removed` in the data directory of S{id} and restart it"
+                "S{id} does not know that S{member} is a member. If that lasts, start the other \
+                 members, or delete the file `removed` in the data directory of S{id} and restart it"
             ),
             None => {
                 "start a majority of the servers; if that is lost for good, see `jangada salvage`"

@@ -63,7 +63,8 @@ impl ArchiveSettings {
         let Some(retention) = Retention::readings(&self.keep).into_iter().find(fits) else {
             self.keep.parse::<Retention>().map_err(wrong)?;
             return Err(wrong(format!(
-                "that may be over {MAX_POINTS} points: keep fewer, or raise `archive-interval`"
+                "that may be over {MAX_POINTS} points: keep fewer, or raise `archive-interval`. \
+                 A step of `1M` is a minute: write `monthly` for a month"
             )));
         };
         Ok(Plan { interval: self.interval, retention, grace: self.grace })
@@ -232,7 +233,7 @@ mod tests {
     fn a_capital_m_is_read_so_that_it_deletes_least_and_gets_a_warning() {
         for (key, value, meaning) in [
             ("archive-keep", "all for 2M", "62 days"),
-            ("archive-keep", "1M for 1y", "366 days"),
+            ("archive-keep", "1M for 60M", "1860 days"),
             ("archive-keep", "ALL FOR 90 M", "2790 days"),
             ("archive-grace", "1M", "31 days"),
             ("scrub", "1M", "1 minutes"),
