@@ -67,6 +67,8 @@ async fn make_call(
     let (file, call) = (format!("/{name}"), cluster.history.begin(format!("native {verb} {name}")));
     cluster.note(format_args!("{:.80} begins at index {}", call.what, call.began));
     cluster.count("native calls");
+    let to = if name == "top" { "shared/a" } else { "top" };
+    let written = if matches!(verb, "copy" | "rename") { to } else { &name };
     let checked = match verb {
         "load" | "put" | "join" => {
             let content = names::content(rng);
@@ -85,7 +87,6 @@ async fn make_call(
             account(&call, &name, done, move |it, name| appended(it, name) == Some(&added))
         }
         "copy" | "rename" => {
-            let to = if name == "top" { "shared/a" } else { "top" };
             let done = match verb {
                 "copy" => client.copy(&name, to, None).await.map(drop),
                 _ => client.rename_over(&name, to).await,
@@ -126,7 +127,7 @@ async fn make_call(
     match checked {
         Ok(check) => check.map(|()| None),
         Err(ClientError::Refused(refusal)) => {
-            explain(cluster, &call, &name, &refusal).map(|()| None)
+            explain(cluster, &call, [&name, written], &refusal).map(|()| None)
         }
         Err(error @ (ClientError::NotDone(_) | ClientError::Unknown)) => Ok(Some(error)),
         Err(error) => {
@@ -183,8 +184,14 @@ fn account(
     done.map(|response| call.changed(response, |it| is_meant(it, name)))
 }
 
-/// Checks that a state justifies a refusal.
-fn explain(cluster: &Cluster, call: &Call<'_>, name: &str, refusal: &Refusal) -> Check {
+/// Checks that a state justifies a refusal. `written` is the destination of a copy or a rename, and
+/// otherwise the `name`.
+fn explain(
+    cluster: &Cluster,
+    call: &Call<'_>,
+    [name, written]: [&str; 2],
+    refusal: &Refusal,
+) -> Check {
     let first = call.states()[0].file(name).map(|it| it.uuid);
     call.saw(refusal, |state| match refusal {
         // The client looks the file up by its name, and then goes on by its uuid.
@@ -196,7 +203,7 @@ fn explain(cluster: &Cluster, call: &Call<'_>, name: &str, refusal: &Refusal) ->
         Refusal::FileTooLarge { .. } | Refusal::StoreFull { .. } | Refusal::TooManyFiles { .. } => {
             cluster.has_happened("lower-limits")
         }
-        Refusal::QuotaExceeded { bytes, .. } => state.exceeds_quota(name, *bytes),
+        Refusal::QuotaExceeded { bytes, .. } => state.exceeds_quota(written, *bytes),
         Refusal::NeedsLevel { needed, .. } => state.level < *needed,
         // Other users abort the uploads that they find, and a server may have restarted.
         Refusal::NoSuchMultipart { .. } | Refusal::HistoryGone { .. } => true,
