@@ -77,6 +77,16 @@ impl RemovedServers {
         lock(&self.state).is_removed(id)
     }
 
+    /// Returns a function that says whether this server has committed the removal of another, and no
+    /// later addition.
+    pub(crate) fn has_left(&self, id: ServerId) -> impl Fn() -> bool + use<> {
+        let state = self.state.clone();
+        move || {
+            let state = lock(&state);
+            state.own.removed.contains(&id) && !state.recorded.1.contains(&id)
+        }
+    }
+
     /// Stores the removals, and exchanges them with the other servers. Runs until it is dropped.
     pub(crate) async fn follow(
         &self,

@@ -48,15 +48,24 @@ impl MemberGate {
             Some(from) if !self.admits(from, &delivery) => {
                 self.refuse(from, delivery, &log_limiter);
             }
-            _ => next(delivery),
+            Some(from) => next(self.with_second_check(from, delivery)),
+            None => next(delivery),
         }
+    }
+
+    /// A follower that lags may admit a read, and learn of its sender's removal only while it catches
+    /// up for that read. So it checks again before it responds.
+    fn with_second_check(&self, from: ServerId, mut delivery: Delivery) -> Delivery {
+        if let Delivery::Call { caller, request: Request::Read(query, _) } = &mut delivery
+            && (self.is_node || !reads_tokens(query))
+        {
+            caller.withhold_if(Box::new(self.removed.has_left(from)));
+        }
+        delivery
     }
 
     fn admits(&self, from: ServerId, delivery: &Delivery) -> bool {
         if self.sample_shows(|it| it.seen.raft.configuration.is_member(from)) {
-            return true;
-        }
-        if is_on(Bug::ServesRemovedServer) {
             return true;
         }
         let (view, is_removed) = (self.server.cluster_view(), self.removed.contains(from));
@@ -122,6 +131,9 @@ impl MemberGate {
 
 /// Returns the server that has sent something which it was not asked for.
 fn sender(delivery: &Delivery) -> Option<ServerId> {
+    if is_on(Bug::ServesRemovedServer) {
+        return None;
+    }
     match delivery {
         Delivery::Message { from, .. } | Delivery::Audit { from, .. } => Some(*from),
         Delivery::Call { caller, .. } => match caller.from() {

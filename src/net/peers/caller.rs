@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -18,7 +19,11 @@ pub struct Caller {
     from: Arc<Origin>,
     number: u64,
     outbox: Option<Arc<Outbox>>,
+    is_revoked: Option<RevocationCheck>,
 }
+
+/// Returns whether the sender of a call has lost its access since.
+type RevocationCheck = Box<dyn Fn() -> bool + Send + Sync + UnwindSafe + RefUnwindSafe>;
 
 /// What is known of the other end of an accepted connection.
 pub struct Origin {
@@ -49,6 +54,11 @@ pub impl Caller {
         &self.from
     }
 
+    /// Withholds the response to a read if the sender's access is revoked by then.
+    fn withhold_if(&mut self, is_revoked: RevocationCheck) {
+        self.is_revoked = Some(is_revoked);
+    }
+
     /// Refuses the call. The connection ends at the next one.
     fn expel(self) {
         self.from.is_expelled.store(true, Ordering::Relaxed);
@@ -58,7 +68,7 @@ pub impl Caller {
 
 impl Caller {
     pub(super) fn new(from: Arc<Origin>, number: u64, outbox: Arc<Outbox>) -> Self {
-        Self { from, number, outbox: Some(outbox) }
+        Self { from, number, outbox: Some(outbox), is_revoked: None }
     }
 
     /// Who sent the call.
@@ -68,6 +78,8 @@ impl Caller {
 
     /// Sends the answer. It is lost if the connection has broken since.
     pub fn answer(mut self, answer: Result<Response, CallError>) {
+        let is_revoked = self.is_revoked.take().is_some_and(|check| check());
+        let answer = if is_revoked { Err(CallError::Unreachable) } else { answer };
         if let Some(outbox) = self.outbox.take() {
             outbox.push_answer(self.number, answer);
         }
