@@ -174,6 +174,17 @@ mod tests {
     }
 
     #[test]
+    fn a_waiting_read_sees_later_removals_and_additions() {
+        let (path, state) = Default::default();
+        let removed = RemovedServers { environment: Environment::system(), path, state };
+        let has_left = removed.has_left(ServerId(2));
+        for (index, members) in [(1, &[1, 2][..]), (2, &[1]), (3, &[1, 2])] {
+            lock(&removed.state).record(Index(index), ids(members));
+            assert_eq!(has_left(), index == 2);
+        }
+    }
+
+    #[test]
     fn only_a_server_that_was_not_removed_can_confirm_a_member() {
         let mut state = State::default();
         state.own.members = ids(&[1, 2]);

@@ -99,3 +99,35 @@ impl fmt::Debug for Caller {
         write!(f, "Caller({}, call {})", self.from.role, self.number)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use jangada_raft::{Index, ServerId};
+
+    use super::*;
+    use crate::packet::{Frame, Packet};
+
+    #[tokio::test]
+    async fn a_response_is_withheld_if_access_is_revoked_while_the_call_waits() {
+        let response = Ok(Response { index: Index(1), answer: "secret".into() });
+        for (revokes, answer) in [(false, response.clone()), (true, Err(CallError::Unreachable))] {
+            let (outbox, is_revoked) = <(Arc<Outbox>, Arc<AtomicBool>)>::default();
+            outbox.open();
+            outbox.begin_call();
+            let from = Origin {
+                role: Role::Server(ServerId(3)),
+                address: [127, 0, 0, 1].into(),
+                proof: Proof::Certificate,
+                is_expelled: false.into(),
+            };
+            let (mut caller, flag) =
+                (Caller::new(from.into(), 7, outbox.clone()), is_revoked.clone());
+            caller.withhold_if(Box::new(move || flag.load(Ordering::Relaxed)));
+            is_revoked.store(revokes, Ordering::Relaxed);
+            caller.answer(response.clone());
+            let mut sent = Vec::new();
+            outbox.next_batch(&mut sent).await;
+            assert_eq!(sent.last(), Some(&Frame::Packet(Packet::Answer { number: 7, answer })));
+        }
+    }
+}
