@@ -4,7 +4,7 @@
 pub use crate::format::{Archive, Key};
 pub use crate::read::{Chunks, Files, OnFetched, Point, Points, Verdict, batches, intact_extents};
 pub use crate::store::{
-    Bucket, Credentials, Location, MemoryBucket, Patience, Pending, Reopen, Retrying, SILENCE,
-    open_bucket,
+    Bucket, Credentials, Listing, Location, MemoryBucket, Patience, Pending, Reopen, Retrying,
+    SILENCE, open_bucket,
 };
 pub use crate::write::{Archiver, BLOB_BYTES, Export, Plan, Progress, Retention};

@@ -99,7 +99,7 @@ impl Archive {
     pub(crate) async fn all_series(&self) -> Result<BTreeMap<String, BTreeSet<Version>>> {
         self.marker().await?;
         let mut all = BTreeMap::<_, BTreeSet<_>>::new();
-        for name in self.bucket.list("catalogues").await? {
+        for name in self.bucket.list("catalogues").await?.keys() {
             if let Some((series, Some(version))) =
                 name.split_once('/').map(|it| (it.0, Version::parse(it.1)))
                 && version != Version::claim(version.term)
@@ -155,11 +155,16 @@ impl Archive {
         match self.bucket.get(name, 0..1).await {
             Err(Error::Damaged(why)) => {
                 let (folder, last) = name.rsplit_once('/').unwrap_or_default();
-                let is_listed = self.bucket.list(folder).await?.iter().any(|it| it == last);
+                let is_listed = self.bucket.list(folder).await?.contains_key(last);
                 if is_listed { Ok(true) } else { Err(Error::Unavailable(why)) }
             }
             found => Ok(found?.is_some()),
         }
+    }
+
+    /// Whether an object can be read, and has fewer bytes than this `size`.
+    pub(crate) async fn is_truncated(&self, name: &str, size: u64) -> bool {
+        matches!(self.bucket.get(name, size - 1..size).await, Ok(Some(end)) if end.is_empty())
     }
 
     /// Whether the store fails to return an object. Unlike an alteration, that may pass.

@@ -64,6 +64,13 @@ pub(crate) struct OpenPack {
     index_bytes: usize,
 }
 
+impl PackIndex {
+    /// Returns the size of the stored object.
+    pub(crate) fn object_size(&self) -> u64 {
+        self.chunks.iter().fold(self.start, |end, it| end + it.1 as usize + TAG_BYTES) as u64
+    }
+}
+
 impl OpenPack {
     pub(crate) fn is_empty(&self) -> bool {
         self.index_bytes == 0

@@ -62,7 +62,11 @@ pub(super) struct Place {
 impl Archive {
     /// Reads the index of a pack, from its metadata copy if need be. Also returns the fault of the
     /// pack in that case.
-    async fn index_or_copy(&self, series: &str, id: PackId) -> Result<(PackIndex, Option<String>)> {
+    pub(crate) async fn index_or_copy(
+        &self,
+        series: &str,
+        id: PackId,
+    ) -> Result<(PackIndex, Option<String>)> {
         let name = id.name_in(series);
         match self.pack_index(&name).await {
             Err(Error::Damaged(fault)) => match self.intact_copy(series, id).await? {
@@ -143,6 +147,13 @@ impl Chunks {
     /// Returns all that a chunk can be read from: itself, and its blobs.
     pub(super) fn sources(&self, id: ChunkId) -> impl Iterator<Item = ChunkId> {
         self.splices_of(&id).flatten().map(|it| it.blob).chain([id])
+    }
+
+    /// Whether a chunk is in no pack, or may need one in which a fault was found.
+    pub(super) fn is_in_doubt(&self, id: ChunkId) -> bool {
+        let mut places = self.sources(id).flat_map(|it| self.places_of(&it));
+        self.length(&id).is_none()
+            || places.any(|it| self.packs[it.pack as usize].fault.get().is_some())
     }
 
     /// Returns the length of a chunk, if the packs have it.

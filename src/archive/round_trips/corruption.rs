@@ -196,6 +196,23 @@ fn a_writer_goes_on_after_any_corruption_and_sends_again_what_verify_names() {
     }
 }
 
+#[test]
+fn a_writer_finds_a_missing_or_truncated_pack_by_itself() {
+    let objects = run(ClockKind::Virtual, async { cluster_with_history().await.0.objects() });
+    for (name, object) in objects.unwrap().into_iter().filter(|it| it.0.starts_with("packs/")) {
+        for fault in [Fault::Missing, Fault::Truncated(object.len() - 1)] {
+            let name = name.clone();
+            in_virtual_time(async move {
+                let (cluster, _) = cluster_with_history().await;
+                fault.apply(&cluster.store, &name);
+                let point = cluster.point().await;
+                assert!(!point.packs().contains(&name), "{name}, {fault:?}");
+                assert!(restore(&point).await == cluster.files, "{name}, {fault:?}");
+            });
+        }
+    }
+}
+
 /// Release 87e592b3 wrote no metadata copies.
 #[test]
 fn a_writer_adds_missing_metadata_copies_and_until_then_files_outlive_the_settings() {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use jangada_client::Error;
+use jangada_client::internal::api::ArchiveStatus;
 use jangada_engine::{Client, ClockKind, Replica, ReplicaOptions, run};
 use jangada_files::{Attributes, FeatureLevel, FileStore};
 use jangada_net::internal::lock;
@@ -25,7 +26,7 @@ use uuid::Uuid;
 
 use crate::format::Archive;
 use crate::read::{Files, Point, Verdict};
-use crate::store::{Bucket, MemoryBucket, Pending};
+use crate::store::{Bucket, Listing, MemoryBucket, Pending};
 use crate::write::{Archiver, Plan, Progress};
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -53,7 +54,7 @@ impl Bucket for Store {
         self.bucket.get(name, range)
     }
 
-    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing> {
         self.bucket.list(folder)
     }
 
@@ -112,16 +113,21 @@ impl Cluster {
         self.files.insert(name.to_owned(), content.into());
     }
 
-    /// Waits until the archive has all changes, and returns its last point.
-    async fn point(&self) -> Point {
+    /// Has the archiver make a round, as `archive now` does.
+    async fn round(&self) -> ArchiveStatus {
         let mut ticket = None;
         loop {
             match self.progress.ask(ticket.as_deref(), None).await {
                 None => sleep(Duration::from_millis(100)).await,
                 Some(answer) if answer.ticket.is_some() => ticket = answer.ticket,
-                Some(answer) => break assert_eq!(answer.status.error, None),
+                Some(answer) => return answer.status,
             }
         }
+    }
+
+    /// Waits until the archive has all changes, and returns its last point.
+    async fn point(&self) -> Point {
+        assert_eq!(self.round().await.error, None);
         self.points().await.pop().unwrap()
     }
 

@@ -36,3 +36,18 @@ fn a_deleted_file_leaves_an_idle_archive_although_it_is_a_small_part_of_its_pack
         assert_eq!(cluster.point().await.packs(), packs);
     });
 }
+
+#[test]
+fn a_leader_warns_of_an_abandoned_series_once_retention_has_passed() {
+    in_virtual_time(async {
+        let mut cluster = Cluster::start("all for 60s").await;
+        cluster.put("file", 10).await;
+        cluster.point().await;
+        let abandoned = cluster.archive.series_name("01234567", "");
+        let catalogue = crate::format::Version { term: 1, sequence: 2 }.name_in(&abandoned);
+        cluster.store.bucket.objects().insert(catalogue, Bytes::new());
+        assert_eq!(cluster.round().await.warning, None);
+        sleep(Duration::from_secs(70)).await;
+        assert!(cluster.round().await.warning.unwrap().contains(&abandoned));
+    });
+}

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::failure::{Failure, Operation, invalid};
 use super::objects::Objects;
-use super::{Bucket, Pending};
+use super::{Bucket, Listing, Pending};
 use crate::Result;
 
 /// The most operations that are under way, with those that hang.
@@ -86,7 +86,7 @@ impl Bucket for Folder {
         Box::pin(self.run((Operation::Get, name), seconds, get))
     }
 
-    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing> {
         let list = async |files: &Objects, folder: &str| files.list(folder).await;
         Box::pin(self.run((Operation::List, folder), LISTING_SECONDS, list))
     }

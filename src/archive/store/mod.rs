@@ -34,6 +34,9 @@ pub const SILENCE: Duration = Duration::from_secs(30);
 /// An operation of a [`Bucket`].
 pub type Pending<'a, T> = BoxFuture<'a, Result<T>>;
 
+/// The sizes of some objects, by name.
+pub type Listing = BTreeMap<String, u64>;
+
 /// The objects below the prefix of an archive.
 ///
 /// A `get` must find an object whose `put` has succeeded. Nothing else is relied on: a listing may
@@ -54,8 +57,8 @@ pub trait Bucket: Send + Sync {
     /// Reads what an object has of a range; `None` if there is no such object.
     fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>>;
 
-    /// Returns the names of all objects below a folder, without the folder and its `/`.
-    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>>;
+    /// Lists all objects below a folder. Their names are without the folder and its `/`.
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing>;
 
     /// Deletes an object, if there is one.
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
@@ -106,9 +109,11 @@ impl Bucket for MemoryBucket {
         Box::pin(ready(Ok(self.objects().get(name).map(part))))
     }
 
-    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
-        let below = |name: &String| Some(name.strip_prefix(folder)?.strip_prefix('/')?.to_owned());
-        Box::pin(ready(Ok(self.objects().keys().filter_map(below).collect())))
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing> {
+        let below = |(name, bytes): (&String, &Bytes)| {
+            Some((name.strip_prefix(folder)?.strip_prefix('/')?.to_owned(), bytes.len() as u64))
+        };
+        Box::pin(ready(Ok(self.objects().iter().filter_map(below).collect())))
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {

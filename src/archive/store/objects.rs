@@ -7,6 +7,7 @@ use futures_util::TryStreamExt;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 
+use super::Listing;
 use super::failure::Failure;
 
 /// The objects below a prefix. The methods are those of [`Bucket`](super::Bucket).
@@ -51,12 +52,12 @@ impl Objects {
         }
     }
 
-    pub(super) async fn list(&self, folder: &str) -> Result<Vec<String>, Failure> {
+    pub(super) async fn list(&self, folder: &str) -> Result<Listing, Failure> {
         let folder = self.path(folder);
         let below =
             |path: &str| path.get(folder.as_ref().len() + 1..).unwrap_or_default().to_owned();
-        let names = self.store.list(Some(&folder)).map_ok(|it| below(it.location.as_ref()));
-        Ok(names.try_collect().await?)
+        let objects = self.store.list(Some(&folder));
+        Ok(objects.map_ok(|it| (below(it.location.as_ref()), it.size)).try_collect().await?)
     }
 
     pub(super) async fn delete(&self, name: &str) -> Result<(), Failure> {

@@ -17,7 +17,7 @@ use jangada_client::Error;
 use jangada_net::internal::lock;
 use tokio::time::{Instant, sleep};
 
-use super::{Bucket, Pending};
+use super::{Bucket, Listing, Pending};
 use crate::Result;
 
 const PROBE: &str = "probe";
@@ -241,7 +241,7 @@ impl Bucket for Retrying {
         Box::pin(self.read(name, range))
     }
 
-    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing> {
         Box::pin(self.repeat(folder, move |it| Box::pin(async move { it.list(folder).await })))
     }
 
@@ -275,7 +275,7 @@ mod tests {
             Box::pin(async move { self.1(name).map_or(self.0.get(name, range).await, Err) })
         }
 
-        fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+        fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing> {
             self.0.list(folder)
         }
 

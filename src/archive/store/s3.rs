@@ -24,7 +24,7 @@ use object_store::{ClientOptions, RetryConfig};
 use super::failure::{Failure, Operation, advice_for_archive, invalid};
 use super::location::{Addressing, S3Location};
 use super::objects::Objects;
-use super::{Bucket, Credentials, Pending};
+use super::{Bucket, Credentials, Listing, Pending};
 use crate::Result;
 
 const NO_CREDENTIALS: &str = "a bucket needs credentials: put AWS_ACCESS_KEY_ID=... and \
@@ -149,7 +149,7 @@ impl S3 {
         Err(rejections.swap_remove(telling.unwrap_or(0)))
     }
 
-    async fn names_in(&self, folder: &str) -> Result<Vec<String>, Failure> {
+    async fn names_in(&self, folder: &str) -> Result<Listing, Failure> {
         let by_path = self.client(Protection::Signed);
         let Some(by_host) = &self.host_as_bucket else { return by_path.list(folder).await };
         if !self.is_host_a_bucket.load(Relaxed) {
@@ -200,7 +200,7 @@ impl Bucket for S3 {
         })
     }
 
-    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing> {
         Box::pin(async move {
             let names = self.names_in(folder).await;
             names.map_err(|it| it.explain(&self.what, Operation::List, folder))

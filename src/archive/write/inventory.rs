@@ -40,6 +40,7 @@ struct Pack {
     bytes: u64,
     /// The bytes of its chunks that are referenced.
     live: u64,
+    object_size: u64,
 }
 
 impl Chunk {
@@ -56,6 +57,11 @@ impl Chunk {
 impl Inventory {
     fn place_of(&self, id: &ChunkId) -> Option<(PackId, u32)> {
         self.chunks.get(id)?.place
+    }
+
+    /// Returns the size that the store must report for a pack.
+    pub(super) fn object_size(&self, pack: PackId) -> Option<u64> {
+        Some(self.packs.get(&pack)?.object_size)
     }
 
     fn is_in(&self, pack: PackId, id: &ChunkId) -> bool {
@@ -110,6 +116,7 @@ impl Inventory {
 
     /// Adds a pack that is stored. It takes over the chunks that other packs have, too.
     pub(super) fn add_pack(&mut self, id: PackId, index: PackIndex) {
+        self.packs.entry(id).or_default().object_size = index.object_size();
         let plain = index.chunks.into_iter().map(|(chunk, length)| (chunk, length + 1, None));
         let spliced = index.spliced.into_iter();
         let spliced = spliced.map(|(chunk, it)| (chunk, size_in_index(&it) as u32, Some(it)));
@@ -131,7 +138,7 @@ impl Inventory {
         let Some(Pack { live, .. }) = self.packs.get(&old) else { return };
         let plain = index.chunks.iter().map(|(id, length)| (*id, u64::from(length + 1)));
         let spliced = index.spliced.iter().map(|(id, it)| (*id, size_in_index(it) as u64));
-        let mut pack = Pack { live: *live, ..Pack::default() };
+        let mut pack = Pack { live: *live, object_size: index.object_size(), ..Pack::default() };
         for (id, bytes) in plain.chain(spliced) {
             pack.chunks.push(id);
             pack.bytes += bytes;

@@ -259,14 +259,19 @@ impl Archiver {
             Some(series) => series,
             None => kept.insert(Series::open(self, term, stopwatch).await?),
         };
-        series.resume(is_asked || series.is_survey_due()).await?;
+        let is_thorough = is_asked || series.is_survey_due();
+        series.resume(is_thorough).await?;
         series.take_over().await?;
         series.survey(is_asked).await?;
         // Old points are retired even if the store has room only for a catalogue.
         let added = series.add_point().await;
-        series.thin().await;
+        series.prune().await;
         let published = series.publish().await;
-        added.and(published)
+        added.and(published)?;
+        if is_thorough {
+            series.forget_resent_packs().await;
+        }
+        Ok(())
     }
 
     /// Fails if the archive is gone, unless a new one `is_asked` for. Repairs the object `format`.

@@ -120,7 +120,7 @@ impl Retention {
 
     /// Removes the points that are no longer wanted. A point stands for all the time until the next
     /// one, so the state before a mistake is kept however long nothing had changed.
-    pub(crate) fn thin(&self, points: &mut Vec<PointRecord>, now: u64) {
+    pub(crate) fn prune(&self, points: &mut Vec<PointRecord>, now: u64) {
         let mut ends = Vec::from_iter(points.iter().skip(1).map(|it| it.elapsed)).into_iter();
         points.retain(|point| {
             let Some(end) = ends.next() else { return true };
@@ -161,7 +161,7 @@ mod tests {
         let (rule, mut points): (Retention, _) = (rule.parse().unwrap(), Vec::new());
         for elapsed in minutes.into_iter().map(|it| it * MINUTE + 1) {
             points.push(PointRecord { elapsed, ..PointRecord::default() });
-            rule.thin(&mut points, elapsed);
+            rule.prune(&mut points, elapsed);
         }
         points.iter().map(|it| it.elapsed / MINUTE).collect()
     }

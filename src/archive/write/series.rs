@@ -52,7 +52,7 @@ pub(super) struct Series<'a> {
     pub(super) is_retention_agreed: bool,
     /// When the packs were last listed.
     pub(super) surveyed: Option<Instant>,
-    /// The packs that were missing then.
+    /// The packs that were missing then, and have not been sent again in full.
     pub(super) missing: Vec<PackId>,
     /// The index up to which a program's own machine is known to be archived.
     pub(super) exported: Option<Index>,
@@ -228,7 +228,7 @@ impl<'a> Series<'a> {
         }
         let listed = archive.bucket.list(&format!("catalogues/{}", self.name)).await?;
         self.archiver.confirm(self.version.term).await?;
-        self.listed = listed.iter().filter_map(|it| Version::parse(it)).collect();
+        self.listed = listed.keys().filter_map(|it| Version::parse(it)).collect();
         if self.listed.last() > Some(&self.version) {
             return self.abandon(RIVAL);
         }

@@ -1,6 +1,6 @@
 //! Retires old points, and deletes the objects that nothing needs any more.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -63,16 +63,22 @@ impl Series<'_> {
         }
         let (listed, copied) = (self.list("packs").await?, self.list("metadata").await?);
         let (archive, name) = (&self.archiver.archive, &self.name);
-        let (mut lost, mut uncopied) = (Vec::new(), Vec::new());
+        let (mut lost, mut truncated, mut uncopied) = (Vec::new(), Vec::new(), Vec::new());
         let Catalogue { points, packs, .. } = &self.catalogue;
         for (&pack, _) in packs.iter().filter(|(_, it)| it.end.is_none() || it.serves_any(points)) {
-            if !listed.contains(&pack) && !archive.has(&pack.name_in(name)).await? {
+            if !listed.contains_key(&pack) && !archive.has(&pack.name_in(name)).await? {
                 lost.push(pack);
-            } else if !copied.contains(&pack) {
+            } else if let Some(size) = self.inventory.object_size(pack)
+                && listed.get(&pack).is_some_and(|it| *it < size)
+                && archive.is_truncated(&pack.name_in(name), size).await
+            {
+                truncated.push(pack);
+            } else if !copied.contains_key(&pack) {
                 uncopied.push(pack);
             }
         }
         self.missing.clone_from(&lost);
+        lost.append(&mut truncated);
         self.compaction.uncopied = uncopied;
         let mut corrupted = BTreeSet::new();
         self.archiver.progress.0.send_modify(|it| corrupted.append(&mut it.corrupted));
@@ -88,7 +94,7 @@ impl Series<'_> {
             lost.into_iter().for_each(|pack| self.note_lost(pack));
         }
         // Unknown packs are left from failed uploads, unless a successor has written them.
-        for pack in listed.union(&copied).filter(|it| it.term <= self.version.term) {
+        for pack in listed.keys().chain(copied.keys()).filter(|it| it.term <= self.version.term) {
             self.catalogue.packs.entry(*pack).or_insert(Lifetime::OVER);
         }
         self.obsolete_series = self.find_obsolete_series().await?;
@@ -108,22 +114,34 @@ impl Series<'_> {
         Ok(all.find(|name| *name != self.name && archive.is_series_of(name, &identity)))
     }
 
-    /// Lists the packs, or their metadata copies.
-    async fn list(&self, folder: &str) -> Result<BTreeSet<PackId>> {
-        let names = self.archiver.archive.bucket.list(&format!("{folder}/{}", self.name)).await?;
-        Ok(names.iter().filter_map(|it| PackId::parse(it)).collect())
+    /// Lists the packs, or their metadata copies, with their sizes.
+    async fn list(&self, folder: &str) -> Result<BTreeMap<PackId, u64>> {
+        let listed = self.archiver.archive.bucket.list(&format!("{folder}/{}", self.name)).await?;
+        Ok(listed.iter().filter_map(|(name, size)| Some((PackId::parse(name)?, *size))).collect())
+    }
+
+    /// Ends the warning about missing packs whose chunks are all in other packs by now.
+    pub(super) async fn forget_resent_packs(&mut self) {
+        while let Some(&pack) = self.missing.last()
+            && let Ok((index, _)) = self.archiver.archive.index_or_copy(&self.name, pack).await
+            && index.chunks.iter().all(|(id, _)| self.inventory.has(id))
+            && index.spliced.iter().all(|(id, _)| self.inventory.has(id))
+        {
+            self.missing.pop();
+            self.report_trouble(None);
+        }
     }
 
     /// Removes the points that are no longer wanted from the next catalogue, if a majority of the
     /// servers has the same rule.
-    pub(super) async fn thin(&mut self) {
+    pub(super) async fn prune(&mut self) {
         let members = self.archiver.members().await;
         self.is_retention_agreed = members.is_some_and(|it| self.archiver.is_retention_agreed(&it));
         let (now, rule) = (self.elapsed(), &self.archiver.plan.retention);
         let Catalogue { points, elapsed: recorded, .. } = &mut self.catalogue;
         let before = points.len();
         if self.is_retention_agreed {
-            rule.thin(points, now);
+            rule.prune(points, now);
         }
         let retired = before - points.len();
         // In a steady state, a round retires at most one point for each part of the rule.

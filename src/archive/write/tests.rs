@@ -13,7 +13,7 @@ use jangada_storage::{Identity, MemoryDisk};
 
 use super::*;
 use crate::format::Version;
-use crate::store::{Bucket, MemoryBucket, Pending};
+use crate::store::{Bucket, Listing, MemoryBucket, Pending};
 
 const INTERVAL: Duration = Duration::from_secs(60);
 
@@ -33,7 +33,7 @@ impl Bucket for Uneven {
         self.0.get(name, range)
     }
 
-    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing> {
         self.0.list(folder)
     }
 

@@ -7,13 +7,13 @@
 //! In some runs it is write-once. And one of its objects may be corrupted: servers then get the
 //! corrupted form, while the audit still knows the intact one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_archive::internal::{Bucket, MemoryBucket, Pending};
+use jangada_archive::internal::{Bucket, Listing, MemoryBucket, Pending};
 use jangada_client::Error;
 use jangada_net::internal::lock;
 use tokio::time::{Instant, sleep_until};
@@ -259,24 +259,28 @@ impl Bucket for Connection {
         })
     }
 
-    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Vec<String>> {
+    fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing> {
         Box::pin(async move {
             self.request(None).await?;
-            let mut names = BTreeSet::from_iter(self.0.objects.list(folder).await?);
+            let mut names = self.0.objects.list(folder).await?;
             let state = lock(&self.0.state);
             let is_exact = state.lists_exactly || state.has_proxy == Some(true);
             let missed = if is_exact { 0.0 } else { *lock(&self.2).pick(&[0.0, 0.5, 1.0]) };
             for (_, name) in state.recent.iter().filter(|_| lock(&self.2).chance(missed)) {
                 if let Some(name) = name.strip_prefix(&format!("{folder}/"))
-                    && !names.remove(name)
+                    && names.remove(name).is_none()
                 {
-                    names.insert(name.to_owned());
+                    names.insert(name.to_owned(), 0);
                 }
             }
-            if let Some((name, Corruption::Missing)) = &state.corrupted {
-                names.retain(|it| *name != format!("{folder}/{it}"));
-            }
-            Ok(names.into_iter().collect())
+            names.retain(|name, size| match state.corruption_of(&format!("{folder}/{name}")) {
+                Some(Corruption::Replaced(bytes)) => {
+                    *size = bytes.len() as u64;
+                    true
+                }
+                other => !matches!(other, Some(Corruption::Missing)),
+            });
+            Ok(names)
         })
     }
 
