@@ -475,7 +475,7 @@ def a_pack_that_is_mostly_unused_is_rewritten_or_else_replaced():
 
 
 @test
-def damage_is_named_and_the_cluster_mends_it():
+def corruption_is_named_and_the_cluster_repairs_it():
     with cluster(IN_FOLDER):
         store_photos()
         pack = packs()[-1]
@@ -491,9 +491,41 @@ def damage_is_named_and_the_cluster_mends_it():
         assert "1 file restored, 44 already there" in shell(ENV + "jangada archive restore --to out 2>&1")
         assert photos_in("out") == photos_in(".")
     with cluster("jangada cluster up"):
-        assert pack.name in attempt(ENV + "jangada doctor").stdout
+        assert pack.name not in attempt(ENV + "jangada doctor").stdout
         shell(ENV + "jangada rm -r photos/; rm archive/packs/*/*; jangada archive now")
+        assert "earlier points may lack files" in attempt(ENV + "jangada doctor").stdout
         assert "the damage affects 2 of 3 points. The latest" in attempt(ENV + "jangada archive verify 2>&1").stdout
+
+
+@test
+def a_dry_run_names_the_files_of_a_missing_pack_unless_the_cluster_has_them():
+    with cluster(IN_FOLDER):
+        restore = f"jangada archive restore --at {store_photos()} -o json"
+        shell(ENV + "jangada rm photos/large; jangada rm photos/small/1.txt; rm archive/packs/*/*")
+
+        def failed(flags):
+            return {it["name"] for it in json.loads(attempt(f"{ENV}{restore} {flags}").stdout)["failed"]}
+
+        assert failed("-n") == failed("") == {"photos/large", "photos/small/1.txt"}
+        assert failed("-n --to out") == failed("--to out")
+
+
+@test
+def a_bucket_stays_private_although_no_saved_file_is_left():
+    with cluster(IN_FOLDER):
+        shell(ENV + "echo a | jangada put - scans/a; jangada bucket set scans --public '*'; jangada backup saved")
+        for restore in [f"archive restore --at {point()}", "restore saved"]:
+            shell(ENV + "jangada bucket set scans --private; jangada rm -r scans/")
+            refused(ENV + f"jangada {restore}", "public access has been removed since")
+
+
+@test
+def a_rebuild_warns_without_the_old_s3_secret():
+    with cluster(IN_FOLDER):
+        write("one")
+    shell("mv cluster/archive-key .; rm -r cluster")
+    with cluster(IN_FOLDER + " --s3 --archive-key archive-key 2>said", asks_for_point=False):
+        assert "old access keys cannot be restored" in Path("said").read_text()
 
 
 @test

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::TryStreamExt;
 use jangada_client::Error;
 use jangada_client::internal::StoreSettings;
 use jangada_client::internal::api::Credentials;
@@ -14,6 +15,7 @@ use jangada_files::internal::{
 use jangada_files::{Answer, ChunkStore, ContentHash, FileStore, Query, RestoreError, Selection};
 use jangada_raft::ChunkId;
 use jangada_storage::internal::is_list;
+use uuid::Uuid;
 
 use super::prefetch::Guess;
 use super::{Chunks, Point, batches};
@@ -39,6 +41,8 @@ pub struct Files {
     pub lost: BTreeMap<String, String>,
     /// Says what is lost without a name, and why: files, settings or the marks of locks.
     pub loss: Option<String>,
+    /// The uuids and revisions of the lost files, where they are known.
+    pub(super) lost_versions: BTreeMap<String, (Uuid, u64)>,
     pub(super) index: u64,
 }
 
@@ -99,7 +103,11 @@ impl Point {
             .partition(|it| it.details.lock.is_some());
         lost.retain(|it, _| if is_file { it == name } else { is_in(it, name) });
         locks.iter().for_each(|it| drop(lost.remove(it.details.info.name.as_str())));
-        files.retain(|it| !lost.contains_key(it.details.info.name.as_str()));
+        let lost_versions = files
+            .extract_if(.., |it| lost.contains_key(it.details.info.name.as_str()))
+            .map(|it| it.details.info)
+            .map(|it| (it.name.to_string(), (it.uuid, it.revision)))
+            .collect();
         // The loss of other files does not concern the reader of this one.
         let (loss, is_lock) = (loss.filter(|_| !is_file), is_file && !locks.is_empty());
         let settings =
@@ -117,6 +125,7 @@ impl Point {
             is_lock,
             lost,
             loss,
+            lost_versions,
             index: self.record.index,
         })
     }
@@ -280,8 +289,18 @@ impl Files {
             lacks_settings: self.lacks_settings,
             is_lock: false,
             loss: self.loss.clone(),
+            lost_versions: self.lost_versions.clone(),
             index: self.index,
         }
+    }
+
+    /// Reads only what a file has in packs with a known fault, and fails if that is lost.
+    pub async fn probe(&self, name: &str) -> Result {
+        let mut extents = self.named(name).map(|it| it.extents.clone()).unwrap_or_default();
+        extents.retain(|(id, _)| self.chunks.is_in_doubt(ChunkId(id.0)));
+        let mut pieces = self.chunks.stream(&extents);
+        while pieces.try_next().await?.is_some() {}
+        Ok(())
     }
 
     /// Returns the file with this name.

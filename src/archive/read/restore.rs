@@ -42,7 +42,9 @@ impl Files {
             );
             match hash.await {
                 Err(Error::Damaged(why)) => {
-                    self.lost.insert(file.details.info.name.to_string(), why);
+                    let info = &file.details.info;
+                    self.lost.insert(info.name.to_string(), why);
+                    self.lost_versions.insert(info.name.to_string(), (info.uuid, info.revision));
                 }
                 hasher => file.details.info.hash = hasher?.finalize().into(),
             }
@@ -50,6 +52,8 @@ impl Files {
         self.files.retain(|it| it.details.info.hash.is_known());
         let (settings, lost) = (self.settings.take(), std::mem::take(&mut self.lost));
         let contents = Arc::new(Contents(AssertUnwindSafe(self), AssertUnwindSafe(progress)));
+        let version = |name: &str| contents.0.lost_versions.get(name).copied().unwrap_or_default();
+        let lost = lost.into_iter().map(|(name, why)| (version(&name), name, why));
         Ok(remote_backup(contents.0.index, &contents.0.files, lost, settings, contents.clone()))
     }
 }
@@ -75,6 +79,10 @@ impl RemoteContents for Contents {
             }
             Ok(spooled_content(spool, size, name))
         })
+    }
+
+    fn probe<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        Box::pin(self.0.probe(name))
     }
 
     fn release(&self, name: &str) {

@@ -101,8 +101,13 @@ impl Arguments {
         }
         // The access keys of the archived cluster work only with its secret.
         let secret = self.archive_key.as_ref().map(|key| key.with_file_name(s3::SECRET));
-        if let Some(secret) = secret.filter(|it| it.exists()) {
-            files.push((s3::SECRET, read(&secret)?));
+        match secret {
+            Some(secret) if secret.exists() => files.push((s3::SECRET, read(&secret)?)),
+            Some(secret) if shape.s3 && !dir.join(s3::SECRET).exists() => print_error(&format!(
+                "warning: {} is missing, so the old access keys cannot be restored",
+                secret.display()
+            )),
+            _ => {}
         }
         let folder = Folder::open_or_found(dir, Shape { s3: false, ..shape }, program)?;
         let _alone = lock(dir)?;

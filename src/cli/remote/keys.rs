@@ -69,6 +69,13 @@ impl ClientCommand for Create {
         if printed.is_err() {
             print_error(&format!("jangada: the secret is lost: revoke the key `{}`", key.name));
         }
+        // Only `--admin` lets a key create its bucket.
+        for bucket in wanted.read.iter().chain(&wanted.write).filter(|it| *it != "*") {
+            let details = client.bucket_details(bucket).await;
+            if details.is_err_and(|it| it.code() == "no_such_file") && !screen.is_json() {
+                screen.say(format!("jangada: the bucket `{bucket}` does not exist yet"));
+            }
+        }
         Ok(printed?)
     }
 }

@@ -137,7 +137,11 @@ impl Screen {
             let Some(bar) = bar.upgrade().filter(|it| !it.is_finished()) else { continue };
             let [done, total] = [bar.position(), bar.length().unwrap_or(0)]
                 .map(|it| if counts_bytes { HumanBytes(it).to_string() } else { it.to_string() });
-            self.say(format_args!("{}: {done} of {total}", bar.message()));
+            let seconds = bar.elapsed().as_secs();
+            match bar.position() {
+                0 => self.say(format_args!("{}: started {seconds} s ago", bar.message())),
+                _ => self.say(format_args!("{}: {done} of {total}", bar.message())),
+            }
         }
         pending().await
     }

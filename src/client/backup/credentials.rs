@@ -10,6 +10,9 @@ use crate::call::{Client, Request};
 use crate::error::Error;
 use crate::members::ClientMembersExt;
 
+/// Stands for what a server adds to the name of a restored key or token, if that name is taken.
+const RENAMED: &str = "-restored-XXXX";
+
 /// What [`Client::restore_credentials`] has done.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -33,7 +36,7 @@ pub(super) struct CredentialPlan {
     notes: Vec<String>,
     /// What [`RestoredCredentials::effects`] is going to say, unless the cluster refuses something.
     pub(super) effects: Vec<String>,
-    /// Whether the cluster has the saved founding id, or one of the very keys or tokens.
+    /// Whether the cluster has one of the very keys or tokens.
     pub(super) is_origin: bool,
 }
 
@@ -61,7 +64,16 @@ impl CredentialPlan {
     fn predict(&mut self) {
         let Self { saved, before, .. } = self;
         let mut after = saved.clone();
+        for key in &mut after.keys {
+            if before.keys.iter().any(|it| it.label == key.label && it.id != key.id) {
+                key.label += RENAMED;
+            }
+        }
         for token in &mut after.tokens {
+            let is_new = before.tokens.iter().all(|it| it.hash != token.hash);
+            if is_new && before.tokens.iter().any(|it| it.name == token.name && !it.is_revoked) {
+                token.name += RENAMED;
+            }
             token.is_revoked |=
                 before.tokens.iter().any(|it| it.hash == token.hash && it.is_revoked);
         }
@@ -121,9 +133,8 @@ impl Client {
                           versions";
             return Err(Error::Conflict(reason.to_owned()));
         };
-        let client = self.in_one_cluster();
         let before: Credentials =
-            client.call_recent_route(Request::get(CREDENTIALS)).await?.json()?;
+            self.call_recent_route(Request::get(CREDENTIALS)).await?.json()?;
         let (mut of_limits, mut limits) = (Vec::new(), manifest.left_out().limits);
         limits.take_if(|it| *it == Default::default());
         if let Some(limits) = limits {
@@ -140,9 +151,9 @@ impl Client {
             }
         }
         // A restored key or token gets a new time of creation.
-        let is_origin = manifest.founding().is_some_and(|it| Some(it) == client.founding())
-            || saved.keys.iter().any(|it| it.created.is_some() && before.keys.contains(it))
-            || saved.tokens.iter().any(|it| it.created.is_some() && before.tokens.contains(it));
+        let is_origin =
+            saved.keys.iter().any(|it| it.created.is_some() && before.keys.contains(it))
+                || saved.tokens.iter().any(|it| it.created.is_some() && before.tokens.contains(it));
         let secret =
             self.checkup().await.ok().and_then(|mut it| it.shared_settings.remove("s3-secret"));
         let (saved, effects) = (saved.clone(), Vec::new());

@@ -9,8 +9,9 @@
 //! version 2 adds the settings of `buckets`, by name, and `credentials`. It is written only with
 //! one of them.
 //!
-//! A manifest with access keys also has the `founding` id of its cluster. That is only a hint, which
-//! the checksum does not cover, so that a program without it still finds the backup sound.
+//! A manifest with access keys or public buckets also has the `founding` id of its cluster. That is
+//! only a hint, which the checksum does not cover, so that a program without it still finds the backup
+//! sound.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -146,11 +147,16 @@ impl Manifest {
         manifest
     }
 
-    /// Records which cluster was saved, so that a restore can tell that it has revoked a key since.
+    /// Records which cluster was saved, so that a restore can tell that it has revoked access since.
     pub(super) fn with_founding(mut self, founding: Option<Uuid>) -> Self {
-        let has_keys = self.credentials().is_some_and(|it| !it.keys.is_empty());
-        self.additions.founding = founding.filter(|_| has_keys).map(|it| it.to_string());
+        let grants_access =
+            self.credentials().is_some_and(|it| !it.keys.is_empty()) || self.has_public_bucket();
+        self.additions.founding = founding.filter(|_| grants_access).map(|it| it.to_string());
         self
+    }
+
+    fn has_public_bucket(&self) -> bool {
+        self.buckets().values().any(BucketSettings::is_public)
     }
 
     pub(super) fn founding(&self) -> Option<Uuid> {
@@ -315,16 +321,19 @@ impl Manifest {
     }
 
     /// Adds a file of which only the name is left.
-    pub(super) fn add_lost(&mut self, name: String, why: &str) {
+    pub(super) fn add_lost(&mut self, name: String, (uuid, revision): (Uuid, u64), why: &str) {
         self.faults.insert(self.backup.files.len(), format!("`{name}` cannot be restored: {why}"));
-        let (hash, uuid) = (String::new(), Uuid::nil());
-        self.backup.files.push(BackupEntry { name, size: 0, hash, uuid, revision: 0 });
+        self.backup.files.push(BackupEntry { name, size: 0, hash: String::new(), uuid, revision });
     }
 
     /// The files in which no fault has been found.
     pub(super) fn sound_files(&self) -> impl Iterator<Item = &BackupEntry> {
         let files = self.backup.files.iter().enumerate();
         files.filter(|(place, _)| !self.faults.contains_key(place)).map(|(_, entry)| entry)
+    }
+
+    pub(super) fn damaged_files(&self) -> impl Iterator<Item = &BackupEntry> {
+        self.faults.keys().map(|place| &self.backup.files[*place])
     }
 
     /// Returns the files that cannot be restored, each with the reason.

@@ -3,7 +3,7 @@
 //! is a plan that is not carried out.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use easy_ext::ext;
 use jangada_engine::Consistency;
@@ -11,7 +11,7 @@ use jangada_files::{Attributes, BucketSettings, FeatureLevel, Timestamp};
 
 use super::buckets::BucketPlan;
 use super::credentials::CredentialPlan;
-use super::restore::differences;
+use super::restore::{differences, with_name_and_advice};
 use super::source::Place;
 use super::{
     BackupEntry, BackupSource, FailedFile, Loss, RestoreReport, RestoredCredentials, one_piece,
@@ -29,7 +29,7 @@ pub struct RestoreOptions {
     pub replace: bool,
     /// Whether it brings back limits, access keys and tokens.
     pub credentials: bool,
-    /// Whether the caller knows that this is the cluster whose credentials were saved.
+    /// Whether the caller knows that this is the cluster that was saved.
     pub is_origin: bool,
     /// The present time, and what to do with files that have expired by then. Without it, the rules
     /// of buckets are not checked.
@@ -77,6 +77,24 @@ impl<'a> RestorePlan<'a> {
         self.files.iter().map(move |(entry, step)| (*entry, replaces(step)))
     }
 
+    /// Moves the files that a known fault of the archive has cost to the failed ones, for a dry run.
+    ///
+    /// # Errors
+    /// If the store of the archive fails.
+    pub async fn probe_contents(&mut self) -> Result<(), Error> {
+        let Place::Remote(contents) = &self.source.place else { return Ok(()) };
+        for (entry, step) in std::mem::take(&mut self.files) {
+            match contents.probe(&entry.name).await {
+                Err(error @ Error::Damaged(_)) => {
+                    let error = with_name_and_advice(&entry.name, error);
+                    self.report.failed.push(FailedFile { name: entry.name.clone(), error });
+                }
+                probed => probed.map(|()| self.files.push((entry, step)))?,
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the buckets whose settings are to change, with their present and their new ones.
     pub fn changed_buckets(&self) -> impl Iterator<Item = (&str, [BucketSettings; 2])> {
         self.buckets.changed().map(|name| (name, self.buckets.before_and_after(name)))
@@ -101,12 +119,16 @@ pub impl Client {
         options: RestoreOptions,
     ) -> Result<RestorePlan<'a>, Error> {
         let (manifest, mut report) = (&source.manifest, RestoreReport::about(&source.manifest));
-        let (files, mut is_origin) =
-            self.missing_files(source, options.replace, &mut report).await?;
+        let client = self.in_one_cluster();
+        let (files, has_originals) =
+            client.missing_files(source, options.replace, &mut report).await?;
+        let mut is_origin = has_originals
+            || options.is_origin
+            || manifest.founding().is_some_and(|it| Some(it) == client.founding());
         let mut credentials = None;
         if options.credentials {
             let mut plan = self.plan_credentials(manifest).await?;
-            is_origin |= plan.is_origin || options.is_origin;
+            is_origin |= plan.is_origin;
             if is_origin && !options.replace {
                 plan.keep_keys_revoked();
             }
@@ -179,17 +201,23 @@ impl Client {
         for entry in manifest.sound_files() {
             missing.insert(entry.name.as_str(), (entry, Precondition::Absent));
         }
-        let [first, last] = [missing.keys().next(), missing.keys().next_back()]
-            .map(|it| it.copied().unwrap_or_default());
+        // An archive may have lost the content of a version that the cluster still has.
+        let lost = manifest.damaged_files().filter(|_| matches!(place, Place::Remote(_)));
+        let lost = BTreeMap::from_iter(lost.map(|it| (it.name.as_str(), (it.uuid, it.revision))));
+        let names = missing.keys().chain(lost.keys()).copied();
+        let [first, last] = [names.clone().min(), names.max()].map(Option::unwrap_or_default);
         let mut folders = first.rmatch_indices('/').map(|(slash, _)| &first[..=slash]);
         let folder = folders.find(|it| last.starts_with(it)).unwrap_or_default();
         let (mut list, mut steps) = (self.list(folder, Consistency::Linearizable), Vec::new());
         // An undo meets a store that has gone on, and brings back what it can.
         let is_undo = !replace && matches!(place, Place::Remote(_));
         let keeps_all = is_undo && self.level().await?.level >= FeatureLevel::BUCKET_SETTINGS.get();
-        let mut has_originals = false;
+        let (mut has_originals, mut survivors) = (false, BTreeSet::new());
         while let Some(page) = list.next_page().await? {
             for FileDetails { file, attributes, parts, ttl_ms, .. } in page.files {
+                if lost.get(file.name.as_str()) == Some(&(file.uuid, file.revision)) {
+                    survivors.insert(file.name.clone());
+                }
                 let Some((entry, _)) = missing.remove(file.name.as_str()) else { continue };
                 has_originals |= file.uuid == entry.uuid;
                 if ttl_ms.is_some() {
@@ -232,6 +260,13 @@ impl Client {
                 }
             }
         }
+        report.failed.retain(|it| !survivors.contains(&it.name));
+        report.present += survivors.len();
+        report.doubts.extend(survivors.first().map(|name| {
+            format!(
+                "the point has lost `{name}`, which the cluster still has: run `archive verify`"
+            )
+        }));
         let mut others = missing.values().filter(|(_, replaced)| *replaced != Precondition::Absent);
         if let Some((first, _)) = others.next().filter(|_| !replace) {
             let (first, count) = (&first.name, 1 + others.count());

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-
 use std::panic::RefUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use jangada_files::internal::ArchivedFile;
 use jangada_files::{BucketSettings, Capacity, FileDetails};
+use uuid::Uuid;
 
 use super::left_out::changed_limits;
 use super::manifest::Saved;
@@ -18,13 +18,15 @@ use super::{BackupSource, LeftOut, Manifest};
 use crate::api::{Credentials, FilePart};
 use crate::{Content, Error};
 
+type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
+
 /// Fetches the contents of a backup.
 pub trait RemoteContents: std::fmt::Debug + Send + Sync + RefUnwindSafe {
     /// Fetches and verifies the content of the file with this name.
-    fn fetch<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> Pin<Box<dyn Future<Output = Result<Content, Error>> + Send + 'a>>;
+    fn fetch<'a>(&'a self, name: &'a str) -> Pending<'a, Content>;
+
+    /// Fails if a fault that is already known has cost the file with this name.
+    fn probe<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
 
     /// Deletes any temporary copy of the file with this name.
     fn release(&self, name: &str);
@@ -47,11 +49,12 @@ pub struct StoreSettings {
 }
 
 /// Returns the backup of these files, which are sorted by name, and have known hashes. A restore
-/// reports the `lost` files as failed, each with its reason.
+/// reports the `lost` files as failed, unless the cluster still has them. Each is given by its
+/// version, its name and the reason.
 pub fn remote_backup(
     index: u64,
     files: &[ArchivedFile],
-    lost: BTreeMap<String, String>,
+    lost: impl Iterator<Item = ((Uuid, u64), String, String)>,
     settings: Option<StoreSettings>,
     contents: Arc<dyn RemoteContents>,
 ) -> BackupSource {
@@ -70,7 +73,7 @@ pub fn remote_backup(
     let source = |buckets, credentials, left_out| {
         let mut manifest =
             Manifest::new(index, saved.collect(), buckets, credentials, left_out, None);
-        lost.into_iter().for_each(|(name, why)| manifest.add_lost(name, &why));
+        lost.for_each(|(version, name, why)| manifest.add_lost(name, version, &why));
         BackupSource { manifest, place: Place::Remote(contents) }
     };
     let Some(StoreSettings { buckets, credentials, capacity, locks, uploads, is_complete }) =

@@ -487,7 +487,7 @@ fn is_about_the_file(error: &Error) -> bool {
 }
 
 /// Adds the name of the file to a refusal, and what to do about it.
-fn with_name_and_advice(name: &str, error: Error) -> Error {
+pub(super) fn with_name_and_advice(name: &str, error: Error) -> Error {
     let advice = match error.code() {
         "too_large" => {
             ". Raise the limit (`jangada limits`, or the servers' `http-body`), then restore again"

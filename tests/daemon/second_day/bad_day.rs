@@ -95,6 +95,44 @@ fn a_restore_neither_revives_a_key_nor_publishes_files_by_surprise() {
 }
 
 #[test]
+fn a_plan_names_renamed_keys_and_exceeded_limits() {
+    let Some(site) = Site::of_three() else { return };
+    site.expect("jangada key create app --read scnas", "the bucket `scnas` does not exist yet");
+    site.run(
+        "for name in a b; do echo $name | jangada put - $name; done; jangada backup saved
+        jangada key revoke app; jangada key create app --read '*'",
+    );
+    for flag in ["-n", ""] {
+        site.expect(
+            &format!("jangada restore saved --credentials --replace {flag}"),
+            "`app-restored-",
+        );
+    }
+    site.run("jangada rm a; jangada rm b; jangada limits --files 1");
+    site.expect_refusal("jangada restore saved -n", "run `jangada limits --files 2`");
+    // Only the second restore changes nothing.
+    assert_eq!(site.run("for _ in 1 2; do jangada restore saved -q || echo $?; done"), "1\n4\n");
+}
+
+#[test]
+fn a_misspelled_variable_and_a_hanging_audit_log_are_reported() {
+    let Some(site) = Site::create("10.0.0.1") else { return };
+    let script = "mkfifo pipe; exec 3<>pipe
+        ! dd if=/dev/zero of=pipe bs=1 oflag=nonblock 2>/dev/null
+        JANGADA_ARCHVE=x jangada serve --config prod/1/1.toml --founders 1 --audit-log pipe &>log &
+        trap 'kill -9 $!' EXIT
+        echo text | jangada put -q - file --timeout 60s
+        timeout 60 sh -c 'until jangada doctor | grep hangs; do :; done'; cat log";
+    let script = format!("{}\n{script}", super::ENV);
+    let said = crate::process::output_of(site.machines[0].shell(&script, site.folder.path()));
+    assert!(said.contains("a write to the audit log"), "{said}");
+    assert!(
+        said.contains("JANGADA_ARCHVE is ignored: did you mean the setting `archive`"),
+        "{said}"
+    );
+}
+
+#[test]
 fn a_server_serves_and_stops_although_nobody_reads_its_output() {
     let Some(site) = Site::create("10.0.0.1") else { return };
     let script = "mkfifo pipe; exec 3<>pipe

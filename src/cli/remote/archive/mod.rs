@@ -248,7 +248,7 @@ impl ClientCommand for Verify {
 async fn files_of(point: &Point, prefix: Option<&str>, screen: &Screen) -> Result<Files, Failure> {
     let name = prefix.unwrap_or_default().trim_start_matches("s3://");
     let name = name.trim_start_matches("./").trim_start_matches('/');
-    let bar = screen.bytes("names", point.summary.bytes);
+    let bar = screen.bytes("reading names", point.summary.bytes);
     // The first few bytes would make for an estimate of weeks.
     let found = point.files(name, &|passed| bar.set_position(passed >> 20 << 20)).await;
     bar.finish_and_clear();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use jangada::client::{Client, Error, MachineBackup, MachineSource};
+use jangada::files::BucketSettings;
 use jangada_archive::internal::{Files, Point};
 use jangada_client::internal::{ClientMembersExt, MachineBackupExt};
 use jangada_sync::internal::{Extracted, extract, local_error, plan_extraction};
@@ -77,12 +78,19 @@ impl ClientCommand for Restore {
                          of all files; see `jangada bucket show`",
                     );
                 }
+                let mut buckets = found.settings.iter().flat_map(|it| it.buckets.values());
+                let grants_access =
+                    self.rules.credentials || buckets.any(BucketSettings::is_public);
                 let bar = screen.bytes("restore", total_bytes(&found));
                 let counted = bar.clone();
                 let backup = found.into_backup(Arc::new(move |bytes| counted.inc(bytes))).await?;
                 let source = self.rules.select(backup);
-                let is_origin = self.rules.credentials
-                    && series_of(client).await?.is_some_and(|it| it == point.series());
+                let is_origin = grants_access
+                    && match series_of(client).await {
+                        // This token can grant no access either.
+                        Err(error) if error.code() == "forbidden" => false,
+                        own => own?.is_some_and(|it| it == point.series()),
+                    };
                 let source = (&source, "the point");
                 self.rules.restore_files((client, screen), source, Some(&bar), is_origin).await
             }
@@ -100,7 +108,7 @@ impl ClientCommand for Restore {
 impl Restore {
     async fn extract(&self, found: &Files, dir: &Path, screen: &Screen) -> Result<(), Failure> {
         let (written, Extracted { stored, present, failed }) = if self.rules.dry_run {
-            plan_extraction(found, dir, self.rules.replace)
+            plan_extraction(found, dir, self.rules.replace).await
         } else {
             let bar = screen.bytes("restore", total_bytes(found));
             let done = extract(found, dir, self.rules.replace, &|bytes| bar.inc(bytes)).await;

@@ -137,7 +137,7 @@ impl RestoreRules {
             is_origin,
             expiry: Some((buckets::now(), expired)),
         };
-        let plan = match client.plan_restore(source, options).await {
+        let mut plan = match client.plan_restore(source, options).await {
             Err(Error::Refused(mut refusal)) if refusal.code == OTHER_MACHINE => {
                 refusal.detail =
                     format!("{what} is a backup of the file store, but {}", refusal.detail);
@@ -148,6 +148,7 @@ impl RestoreRules {
         buckets::print_effects(screen, &plan.effects, true);
         plan.obstacles.iter().for_each(|it| print_error(&format!("jangada: warning: {it}")));
         if self.dry_run {
+            plan.probe_contents().await?;
             return report::plan(screen, &plan);
         }
         let bar = match fetched {

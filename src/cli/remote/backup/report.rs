@@ -12,7 +12,7 @@ use jangada_client::internal::RestorePlan;
 use serde_json::{Value, json};
 
 use super::super::buckets::describe_settings;
-use super::super::failure::{FAILED, code_of};
+use super::super::failure::{FAILED, UNAVAILABLE, code_of};
 use super::super::{Failure, Screen, print_error};
 use super::files;
 
@@ -169,6 +169,8 @@ fn outcome(report: &RestoreReport) -> Result<(), Failure> {
         report.failed.iter().chain(&report.unconfigured_buckets).map(|file| code_of(&file.error));
     match codes.next() {
         None if !report.is_altered => Ok(()),
+        // That code tells a script that nothing was changed.
+        Some(UNAVAILABLE) if report.stored > 0 => Err(Failure::AlreadyReported(FAILED)),
         Some(first) if codes.all(|code| code == first) => Err(Failure::AlreadyReported(first)),
         _ => Err(Failure::AlreadyReported(FAILED)),
     }

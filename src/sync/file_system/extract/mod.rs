@@ -113,7 +113,7 @@ pub async fn extract(
 
 /// Returns the names of the files that [`extract`] would write, each with whether it would replace
 /// another, and what it would report of the other files. It changes nothing.
-pub fn plan_extraction<'a>(
+pub async fn plan_extraction<'a>(
     point: &'a Files,
     dir: &Path,
     replace: bool,
@@ -125,7 +125,10 @@ pub fn plan_extraction<'a>(
         let name = name_of(file);
         match Target::new(dir, file, replace).compare() {
             Ok(Some(_)) => others.present += 1,
-            Ok(None) => written.push((name, dir.join(name).symlink_metadata().is_ok())),
+            Ok(None) => match point.probe(name).await {
+                Ok(()) => written.push((name, dir.join(name).symlink_metadata().is_ok())),
+                Err(error) => drop(others.failed.insert(name.to_owned(), error)),
+            },
             Err(error) => drop(others.failed.insert(name.to_owned(), error)),
         }
     }
