@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 use jangada_client::Error;
 use jangada_client::internal::api::ArchiveStatus;
+use jangada_engine::internal::ReplicaExt;
 use jangada_engine::{Client, ClockKind, Replica, ReplicaOptions, run};
 use jangada_files::{Attributes, FeatureLevel, FileStore};
 use jangada_net::internal::lock;
@@ -84,7 +85,8 @@ impl Cluster {
         let mut options = ReplicaOptions::new(identity, 1, disk.storage().unwrap());
         options.machine =
             std::rc::Rc::new(|| Box::new(FileStore::default().with_level(FeatureLevel::NEWEST)));
-        let server = Replica::start(options).unwrap().handle();
+        let server =
+            Replica::start_with_clock(options, Arc::new(Duration::default)).unwrap().handle();
         let (store, progress) = (Arc::new(Store::default()), Progress::default());
         let archive = Archive::new(store.clone(), "k".repeat(32).parse().unwrap());
         archive.check(Uuid::max()).await.unwrap();

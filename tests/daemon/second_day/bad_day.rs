@@ -111,7 +111,10 @@ fn a_plan_names_renamed_keys_and_exceeded_limits() {
     site.run("jangada rm a; jangada rm b; jangada limits --files 1");
     site.expect_refusal("jangada restore saved -n", "run `jangada limits --files 2`");
     // Only the second restore changes nothing.
-    assert_eq!(site.run("for _ in 1 2; do jangada restore saved -q || echo $?; done"), "1\n4\n");
+    assert_eq!(
+        site.run("for _ in 1 2; do jangada restore saved 2>errors || echo $?; done"),
+        "1\n4\n"
+    );
 }
 
 #[test]
