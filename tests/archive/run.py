@@ -513,9 +513,9 @@ def a_dry_run_names_the_files_of_a_missing_pack_unless_the_cluster_has_them():
 @test
 def a_bucket_stays_private_although_no_saved_file_is_left():
     with cluster(IN_FOLDER):
-        shell(ENV + "echo a | jangada put - scans/a; jangada bucket set scans --public '*'; jangada backup saved")
+        shell(ENV + "jangada bucket create scans --public '*'; echo a | jangada put - scans/a; jangada backup saved")
         for restore in [f"archive restore --at {point()}", "restore saved"]:
-            shell(ENV + "jangada bucket set scans --private; jangada rm -r scans/")
+            shell(ENV + "jangada bucket set scans --private; jangada rm -r scans/; jangada bucket create scans")
             refused(ENV + f"jangada {restore}", "public access has been removed since")
 
 

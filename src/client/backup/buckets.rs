@@ -18,6 +18,18 @@ use crate::bucket_rules::{FileFacts, RuleEffects};
 use crate::call::Client;
 use crate::error::Error;
 
+/// How a cluster is related to a backup. A private bucket may vanish with its last file, so the saved
+/// cluster cannot tell whether a missing bucket was deleted or made private.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Target {
+    /// It is not known to be the cluster that was saved.
+    Other,
+    /// It is the saved cluster, and a missing bucket counts as private.
+    Origin,
+    /// It is the saved cluster without any of the saved files, and a missing bucket counts as deleted.
+    EmptiedOrigin,
+}
+
 /// What a restore does to the settings of buckets.
 #[derive(Default)]
 pub(super) struct BucketPlan {
@@ -89,13 +101,12 @@ impl BucketPlan {
 }
 
 impl Client {
-    /// Decides which buckets get their saved settings, and adds the others to the report. `is_origin`
-    /// says whether this is known to be the cluster that was saved.
+    /// Decides which buckets get their saved settings, and adds the others to the report.
     pub(super) async fn plan_buckets(
         &self,
         manifest: &Manifest,
         RestoreOptions { replace, expiry, .. }: RestoreOptions,
-        is_origin: bool,
+        target: Target,
         report: &mut RestoreReport,
     ) -> Result<BucketPlan, Error> {
         let (mut saved, mut plan) = (manifest.buckets().clone(), BucketPlan::default());
@@ -120,7 +131,7 @@ impl Client {
             let obstacle = match &manifest.doubt {
                 _ if replace => None,
                 Some(_) => Some("the manifest may be damaged"),
-                None => self.obstacle(&name, (&plan.present(&name), &settings), is_origin).await?,
+                None => self.obstacle(&name, (&plan.present(&name), &settings), target).await?,
             };
             match obstacle {
                 None => drop(plan.wanted.insert(name, settings)),
@@ -139,19 +150,21 @@ impl Client {
         &self,
         name: &str,
         (present, saved): (&BucketSettings, &BucketSettings),
-        is_origin: bool,
+        target: Target,
     ) -> Result<Option<&'static str>, Error> {
+        const MADE_PRIVATE: &str = "its public access has been removed since";
         // An interrupted restore leaves a bucket with all its settings but the quota.
         if present == saved || *present == without_quota(saved) {
             return Ok(None);
         } else if *present != BucketSettings::default() {
             return Ok(Some("it has other settings"));
-        } else if is_origin && saved.is_public() {
-            return Ok(Some("its public access has been removed since"));
+        } else if target == Target::Origin && saved.is_public() {
+            return Ok(Some(MADE_PRIVATE));
         } else if !saved.is_public() && saved.cors.is_empty() && saved.expiry.is_empty() {
             return Ok(None);
         }
         match self.bucket_details(name).await {
+            Ok(_) if target == Target::EmptiedOrigin && saved.is_public() => Ok(Some(MADE_PRIVATE)),
             Ok(Bucket { files: 1.., .. }) => {
                 Ok(Some("it has files without those settings, which could publish or delete them"))
             }
