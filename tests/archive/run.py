@@ -378,7 +378,7 @@ def names_are_read_without_the_contents_and_one_file_without_the_others():
             Path("files", folder, str(number)).write_bytes(random.Random(number).randbytes(size))
     with garage(), proxy() as between, cluster(TURN_ON.strip() + " --servers 1"):
         shell(ENV + "jangada sync files files/; jangada archive now")
-        for command, most in ("ls", 6 << 20), ("restore --to out files/small/7/57", 1 << 20):
+        for command, most in ("ls", 5 << 20), ("restore --to out files/small/7/57", 1 << 20):
             between.sizes.clear()
             shell(ENV + "jangada archive " + command)
             assert sum(between.sizes) < most, between.sizes

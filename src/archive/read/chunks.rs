@@ -181,7 +181,7 @@ impl Chunks {
         Ok(None)
     }
 
-    fn hint_of(&self, id: &ChunkId) -> Option<&Hint> {
+    pub(super) fn hint_of(&self, id: &ChunkId) -> Option<&Hint> {
         let place = self.places_of(id).next()?;
         let hints = &self.packs[place.pack as usize].hints;
         Some(&hints[hints.binary_search_by_key(&place.number, |it| it.0).ok()?].1)

@@ -178,8 +178,13 @@ impl Point {
             guess.learn(&id, length, is_needed);
             passed += length as u64;
             if is_needed && !fetched.contains_key(&id) {
-                let likely =
-                    |id: &ChunkId| chunks.stored_length(id).filter(|it| guess.is_likely(id, *it));
+                // All blocks of files are needed. One that a guess left out would be read twice: first
+                // as a gap between its neighbors.
+                let is_block = |id: &ChunkId| chunks.hint_of(id).is_some();
+                let likely = |next: &ChunkId| {
+                    let is_certain = is_block(&id) && is_block(next);
+                    chunks.stored_length(next).filter(|it| is_certain || guess.is_likely(next, *it))
+                };
                 let next = &leaves[place + 1..leaves.len().min(place + LOOKAHEAD)];
                 let batch = batches(next, |id| likely(id).unwrap_or(0)).next();
                 let ahead = batch.into_iter().flatten().filter(|id| likely(id).is_some());
