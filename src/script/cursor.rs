@@ -41,6 +41,8 @@ pub(crate) struct Cursor<'a> {
     semicolon_ends_word: bool,
     /// Whether a no-break space between two letters ends a word, as a space does.
     any_blank_ends_word: bool,
+    /// Whether blanks separate the servers of a list, as commas do.
+    blanks_separate_servers: bool,
     remarks: Vec<Remark>,
 }
 
@@ -68,11 +70,21 @@ impl<'a> Cursor<'a> {
         }
         let (semicolon_ends_word, any_blank_ends_word) = (false, false);
         let remarks = Vec::new();
-        Ok(Self { line, at: 0, variables, semicolon_ends_word, any_blank_ends_word, remarks })
+        let blanks_separate_servers = false;
+        Ok(Self {
+            line,
+            at: 0,
+            variables,
+            semicolon_ends_word,
+            any_blank_ends_word,
+            blanks_separate_servers,
+            remarks,
+        })
     }
 
     /// Parses the rest of the line. A no-break space inside a word belongs to it, because names may
-    /// have one; but if the line makes no sense that way, it separates words.
+    /// have one; but if the line makes no sense that way, it separates words. Likewise, `1 2`
+    /// is a list of servers only if the line has no other meaning, as `speed 1 2` has.
     pub(crate) fn read<T>(
         mut self,
         parse: impl Fn(&mut Self) -> Result<T>,
@@ -80,8 +92,13 @@ impl<'a> Cursor<'a> {
         let start = self.clone();
         let mut parsed = parse(&mut self);
         if parsed.is_err() && self.line.contains(|c: char| !c.is_ascii() && is_blank(c)) {
-            self = Self { any_blank_ends_word: true, ..start };
+            self = Self { any_blank_ends_word: true, ..start.clone() };
             parsed = parse(&mut self);
+        }
+        if parsed.is_err() {
+            let any_blank_ends_word = self.any_blank_ends_word;
+            self = Self { blanks_separate_servers: true, any_blank_ends_word, ..start };
+            parsed = parse(&mut self).or(parsed);
         }
         match parsed {
             Ok(value) => Ok((value, self.remarks)),
@@ -105,6 +122,10 @@ impl<'a> Cursor<'a> {
 
     pub(crate) fn semicolon_ends_word(&self) -> bool {
         self.semicolon_ends_word
+    }
+
+    pub(crate) fn blanks_separate_servers(&self) -> bool {
+        self.blanks_separate_servers
     }
 
     pub(crate) fn ignore_question_mark(&mut self) {

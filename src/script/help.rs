@@ -90,7 +90,7 @@ pub fn help_for(topic: &str) -> Result<String, String> {
     let Some(word) = word.or_else(|| expectation(topic).filter(|_| definition.is_none())) else {
         return definition.ok_or_else(|| {
             let known = keywords::names(keywords::all()).chain(glossary::names());
-            let advice = match keywords::nearest(command, known) {
+            let advice = match keywords::suggestion(command, known) {
                 Some(near) => format!("did you mean `help {near}`?"),
                 None => "`help` lists the commands".to_owned(),
             };

@@ -40,6 +40,18 @@ pub(super) fn speed(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Order(Order::Speed { servers, latency }))
 }
 
+/// Parses the arguments of `throttle`, which are those of `speed` with a default.
+pub(super) fn throttle(c: &mut Cursor<'_>) -> Result<Statement> {
+    let mut ahead = c.clone();
+    match value::servers(&mut ahead) {
+        Ok(servers) if ahead.at_end() => {
+            *c = ahead;
+            Ok(Statement::Order(Order::Speed { servers, latency: value::SLOW }))
+        }
+        _ => speed(c),
+    }
+}
+
 pub(super) fn disk(c: &mut Cursor<'_>) -> Result<Statement> {
     let servers = value::servers(c)?;
     Ok(Statement::Order(match stall_or_latency(c)? {

@@ -113,7 +113,7 @@ fn keyword(
     help: &str,
 ) -> Result<&'static Keyword> {
     keywords::find(words.clone(), &token.text).ok_or_else(|| {
-        let advice = match keywords::nearest(&token.text, keywords::names(words)) {
+        let advice = match keywords::suggestion(&token.text, keywords::names(words)) {
             Some(near) => format!("did you mean `{near}`?"),
             None => format!("`{help}` lists the valid ones"),
         };

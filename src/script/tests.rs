@@ -106,6 +106,32 @@ fn every_keyword_has_help_and_a_valid_example() {
 }
 
 #[test]
+fn natural_words_and_lists_with_blanks_mean_the_usual_commands() {
+    let parsed = |line| crate::parse::parse(line, &Variables::new()).unwrap();
+    for (natural, usual) in [
+        ("create 6", "add 6"),
+        ("spawn server 6", "add 6"),
+        ("throttle 2", "speed 2 slow"),
+        ("slow 1 2 200 ms", "speed 1,2 200ms"),
+        ("throttle leader fast", "speed leader fast"),
+        ("kill 1 2", "crash 1,2"),
+        ("kill servers S1 S2, S3", "crash 1,2,3"),
+        ("revive 3", "recover 3"),
+        ("isolate 2", "partition 2"),
+        ("partition 1 2 | 3 4", "partition 1,2 | 3,4"),
+        ("cut 1 2 -> 3 4", "cut 1,2 -> 3,4"),
+        ("members 1 2 3", "members 1,2,3"),
+        ("clock-rate 1 2 0.5", "clock-rate 1,2 0.5"),
+        ("set x 5", "write x 5"),
+        // A line that has a meaning without a list keeps that.
+        ("speed 3 2", "speed 3 2ms"),
+    ] {
+        assert_eq!(parsed(natural), parsed(usual), "{natural}");
+    }
+    assert!(help().starts_with("Servers\n  create, throttle, kill, "));
+}
+
+#[test]
 fn help_explains_the_words_of_raft() {
     for name in glossary::names() {
         let text = help_for(name).unwrap();
@@ -448,7 +474,7 @@ fn wrong_arguments_report_what_was_expected() {
             "`leader` is not allowed in a list; use the numbers of servers".into(),
             "leader",
         ),
-        ("crash 1 2", "expected the end of the line, found `2`".into(), "2"),
+        ("crash 1 2s", "expected the end of the line, found `2s`".into(), "2s"),
         (
             "crash 99999999999999999999",
             "the number of the server is too large".into(),

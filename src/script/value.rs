@@ -178,13 +178,22 @@ pub(crate) fn server_list(c: &mut Cursor<'_>) -> Result<Vec<ServerId>> {
 
 fn list(c: &mut Cursor<'_>, first: ServerId) -> Result<Vec<ServerId>> {
     let mut list = vec![first];
-    while c.eat_symbol(",") {
+    while c.eat_symbol(",") || c.blanks_separate_servers() && is_server_next(c) {
         let next = server_number(c, "another server number after the comma")?;
         if !list.contains(&next) {
             list.push(next);
         }
     }
     Ok(list)
+}
+
+/// Whether a server comes next, and not a value such as `0.5`, `10%` or `200 ms`.
+fn is_server_next(c: &Cursor<'_>) -> bool {
+    let mut ahead = c.clone();
+    server_number(&mut ahead, "").is_ok()
+        && !ahead.eat_symbol(".")
+        && !ahead.eat_symbol("%")
+        && !ahead.next_word("").is_ok_and(|word| jangada_text::is_unit_of_time(&word.text))
 }
 
 pub(crate) fn server_number(c: &mut Cursor<'_>, what: &str) -> Result<ServerId> {
@@ -201,6 +210,8 @@ pub(crate) fn one_server(c: &mut Cursor<'_>) -> Result<OneServer> {
 }
 
 fn element(c: &mut Cursor<'_>, what: &str) -> Result<Token> {
+    // People write `kill server 2`.
+    let _ = ["server", "servers", "node"].iter().any(|noun| c.eat_keyword(noun));
     let token = c.next_element()?;
     if token.text.is_empty() { Err(c.expected(what)) } else { Ok(token) }
 }

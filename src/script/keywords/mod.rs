@@ -1,8 +1,10 @@
 //! The table of keywords gives each word that can begin a line its parser, its help and its
 //! completions. It is the only source of all three, so they cannot disagree.
 
+mod guesses;
 mod orders;
 
+pub(crate) use guesses::suggestion;
 use orders::{BY_HAND, DISKS, LINKS, MEMBERS, SERVERS};
 
 use super::cursor::{Cursor, Result};

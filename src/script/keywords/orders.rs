@@ -10,7 +10,31 @@ use crate::{interventions, orders};
 
 pub(super) const SERVERS: &[Keyword] = &[
     Keyword {
-        names: &["crash", "kill"],
+        names: &["create", "spawn"],
+        usage: "create SERVER [learner]",
+        help: "Creates a server with this number, and adds it to the cluster, as `add` does",
+        example: "create 6",
+        arguments: "NUMBERS learner",
+        grammar: Grammar::Order(orders::add),
+    },
+    Keyword {
+        names: &["throttle", "slow"],
+        usage: "throttle SERVERS [fast|normal|slow|DURATION]",
+        help: "Slows servers down, as `speed` does; the default is `slow`, and `fast` ends it",
+        example: "throttle 2",
+        arguments: "SERVERS fast/normal/slow",
+        grammar: Grammar::Order(orders::throttle),
+    },
+    Keyword {
+        names: &["kill"],
+        usage: "kill SERVERS",
+        help: "Kills servers, as `crash` does; `recover` restarts them",
+        example: "kill leader",
+        arguments: "SERVERS",
+        grammar: Grammar::Order(|c| orders::about(c, Order::Crash)),
+    },
+    Keyword {
+        names: &["crash"],
         usage: "crash SERVERS",
         help: "Crashes servers; writes that were not fsynced are lost",
         example: "crash leader",
@@ -18,7 +42,7 @@ pub(super) const SERVERS: &[Keyword] = &[
         grammar: Grammar::Order(|c| orders::about(c, Order::Crash)),
     },
     Keyword {
-        names: &["recover", "recovery"],
+        names: &["recover", "recovery", "revive", "restart"],
         usage: "recover SERVERS",
         help: "Restarts crashed servers from the data on their disks",
         example: "recover 3",
@@ -294,7 +318,7 @@ pub(super) const DISKS: &[Keyword] = &[
 
 pub(super) const LINKS: &[Keyword] = &[
     Keyword {
-        names: &["partition"],
+        names: &["partition", "isolate"],
         usage: "partition SERVERS | SERVERS ...",
         help: "Cuts all links between groups of servers; servers not named form another group",
         example: "partition 1,2 | 3,4,5",
