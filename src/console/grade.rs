@@ -84,7 +84,7 @@ fn type_in(lesson: &Lesson, work: Work) -> Result<Session, String> {
         let before = session.debugger.now();
         // As at the prompt, a move that fails is just a move.
         let _ = session.carry_out(line).map_err(|it| it.to_string())?;
-        if session.attempt.as_ref().and_then(Attempt::verdict).is_some_and(|it| it.passed) {
+        if has_passed(&session) {
             return Ok(session);
         }
         let replays =
@@ -97,9 +97,14 @@ fn type_in(lesson: &Lesson, work: Work) -> Result<Session, String> {
             ));
         }
     }
-    work.mistake.map_or(Ok(()), Err)?;
-    session.carry_out("check").map_err(|it| it.to_string())?.map_err(|it| it.to_string())?;
+    let checked = session.carry_out("check").map_err(|it| it.to_string())?;
+    work.mistake.filter(|_| !has_passed(&session)).map_or(Ok(()), Err)?;
+    checked.map_err(|it| it.to_string())?;
     Ok(session)
+}
+
+fn has_passed(session: &Session) -> bool {
+    session.attempt.as_ref().and_then(Attempt::verdict).is_some_and(|it| it.passed)
 }
 
 #[cfg(test)]
@@ -123,6 +128,8 @@ mod tests {
             &format!("timer 2 expire\nplay 100ms\ncheck\nrewind 100ms\n{RIGHT}"),
             &format!("timer 2 expire\nstep 6\nagain\n{RIGHT}"),
             &format!("{RIGHT}quit\nagain"),
+            &format!("tmier all expire\ncrash all\n{RIGHT}"),
+            "timer all expire\nwait 100ms\ntimer 2 exipre\npartition 1\ntimer 2 expire",
             &format!("{RIGHT}save ana.jangada\nagain"),
             "0.1s> tmier\n0.1s> crash all\n0.1s> timer all expire\n0.1s> timer 2 expire\n0.1s> save a\n0.1s> again",
             &format!("{RIGHT}play 100ms\ngoto 0s"),
@@ -152,8 +159,8 @@ mod tests {
             assert_eq!(passes("split-vote", &format!("{RIGHT}{undo}")), Ok(false), "{undo}");
         }
         for (text, reason) in [
-            ("play 1ms\npartition 2\ncrash 1\ncheck", "line 2: `partition` is not allowed"),
-            ("crash 1\nplay 1s\ncarsh 2", "line 3: "),
+            ("play 1ms\npartition 2\ncheck", "line 2: `partition` is not allowed"),
+            ("play 1ms\nplay 1s\ncarsh 1", "line 3: "),
             ("crash all\nplay 24h", "more than 20 min"),
         ] {
             let refused = passes("new-leader", text).unwrap_err();

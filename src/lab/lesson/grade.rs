@@ -2,7 +2,7 @@
 //! afterwards.
 //!
 //! Settings, set-up and goal are always the lesson's own. Of the student's file only the moves
-//! count, and only if the lesson allows every one.
+//! count, and only those that the lesson allows.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,11 +42,12 @@ impl Lesson {
     /// # Errors
     /// Why it does not count: it is no scenario, is for another lesson or breaks this one's rules.
     pub fn grade(&self, text: &str) -> Result<Verdict, String> {
-        let Work { prediction, lines, orders, .. } = self.moves(text)?;
-        match self.kind {
+        let Work { prediction, lines, orders, mistake, .. } = self.moves(text)?;
+        let verdict = match self.kind {
             Kind::Predict => self.judge_prediction(prediction),
             Kind::Make | Kind::Break => self.verdict(&lines, &self.goal, orders),
-        }
+        }?;
+        mistake.filter(|_| !verdict.passed).map_or(Ok(verdict), Err)
     }
 
     pub(super) fn judge_prediction(&self, choice: Option<usize>) -> Result<Verdict, String> {
@@ -68,7 +69,8 @@ impl Lesson {
 
     /// Returns the set-up, followed by the moves of a text.
     pub(super) fn run_of(&self, text: &str) -> Result<Scenario, String> {
-        scenario(&[&self.setup, &self.moves(text)?.lines])
+        let Work { lines, mistake, .. } = self.moves(text)?;
+        mistake.map_or_else(|| scenario(&[&self.setup, &lines]), Err)
     }
 
     /// Runs the set-up alone, and returns the moment at which the student begins.
@@ -91,7 +93,7 @@ impl Lesson {
         )
     }
 
-    /// Reads a text that has no mistake, and returns its lines as those of a scenario.
+    /// Reads a text, and returns its lines as those of a scenario.
     fn moves(&self, text: &str) -> Result<Work, String> {
         let mut work = self.read(text)?;
         if work.needs_prompt {
@@ -102,7 +104,7 @@ impl Lesson {
             );
         }
         work.lines.insert(0, Statement::AsTyped.to_string());
-        work.mistake.take().map_or(Ok(work), Err)
+        Ok(work)
     }
 
     fn verdict(&self, moves: &[String], goal: &[String], orders: usize) -> Result<Verdict, String> {

@@ -251,7 +251,7 @@ fn the_variables_of_a_set_up_can_be_used_and_not_changed() {
                 == goal expect role $old dead";
     let lesson = Lesson::parse("own", text).unwrap();
     assert!(lesson.grade("crash $old").unwrap().passed);
-    let refused = lesson.grade("\nlet old = follower\ncrash $old").unwrap_err();
+    let refused = lesson.grade("\nlet old = follower").unwrap_err();
     assert!(
         refused.starts_with("line 2: the lesson already uses the variable `$old`"),
         "{refused}"

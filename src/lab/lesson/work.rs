@@ -18,11 +18,11 @@ const MAX_LINES: usize = 2_000;
 pub struct Work {
     /// The first prediction.
     pub(super) prediction: Option<usize>,
-    /// The lines before the first mistake.
+    /// The lines that the prompt would have accepted.
     pub lines: Vec<String>,
     /// Whether some of them, such as `play` or `check`, are understood at a prompt only.
     pub needs_prompt: bool,
-    /// What is wrong with the line after them.
+    /// What is wrong with the first other line. It matters only if the accepted lines do not pass.
     pub mistake: Option<String>,
     pub(super) orders: usize,
 }
@@ -84,10 +84,16 @@ impl Lesson {
         let parse =
             |lines: &[&str]| Scenario::parse([&bound, lines].concat().join("\n").as_bytes());
         let given = parse(&rest).or_else(|error| {
-            let Some(first) = error.errors.first() else { return Err(error) };
-            let before = rest.len().min(first.number.saturating_sub(bound.len() + 1));
-            mistakes.insert(before + 1, first.error.to_string());
-            parse(&rest[..before])
+            for it in &error.errors {
+                let number = it.number.saturating_sub(bound.len()).max(1);
+                mistakes.entry(number).or_insert(it.error.to_string());
+                rest.get_mut(number - 1).into_iter().for_each(|line| *line = "");
+            }
+            // The parser lists only so many errors. Ignore the text from the next one on.
+            parse(&rest).or_else(|error| {
+                let Some(first) = error.errors.first() else { return Err(error) };
+                parse(&rest[..rest.len().min(first.number.saturating_sub(bound.len() + 1))])
+            })
         });
         let given = given.map_err(|error| error.to_string())?;
         let repeated = self.setup_steps_in(&given)?.max(bound.len());
@@ -109,10 +115,7 @@ impl Lesson {
             }
             work.orders += usize::from(matches!(it, Move::Order(_)));
         }
-        if let Some((number, why)) = mistakes.pop_first() {
-            lines.retain(|other, _| *other < number);
-            work.mistake = Some(format!("line {number}: {why}"));
-        }
+        work.mistake = mistakes.pop_first().map(|(number, why)| format!("line {number}: {why}"));
         if self.kind == Kind::Predict {
             // Nothing but the prediction counts.
             let (prediction, mistake) = (work.prediction, work.mistake);
