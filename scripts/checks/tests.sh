@@ -36,7 +36,10 @@ test_program() {
     client) needs curl && wants nginx rsync exfat ;;
     daemon) needs curl && wants promtool ip strace ;;
     # These tests start Python a thousand times, and a shim like pyenv's would take longer than they do.
-    exercise) needs python clippy && PATH=$(dirname "$(python3 -c 'import sys; print(sys.executable)')"):$PATH ;;
+    exercise)
+        needs python clippy && PATH=$(dirname "$(python3 -c 'import sys; print(sys.executable)')"):$PATH
+        [[ $* == *released_folders* ]] || { wants go && PATH=$PWD/target/tools/go/bin:$PATH; }
+        ;;
     http) wants curl sse ;;
     esac
     cargo_test --test "$@"
@@ -47,7 +50,7 @@ check_old_exercises() {
     test_program exercise released_folders
 }
 
-# Runs both solutions of the exercise through 2,000 seeds, and the whole check for each planted mistake.
+# Runs each solution of the exercise through 1,000 seeds, and the whole check for each planted mistake.
 check_solutions() {
     build_optimized && JANGADA_THOROUGH=1 test_program exercise "${as_optimized[@]:?}" -- the_stages mistakes
 }

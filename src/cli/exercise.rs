@@ -11,8 +11,8 @@ use clap::{Args, Subcommand, value_parser};
 use jangada::script::Scenario;
 use jangada_daemon::internal::replace;
 use jangada_exercise::internal::{
-    Check, Failure, LANGUAGES, Node, Program, Stage, install, read_scenario, situation, trace,
-    write_skeleton,
+    Check, Failure, Finding, LANGUAGES, Mode, Node, Program, Stage, install, read_scenario,
+    situation, trace, write_skeleton,
 };
 use jangada_script::internal::{EXERCISE, pluralize};
 use jangada_web::internal::exercise_subject;
@@ -68,19 +68,38 @@ struct CheckArguments {
     /// The implementation's directory; with several directories, the output is CSV
     #[arg(value_name = "DIR", required = true, value_parser = directory())]
     dirs: Vec<PathBuf>,
-    /// Check only this stage [default: all, up to the first that fails]
+    /// Check these stages, up to the first that fails [default: those in the directory's
+    /// exercise.toml]
     #[arg(long, value_name = "NAME", ignore_case = true, value_parser = stage())]
-    stage: Option<Stage>,
+    #[arg(value_delimiter = ',')]
+    stage: Vec<Stage>,
     /// The number of runs with random faults, in each stage
     #[arg(long, value_name = "N", default_value_t = 50)]
     #[arg(value_parser = value_parser!(u64).range(..=1_000_000))]
     seeds: u64,
     /// Run this scenario file instead of the built-in situations and seeds
     #[arg(long, value_name = "FILE", value_parser = own_scenario, conflicts_with = "seeds")]
-    scenario: Option<(String, Scenario)>,
+    scenario: Option<OwnScenario>,
     /// Print CSV even for one directory
     #[arg(long)]
     csv: bool,
+    #[command(flatten)]
+    strictness: Strictness,
+}
+
+#[derive(Args, Clone)]
+struct Strictness {
+    /// Judge only safety, durability and progress, and accept designs beyond figure 2, such as
+    /// pre-vote
+    #[arg(long)]
+    relaxed: bool,
+}
+
+#[derive(Clone)]
+struct OwnScenario {
+    path: String,
+    text: String,
+    scenario: Scenario,
 }
 
 #[derive(Args, Clone)]
@@ -95,6 +114,8 @@ struct Show {
     trace: bool,
     #[command(flatten)]
     serving: Serving,
+    #[command(flatten)]
+    strictness: Strictness,
 }
 
 #[derive(Args)]
@@ -113,6 +134,8 @@ struct NodeArguments {
     /// Server N listens on PORT + N
     #[arg(long, default_value_t = 3000, value_parser = value_parser!(u16).range(1000..=65_000))]
     port: u16,
+    #[command(flatten)]
+    strictness: Strictness,
 }
 
 fn stage() -> impl TypedValueParser<Value = Stage> {
@@ -122,10 +145,10 @@ fn stage() -> impl TypedValueParser<Value = Stage> {
     })
 }
 
-fn own_scenario(path: &str) -> Result<(String, Scenario), String> {
+fn own_scenario(path: &str) -> Result<OwnScenario, String> {
     let text =
         jangada_text::read(path.as_ref(), MAX_SCENARIO_BYTES).map_err(|it| it.to_string())?;
-    Ok((path.to_owned(), read_scenario(path, &text)?))
+    Ok(OwnScenario { path: path.to_owned(), scenario: read_scenario(path, &text)?, text })
 }
 
 pub(crate) fn run(Arguments { verb }: &Arguments) -> Outcome {
@@ -141,7 +164,7 @@ pub(crate) fn run(Arguments { verb }: &Arguments) -> Outcome {
 }
 
 fn build(dir: &Path) -> Result<std::sync::Arc<Program>, super::Failure> {
-    Program::check_folder(dir).map_err(invalid)?;
+    Program::stages(dir).map_err(invalid)?;
     Program::build(dir).map_err(failed)
 }
 
@@ -165,9 +188,15 @@ impl New {
 }
 
 impl CheckArguments {
-    fn stages(&self) -> impl Iterator<Item = Stage> {
-        let only = self.stage.or(self.scenario.as_ref().map(|_| Stage::Figure8));
-        Stage::ALL.into_iter().filter(move |stage| only.is_none_or(|only| only == *stage))
+    /// Returns the stages that a folder is checked in, in their order.
+    fn stages(&self, dir: &Path) -> Result<Vec<Stage>, super::Failure> {
+        let declared = Program::stages(dir).map_err(invalid)?;
+        let chosen = match &self.scenario {
+            _ if !self.stage.is_empty() => self.stage.clone(),
+            Some(own) => vec![Mode::of_scenario(&own.text, &declared).stage.max(Stage::Figure8)],
+            None => declared,
+        };
+        Ok(Stage::ALL.into_iter().filter(|stage| chosen.contains(stage)).collect())
     }
 
     fn name_of(&self, stage: Stage) -> &str {
@@ -175,28 +204,35 @@ impl CheckArguments {
     }
 
     /// Checks a folder up to its first failure, which it leaves there for `show`. `found` gets
-    /// the run and the rule of that at once, because shrinking takes a while.
+    /// the run and the finding of that at once, because shrinking takes a while.
     fn check(
         &self,
         dir: &Path,
         mut passed: impl FnMut(Stage),
-        found: impl Fn(Stage, &str, &str),
+        found: impl Fn(Stage, &str, &Finding),
     ) -> Result<Option<(Stage, Failure)>, super::Failure> {
         let (program, path) = (build(dir)?, dir.join(FAILURE));
         let jobs = std::thread::available_parallelism().map_or(1, NonZero::get).min(MAX_JOBS);
-        for stage in self.stages() {
+        let is_relaxed = self.strictness.relaxed;
+        for stage in self.stages(dir)? {
+            let mode = Mode { stage, is_relaxed };
             let checked = match &self.scenario {
-                Some((name, scenario)) => {
-                    Check::run_own(&program, stage, name, scenario).inspect(|failure| {
-                        failure.iter().for_each(|it| found(stage, name, &it.finding.name));
+                Some(OwnScenario { path, scenario, .. }) => {
+                    Check::run_own(&program, mode, path, scenario).inspect(|failure| {
+                        failure.iter().for_each(|it| found(stage, path, &it.finding));
                     })
                 }
-                None => Check::run(&program, stage, self.seeds, jobs, |origin, it| {
-                    found(stage, origin, &it.name);
+                None => Check::run(&program, mode, self.seeds, jobs, |origin, it| {
+                    found(stage, origin, it);
                 }),
             };
-            let heading = format!("# This run has failed the check `{}`.\n", self.name_of(stage));
+            let flag = if is_relaxed { ", with --relaxed" } else { "" };
+            let heading =
+                format!("# This run has failed the check `{}`{flag}.\n", self.name_of(stage));
             if let Some(failure) = checked.map_err(failed)? {
+                if failure.finding.is_inconclusive() {
+                    return Ok(Some((stage, failure)));
+                }
                 let mark = format!("machine {EXERCISE}\n");
                 let lines = failure.scenario.to_string().replace(&mark, "");
                 // A link in its place must not be followed.
@@ -208,8 +244,8 @@ impl CheckArguments {
                 }
                 return Ok(Some((stage, failure)));
             }
-            let is_outdated =
-                |text: String| text.starts_with(&heading) || self.stages().count() > 1;
+            let is_whole = self.stage.is_empty() && self.scenario.is_none();
+            let is_outdated = |text: String| text.starts_with(&heading) || is_whole;
             if path.is_file()
                 && jangada_text::read(&path, MAX_SCENARIO_BYTES).is_ok_and(is_outdated)
             {
@@ -227,11 +263,13 @@ impl CheckArguments {
             let runs = self
                 .scenario
                 .as_ref()
-                .map_or(format!("{situations} and {seeds}"), |(name, _)| name.clone());
+                .map_or(format!("{situations} and {seeds}"), |own| own.path.clone());
             print(format_args!("{:12} passes {runs}\n", self.name_of(stage)));
         };
-        let failure = self.check(dir, passed, |stage, origin, rule| {
-            print(format_args!("{:12} FAILS in {origin}: {rule}\n", self.name_of(stage)));
+        let failure = self.check(dir, passed, |stage, origin, finding| {
+            let verdict = if finding.is_inconclusive() { "cannot be judged" } else { "FAILS" };
+            let (stage, rule) = (self.name_of(stage), &finding.name);
+            print(format_args!("{stage:12} {verdict} in {origin}: {rule}\n"));
         })?;
         if let Some((_, Failure { finding, scenario, .. })) = &failure {
             let lines = scenario.to_string().trim_end().replace('\n', "\n  ");
@@ -250,17 +288,20 @@ impl CheckArguments {
         for dir in &self.dirs {
             let mut passed = 0;
             let checked = self.check(dir, |_| passed += 1, |_, _, _| {});
-            let [result, stage, rule, detail] = match &checked {
-                Ok(None) => ["pass", "", "", ""],
-                Ok(Some((_, it))) if it.finding.is_of_setup() => {
-                    ["error", "", "", &it.finding.what]
+            let detail = match &checked {
+                Ok(failure) => {
+                    failure.as_ref().map(|(_, it)| it.finding.summary()).unwrap_or_default()
                 }
-                Ok(Some((stage, it))) => {
-                    ["fail", self.name_of(*stage), &it.finding.name, &it.finding.what]
-                }
-                Err(error) => ["error", "", "", &error.why[..error.why.floor_char_boundary(300)]],
+                Err(error) => error.why[..error.why.floor_char_boundary(300)].to_owned(),
             };
-            print_row([&dir.to_string_lossy(), result, &passed.to_string(), stage, rule, detail])?;
+            let [result, stage, rule] = match &checked {
+                Ok(None) => ["pass", "", ""],
+                Ok(Some((stage, it))) if !it.finding.is_error() => {
+                    ["fail", self.name_of(*stage), &it.finding.name]
+                }
+                _ => ["error", "", ""],
+            };
+            print_row([&dir.to_string_lossy(), result, &passed.to_string(), stage, rule, &detail])?;
             all_pass &= result == "pass";
         }
         Ok(exit_code(all_pass))
@@ -273,8 +314,7 @@ impl Show {
         let (scenario, program) =
             (read_scenario(&name, &text).map_err(invalid)?, build(&self.dir)?);
         if self.trace {
-            let finding =
-                trace(&program, &scenario, Stage::of_scenario(&text), print).map_err(failed)?;
+            let finding = trace(&program, &scenario, self.mode(&text), print).map_err(failed)?;
             finding.iter().for_each(|finding| print(format_args!("\n{finding:#}\n")));
             return Ok(exit_code(finding.is_none()));
         }
@@ -282,10 +322,15 @@ impl Show {
         let show = self.clone();
         let prepare = move || {
             let (name, text) = show.scenario().unwrap_or_else(|_| (name.clone(), text.clone()));
-            install(Program::build(&show.dir), Stage::of_scenario(&text));
+            install(Program::build(&show.dir), show.mode(&text));
             (name, text)
         };
         serve(exercise_subject(prepare), &self.serving)
+    }
+
+    fn mode(&self, scenario: &str) -> Mode {
+        let mode = Mode::of_scenario(scenario, &Program::stages(&self.dir).unwrap_or_default());
+        Mode { is_relaxed: mode.is_relaxed || self.strictness.relaxed, ..mode }
     }
 
     /// Returns the name and the text of the run.
@@ -293,7 +338,7 @@ impl Show {
         let path = match self.run.as_deref() {
             None if self.dir.join(FAILURE).exists() => self.dir.join(FAILURE),
             None | Some("free") => return Ok(("a free run".to_owned(), FREE_RUN.to_owned())),
-            Some(name) => match situation(name) {
+            Some(name) => match situation(name, self.strictness.relaxed) {
                 Some(text) => return Ok((name.to_owned(), text)),
                 None => name.into(),
             },
@@ -316,7 +361,8 @@ impl NodeArguments {
             )));
         }
         let say = |line| print(format_args!("{line}\n"));
-        let node = Node { program: build(&self.dir)?, id, servers, base_port, say };
+        let (program, is_relaxed) = (build(&self.dir)?, self.strictness.relaxed);
+        let node = Node { program, id, servers, base_port, is_relaxed, say };
         Err(failed(node.run().map_err(failed)?))
     }
 }

@@ -28,7 +28,7 @@ pub use crate::foreign::{
 pub use crate::messages::StateSummary;
 pub use crate::order::{
     Intervention, LinkSet, MESSAGE_KINDS, MeantExt, MessageAction, MessageChoice, MessageFilter,
-    OrderExt, Rate, ServersExt, TimerAction, text,
+    OrderExt, Rate, ServersExt, ServiceAction, ServiceCall, TimerAction, text,
 };
 pub use crate::panic::{Panic, catch_panics, panic_text};
 pub use crate::record::RecorderExt;

@@ -2,12 +2,13 @@
 
 use crate::protocol::{Event, Message, Role};
 use crate::referee::rules::{
-    APPEND, APPLY, BACK_UP, COMMIT, CONFLICT, CONSISTENCY, CRASH, FOLLOWER_COMMIT, HANG, KEEP,
-    MATCH_INDEX, OLD_TERM, PERSIST, Rule, SEND, START, STORM, UP_TO_DATE,
+    APPEND, APPLY, BACK_UP, COMMIT, COMPACTED, CONFLICT, CONSISTENCY, CRASH, FOLLOWER_COMMIT, HANG,
+    HEARTBEAT, KEEP, MATCH_INDEX, OLD_TERM, PERSIST, RESTORE, Rule, SEND, SEND_SNAPSHOT, START,
+    STORM, UP_TO_DATE,
 };
 
 /// The blanks that a rule belongs into, whatever the event.
-const OF_RULES: [(&[Rule], &[u8]); 8] = [
+const OF_RULES: [(&[Rule], &[u8]); 11] = [
     (&[CONSISTENCY, CONFLICT, KEEP, APPEND, FOLLOWER_COMMIT], &[10]),
     (&[SEND, BACK_UP, MATCH_INDEX, STORM], &[11]),
     (&[COMMIT], &[11, 12]),
@@ -16,11 +17,19 @@ const OF_RULES: [(&[Rule], &[u8]); 8] = [
     (&[PERSIST], &[15, 16]),
     (&[START], &[16]),
     (&[OLD_TERM], &[12, 17]),
+    (&[SEND_SNAPSHOT], &[20]),
+    (&[RESTORE], &[19]),
+    (&[COMPACTED], &[10, 23]),
 ];
 
 /// Names the blanks that an event leads to, and those of the rule that it has broken. `roles` are
-/// those of the server before and after the event.
-pub(crate) fn suspects(event: &Event, roles: (Role, Role), rule: Rule) -> Option<String> {
+/// those of the server before and after the event, and `has_snapshot` is whether it had one.
+pub(crate) fn suspects(
+    event: &Event,
+    roles: (Role, Role),
+    has_snapshot: bool,
+    rule: Rule,
+) -> Option<String> {
     let of_rule = OF_RULES.iter().filter(|(known, _)| known.iter().any(|it| it.name == rule.name));
     let mut blanks = handlers(event, roles.0).to_vec();
     // A server that steps down handles the same event again.
@@ -33,6 +42,10 @@ pub(crate) fn suspects(event: &Event, roles: (Role, Role), rule: Rule) -> Option
         blanks.extend(blanks.contains(&8).then_some(11));
     }
     blanks.extend(of_rule.flat_map(|(_, blanks)| *blanks));
+    if has_snapshot {
+        blanks.extend(blanks.contains(&16).then_some(19));
+        blanks.extend((rule.name == HEARTBEAT.name).then_some(20));
+    }
     blanks.sort_unstable();
     blanks.dedup();
     let numbers: Vec<_> = blanks.iter().map(u8::to_string).collect();
@@ -52,10 +65,15 @@ fn handlers(event: &Event, role: Role) -> &'static [u8] {
             (Role::Candidate, Message::RequestVoteReply { .. }) => &[5],
             (Role::Leader, Message::RequestVote { .. }) => &[6],
             (Role::Leader, Message::AppendEntries(_)) => &[7],
-            (Role::Leader, Message::AppendEntriesReply { .. }) => &[8],
+            (Role::Leader, Message::AppendEntriesReply(_) | Message::InstallSnapshotReply(_)) => {
+                &[8]
+            }
+            (_, Message::InstallSnapshot { .. }) => &[19, 21, 22],
             _ => &[],
         },
         Event::Command { .. } => &[9],
+        Event::Snapshot { .. } => &[18],
+        Event::Request(_) => &[24],
         Event::Start { .. } | Event::Timeout | Event::Heartbeat => &[],
     }
 }

@@ -14,16 +14,19 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::finding::Finding;
+use crate::process::PATIENCE;
 use crate::program::Program;
 use crate::referee::rules;
 use crate::sandbox;
 use crate::server::Exchange;
 use crate::shrink::shrink;
-use crate::stage::{Stage, Trial};
+use crate::stage::{Mode, Stage, Trial};
 
 /// The real time that the answers of a stage may take for each of its runs, and besides.
 const TIME_PER_RUN: Duration = Duration::from_secs(2);
 const TIME_PER_STAGE: Duration = Duration::from_secs(60);
+/// How often a run is tried while the host may be the reason why it gets no answer.
+const MAX_TRIES: usize = 3;
 /// The most steps that are compared between two runs.
 const MAX_COMPARED_STEPS: usize = 20_000;
 /// The most bytes of a line that a report shows, and of an answer that a step keeps.
@@ -34,7 +37,7 @@ const MAX_KEPT_BYTES: usize = 2048;
 #[derive(Clone)]
 pub struct Check {
     program: Arc<Program>,
-    stage: Stage,
+    mode: Mode,
     time_left: Arc<Mutex<Duration>>,
 }
 
@@ -46,6 +49,17 @@ pub struct Failure {
     pub finding: Finding,
     /// The shortest run with this mistake that was found.
     pub scenario: Scenario,
+}
+
+/// What one run of a scenario has shown.
+#[derive(Default)]
+struct Record {
+    finding: Option<Finding>,
+    /// The first steps, and the number of all.
+    steps: Vec<Step>,
+    step_count: usize,
+    /// The real time of all answers before the last, and that of the last.
+    took: (Duration, Duration),
 }
 
 /// One event of a run, with the beginnings of its two lines.
@@ -77,21 +91,21 @@ fn prefix(line: &str, max_bytes: usize) -> String {
 }
 
 impl Check {
-    fn new(program: &Arc<Program>, stage: Stage, runs: u64) -> Self {
+    fn new(program: &Arc<Program>, mode: Mode, runs: u64) -> Self {
         let time_left = Arc::new(Mutex::new(TIME_PER_STAGE + TIME_PER_RUN * runs as u32));
-        Self { program: program.clone(), stage, time_left }
+        Self { program: program.clone(), mode, time_left }
     }
 
     /// Runs a teacher's own scenario, under the rules of a stage. A failure is not shrunk.
     pub fn run_own(
         program: &Arc<Program>,
-        stage: Stage,
+        mode: Mode,
         origin: &str,
         scenario: &Scenario,
     ) -> io::Result<Option<Failure>> {
         let (origin, scenario) = (origin.to_owned(), scenario.clone());
         let trial = Trial { origin, scenario, closing: None, is_repeated: true };
-        let finding = Self::new(program, stage, 1).attempt(&trial)?;
+        let finding = Self::new(program, mode, 1).attempt(&trial)?;
         Ok(finding.map(|finding| Failure {
             origin: trial.origin,
             finding,
@@ -103,15 +117,15 @@ impl Check {
     /// the earliest run, however many threads there are. `found` is told of it before it is shrunk.
     pub fn run(
         program: &Arc<Program>,
-        stage: Stage,
+        mode: Mode,
         seeds: u64,
         jobs: usize,
         found: impl FnOnce(&str, &Finding),
     ) -> io::Result<Option<Failure>> {
-        let runs = stage.situations().len() as u64 + seeds;
-        let check = Self::new(program, stage, runs);
+        let runs = mode.stage.situations().len() as u64 + seeds;
+        let check = Self::new(program, mode, runs);
         let (shared, mut failed) = (check.clone(), Vec::new());
-        let attempt = move |number| shared.attempt(&stage.trial(number));
+        let attempt = move |number| shared.attempt(&mode.trial(number));
         run_seeds(0..runs, jobs, Duration::MAX, attempt, |number, finding| {
             failed.extend(finding.map(|it| (number, it)));
             failed.is_empty()
@@ -119,7 +133,7 @@ impl Check {
         let first = failed.into_iter().min_by_key(|(number, _)| *number);
         let failure = first
             .map(|(number, it)| {
-                let trial = stage.trial(number);
+                let trial = mode.trial(number);
                 found(&trial.origin, &it);
                 check.shrink(trial, it)
             })
@@ -131,11 +145,7 @@ impl Check {
     /// Runs a trial, and perhaps again to see that it repeats. A failure must do so in new
     /// processes.
     fn attempt(&self, trial: &Trial) -> io::Result<Option<Finding>> {
-        let (mut finding, mut first) = self.run_once(&trial.scenario)?;
-        // A busy machine can make any program late once.
-        if finding.as_ref().is_some_and(|it| it.is(rules::HANG) && first.len() > 1) {
-            (finding, first) = self.anew().run_once(&trial.scenario)?;
-        }
+        let Record { finding, steps: first, .. } = self.run_despite_load(&trial.scenario)?;
         match &finding {
             Some(finding) if is_final(finding) => return Ok(Some(finding.clone())),
             Some(_) => {}
@@ -143,8 +153,31 @@ impl Check {
             None => return Ok(None),
         }
         let check = if finding.is_some() { self.anew() } else { self.clone() };
-        let (again, second) = check.run_once(&trial.scenario)?;
+        let Record { finding: again, steps: second, .. } =
+            check.run_despite_load(&trial.scenario)?;
         Ok(again.filter(is_final).or_else(|| difference(&first, &second)).or(finding))
+    }
+
+    /// Runs a scenario, and repeats it in new processes if an answer is missing. That is the
+    /// program's fault only if it happens at the same event twice in a row, on a host that lets the
+    /// program answer all earlier events promptly.
+    fn run_despite_load(&self, scenario: &Scenario) -> io::Result<Record> {
+        let (mut record, mut stuck_at) = (self.run_once(scenario)?, None);
+        for tries in 1.. {
+            let Some(finding) = record.finding.as_mut().filter(|it| it.may_be_due_to_load()) else {
+                break;
+            };
+            let step = Some(record.step_count).filter(|it| *it > 1 && record.took.0 < PATIENCE);
+            if step.is_some() && step == stuck_at {
+                break;
+            }
+            if tries == MAX_TRIES || record.step_count == 1 {
+                (finding.name, finding.rule) = (rules::BUSY.name.to_owned(), rules::BUSY.text);
+                break;
+            }
+            (record, stuck_at) = (self.anew().run_once(scenario)?, step);
+        }
+        Ok(record)
     }
 
     /// Returns the same check with other processes.
@@ -152,29 +185,30 @@ impl Check {
         Self { program: self.program.anew(), ..self.clone() }
     }
 
-    fn run_once(&self, scenario: &Scenario) -> io::Result<(Option<Finding>, Vec<Step>)> {
-        let (steps, check) = (Rc::new(RefCell::new(Vec::new())), self.clone());
-        let recorded = steps.clone();
+    fn run_once(&self, scenario: &Scenario) -> io::Result<Record> {
+        let (record, check) = (Rc::new(RefCell::new(Record::default())), self.clone());
+        let recorded = record.clone();
         let watch = move |at, server, Exchange { input, output, took, .. }: &Exchange| {
-            let steps = &mut *recorded.borrow_mut();
-            if steps.len() < MAX_COMPARED_STEPS {
-                steps.push(Step::new(at, server, input, output));
+            let record = &mut *recorded.borrow_mut();
+            if record.steps.len() < MAX_COMPARED_STEPS {
+                record.steps.push(Step::new(at, server, input, output));
             }
+            record.step_count += 1;
+            record.took = (record.took.0 + record.took.1, *took);
             let time_left = &mut *lock(&check.time_left);
             *time_left = time_left.saturating_sub(*took);
             time_left.is_zero().then(|| Finding::new(rules::SLOW, at, "the program is too slow"))
         };
-        let finding = sandbox::run(&self.program, scenario, self.stage, Box::new(watch))?;
-        // Until the last stage, a run ends without a verdict where it comes to figure 8.
-        let counts = |it: &Finding| self.stage == Stage::Figure8 || !it.is(rules::OLD_TERM);
-        Ok((finding.filter(counts), steps.take()))
+        let finding = sandbox::run(&self.program, scenario, self.mode, Box::new(watch))?;
+        // In the stages before `figure-8`, a run ends without a verdict where it comes to that figure.
+        let counts = |it: &Finding| self.mode.stage >= Stage::Figure8 || !it.is(rules::OLD_TERM);
+        Ok(Record { finding: finding.filter(counts), ..record.take() })
     }
 
     fn shrink(&self, trial: Trial, finding: Finding) -> io::Result<Failure> {
         let mut failure = Failure { origin: trial.origin, finding, scenario: trial.scenario };
         if failure.finding.can_be_watched() {
-            let run =
-                |it: &Scenario| self.run_once(it).map(|(finding, steps)| (finding, steps.len()));
+            let run = |it: &Scenario| self.run_once(it).map(|it| (it.finding, it.step_count));
             shrink(&mut failure, trial.closing, &run)?;
         }
         Ok(failure)

@@ -22,6 +22,8 @@ pub struct Finding {
     pub what: String,
     pub(crate) rule: &'static str,
     pub(crate) at: Duration,
+    /// A safe design that only the relaxed check accepts, and that would behave like this.
+    pub(crate) design: Option<&'static str>,
     /// The facts of the step, each with its label.
     pub(crate) facts: Vec<(&'static str, String)>,
 }
@@ -30,7 +32,14 @@ impl Finding {
     /// `what` is a sentence without its time and its full stop.
     pub(crate) fn new(rule: Rule, at: Duration, what: impl Display) -> Self {
         let what = format!("At {:.3} s, {:.600}.", at.as_secs_f64(), what.to_string());
-        Self { name: rule.name.to_owned(), what, rule: rule.text, at, facts: Vec::new() }
+        Self {
+            name: rule.name.to_owned(),
+            what,
+            rule: rule.text,
+            at,
+            design: None,
+            facts: Vec::new(),
+        }
     }
 
     /// Describes what the monitor has seen, or an expectation of a scenario that has failed.
@@ -47,19 +56,44 @@ impl Finding {
         Self { facts, ..Self::new(rule, at, format!("the run cannot continue: {unmet}")) }
     }
 
-    /// Whether it is no verdict on the Raft: the program has not started, or an order was refused.
-    pub fn is_of_setup(&self) -> bool {
-        self.is(rules::SETUP) || self.is(rules::SCENARIO)
+    /// Whether it is no verdict on the Raft: the program has not started, an order was refused, or
+    /// the host may be overloaded.
+    pub fn is_error(&self) -> bool {
+        self.is(rules::SETUP) || self.is(rules::SCENARIO) || self.is_inconclusive()
+    }
+
+    /// Whether the program was too slow to be judged.
+    pub fn is_inconclusive(&self) -> bool {
+        self.is(rules::BUSY) || self.is(rules::SLOW)
     }
 
     /// Whether a single run shows it.
     pub fn can_be_watched(&self) -> bool {
-        ![rules::REPEATABLE, rules::SLOW, rules::SETUP].into_iter().any(|rule| self.is(rule))
+        !(self.is(rules::REPEATABLE) || self.is(rules::SETUP) || self.is_inconclusive())
+    }
+
+    /// Returns what has happened, and any advice about the check itself, as one line.
+    pub fn summary(&self) -> String {
+        let advice = self.is_inconclusive().then(|| self.rule.to_owned()).or(self.advice());
+        advice.map_or(self.what.clone(), |advice| format!("{} {advice}", self.what))
+    }
+
+    fn advice(&self) -> Option<String> {
+        Some(format!(
+            "If this is deliberate: {} can be safe, but goes beyond the paper's rules. Check such a \
+             design with --relaxed.",
+            self.design?
+        ))
+    }
+
+    /// Whether an overloaded host could do this to a correct program.
+    pub(crate) fn may_be_due_to_load(&self) -> bool {
+        self.is(rules::HANG) || self.is(rules::KILLED)
     }
 
     /// Whether each further step of the program would take long.
     pub(crate) fn is_costly(&self) -> bool {
-        [rules::FLOOD, rules::HANG, rules::MEMORY, rules::STORM]
+        [rules::FLOOD, rules::HANG, rules::KILLED, rules::MEMORY, rules::STORM]
             .into_iter()
             .any(|rule| self.is(rule))
     }
@@ -80,7 +114,7 @@ pub(crate) fn breach_of(trouble: Trouble, limit: Duration, printed: &str) -> Bre
     let mut lines = printed.lines().map(str::trim).filter(|line| !line.is_empty());
     let cause = lines
         .clone()
-        .rfind(|it| it.contains("Error") || it.contains("panicked at"))
+        .rfind(|it| ["Error", "panicked at", "panic: "].iter().any(|mark| it.contains(mark)))
         .or(lines.next_back());
     let cause = cause.map(|line| format!(" ({line:.200})")).unwrap_or_default();
     match trouble {
@@ -90,6 +124,7 @@ pub(crate) fn breach_of(trouble: Trouble, limit: Duration, printed: &str) -> Bre
         Trouble::Ended(status) => match status.code().or(status.signal().map(|it| 128 + it)) {
             Some(126 | 127) => rules::SETUP.broken(format!("cannot be started{cause}")),
             // The shell reports a signal so.
+            Some(137) => rules::KILLED.broken("is killed with signal 9"),
             Some(code @ 129..=192) => {
                 rules::CRASH.broken(format!("crashes with signal {}{cause}", code - 128))
             }
@@ -118,8 +153,10 @@ fn wrapped(text: &str) -> String {
 /// With `{:#}`, the rule is broken into lines.
 impl Display for Finding {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let rule = if f.alternate() { wrapped(self.rule) } else { self.rule.to_owned() };
-        write!(f, "{}\n{rule}", self.what)?;
+        let is_wrapped = f.alternate();
+        let paragraph = |text: &str| if is_wrapped { wrapped(text) } else { text.to_owned() };
+        write!(f, "{}\n{}", self.what, paragraph(self.rule))?;
+        self.advice().iter().try_for_each(|advice| write!(f, "\n{}", paragraph(advice)))?;
         let mut previous = None;
         for (label, text) in &self.facts {
             let gap = if previous.is_none() { "\n" } else { "" };

@@ -7,4 +7,4 @@ pub use crate::node::Node;
 pub use crate::program::Program;
 pub use crate::sandbox::{install, read_scenario, trace};
 pub use crate::skeleton::{LANGUAGES, write_skeleton};
-pub use crate::stage::{Stage, situation};
+pub use crate::stage::{Mode, Stage, situation};

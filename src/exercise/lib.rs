@@ -8,12 +8,14 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `protocol.rs` | the events and the responses |
+//! | `protocol/` | the events and the responses |
 //! | `program.rs`, `process.rs` | a student's directory, and its processes within their limits |
-//! | `referee/` | the rules of figure 2 |
+//! | `referee/` | the rules of figures 2 and 13 |
 //! | `server.rs`, `finding.rs` | one server with its referee, and what it has done wrong |
-//! | `sandbox.rs` | such servers in the laboratory |
-//! | `stage.rs`, `situations/` | the scenarios of each stage |
+//! | `sandbox.rs`, `translate.rs` | such servers in the laboratory |
+//! | `overview.rs` | the checks that need to know all servers |
+//! | `clients.rs` | the clients of the key-value service, and their history |
+//! | `stage.rs`, `situations/`, `random.rs` | the scenarios of each stage |
 //! | `check.rs`, `shrink.rs` | run those, and shrink a failure |
 //! | `skeleton.rs`, `solutions/` | creates a student's directory from a solution |
 //! | `blanks.rs` | where in that directory a mistake can be |
@@ -23,16 +25,20 @@
 
 mod blanks;
 mod check;
+mod clients;
 mod finding;
 #[doc(hidden)]
 pub mod internal;
 mod node;
+mod overview;
 mod process;
 mod program;
 mod protocol;
+mod random;
 mod referee;
 mod sandbox;
 mod server;
 mod shrink;
 mod skeleton;
 mod stage;
+mod translate;

@@ -19,7 +19,7 @@ use crate::process::{MAX_LINE_BYTES, Stopwatch};
 use crate::program::Program;
 use crate::protocol::{Answer, Event, Outgoing, Role};
 use crate::server::{Exchange, Server};
-use crate::stage::Stage;
+use crate::stage::{Mode, Stage};
 
 /// The timers are so many times slower than in the laboratory, so that a person can follow.
 const SLOWDOWN: u32 = 10;
@@ -38,6 +38,8 @@ pub struct Node {
     pub servers: u16,
     /// Server N listens at this port plus N.
     pub base_port: u16,
+    /// Whether the program may go beyond figure 2.
+    pub is_relaxed: bool,
     /// Shows a line to the user.
     pub say: fn(String),
 }
@@ -54,7 +56,8 @@ impl Node {
                  choose other ports"
             ))
         })?;
-        let mut server = Server::new(self.program.clone(), id, &all, Stage::Election);
+        let mode = Mode { stage: Stage::Election, is_relaxed: self.is_relaxed };
+        let mut server = Server::new(self.program.clone(), id, &all, mode);
         server.saved = self.load()?;
         (self.say)(format!(
             "{id} listens on {address}. A line that you type is a command; Ctrl+C is a crash."
@@ -70,7 +73,8 @@ impl Node {
             (Stopwatch::start(), server.start_event(), Duration::ZERO);
         let (mut standing, mut reported, mut has_led) = (String::new(), Vec::new(), false);
         loop {
-            let Exchange { printed, answer, finding, .. } = server.handle(clock.elapsed(), &event);
+            let Exchange { printed, answer, finding, .. } =
+                server.handle(clock.elapsed(), &event, &[]);
             let Some(answer) = answer else {
                 return Ok(finding.map(|it| it.to_string()).unwrap_or_default());
             };

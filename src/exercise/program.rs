@@ -14,6 +14,7 @@ use serde::Deserialize;
 
 use crate::process::{MAX_MEMORY_MIB, Process, Trouble};
 use crate::skeleton::LANGUAGES;
+use crate::stage::Stage;
 
 const SETTINGS: &str = "exercise.toml";
 const MAX_SETTINGS_BYTES: u64 = 64 << 10;
@@ -34,17 +35,23 @@ pub struct Program {
 struct Settings {
     run: String,
     build: Option<String>,
+    stages: Option<Vec<String>>,
 }
 
 impl Program {
-    /// Fails unless a folder has valid settings.
-    pub fn check_folder(folder: &Path) -> Result<(), String> {
-        read_settings(folder).map(drop)
+    /// Returns the stages that a folder declares, or says what is wrong with its settings.
+    pub fn stages(folder: &Path) -> Result<Vec<Stage>, String> {
+        let Some(names) = read_settings(folder)?.stages else { return Ok(Stage::DEFAULT.to_vec()) };
+        let stages: Option<Vec<_>> = names.iter().map(|name| Stage::named(name.trim())).collect();
+        stages.filter(|it| !it.is_empty()).ok_or_else(|| {
+            let (path, all) = (folder.join(SETTINGS), Stage::ALL.map(Stage::name));
+            format!("{}: `stages` is {names:?}, but must list some of {all:?}", path.display())
+        })
     }
 
     /// Builds the program of a folder, or says why that fails.
     pub fn build(folder: &Path) -> Result<Arc<Self>, String> {
-        let Settings { run, build: build_command } = read_settings(folder)?;
+        let Settings { run, build: build_command, .. } = read_settings(folder)?;
         build_command.map(|command| build(folder, &command)).transpose()?;
         let command =
             format!("ulimit -c 0; ulimit -S -d {} 2>/dev/null; {run}", MAX_MEMORY_MIB << 10);

@@ -12,20 +12,20 @@ use crate::blanks::suspects;
 use crate::finding::{Finding, breach_of};
 use crate::process::{PATIENCE, Process, START_PATIENCE, Trouble};
 use crate::program::Program;
-use crate::protocol::{Answer, Event, State};
+use crate::protocol::{Answer, Entry, Event, Message, Role, State};
 use crate::referee::Referee;
-use crate::referee::rules::{self, Breach, Verdict};
-use crate::stage::Stage;
+use crate::referee::rules::{self, Breach, Verdict, require};
+use crate::stage::{Mode, Stage};
 
 /// The most messages that a finding lists.
 const SHOWN_MESSAGES: usize = 6;
+const INVALID: &str = "gives an invalid answer";
 
 pub(crate) struct Server {
     program: Arc<Program>,
     process: Option<Process>,
     pub(crate) saved: Value,
     pub(crate) referee: Referee,
-    stage: Stage,
     /// Whether a start from what it has saved is known to give its present state.
     is_saved: bool,
 }
@@ -52,32 +52,36 @@ struct Timed<'a> {
 }
 
 impl Server {
-    pub(crate) fn new(program: Arc<Program>, id: ServerId, all: &[ServerId], stage: Stage) -> Self {
+    pub(crate) fn new(program: Arc<Program>, id: ServerId, all: &[ServerId], mode: Mode) -> Self {
         let peers = all.iter().copied().filter(|other| *other != id).collect();
-        let referee = Referee::new(id, peers);
-        Self { program, process: None, saved: Value::Null, referee, stage, is_saved: true }
+        let referee = Referee::new(id, peers, mode);
+        Self { program, process: None, saved: Value::Null, referee, is_saved: true }
     }
 
     pub(crate) fn start_event(&self) -> Event {
-        let Referee { id, peers, .. } = &self.referee;
-        Event::Start { id: *id, peers: peers.clone(), saved: self.saved.clone() }
+        let Referee { id, peers, mode, .. } = &self.referee;
+        let (saved, service) = (self.saved.clone(), mode.has_service());
+        Event::Start { id: *id, peers: peers.clone(), saved, service }
     }
 
-    pub(crate) fn handle(&mut self, now: Duration, event: &Event) -> Exchange {
+    /// `committed` has the entries that any server has committed, as far as they are known.
+    pub(crate) fn handle(&mut self, now: Duration, event: &Event, committed: &[Entry]) -> Exchange {
         let mut exchange = Exchange { input: line_of(now, event), ..Exchange::default() };
         let (before, starts) = (self.referee.state.clone(), matches!(event, Event::Start { .. }));
         let judged = self.ask(starts, &mut exchange).and_then(|answer| {
+            let after = self.referee.complete(&answer.state, starts, committed)?;
             answer.save.iter().for_each(|saved| self.saved.clone_from(saved));
-            self.referee.judge(now, event, exchange.answer.insert(answer))
+            self.referee.judge(now, event, exchange.answer.insert(answer), after)
         });
         let broken = judged.as_ref().err().map(|it| it.rule);
-        let judged = judged.and_then(|()| self.check_disk(now, &before, &mut exchange));
-        let Err(Breach { mut rule, what }) = judged else { return exchange };
+        let judged = judged.and_then(|()| self.check_disk(now, &before, committed, &mut exchange));
+        let Err(Breach { mut rule, what, design }) = judged else { return exchange };
         if starts && now.is_zero() && self.saved.is_null() && rule.name == rules::CRASH.name {
             rule = rules::SETUP;
         }
         let role = if starts { String::new() } else { format!("the {} ", before.role) };
         let mut finding = Finding::new(rule, now, format!("{role}{} {what}", self.referee.id));
+        finding.design = design;
         let facts = &mut finding.facts;
         facts.extend([("before", before.to_string()), ("event", event.to_string())]);
         if let Some(Answer { send, .. }) = &exchange.answer {
@@ -89,7 +93,8 @@ impl Server {
         }
         // Whatever fails in the check of the disk belongs to the blanks of persistence.
         let roles = (before.role, self.referee.state.role);
-        let blanks = suspects(event, roles, broken.unwrap_or(rules::PERSIST));
+        let blanks =
+            suspects(event, roles, before.snapshot.is_some(), broken.unwrap_or(rules::PERSIST));
         facts.extend(blanks.filter(|_| self.program.has_blanks()).map(|it| ("look at", it)));
         finding.add_printed(&exchange.printed);
         Exchange { finding: Some(finding), ..exchange }
@@ -97,27 +102,33 @@ impl Server {
 
     /// Starts another process from what the server has saved, if a message depends on that. A crash
     /// would show a missing save only by luck, because the next save hides it.
-    fn check_disk(&mut self, now: Duration, before: &State, exchange: &mut Exchange) -> Verdict {
+    fn check_disk(
+        &mut self,
+        now: Duration,
+        before: &State,
+        committed: &[Entry],
+        exchange: &mut Exchange,
+    ) -> Verdict {
         let Some(Answer { save, send, .. }) = &exchange.answer else { return Ok(()) };
         self.is_saved &= save.is_none() && before.persistent() == self.referee.state.persistent();
         // The situations deal with a program that does not save at all.
         if self.is_saved
             || send.is_empty()
             || self.saved.is_null()
-            || self.stage < Stage::Persistence
+            || self.referee.mode.stage < Stage::Persistence
         {
             return Ok(());
         }
         self.is_saved = true;
-        let Referee { id, peers, .. } = &self.referee;
-        let mut double = Self::new(self.program.clone(), *id, peers, Stage::Election);
+        let Referee { id, peers, mode, .. } = &self.referee;
+        let mut double = Self::new(self.program.clone(), *id, peers, *mode);
         let input = line_of(now, &self.start_event());
         let mut trial = Exchange { input, ..Exchange::default() };
         let started = double.ask(true, &mut trial);
         exchange.took += trial.took;
-        match started {
-            Ok(answer) => self.referee.check_restored(&answer.state),
-            Err(Breach { rule, what }) => {
+        match started.and_then(|answer| self.referee.complete(&answer.state, true, committed)) {
+            Ok(restored) => self.referee.check_restored(&restored),
+            Err(Breach { rule, what, .. }) => {
                 double.process = None;
                 exchange.printed += &trial.printed;
                 Err(rule.broken(format!("could not start from what it has saved: it {what}")))
@@ -145,7 +156,11 @@ impl Server {
             return Err(rules::OUTPUT.broken(format!("prints `{other:.200}` on standard output")));
         }
         let answer = Answer::parse(first, &self.referee.peers);
-        answer.map_err(|why| rules::PROTOCOL.broken(format!("gives an invalid answer: {why}")))
+        let answer = answer.map_err(|why| rules::PROTOCOL.broken(format!("{INVALID}: {why}")))?;
+        if !self.referee.mode.is_relaxed {
+            check_vocabulary(&answer)?;
+        }
+        Ok(answer)
     }
 
     /// A server that `starts` gets another process, so that no memory can stand in for its disk.
@@ -155,6 +170,23 @@ impl Server {
         }
         Ok(self.process.as_mut().expect("invariant: a server starts before any other event"))
     }
+}
+
+/// Checks that an answer has only the roles and the messages of the paper.
+fn check_vocabulary(Answer { state, send, .. }: &Answer) -> Verdict {
+    require!(
+        state.role != Role::PreCandidate,
+        PROTOCOL["pre-vote"],
+        "{INVALID}: figure 2 has no role `pre-candidate`"
+    );
+    for letter in send.iter().map(|it| &it.message) {
+        if let Message::Own { why, .. } = &letter.message {
+            let breach =
+                rules::PROTOCOL.broken(format!("{INVALID}: {why}, in the message {}", letter.json));
+            return Err(breach.or_design("message types of your own"));
+        }
+    }
+    Ok(())
 }
 
 fn line_of(now: Duration, event: &Event) -> String {

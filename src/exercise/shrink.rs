@@ -21,7 +21,7 @@ const CALM: [&str; 2] = [
     "servers 5\ntry timeout 1\nwait 100ms\ntry request 1\nwait 5s",
 ];
 /// These orders are refused if a server is in the wrong condition, or if none leads.
-const REFUSABLE: [&str; 5] = ["crash ", "recover ", "pause ", "timeout ", "request "];
+const REFUSABLE: [&str; 6] = ["crash ", "recover ", "pause ", "timeout ", "request ", "snapshot "];
 
 /// Runs a scenario, and returns its finding and the number of its steps.
 type Run<'a> = &'a dyn Fn(&Scenario) -> io::Result<(Option<Finding>, usize)>;

@@ -15,17 +15,19 @@ type Files = &'static [(&'static str, &'static str)];
 const COMMON: Files = &[
     ("README.md", include_str!("solutions/README.md")),
     ("PROTOCOL.md", include_str!("solutions/PROTOCOL.md")),
-    (".gitignore", "/failure.jangada\n/saved/\n/target/\n__pycache__/\n"),
+    (".gitignore", "/failure.jangada\n/raft\n/saved/\n/target/\n__pycache__/\n"),
 ];
 
-/// The languages, with their files. The first file has the blanks, and the second speaks the protocol.
-pub const LANGUAGES: [(&str, Files); 2] = [
+/// The languages, with their files. The first file is the Raft server, the second implements the
+/// protocol, and the third is the key-value service.
+pub const LANGUAGES: [(&str, Files); 3] = [
     (
         "python",
         &[
             ("raft.py", include_str!("solutions/python/raft.py")),
             ("laboratory.py", include_str!("solutions/python/laboratory.py")),
-            ("exercise.toml", "run = \"python3 raft.py\"\n"),
+            ("kv.py", include_str!("solutions/python/kv.py")),
+            ("exercise.toml", "run = \"python3 raft.py\"\n{STAGES}"),
         ],
     ),
     (
@@ -33,8 +35,25 @@ pub const LANGUAGES: [(&str, Files); 2] = [
         &[
             ("src/main.rs", include_str!("solutions/rust/main.rs")),
             ("src/laboratory.rs", include_str!("solutions/rust/laboratory.rs")),
+            ("src/kv.rs", include_str!("solutions/rust/kv.rs")),
             ("Cargo.toml", include_str!("solutions/rust/manifest.toml")),
-            ("exercise.toml", include_str!("solutions/rust/exercise.toml")),
+            (
+                "exercise.toml",
+                "build = \"cargo build --quiet --target-dir target\"\nrun = \"target/debug/raft\"\n{STAGES}",
+            ),
+        ],
+    ),
+    (
+        "go",
+        &[
+            ("raft.go", include_str!("solutions/go/raft.go")),
+            ("laboratory.go", include_str!("solutions/go/laboratory.go")),
+            ("kv.go", include_str!("solutions/go/kv.go")),
+            ("go.mod", include_str!("solutions/go/go.mod")),
+            (
+                "exercise.toml",
+                "build = \"go build -buildvcs=false -o raft\"\nrun = \"./raft\"\n{STAGES}",
+            ),
         ],
     ),
 ];
@@ -53,9 +72,23 @@ pub fn write_skeleton(folder: &Path, files: Files, solved: Option<Stage>) -> io:
     for (name, text) in all {
         let path = folder.join(name);
         fs::create_dir_all(path.parent().unwrap_or(folder))?;
-        fs::write(path, with_blanks(text, solved).replace("{SOURCE}", files[0].0))?;
+        let text = with_blanks(text, solved).replace("{STAGES}", &declaration(solved));
+        fs::write(path, text.replace("{SOURCE}", files[0].0).replace("{SERVICE}", files[2].0))?;
     }
     Ok(())
+}
+
+/// Returns the lines of `exercise.toml` that declare the stages. Scripts rely on it that a folder
+/// from `--solved figure-8` passes its check, so that folder does not declare the later stages.
+fn declaration(solved: Option<Stage>) -> String {
+    let all = Stage::ALL.map(Stage::name);
+    match solved {
+        Some(Stage::Figure8) => {
+            let (done, later) = all.split_at(Stage::DEFAULT.len());
+            format!("# To continue, add the stages {later:?} to this list.\nstages = {done:?}\n")
+        }
+        _ => format!("stages = {all:?}\n"),
+    }
 }
 
 fn with_blanks(solution: &str, solved: Option<Stage>) -> String {

@@ -1,10 +1,9 @@
-//! Each [`Stage`] has classic situations, and generates further scenarios from seeds. None of them
-//! asks for more than the paper does, or for anything from a later stage.
+//! Each [`Stage`] has classic situations, and further scenarios from seeds. None of them asks for
+//! more than the paper does, or for anything from a later stage.
 
 use jangada_script::Scenario;
-use rand::seq::IndexedRandom;
-use rand::{RngExt, SeedableRng};
-use rand_chacha::ChaCha8Rng;
+
+use crate::random::generate;
 
 /// A part of the exercise.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -17,6 +16,19 @@ pub enum Stage {
     Persistence,
     /// A leader must not commit an entry of an earlier term by counting its copies.
     Figure8,
+    /// Servers compact their logs, and send each other snapshots.
+    Snapshots,
+    /// Clients call a key-value service, and retry.
+    Kv,
+}
+
+/// The rules by which a run is judged.
+#[derive(Clone, Copy)]
+pub struct Mode {
+    /// The stage whose rules apply, with those of the stages before it.
+    pub stage: Stage,
+    /// Whether only safety, durability and progress count, and not the steps of figure 2.
+    pub is_relaxed: bool,
 }
 
 /// One run of a stage.
@@ -37,24 +49,26 @@ macro_rules! situations {
 
 impl Stage {
     /// All stages, in their order.
-    pub const ALL: [Self; 4] =
-        [Self::Election, Self::Replication, Self::Persistence, Self::Figure8];
+    pub const ALL: [Self; 6] = [
+        Self::Election,
+        Self::Replication,
+        Self::Persistence,
+        Self::Figure8,
+        Self::Snapshots,
+        Self::Kv,
+    ];
+
+    /// The stages of a folder that declares none.
+    pub(crate) const DEFAULT: &[Self] = Self::ALL.split_at(4).0;
 
     /// Returns its name on the command line.
     pub fn name(self) -> &'static str {
-        ["election", "replication", "persistence", "figure-8"][self as usize]
+        ["election", "replication", "persistence", "figure-8", "snapshots", "kv"][self as usize]
     }
 
     /// Returns the stage with this name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|stage| stage.name().eq_ignore_ascii_case(name))
-    }
-
-    /// Returns the stage whose rules apply to a scenario: the one that a comment in its first line
-    /// names in backticks, or else the last.
-    pub fn of_scenario(text: &str) -> Self {
-        let comment = text.lines().next().filter(|line| line.starts_with('#'));
-        comment.and_then(|it| Self::named(it.split('`').nth(1)?)).unwrap_or(Self::Figure8)
     }
 
     /// Returns the name and the text of each of its situations.
@@ -76,100 +90,104 @@ impl Stage {
                     "conflict",
                     "late-entries",
                     "late-replies",
-                    "many-refusals"
+                    "many-refusals",
+                    "leads-twice",
+                    "stale-successes",
+                    "unconfirmed-entry",
+                    "overtaken-reply"
                 ]
             }
             Self::Persistence => situations!["remembered-vote", "power-failure"],
             Self::Figure8 => situations!["figure-8"],
+            Self::Snapshots => situations![
+                "compaction",
+                "snapshot-restart",
+                "install-snapshot",
+                "conflicting-snapshot",
+                "partial-snapshot",
+                "late-snapshots",
+                "compacted-entries",
+                "compacted-refusal",
+                "long-log"
+            ],
+            Self::Kv => situations![
+                "put-and-get",
+                "lost-reply",
+                "double-proposal",
+                "late-retry",
+                "stale-read",
+                "lost-write",
+                "early-read",
+                "retry-after-snapshot",
+                "read-after-install"
+            ],
         }
     }
+}
 
-    /// Returns one of its runs: first the situations, and then the seeds from 1 on.
-    pub(crate) fn trial(self, number: u64) -> Trial {
-        let seed = (number + 1).saturating_sub(self.situations().len() as u64);
-        let (origin, text, closing) = match self.situations().get(number as usize) {
-            Some((name, text)) => (format!("the situation {name}"), (*text).to_owned(), None),
-            None => (format!("seed {seed}"), self.draw(seed), Some(self.closing().lines().count())),
+impl Mode {
+    /// Returns the mode for a scenario. A comment in its first line may name a stage in backticks,
+    /// and `--relaxed`. Without a stage, the scenario needs the service if it has clients, and
+    /// otherwise gets all rules of Raft that the `declared` stages have.
+    pub fn of_scenario(text: &str, declared: &[Stage]) -> Self {
+        let comment = text.lines().next().filter(|line| line.starts_with('#')).unwrap_or_default();
+        let is_call = |line: &str| {
+            let command = line.split('#').next().unwrap_or_default().to_lowercase();
+            command.split_whitespace().skip_while(|it| *it != "request").any(|it| it == "client")
         };
-        let scenario = Scenario::parse((text + &self.closing()).as_bytes());
+        let implied = if text.lines().any(is_call) {
+            Stage::Kv
+        } else if declared.iter().any(|stage| *stage >= Stage::Snapshots) {
+            Stage::Snapshots
+        } else {
+            Stage::Figure8
+        };
+        let stage = comment.split('`').nth(1).and_then(Stage::named).unwrap_or(implied);
+        Self { stage, is_relaxed: comment.contains("--relaxed") }
+    }
+
+    pub(crate) fn has_service(self) -> bool {
+        self.stage == Stage::Kv
+    }
+
+    /// Returns one run of the stage: first the situations, and then the seeds from 1 on.
+    pub(crate) fn trial(self, number: u64) -> Trial {
+        let (situations, closing) = (self.stage.situations(), self.closing());
+        let seed = (number + 1).saturating_sub(situations.len() as u64);
+        let (origin, text, fixed) = match situations.get(number as usize) {
+            Some((name, text)) => (format!("the situation {name}"), (*text).to_owned(), None),
+            None => {
+                (format!("seed {seed}"), generate(self.stage, seed), Some(closing.lines().count()))
+            }
+        };
+        let scenario = Scenario::parse((text + &closing).as_bytes());
         let scenario = scenario.expect("invariant: the scenarios of the stages are valid");
-        Trial { origin, scenario, closing, is_repeated: seed.is_multiple_of(10) }
+        Trial { origin, scenario, closing: fixed, is_repeated: seed.is_multiple_of(10) }
     }
 
     /// Returns the lines that end all faults, and expect the cluster to work.
     fn closing(self) -> String {
+        // Without the rules of figure 2, equal logs do not show that a command was applied.
+        let probes = if self.is_relaxed { Stage::Replication } else { Stage::Snapshots };
         let parts = [
-            (Self::Persistence, "try recover all\n"),
+            (Stage::Persistence, "try recover all\n"),
             (
-                Self::Election,
+                Stage::Election,
                 "heal\ntimer all run\nresume all\nexpect leader within 10s for 400ms\n",
             ),
-            (Self::Replication, "request leader\nexpect logs equal within 20s for 150ms\n"),
+            (Stage::Kv, "request leader client 8 get a\nrequest leader client 9 get b\n"),
+            (Stage::Replication, "request leader\nexpect logs equal within 20s for 150ms\n"),
+            (probes, "expect progress within 20s\n"),
         ];
-        parts.into_iter().filter(|(from, _)| *from <= self).map(|(_, lines)| lines).collect()
-    }
-
-    fn draw(self, seed: u64) -> String {
-        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
-        rng.set_stream(self as u64);
-        let servers = [3, 3, 3, 4, 5, 5][rng.random_range(0..6)];
-        let all = FAULTS.iter().filter(|(from, _)| *from <= self).flat_map(|(_, faults)| *faults);
-        // A run with few kinds of faults has more of each.
-        let mut faults: Vec<_> = all.filter(|_| rng.random_bool(0.5)).copied().collect();
-        faults.extend(["heal", "heal\ntry resume all", "try timeout A"]);
-        faults.extend((self >= Self::Persistence).then_some("try recover all"));
-        let mut text = format!("servers {servers}\nseed {seed}\ntry timeout 1\n");
-        for _ in 0..rng.random_range(10..30) {
-            let longest = [15, 60, 60, 400][rng.random_range(0..4)];
-            text += &format!("wait {}ms\n", rng.random_range(1..longest));
-            let [a, b] = [(); 2].map(|()| rng.random_range(1..=servers).to_string());
-            let fault = faults.choose(rng).expect("invariant: some faults are always there");
-            text += &(fault.replace(" A", &format!(" {a}")).replace(" B", &format!(" {b}")) + "\n");
-            if self >= Self::Replication && rng.random_bool(0.5) {
-                text += &format!("try request all commands {}\n", rng.random_range(1..5));
-            }
-        }
-        text
+        parts.into_iter().filter(|(from, _)| *from <= self.stage).map(|(_, lines)| lines).collect()
     }
 }
 
-/// The faults that each stage adds. `A` and `B` stand for any servers.
-const FAULTS: [(Stage, &[&str]); 3] = [
-    (
-        Stage::Election,
-        &[
-            "try partition leader",
-            "try partition A",
-            "try partition 1,2",
-            "try cut A -> all",
-            "try cut all -> A",
-            "try pause A",
-            "try timeout A\ntry timeout B",
-            "try hold every message A -> all",
-            "try hold next message all -> A",
-            "loss 25%",
-            "duplicate 30%",
-            "reorder 50%",
-            "delay all -> all 1ms jitter 40ms",
-        ],
-    ),
-    (
-        Stage::Persistence,
-        &[
-            "try crash A",
-            "try crash A\ntry recover A",
-            "try crash all\ntry recover all",
-            "try crash leader",
-        ],
-    ),
-    (Stage::Figure8, &["try crash leader\ntry timeout A", "try drop every entries leader -> A"]),
-];
-
 /// Returns the scenario of a situation as the check runs it.
-pub fn situation(name: &str) -> Option<String> {
+pub fn situation(name: &str, is_relaxed: bool) -> Option<String> {
     Stage::ALL.into_iter().find_map(|stage| {
         let (_, text) = stage.situations().iter().find(|(known, _)| *known == name)?;
-        let (name, closing) = (stage.name(), stage.closing());
+        let (name, closing) = (stage.name(), Mode { stage, is_relaxed }.closing());
         Some(format!("# This is of the stage `{name}`.\n{text}\n# All faults end.\n{closing}"))
     })
 }

@@ -4,7 +4,8 @@
 use std::num::NonZeroU64;
 
 use jangada_engine::internal::{
-    Intervention, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate, TimerAction,
+    Intervention, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate, ServiceAction,
+    ServiceCall, TimerAction,
 };
 use jangada_museum::Bug;
 
@@ -55,8 +56,41 @@ pub(super) fn timer(c: &mut Cursor<'_>) -> Result<Statement> {
 
 pub(super) fn request(c: &mut Cursor<'_>) -> Result<Statement> {
     let servers = value::servers(c)?;
+    if let Some(call) = c.optional("client", service_call)? {
+        return Ok(Statement::Intervene(Intervention::Call { servers, call }));
+    }
     let count = c.optional("commands", |c| value::number(c, "a number of commands", 1, 100))?;
     Ok(Statement::Intervene(Intervention::Request { servers, count: count.unwrap_or(1) }))
+}
+
+/// Parses what follows `request SERVERS client`.
+fn service_call(c: &mut Cursor<'_>) -> Result<ServiceCall> {
+    let client = value::number(c, "the number of a client", 1, 99)?;
+    let action = if c.eat_keyword("get") {
+        ServiceAction::Get(plain_word(c, "a key")?)
+    } else if c.eat_keyword("put") {
+        ServiceAction::Put(plain_word(c, "a key")?, plain_word(c, "a value")?)
+    } else if c.eat_keyword("append") {
+        ServiceAction::Append(plain_word(c, "a key")?, plain_word(c, "a value")?)
+    } else if !c.eat_keyword("retry") {
+        return Err(c.expected("get, put, append or retry"));
+    } else if c.at_end() {
+        ServiceAction::Retry(None)
+    } else {
+        ServiceAction::Retry(Some(value::number(c, "a sequence number", 1, u64::MAX)?))
+    };
+    Ok(ServiceCall { client, action })
+}
+
+/// Parses a word that needs no quotes when a scenario is saved.
+fn plain_word(c: &mut Cursor<'_>, what: &str) -> Result<String> {
+    let token = c.next_word(what)?;
+    let is_plain = |it: char| it.is_alphanumeric() || "_-.[]".contains(it);
+    if (1..=32).contains(&token.text.chars().count()) && token.text.chars().all(is_plain) {
+        return Ok(token.text);
+    }
+    let found = quoted(&token.text);
+    Err(token.error(format!("{found} is not {what}: use 1 to 32 letters, digits or `_-.[]`")))
 }
 
 pub(super) fn rate(c: &mut Cursor<'_>) -> Result<Statement> {

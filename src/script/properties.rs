@@ -42,6 +42,8 @@ const STATEMENTS: &[&str] = &[
     "timer SERVERS expire",
     "entries-per-message COUNT",
     "request SERVERS",
+    "request SERVERS client 2 append key [1]",
+    "try request SERVERS client 2 retry NUMBER",
     "messages NUMBER",
     "duplicate message NUMBER",
     "drop next KIND LINK",

@@ -184,9 +184,8 @@ pub(crate) fn lamps(violations: &[Violated]) -> Vec<Lamp> {
         });
         match id {
             "other" if has_foreign_servers() => {
-                let text =
-                    "Each step of your program keeps the rules of figure 2, and the protocol.";
-                Lamp { id, name: "Figure 2", text, violation }
+                let text = "Your program follows the protocol, and the rules of the exercise.";
+                Lamp { id, name: "Exercise rules", text, violation }
             }
             _ => Lamp { id, name, text, violation },
         }

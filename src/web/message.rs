@@ -27,8 +27,16 @@ impl Sent {
         let (mut text, mut fields) = (message.to_string(), fields(from, &message));
         if has_foreign_servers() {
             // Figure 2 has neither hints nor rounds.
-            text.truncate(text.find(" hint=").or(text.find(" round=")).unwrap_or(text.len()));
+            text.truncate(
+                [" hint=", " has=", " round="]
+                    .iter()
+                    .find_map(|it| text.find(it))
+                    .unwrap_or(text.len()),
+            );
             fields.retain(|(name, _)| *name != "hint");
+            if let Message::ReadIndex(it) = message {
+                text = format!("a message of a type that your program defines, term={}", it.term);
+            }
         }
         protocol::Message {
             number,

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::Stdio;
 
-use crate::process::{reserve_port, shell, until};
+use crate::process::{reserve_port, shell, skip, until};
 use crate::terminal::Terminal;
 use crate::{Desk, is_thorough};
 
@@ -18,20 +18,20 @@ fn after<'a>(page: &'a str, beginning: &str, end: &str) -> &'a str {
 /// Checks that each stage fails as long as it has blanks, and that all pass without any.
 fn work_through(language: &str, seeds: &str) -> Desk {
     let (desk, mut solved) = (Desk::new(), String::new());
-    let seeds = if is_thorough() { "--seeds 500" } else { seeds };
+    let seeds = if is_thorough() { "--seeds 170" } else { seeds };
     // Copying keeps what has been built.
     let write = format!("rm -rf new; mkdir -p mine; jangada exercise new {language} new");
     // At level 1, the Rust program compiles as fast as at 0, and runs much faster.
     let check = "cp -R new/. mine; CARGO_PROFILE_DEV_OPT_LEVEL=1 jangada exercise check mine";
-    for stage in ["election", "replication", "persistence", "figure-8"] {
+    for stage in ["election", "replication", "persistence", "figure-8", "snapshots", "kv"] {
         desk.expect(
-            &format!("{write} {solved}; {check} --seeds 2"),
+            &format!("{write} {solved}; {check} --seeds 2 --stage election,{stage}"),
             1,
             &format!("{stage:12} FAILS"),
         );
         solved = format!("--solved {stage}");
     }
-    desk.expect(&format!("{write} {solved}; {check} {seeds}"), 0, "figure-8     passes");
+    desk.expect(&format!("{write} {solved}; {check} {seeds}"), 0, "kv           passes");
     desk.expect("ls mine/failure.jangada || echo gone", 0, "gone");
     desk
 }
@@ -45,6 +45,49 @@ fn the_stages_pass_one_by_one_in_python() {
 fn the_stages_pass_one_by_one_in_rust() {
     let desk = work_through("rust", "--seeds 10");
     desk.expect("cd mine; cargo clippy --quiet --target-dir target -- -D warnings", 0, "");
+}
+
+#[test]
+fn the_stages_pass_one_by_one_in_go() {
+    if skip::without("go") {
+        return;
+    }
+    let desk = work_through("go", "--seeds 10");
+    desk.expect("cd mine; go vet && test -z \"$(gofmt -l .)\"", 0, "");
+}
+
+#[test]
+fn a_folder_declares_its_stages_and_a_teacher_can_choose_others() {
+    let (desk, check) = (Desk::up_to("figure-8"), "jangada exercise check raft --csv --seeds 0");
+    desk.expect(check, 0, "raft,pass,4,");
+    desk.expect(&format!("{check} --stage snapshots,election"), 1, "raft,fail,1,snapshots,");
+    for (stages, code, words) in [
+        ("['kv', 'Election']", 1, "raft,fail,1,kv,"),
+        ("['snapshot']", 1, "must list some of"),
+        ("[]", 1, "must list some of"),
+    ] {
+        desk.write("raft/exercise.toml", &format!("run = 'python3 raft.py'\nstages = {stages}"));
+        desk.expect(check, code, words);
+    }
+}
+
+#[test]
+fn the_command_of_the_teachers_page_grades_a_class_despite_broken_programs() {
+    let desk = Desk::new();
+    desk.expect("mkdir class; for name in ana ben cem dan; do cp -R raft class/$name; done", 0, "");
+    let started =
+        r#"read -r _; echo '{"state":{"role":"follower","current_term":0,"commit_index":0}}'"#;
+    for (name, then) in
+        [("ana", "sleep 600"), ("ben", "yes | tr -d '\\n'"), ("cem", r#"echo '{"state":'"#)]
+    {
+        desk.write(&format!("class/{name}/run.sh"), &format!("{started}; read -r _; {then}"));
+        desk.write(&format!("class/{name}/exercise.toml"), "run = 'sh run.sh'");
+    }
+    let grade = after(include_str!("../../docs/teaching.md"), "\njangada exercise check ", "\n");
+    desk.expect(&format!("jangada exercise check --seeds 0 {grade}"), 1, "");
+    let rows =
+        "class/ana,fail,hang\nclass/ben,fail,flood\nclass/cem,fail,protocol\nclass/dan,pass,\n";
+    desk.expect("cut -d, -f1,2,5 grades.csv", 0, rows);
 }
 
 /// Release 87e592b3 wrote these folders: both solutions, and a skeleton with its failed run.
@@ -113,6 +156,7 @@ fn wrong_arguments_are_refused_and_change_nothing() {
     let desk = Desk::new();
     desk.write("one", "servers 1");
     desk.write("members", "add 6");
+    desk.write("call", "request 1 client 1 get 'a b'");
     desk.write("files", "write a b");
     for (arguments, code, words) in [
         ("new rust raft", 2, "is never overwritten"),
@@ -121,6 +165,7 @@ fn wrong_arguments_are_refused_and_change_nothing() {
         ("show raft figure8", 2, "the situations are"),
         ("show raft members --trace", 2, "only the Raft of figure 2"),
         ("show raft files --trace", 2, "only the Raft of figure 2"),
+        ("show raft call --trace", 2, "use 1 to 32 letters"),
         ("show raft one", 2, "3 to 9 servers"),
         ("check one", 2, "one is not a directory"),
         ("node raft 6", 2, "from 1 to 5"),

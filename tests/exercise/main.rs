@@ -7,8 +7,10 @@
 )]
 
 mod commands;
+mod designs;
 mod misbehaviour;
 mod mistakes;
+mod mistakes_of_later_stages;
 #[expect(dead_code, reason = "these tests start no cluster")]
 #[path = "../daemon/process.rs"]
 mod process;
@@ -31,7 +33,7 @@ struct Desk(TempDir);
 
 impl Desk {
     fn new() -> Self {
-        Self::up_to("figure-8")
+        Self::up_to("kv")
     }
 
     /// Leaves the blanks after a stage empty, as a student has them.
@@ -44,10 +46,25 @@ impl Desk {
     /// Replaces the first `old` from a method of the solution on.
     #[track_caller]
     fn edit(self, method: &str, old: &str, new: &str) -> Self {
-        let source = self.read("raft/raft.py");
+        let (file, source) = self.source_of(method);
         let (before, rest) = source.split_at(source.find(&format!("def {method}(")).unwrap());
         assert!(rest.contains(old), "{method} has no `{old}`");
-        self.write("raft/raft.py", &(before.to_owned() + &rest.replacen(old, new, 1)));
+        self.write(file, &(before.to_owned() + &rest.replacen(old, new, 1)));
+        self
+    }
+
+    /// Returns the name and the text of the solution's file that has a method.
+    fn source_of(&self, method: &str) -> (&'static str, String) {
+        let files = ["raft/raft.py", "raft/kv.py"].map(|file| (file, self.read(file)));
+        files.into_iter().find(|(_, source)| source.contains(&format!("def {method}("))).unwrap()
+    }
+
+    /// Keeps the solution from reporting the fields of its state that are optional.
+    fn without_optional_fields(self) -> Self {
+        let (harness, fields) =
+            (self.read("raft/laboratory.py"), r#", "next_index", "match_index""#);
+        assert!(harness.contains(fields));
+        self.write("raft/laboratory.py", &harness.replace(fields, ""));
         self
     }
 

@@ -34,6 +34,24 @@ fn one_late_answer_is_no_hang() {
         .expect(CHECK, 0, "passes");
 }
 
+/// A busy host delays any event, while a program hangs at the same one in every run.
+#[test]
+fn a_program_that_is_stopped_at_changing_events_gets_no_verdict() {
+    let stops = "open('count', 'a').write('x'); os.path.getsize('count') in (1, 3, 6) and os.kill(os.getpid(), 9)";
+    let desk = with(stops);
+    desk.write("elections", "servers 3\ntimer all hold\ntimeout 1\nwait 50ms\ntimeout 2\nwait 50ms\ntimeout 3\nwait 50ms");
+    let check = "jangada exercise check raft --scenario elections";
+    desk.expect(&format!("{check} --csv"), 1, "raft,error,0,,,");
+    desk.expect(&format!("rm raft/count; {check}"), 1, "cannot be judged");
+    desk.expect(&format!("rm raft/count; {check} --csv"), 1, "run the check again");
+    desk.expect("test ! -e raft/failure.jangada", 0, "");
+    with("os.kill(os.getpid(), 9)").expect(
+        CHECK,
+        1,
+        "FAILS in the situation first-election: killed",
+    );
+}
+
 #[test]
 fn nothing_outlives_a_check_that_is_killed() {
     let desk = with("os.system('echo $$ >>pids; exec sleep 600')");

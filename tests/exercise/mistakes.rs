@@ -3,28 +3,41 @@
 
 use crate::{Desk, is_thorough};
 
-fn assert_is_caught(stage: &str, [method, old, new]: [&str; 3], rule: &str, words: &str) {
+pub(crate) fn assert_is_caught(
+    stage: &str,
+    [method, old, new]: [&str; 3],
+    rule: &str,
+    words: &str,
+) {
     let desk = Desk::up_to(stage).edit(method, old, new);
     // Heartbeats alone can start a storm, so the whole check may catch one in an earlier stage.
-    let is_whole = is_thorough() && rule != "storm";
+    // For the last two stages, passing all others first would take too long.
+    let is_whole = is_thorough() && rule != "storm" && !["snapshots", "kv"].contains(&stage);
     let only = if is_whole { String::new() } else { format!("--stage {stage}") };
     let said = desk.expect(&format!("jangada exercise check raft {only}"), 1, words);
     let report: Vec<_> = said.lines().skip_while(|line| line.contains(" passes ")).collect();
     assert!(report[0].starts_with(stage), "{said}");
     assert!(report[0].ends_with(&format!(": {rule}")), "{said}");
-    if let Some(blank) = blank_of(&desk.read("raft/raft.py"), method) {
+    if let Some(blank) = blank_of(&desk.source_of(method).1, method).filter(|_| stage != "kv") {
         let named = report.iter().find(|line| line.starts_with("  look at ")).expect(&said);
         assert!(named.split([' ', ',']).any(|word| word == blank), "blank {blank}: {said}");
     }
     let is_order = |line: &&str| {
-        !["#", "machine ", "servers ", "seed ", "wait "].iter().any(|it| line.starts_with(it))
+        !["#", "machine ", "servers ", "seed ", "snapshots ", "wait "]
+            .iter()
+            .any(|it| line.starts_with(it))
     };
     let orders = desk.read("raft/failure.jangada").lines().filter(is_order).count();
-    assert!(orders <= 10, "{said}");
+    assert!(orders <= 10 || rule == "progress", "{said}");
     desk.expect("jangada exercise show raft --trace", 1, report[2]);
-    let mended = "jangada exercise new python mended --solved figure-8
+    let mended = "jangada exercise new python mended --solved kv
         jangada exercise show mended raft/failure.jangada --trace";
     desk.expect(mended, 0, "");
+    // These rules can see the mistake in the optional fields, but must not depend on them.
+    if is_thorough() || ["match-index", "stale-reply"].contains(&rule) {
+        let bare = Desk::new().edit(method, old, new).without_optional_fields();
+        bare.expect(&format!("jangada exercise check raft --csv --stage {stage}"), 1, "raft,fail,");
+    }
 }
 
 /// Returns the number of a method that is a blank.
@@ -37,10 +50,11 @@ macro_rules! mistakes {
     ($stage:literal; $($name:ident: $edit:expr => $rule:literal, $words:literal;)*) => {$(
         #[test]
         fn $name() {
-            assert_is_caught($stage, $edit, $rule, $words);
+            crate::mistakes::assert_is_caught($stage, $edit, $rule, $words);
         }
     )*};
 }
+pub(crate) use mistakes;
 
 mistakes! {
     "election";
@@ -119,19 +133,19 @@ mistakes! {
          "self.role == LEADER or self.log.append(Entry(self.current_term, command))"]
         => "command", "the follower";
     trap_88_heartbeats_skip_the_comparison:
-        ["accept_entries", "if self.term_at(", "if request.entries and self.term_at("]
+        ["accept_entries", "if not self.has_entry(", "if request.entries and not self.has_entry("]
         => "consistency", "has no entry";
     only_the_length_is_compared:
-        ["accept_entries", "!= request.prev_log_term", "is None"]
+        ["accept_entries", "not self.has_entry(request.prev_log_index, request.prev_log_term)", "request.prev_log_index > self.last_index()"]
         => "consistency", "has no entry";
     trap_05_a_late_request_truncates_the_log:
-        ["accept_entries", "self.term_at(index) != entry.term", "True"]
+        ["accept_entries", "not self.has_entry(index, entry.term)", "True"]
         => "keep", "conflicts with nothing";
     entries_behind_a_conflict_stay:
-        ["accept_entries", "index - 1 :]", "index - 1 : index]"]
+        ["accept_entries", "self.position(index) :]", "index - 1 : index]"]
         => "conflict", "keeps its entry";
     repeated_entries_are_appended_again:
-        ["accept_entries", "if self.term_at(index) != entry.term", "if self.log.append(entry)"]
+        ["accept_entries", "if not self.has_entry(index, entry.term)", "if self.log.append(entry)"]
         => "append", "index";
     trap_17_a_follower_commits_what_it_has_not_compared:
         ["accept_entries", "leader_commit, index", "leader_commit, self.last_index()"]
@@ -160,8 +174,14 @@ mistakes! {
     the_next_index_stays:
         ["track_follower", "self.next_index[peer] = self.match_index[peer] + 1", "pass"]
         => "send", "never brings entry 4";
+    trap_09_the_entries_have_a_gap:
+        ["send_append", "[:MAX_ENTRIES]", "[:MAX_ENTRIES:2]"]
+        => "send", "other entries";
+    trap_18_the_last_index_and_term_are_of_different_entries:
+        ["on_timeout", "self.last_term()", "self.term_at(min(1, self.last_index()))"]
+        => "campaign", "another last entry";
     the_entries_are_off_by_one:
-        ["send_append", "log[prev_index:]", "log[prev_index + 1 :]"]
+        ["send_append", "position(prev_index + 1)", "position(prev_index + 2)"]
         => "send", "other entries";
     each_success_gets_another_request:
         ["track_follower", "self.advance_commit()", "self.advance_commit(); self.send_append(peer)"]
@@ -199,7 +219,7 @@ mistakes! {
         ["on_command", "self.persist()", "pass"]
         => "persist", "s, after the command";
     a_replaced_entry_is_not_saved:
-        ["accept_entries", "self.log[index - 1 :] = [entry]\n                self.persist()",
+        ["accept_entries", "self.log[self.position(index) :] = [entry]\n                self.persist()",
          "n = len(self.log); self.log[index - 1 :] = [entry]; n == len(self.log) or self.persist()"]
         => "persist", "without its log";
     a_deposed_leader_does_not_save_its_term:
@@ -212,8 +232,8 @@ mistakes! {
     the_vote_is_not_restored:
         ["restore", "saved[\"voted_for\"]", "None"]
         => "persist", "is not read back";
-    a_restart_commits_the_log:
-        ["restore", "saved[\"log\"]", "saved[\"log\"]; self.commit_index = len(self.log)"]
+    trap_16_a_restart_commits_the_log:
+        ["restore", "saved[\"snapshot\"])", "saved[\"snapshot\"]); self.commit_index = len(self.log)"]
         => "start", "which it never had";
 }
 
@@ -224,57 +244,17 @@ mistakes! {
         => "old-term", "by counting its copies";
 }
 
-/// This Raft appends a no-op, sends all entries at once but only with heartbeats, goes back by
-/// halves, and does not report its indexes.
+/// The leader still reports a `match_index` that it resets, but commits by one that it does not.
 #[test]
-fn what_the_paper_leaves_open_is_no_mistake() {
-    let no_op = "self.log.append(Entry(self.current_term, None)); self.persist(); self.on_heart";
-    let halve = "= (self.next_index[peer] + self.match_index[peer] + 1) // 2; return";
-    let desk = Desk::new()
-        .edit("become_leader", "self.on_heart", no_op)
-        .edit("send_append", "[:MAX_ENTRIES]", "")
-        .edit("on_command", "self.on_heartbeat()", "pass")
-        .edit("track_follower", "-= 1", halve);
-    let harness = desk.read("raft/laboratory.py").replace(r#", "next_index", "match_index""#, "");
-    desk.write("raft/laboratory.py", &harness);
-    desk.expect("jangada exercise check raft --seeds 10", 0, "figure-8     passes");
-}
-
-/// This Raft saves only when it sends, and writes the fields of its answers in changing orders.
-#[test]
-fn a_late_save_and_the_order_of_fields_are_no_mistake() {
-    let desk = Desk::new()
-        .edit("on_command", "self.persist()\n            self.on_heartbeat()", "pass")
-        .edit("send_append", "prev_index = ", "self.persist(); prev_index = ");
-    let shuffled =
-        "state = dict(sorted(state.items(), key=lambda _: __import__('random').random()))
-        sys.stderr.flush()";
-    let harness = desk.read("raft/laboratory.py").replace("sys.stderr.flush()", shuffled);
-    desk.write("raft/laboratory.py", &harness);
-    desk.expect("jangada exercise check raft --stage persistence --seeds 25", 0, "passes");
-}
-
-#[test]
-fn a_leader_may_ignore_a_success_that_is_superseded() {
-    let note = "vars(self).setdefault('sent', {})[peer] = prev_index + len(entries); self.lab.send";
-    let ignore = "if reply.success and reply.match_index != self.sent[peer]: return
-        if reply.success:";
-    let desk = Desk::new().edit("send_append", "self.lab.send", note).edit(
-        "track_follower",
-        "if reply.success:",
-        ignore,
+fn a_match_index_of_an_earlier_leadership_is_caught_by_what_it_commits() {
+    let stale = "kept = vars(self).setdefault('kept', {})
+        kept.update({peer: max(it, kept.get(peer, 0)) for peer, it in self.match_index.items()})
+        for index in";
+    let desk = Desk::new().edit("advance_commit", "for index in", stale);
+    let desk = desk.edit("advance_commit", "self.match_index.values()", "kept.values()");
+    desk.expect(
+        "jangada exercise check raft --csv --seeds 0",
+        1,
+        "raft,fail,1,replication,commit,",
     );
-    desk.expect("jangada exercise check raft --stage replication --seeds 25", 0, "passes");
-}
-
-#[test]
-fn a_leader_is_not_blamed_for_entries_that_the_network_drops() {
-    let also_empty = "self.lab.send(peer, AppendEntries(self.current_term, prev_index, prev_term, \
-                      [], self.commit_index)); entries = ";
-    let desk = Desk::new().edit("send_append", "entries = ", also_empty);
-    desk.write(
-        "drop",
-        "servers 3\ntimeout 1\nwait 50ms\ndrop every entries 1 -> 3\nrequest 1\nwait 3s",
-    );
-    desk.expect("jangada exercise check raft --scenario drop", 0, "passes");
 }

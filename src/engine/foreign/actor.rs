@@ -14,8 +14,11 @@ use tokio::task::JoinHandle;
 use super::reports::Reporter;
 use super::{ForeignInput, SharedCore};
 use crate::event::EventKind;
-use crate::messages::{BacksLease, ByHand, Campaign, End, Observe, Rpc, SetTiming, Tick, Wake};
+use crate::messages::{
+    BacksLease, ByHand, Campaign, End, Observe, Rpc, SetTiming, TakeSnapshot, Tick, Wake,
+};
 use crate::network::{AnyServer, Network};
+use crate::order::ServiceCall;
 use crate::record::{PanicGuard, Recorder, RecorderExt};
 use crate::server::{Links, tick_at};
 use crate::shared_status::SharedStatus;
@@ -28,6 +31,8 @@ pub(crate) struct ForeignServer {
     reporter: Reporter,
     shared: SharedStatus,
     timing: Timing,
+    /// The number of applied entries after which the server takes a snapshot.
+    snapshot_interval: u64,
     rng: ChaCha8Rng,
     /// When the next heartbeat of a leader is due, or the election timeout of any other server.
     deadline: Time,
@@ -40,6 +45,11 @@ pub(crate) struct ForeignServer {
 #[rtype(result = "()")]
 pub(crate) struct Request(pub(crate) String);
 
+/// A client's call of the key-value service, with its number.
+#[derive(actix::Message)]
+#[rtype(result = "()")]
+pub(crate) struct CallService(pub(crate) u64, pub(crate) ServiceCall);
+
 impl ForeignServer {
     /// Starts a server. It is not attached to the network yet.
     pub(crate) fn launch(
@@ -48,7 +58,7 @@ impl ForeignServer {
         storage: Box<dyn Storage>,
         network: Network,
         recorder: Recorder,
-        timing: Timing,
+        (timing, snapshot_interval): (Timing, u64),
         rng: ChaCha8Rng,
     ) -> AnyServer {
         let (shared, members) = (SharedStatus::default(), Configuration::new(network.servers()));
@@ -61,6 +71,7 @@ impl ForeignServer {
             recorder,
             shared: shared.clone(),
             timing,
+            snapshot_interval,
             rng,
             deadline: Time::default(),
             timer: None,
@@ -85,17 +96,27 @@ impl ForeignServer {
         };
         self.shared.set_role(step.state.role, step.state.term);
         step.violations.into_iter().for_each(|it| self.recorder.record_violation(it));
+        let applied_before = self.reporter.applied_since_snapshot();
         self.reporter.update(input, step.state, step.log, !step.sent.is_empty());
         for (to, message, encoded) in step.sent {
-            self.recorder.report(&Fact::Sent { server, to, message });
+            if step.has_standard_messages {
+                self.recorder.report(&Fact::Sent { server, to, message });
+            }
             // To the network, the data of a snapshot is any bytes.
             self.network.send(server, to, message, Attachment::SnapshotData(encoded));
         }
-        let keeps_timer = matches!(input, ForeignInput::Message(..) | ForeignInput::Command(_))
-            && has_led == self.leads()
-            && (has_led || !step.resets_timer);
-        if !keeps_timer {
+        let is_timer =
+            matches!(input, ForeignInput::Start | ForeignInput::Timeout | ForeignInput::Heartbeat);
+        if is_timer || has_led != self.leads() || (step.resets_timer && !has_led) {
             self.restart_timer(ctx);
+        }
+        let applied = self.reporter.applied_since_snapshot();
+        if applied > applied_before
+            && applied >= self.snapshot_interval
+            && !matches!(input, ForeignInput::Snapshot)
+            && self.core.borrow().takes_snapshots()
+        {
+            self.step(ForeignInput::Snapshot, ctx);
         }
     }
 
@@ -164,6 +185,22 @@ impl Handler<Request> for ForeignServer {
 
     fn handle(&mut self, Request(command): Request, ctx: &mut Context<Self>) {
         self.step(ForeignInput::Command(&command), ctx);
+    }
+}
+
+impl Handler<CallService> for ForeignServer {
+    type Result = ();
+
+    fn handle(&mut self, CallService(number, call): CallService, ctx: &mut Context<Self>) {
+        self.step(ForeignInput::Call(number, &call), ctx);
+    }
+}
+
+impl Handler<TakeSnapshot> for ForeignServer {
+    type Result = ();
+
+    fn handle(&mut self, _: TakeSnapshot, ctx: &mut Context<Self>) {
+        self.step(ForeignInput::Snapshot, ctx);
     }
 }
 

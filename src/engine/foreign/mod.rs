@@ -1,6 +1,6 @@
 //! A *foreign* server runs a third-party Raft implementation, such as a student's, in a sandbox. It
-//! has the same supervisor, network and monitor as jangada's own servers, but knows only figure 2
-//! of the paper: it has no snapshots, no changes of members and no file store.
+//! has the same supervisor, network and monitor as jangada's own servers, but no membership changes
+//! and no file store.
 //!
 //! Foreign servers are chosen per thread rather than per sandbox, because going back in time and
 //! asking `why` start sandboxes of their own.
@@ -16,8 +16,8 @@ use bytes::Bytes;
 use jangada_invariants::Violation;
 use jangada_raft::{Entry, Index, Message, PeerStatus, RoleKind, ServerId, Term, Time};
 
-pub(crate) use self::actor::{ForeignServer, Request};
-use crate::order::{Order, OrderError};
+pub(crate) use self::actor::{CallService, ForeignServer, Request};
+use crate::order::{Order, OrderError, ServiceCall};
 
 /// The latency of all links, until an order changes it. It makes messages visible on the page.
 pub(crate) const LATENCY: Duration = Duration::from_millis(10);
@@ -31,6 +31,15 @@ pub trait ForeignCore {
         input: ForeignInput<'_>,
         printed: &mut String,
     ) -> Result<ForeignStep, String>;
+
+    /// Whether the sandbox's snapshot policy applies to this server.
+    fn takes_snapshots(&self) -> bool;
+
+    /// Whether this server has a key-value service, and so accepts [`ForeignInput::Call`].
+    fn has_service(&self) -> bool;
+
+    /// Says what is still missing before a client's command is done, if anything.
+    fn unfinished(&self, command: &str) -> Option<String>;
 }
 
 /// What happens to a foreign server.
@@ -46,16 +55,23 @@ pub enum ForeignInput<'a> {
     Heartbeat,
     /// A client hands it a command.
     Command(&'a str),
+    /// Its state machine takes a snapshot.
+    Snapshot,
+    /// A client calls its key-value service. A call to several servers has the same number at each.
+    Call(u64, &'a ServiceCall),
 }
 
 /// What a foreign server has done with an input.
 pub struct ForeignStep {
     /// Its state afterwards.
     pub state: ForeignState,
-    /// Its whole log, if that may have changed. The commands are texts.
+    /// Its whole log, if that may have changed. This includes the entries that its snapshot has
+    /// replaced, so that the monitor can compare logs. The commands are texts.
     pub log: Option<Vec<Entry>>,
     /// The receiver of each message, what the sandbox shows of it, and the core's own encoding.
     pub sent: Vec<(ServerId, Message, Bytes)>,
+    /// Whether those messages mean what they mean in figure 2, so that the monitor can check them.
+    pub has_standard_messages: bool,
     /// Whether its election timeout begins anew.
     pub resets_timer: bool,
     /// The rules that the step has broken.
@@ -74,6 +90,8 @@ pub struct ForeignState {
     pub commit_index: Index,
     /// `lastApplied`.
     pub applied: Index,
+    /// The last entry that its snapshot covers.
+    pub snapshot: Index,
     /// The leader of its term, if it has heard of one.
     pub leader: Option<ServerId>,
     /// A leader's `nextIndex` and `matchIndex`.
@@ -104,7 +122,7 @@ pub(crate) fn new_core(id: ServerId, all: &[ServerId]) -> Option<SharedCore> {
     MAKE_CORE.with_borrow(|make| Some(make.as_ref()?(id, all)))
 }
 
-/// Refuses foreign servers an order about clocks, disks, state machines or members.
+/// Refuses foreign servers an order about clocks, disks, slow state machines or members.
 pub fn check_kind_of_servers(order: &Order) -> Result<(), OrderError> {
     match order {
         Order::Speed { .. }
@@ -115,6 +133,7 @@ pub fn check_kind_of_servers(order: &Order) -> Result<(), OrderError> {
         | Order::Pause(_)
         | Order::Resume(_)
         | Order::Timeout(_)
+        | Order::Snapshot(_)
         | Order::ElectionTimeout { .. }
         | Order::Heartbeat(_)
         | Order::Partition(_)

@@ -32,9 +32,10 @@ impl Reporter {
         storage: Box<dyn Storage>,
         recorder: Recorder,
     ) -> Self {
-        let (term, voted_for, commit_index, applied, leader, peers) = Default::default();
+        let (term, voted_for, commit_index, applied, snapshot, leader, peers) = Default::default();
         let role = RoleKind::Follower;
-        let state = ForeignState { role, term, voted_for, commit_index, applied, leader, peers };
+        let state =
+            ForeignState { role, term, voted_for, commit_index, applied, snapshot, leader, peers };
         Self { server, members, storage, recorder, state, log: Vec::new(), last_write: 0 }
     }
 
@@ -128,6 +129,11 @@ impl Reporter {
         (self.log, self.last_write) = (new, write);
     }
 
+    /// Returns how many entries the server has applied since its snapshot.
+    pub(super) fn applied_since_snapshot(&self) -> u64 {
+        self.state.applied.0.saturating_sub(self.state.snapshot.0)
+    }
+
     pub(super) fn observe(&self, deadline: Time) -> Observation {
         let ForeignState { role, term, voted_for, commit_index, applied, leader, .. } = self.state;
         let last = Index(self.log.len() as u64);
@@ -138,8 +144,8 @@ impl Reporter {
             voted_for,
             leader,
             last_log: Position::new(self.log.last().map_or(Term(0), |it| it.term), last),
-            log_base: Index(0),
-            snapshot: Index(0),
+            log_base: self.state.snapshot,
+            snapshot: self.state.snapshot,
             configuration: self.members.clone(),
             configured_at: Index(0),
             recovering: false,

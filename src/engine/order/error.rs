@@ -129,7 +129,8 @@ pub enum OrderError {
     /// The servers of `jangada exercise` cannot carry out this order.
     #[error(
         "the servers of an exercise have only the Raft of figure 2: `request leader` gives them a \
-         command, and their processes, timers, links and messages take orders"
+         command, and their processes, timers, links and messages take orders. `request ... \
+         client` needs a scenario of the stage `kv`"
     )]
     NotInExercise,
     /// Only those servers can.

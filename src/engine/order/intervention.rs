@@ -53,6 +53,35 @@ pub enum Intervention {
         /// The number of commands.
         count: u64,
     },
+    /// Calls the key-value service of foreign servers.
+    Call {
+        /// The servers, which all get the same call.
+        servers: Servers,
+        /// The call.
+        call: ServiceCall,
+    },
+}
+
+/// A call of a student's key-value service.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ServiceCall {
+    /// The number of the client.
+    pub client: u64,
+    /// What the client asks for.
+    pub action: ServiceAction,
+}
+
+/// What a client of a key-value service asks for. The first text is the key, the second the value.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ServiceAction {
+    /// Reads the value of a key.
+    Get(String),
+    /// Replaces the value of a key.
+    Put(String, String),
+    /// Adds to the end of the value of a key.
+    Append(String, String),
+    /// Repeats the client's request with this sequence number, or else its latest one.
+    Retry(Option<u64>),
 }
 
 /// What is done to election timers.
@@ -166,7 +195,9 @@ impl Intervention {
     /// Returns every selection of servers in it.
     pub fn servers_mut(&mut self) -> Vec<&mut Servers> {
         match self {
-            Self::Request { servers, .. } | Self::Timer { servers, .. } => vec![servers],
+            Self::Request { servers, .. }
+            | Self::Call { servers, .. }
+            | Self::Timer { servers, .. } => vec![servers],
             Self::Rate { links, .. }
             | Self::Messages {
                 choice:
@@ -265,9 +296,24 @@ impl Display for Intervention {
             }
             Self::Request { servers, count: 1 } => write!(f, "request {servers}"),
             Self::Request { servers, count } => write!(f, "request {servers} commands {count}"),
+            Self::Call { servers, call: ServiceCall { client, action } } => {
+                write!(f, "request {servers} client {client} {action}")
+            }
             Self::Rate { links, rate: Some(rate) } => write!(f, "rate {links} {rate}"),
             Self::Rate { links, rate: None } => write!(f, "rate {links} unlimited"),
             Self::Messages { action, choice } => write!(f, "{action} {choice}"),
+        }
+    }
+}
+
+impl Display for ServiceAction {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Get(key) => write!(f, "get {key}"),
+            Self::Put(key, value) => write!(f, "put {key} {value}"),
+            Self::Append(key, value) => write!(f, "append {key} {value}"),
+            Self::Retry(None) => f.write_str("retry"),
+            Self::Retry(Some(sequence)) => write!(f, "retry {sequence}"),
         }
     }
 }

@@ -15,7 +15,7 @@ pub use error::OrderError;
 pub(crate) use intervention::kind_of;
 pub use intervention::{
     Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,
-    TimerAction,
+    ServiceAction, ServiceCall, TimerAction,
 };
 
 /// The servers that an order is for, resolved when it is carried out.

@@ -9,6 +9,7 @@ mod wait;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
 
 use actix::{Actor, Addr};
 use bytes::Bytes;
@@ -38,7 +39,8 @@ use super::random::{RngStream, seeded_rng};
 use super::record::{Recorder, RecorderExt};
 use super::status::{ClusterStatus, LogLine};
 use super::supervisor::{
-    ExecuteOrder, GetLog, GetStates, GetStatus, Intervene, ServerOptions, Staging, Supervisor,
+    ExecuteOrder, GetLog, GetStates, GetStatus, Intervene, Probe, ServerOptions, Staging,
+    Supervisor,
 };
 use super::traffic::Traffic;
 
@@ -273,6 +275,24 @@ pub impl Sandbox {
     /// that it applied to.
     async fn intervene(&self, order: Intervention) -> Result<(Meant, Vec<InFlight>), OrderError> {
         self.supervisor.send(Intervene(order)).await.unwrap_or(Err(OrderError::Ended))
+    }
+
+    /// Sends a new command to the leader of foreign servers, and retries it until it is done.
+    ///
+    /// # Errors
+    /// What is still missing when the time is over.
+    async fn await_foreign_progress(&self, within: Duration) -> Result<(), String> {
+        const RETRY_INTERVAL: Duration = Duration::from_millis(150);
+        self.staging.borrow_mut().requests += 1;
+        let (number, deadline) = (self.staging.borrow().requests, self.clock.now() + within);
+        loop {
+            let done = self.supervisor.send(Probe(number)).await.map_err(|it| it.to_string())?;
+            let left = deadline.since(self.clock.now());
+            if done.is_ok() || left.is_zero() {
+                return done;
+            }
+            self.clock.sleep(RETRY_INTERVAL.min(left)).await;
+        }
     }
 
     /// Returns the interventions that are in force.

@@ -119,8 +119,8 @@ impl Supervisor {
         let running = if let Some(core) = host.foreign.clone() {
             // A third-party server can also stop without an order, when its process exits.
             host.ended = Condition::Crashed;
-            let timing = self.options.raft.timing;
-            ForeignServer::launch(id, core, storage, network, recorder, timing, rng)
+            let settings = (self.options.raft.timing, self.options.snapshots.entries);
+            ForeignServer::launch(id, core, storage, network, recorder, settings, rng)
         } else {
             AnyServer::Own(launch(Launch {
                 id,

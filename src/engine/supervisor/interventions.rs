@@ -11,9 +11,9 @@ use jangada_raft::{RoleKind, ServerId};
 
 use super::Supervisor;
 use crate::clock::LocalClock;
-use crate::foreign::{Request, has_foreign_servers};
+use crate::foreign::has_foreign_servers;
 use crate::messages::{BacksLease, ByHand};
-use crate::network::{AnyServer, InFlight};
+use crate::network::InFlight;
 use crate::order::{Intervention, Meant, OrderError, Servers, TimerAction};
 use crate::sandbox::VirtualTime;
 use crate::{Recorder, StateMachine, TraceKind};
@@ -25,8 +25,8 @@ type ChooseMachine = Rc<dyn Fn(ServerId) -> Box<dyn StateMachine>>;
 #[derive(Default)]
 pub(crate) struct Staging {
     paper: bool,
-    /// How many commands `request` has made.
-    requests: u64,
+    /// How many commands and calls the clients of an exercise have made.
+    pub(crate) requests: u64,
     bug: Option<Bug>,
     entries_per_message: Option<NonZeroU64>,
     pub(super) held_timers: BTreeSet<ServerId>,
@@ -110,6 +110,7 @@ impl Supervisor {
                 return Err(OrderError::NotInExercise);
             }
             Intervention::Request { servers, count } => self.request(&servers, count)?,
+            Intervention::Call { servers, call } => self.call_service(&servers, &call)?,
             Intervention::PaperRaft => {
                 let raft = &mut self.options.raft;
                 (raft.pre_vote, raft.check_quorum, raft.leases) = (false, false, false);
@@ -146,20 +147,6 @@ impl Supervisor {
             }
         }
         Ok(Vec::new())
-    }
-
-    /// Sends new client commands to servers that run a third-party Raft.
-    fn request(&self, servers: &Servers, count: u64) -> Result<(), OrderError> {
-        let first = self.staging.borrow().requests + 1;
-        for server in self.resolve_awake(servers)? {
-            let AnyServer::Foreign(address, _) = server else {
-                return Err(OrderError::OnlyInExercise);
-            };
-            (first..first + count)
-                .for_each(|number| address.do_send(Request(format!("x={number}"))));
-        }
-        self.staging.borrow_mut().requests += count;
-        Ok(())
     }
 
     /// Returns the servers whose election timers should expire. `all` skips those that have none.

@@ -5,6 +5,7 @@
 //! handler of `ExecuteOrder`. `hosts.rs` starts and stops servers, `faults.rs` injects other
 //! faults, and `leader.rs` forwards the orders that must go through Raft.
 
+mod exercise;
 mod faults;
 mod hosts;
 mod interventions;
@@ -25,6 +26,7 @@ use jangada_raft::{Configuration, Options, PersistentState, ServerId, Timing};
 use jangada_storage::{DiskKind, DiskSpeed};
 use uuid::Uuid;
 
+pub(crate) use exercise::Probe;
 use hosts::Host;
 pub(crate) use interventions::{Intervene, Staging};
 pub(crate) use reports::{GetLog, GetStates, GetStatus};
@@ -34,7 +36,7 @@ use super::event::EventKind;
 use super::foreign::check_kind_of_servers;
 use super::machine::{StateMachineFactory, restorable_snapshot};
 use super::messages::{Campaign, End, SetTiming, TakeSnapshot};
-use super::network::{AnyServer, Network};
+use super::network::Network;
 use super::order::{Meant, MeantExt, Order, OrderError, OrderExt, Servers};
 use super::record::{Recorder, RecorderExt};
 use super::server::SnapshotPolicy;
@@ -228,12 +230,12 @@ impl Supervisor {
     }
 
     fn take_snapshots(&self, servers: &Servers) -> Result<(), OrderError> {
-        for server in self.resolve_awake(servers)?.into_iter().filter_map(AnyServer::own) {
+        for server in self.resolve_awake(servers)? {
             let machine = (self.options.machine)();
             if machine.opener().is_none() && restorable_snapshot(&*machine, None).is_none() {
                 return Err(OrderError::NoSnapshots);
             }
-            server.address.do_send(TakeSnapshot);
+            server.tell(TakeSnapshot);
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use jangada_raft::ServerId;
 
-use super::rules::{self, Verdict, require};
+use super::rules::{self, OWN_TIMERS, STICKINESS, Verdict, require};
 use super::{Referee, Step};
 use crate::protocol::{Event, Message, Role, Term};
 
@@ -21,11 +21,12 @@ impl Referee {
                 require!(is_own, CAMPAIGN, "asks for votes with another last entry than its own");
             }
         }
-        let owes_heartbeats = step.is_elected() || matches!(step.event, Event::Heartbeat);
+        let owes_heartbeats = step.is_elected()
+            || matches!(step.event, Event::Heartbeat) && step.after.role == Role::Leader;
         match self.left_out(step).filter(|_| owes_heartbeats) {
-            Some(peer) => {
-                Err(rules::HEARTBEAT.broken(format!("leads, and sends {peer} no heartbeat")))
-            }
+            Some(peer) => Err(rules::HEARTBEAT
+                .broken(format!("leads, and sends {peer} no heartbeat"))
+                .or_design(OWN_TIMERS)),
             None => Ok(()),
         }
     }
@@ -35,7 +36,7 @@ impl Referee {
         let stands = after.role == Role::Candidate || self.is_majority(0);
         require!(
             stands && after.current_term == next,
-            CAMPAIGN,
+            CAMPAIGN["pre-vote or timers of your own"],
             "times out, and does not become a candidate in term {next}"
         );
         require!(after.voted_for == Some(self.id), CAMPAIGN, "does not vote for itself");
@@ -50,7 +51,7 @@ impl Referee {
         let (votes, servers) = (self.votes.len() + 1, self.peers.len() + 1);
         match step.current() {
             Some((_, message)) if message.term() > term => {}
-            Some((from, Message::AppendEntries(_))) if old == Role::Candidate => {
+            Some((from, it)) if it.is_from_leader() && old == Role::Candidate => {
                 require!(
                     new == Role::Follower,
                     FOLLOW,
@@ -71,9 +72,24 @@ impl Referee {
                      {term}, its own included"
                 )));
             }
-            _ => require!(new == old, ROLE, "becomes a {new} without a reason"),
+            _ if new == Role::Follower && self.may_give_up(step) => {}
+            _ => require!(
+                new == old,
+                ROLE[(new == Role::Follower).then_some("stepping down voluntarily")],
+                "becomes a {new} without a reason"
+            ),
         }
         Ok(())
+    }
+
+    /// Whether a candidate can no longer win, or a leader has lost contact with the majority (thesis
+    /// 6.2).
+    fn may_give_up(&self, step: &Step<'_>) -> bool {
+        let supporters = match step.before.role {
+            Role::Leader => self.progress.values().filter(|it| it.is_in_contact(step.now)).count(),
+            _ => self.peers.len() - self.refusals.len(),
+        };
+        !self.is_majority(supporters)
     }
 }
 
@@ -84,7 +100,7 @@ fn check_vote(step: &Step<'_>) -> Verdict {
         Some((from, &Message::RequestVote { last_log_term, last_log_index, .. })) => {
             check_request(step, given, from, (last_log_term, last_log_index))?;
         }
-        Some((from, Message::AppendEntries(_))) if after.voted_for == Some(from) => {}
+        Some((from, it)) if it.is_from_leader() && after.voted_for == Some(from) => {}
         _ => require!(
             given.is_some() || after.voted_for.is_none(),
             GRANT,
@@ -117,11 +133,15 @@ fn check_request(
         );
     } else if last != own {
         let (does, is) = if grants { ("votes for", "behind") } else { ("refuses", "ahead of") };
-        require!(grants == (last > own), UP_TO_DATE, "{does} {from}, whose log is {is} its own");
+        require!(
+            grants == (last > own),
+            UP_TO_DATE[(!grants).then_some(STICKINESS)],
+            "{does} {from}, whose log is {is} its own"
+        );
     } else {
         require!(
             grants,
-            GRANT,
+            GRANT[STICKINESS],
             "refuses {from}, although it has voted for no other in term {term}, and their logs are \
              equal"
         );
@@ -146,20 +166,24 @@ fn check_timer(step: &Step<'_>) -> Verdict {
     match step.current() {
         // A leader has no election timer, and gets a new one when it steps down.
         _ if before.role == Role::Leader => {}
-        Some((from, Message::AppendEntries(_))) => {
-            require!(resets, TIMER, "hears from its leader {from}, and does not reset its timer");
+        Some((from, it)) if it.is_from_leader() => {
+            require!(
+                resets,
+                TIMER[OWN_TIMERS],
+                "hears from its leader {from}, and does not reset its timer"
+            );
         }
         Some((from, Message::RequestVote { .. })) if step.agrees() => {
             let is_repeated = before.persistent() == after.persistent();
             require!(
                 resets || is_repeated,
-                TIMER,
+                TIMER[OWN_TIMERS],
                 "votes for {from}, and does not reset its timer"
             );
         }
         _ => require!(
             !resets || before.role != after.role,
-            TIMER,
+            TIMER[OWN_TIMERS],
             "resets its timer, although it has neither voted nor heard from its leader"
         ),
     }

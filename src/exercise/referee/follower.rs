@@ -1,8 +1,8 @@
 //! These rules say what the receiver of an `AppendEntries` does to its log (section 5.3).
 
 use super::Step;
-use super::rules::{self, Verdict, require};
-use crate::protocol::{Append, Message};
+use super::rules::{self, LAZY_COMMIT, Verdict, require};
+use crate::protocol::Append;
 
 /// Checks the answer to the leader of the current term.
 pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
@@ -26,22 +26,39 @@ pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
         return Ok(());
     }
     require!(
+        step.agrees() || prev >= before.base(),
+        COMPACTED["a refusal that carries a hint"],
+        "refuses its leader, although its snapshot covers prev_log_index {prev}"
+    );
+    require!(
         step.agrees(),
         CONSISTENCY,
         "refuses its leader, although their logs agree at prev_log_index {prev}"
     );
     check_log(step, request)?;
     let last = request.last_index();
-    if let Some((_, &Message::AppendEntriesReply { match_index, .. })) = step.replies().next() {
-        require!(
-            match_index == last,
-            MATCHED,
-            "replies with match_index {match_index}, but the request reaches up to {last}"
-        );
-    }
+    check_match_index(step, last)?;
     let right = old.max(request.leader_commit.min(last));
     require!(new >= old, FOLLOWER_COMMIT, "lowers its commit_index from {old} to {new}");
-    require!(new == right, FOLLOWER_COMMIT, "has the commit_index {new}, and should have {right}");
+    require!(
+        new == right,
+        FOLLOWER_COMMIT[(new < right).then_some(LAZY_COMMIT)],
+        "has the commit_index {new}, and should have {right}"
+    );
+    Ok(())
+}
+
+/// Checks the success with which a follower replies to a request that reaches up to `last`.
+pub(super) fn check_match_index(step: &Step<'_>, last: usize) -> Verdict {
+    for reply in step.replies().filter_map(|(_, reply)| reply.outcome()) {
+        let claimed = reply.match_index;
+        let is_safe = (last..=step.after.commit_index).contains(&claimed);
+        require!(
+            (last..=last.max(step.after.base())).contains(&claimed),
+            MATCHED[is_safe.then_some("a reply that confirms all committed entries")],
+            "replies with match_index {claimed}, but the request reaches up to {last}"
+        );
+    }
     Ok(())
 }
 

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use jangada_raft::ServerId;
 
-use super::rules::{self, Verdict, require};
+use super::rules::{self, LAZY_COMMIT, Verdict, require};
 use super::{Referee, Step};
-use crate::protocol::{Append, Entry, Event, Message, Role};
+use crate::protocol::{Append, Entry, Event, Message, Outcome, Role};
 
 /// A leader is stuck with a follower that has answered so many heartbeats, for so long, in vain.
 const STUCK_AFTER: (u32, Duration) = (30, Duration::from_secs(2));
+/// A leader may consider a follower unreachable after two heartbeats without a reply.
+const CONTACT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// What a leader has learnt of one follower.
 #[derive(Default)]
@@ -26,6 +28,7 @@ pub(super) struct Progress {
     /// Whether the latest reply was a success, and whether it has come since the last heartbeat.
     has_succeeded: bool,
     has_replied: bool,
+    replied_at: Option<Duration>,
     /// The answered heartbeats since anything has moved, and when that was.
     stuck: (u32, Duration),
 }
@@ -33,30 +36,34 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn take_note(&mut self, peer: ServerId, step: &Step<'_>) {
         let before = (self.confirmed, self.lowest_prev);
-        if let Some((from, &Message::AppendEntriesReply { success, match_index, .. })) =
-            step.current()
+        if let Some((from, reply)) = step.current()
+            && let Some(Outcome { success, match_index, .. }) = reply.outcome()
             && from == peer
         {
             (self.has_succeeded, self.has_replied) = (success, true);
+            self.replied_at = Some(step.now);
             self.confirmed = self.confirmed.max(if success { match_index } else { 0 });
             if success && match_index == self.last_sent {
                 self.counted = self.counted.max(match_index);
             }
         }
-        let sent = || requests(step).filter(|(to, _)| *to == peer).map(|(_, it)| it);
-        self.lowest_prev = sent().map(|it| it.prev_log_index).chain(self.lowest_prev).min();
-        self.last_sent = sent().last().map_or(self.last_sent, Append::last_index);
+        let sent = || step.sent().filter(|(to, _)| *to == peer).filter_map(|(_, it)| it.covered());
+        self.lowest_prev = sent().map(|(prev, _)| prev).chain(self.lowest_prev).min();
+        self.last_sent = sent().last().map_or(self.last_sent, |(_, last)| last);
         // Entries of earlier terms may wait until the leader has one of its own to commit.
         let (term, last) = step.after.last();
         let is_behind = self.confirmed < last && term == step.after.current_term;
         // It is not to blame if the network drops the right entries.
-        let sends_next =
-            sent().any(|it| (it.prev_log_index..it.last_index()).contains(&self.confirmed));
+        let sends_next = sent().any(|(prev, last)| (prev..last).contains(&self.confirmed));
         if before != (self.confirmed, self.lowest_prev) || !is_behind || sends_next {
             self.stuck = (0, step.now);
         } else if matches!(step.event, Event::Heartbeat) {
             self.stuck.0 += u32::from(std::mem::take(&mut self.has_replied));
         }
+    }
+
+    pub(super) fn is_in_contact(&self, now: Duration) -> bool {
+        self.replied_at.is_some_and(|at| now < at + CONTACT_TIMEOUT)
     }
 
     fn check(&self, peer: ServerId, step: &Step<'_>) -> Verdict {
@@ -96,7 +103,7 @@ fn requests<'a>(step: &'a Step<'_>) -> impl Iterator<Item = (ServerId, &'a Appen
 impl Referee {
     /// Checks a step in which no leader has sent this server anything.
     pub(super) fn check_leader(&self, step: &Step<'_>) -> Verdict {
-        check_log(step)?;
+        check_log(step, self.mode.has_service())?;
         if step.after.role != Role::Leader {
             let is_unchanged = step.after.commit_index == step.before.commit_index;
             require!(
@@ -125,7 +132,7 @@ impl Referee {
             let own = after.term_at(new).unwrap_or_default();
             require!(
                 own == term || known < servers,
-                OLD_TERM,
+                OLD_TERM["committing what all servers have"],
                 "commits entry {new}, of term {own}, in term {term}. All servers have it this \
                  time, which is safe, but figure 2 makes no exception for that"
             );
@@ -142,15 +149,17 @@ impl Referee {
         if let Event::Heartbeat = event
             && let Some(due) = (new + 1..=after.log().len()).find(is_due)
         {
-            return Err(rules::COMMIT.broken(format!(
-                "has not committed entry {due}, although a majority has confirmed it"
-            )));
+            return Err(rules::COMMIT
+                .broken(format!(
+                    "has not committed entry {due}, although a majority has confirmed it"
+                ))
+                .or_design(LAZY_COMMIT));
         }
         Ok(())
     }
 }
 
-fn check_log(step: &Step<'_>) -> Verdict {
+fn check_log(step: &Step<'_>, has_service: bool) -> Verdict {
     let entry = |command| [Entry { term: step.after.current_term, command }];
     let Some(added) = step.after.log().strip_prefix(step.before.log()) else {
         return Err(rules::APPEND_ONLY.broken("changes or deletes entries of its log"));
@@ -159,10 +168,16 @@ fn check_log(step: &Step<'_>) -> Verdict {
         Event::Command { command } if step.after.role == Role::Leader => {
             require!(
                 added == entry(Some(command.clone())),
-                COMMAND,
+                COMMAND[added.is_empty().then_some("batching of commands")],
                 "does not append the command as one entry of its term"
             );
         }
+        // The service decides which commands it proposes, and when.
+        _ if has_service && step.after.role == Role::Leader => require!(
+            added.iter().all(|it| it.term == step.after.current_term),
+            COMMAND,
+            "appends an entry that is not of its term"
+        ),
         _ if step.is_elected() && added == entry(None) => {}
         _ => require!(added.is_empty(), COMMAND, "appends an entry that it must not"),
     }

@@ -3,12 +3,16 @@
 //! mistake does harm in this run.
 //!
 //! It allows what the figure leaves open, such as when a leader sends entries, and how many.
+//! In relaxed mode, it checks only what a server applies, saves and compacts, and leaves safety to
+//! the monitor.
 
+mod apply;
 mod election;
 mod follower;
 mod leader;
 mod restart;
 pub(crate) mod rules;
+mod snapshot;
 mod terms;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +23,9 @@ use jangada_raft::ServerId;
 use self::leader::Progress;
 use self::restart::Promises;
 use self::rules::{Verdict, require};
+pub(crate) use self::snapshot::state_after;
 use crate::protocol::{Answer, Event, Message, Role, State};
+use crate::stage::Mode;
 
 /// The most requests with which a server may answer the messages of one second.
 const MAX_REQUESTS: usize = 2000;
@@ -27,14 +33,16 @@ const MAX_REQUESTS: usize = 2000;
 pub(crate) struct Referee {
     pub(crate) id: ServerId,
     pub(crate) peers: Vec<ServerId>,
-    /// The latest state, always with its log.
+    pub(crate) mode: Mode,
+    /// The latest state, always with its whole log.
     pub(crate) state: State,
     /// How many entries the server has applied since it started.
     pub(crate) applied: usize,
     /// The leader of its term, if it has heard of one.
     pub(crate) leader: Option<ServerId>,
-    /// The others whose votes it has received in its term.
+    /// The others whose votes it has received in its term, and those that have refused theirs.
     votes: BTreeSet<ServerId>,
+    refusals: BTreeSet<ServerId>,
     /// What it has heard from each follower as the leader of its term.
     progress: BTreeMap<ServerId, Progress>,
     promises: Promises,
@@ -80,28 +88,46 @@ impl Step<'_> {
 }
 
 impl Referee {
-    pub(crate) fn new(id: ServerId, peers: Vec<ServerId>) -> Self {
-        let (state, applied, leader, votes, progress, promises, requests) = Default::default();
-        Self { id, peers, state, applied, leader, votes, progress, promises, requests }
+    pub(crate) fn new(id: ServerId, peers: Vec<ServerId>, mode: Mode) -> Self {
+        let (state, applied, leader, votes, refusals, progress, promises, requests) =
+            Default::default();
+        Self {
+            id,
+            peers,
+            mode,
+            state,
+            applied,
+            leader,
+            votes,
+            refusals,
+            progress,
+            promises,
+            requests,
+        }
     }
 
-    /// Takes note of a step, and returns the first rule that it breaks.
-    pub(crate) fn judge(&mut self, now: Duration, event: &Event, answer: &Answer) -> Verdict {
-        let (before, mut after) = (std::mem::take(&mut self.state), answer.state.clone());
-        let starts = matches!(event, Event::Start { .. });
-        after.log = after.log.or(before.log.clone().filter(|_| !starts));
+    /// Takes note of a step, and returns the first rule that it breaks. `after` is the
+    /// [completed](Self::complete) state of the answer.
+    pub(crate) fn judge(
+        &mut self,
+        now: Duration,
+        event: &Event,
+        answer: &Answer,
+        after: State,
+    ) -> Verdict {
+        let (before, starts) =
+            (std::mem::take(&mut self.state), matches!(event, Event::Start { .. }));
         if starts {
             self.applied = 0;
         }
         if starts || after.current_term != before.current_term {
-            (self.leader, self.votes, self.progress) = Default::default();
+            (self.leader, self.votes, self.refusals, self.progress) = Default::default();
         }
         let step = Step { now, event, answer, before: &before, after: &after };
         self.take_note(&step);
-        let verdict = if starts { self.promises.check_start(&step) } else { self.check(&step) };
-        let verdict = verdict.and_then(|()| self.check_applied(&step));
+        let verdict = self.check(&step);
         self.promises.take_note(&step);
-        self.applied += answer.apply.len();
+        self.applied = self.first_applied(&step) + answer.apply.len();
         self.state = after;
         verdict
     }
@@ -117,10 +143,10 @@ impl Referee {
 
     fn take_note(&mut self, step: &Step<'_>) {
         match step.received().filter(|(_, it)| it.term() == step.after.current_term) {
-            Some((from, Message::RequestVoteReply { vote_granted: true, .. })) => {
-                self.votes.insert(from);
+            Some((from, &Message::RequestVoteReply { vote_granted, .. })) => {
+                if vote_granted { &mut self.votes } else { &mut self.refusals }.insert(from);
             }
-            Some((from, Message::AppendEntries(_))) if step.after.role == Role::Follower => {
+            Some((from, it)) if it.is_from_leader() && step.after.role == Role::Follower => {
                 self.leader = Some(from);
             }
             _ => {}
@@ -141,38 +167,36 @@ impl Referee {
 
     /// One mistake may break several rules. They are ordered so that the first names its cause.
     fn check(&self, step: &Step<'_>) -> Verdict {
-        terms::check(step)?;
-        self.check_election(step)?;
-        match step.current() {
-            Some((_, Message::AppendEntries(request))) => follower::check(step, request)?,
-            _ => self.check_leader(step)?,
+        if let Event::Start { .. } = step.event {
+            self.promises.check_start(step)?;
+            require!(
+                step.answer.send.is_empty() || self.mode.is_relaxed,
+                START["a message at the start"],
+                "sends a message as it starts"
+            );
+        } else if !self.mode.is_relaxed {
+            self.check_figure_2(step)?;
         }
+        self.check_compaction(step)?;
         require!(
             self.requests.1 <= MAX_REQUESTS,
             STORM,
             "floods the network with more than {MAX_REQUESTS} requests a second"
         );
-        Ok(())
+        self.check_applied(step)
     }
 
-    fn check_applied(&self, Step { after, answer, .. }: &Step<'_>) -> Verdict {
-        let (committed, last) = (after.commit_index, self.applied + answer.apply.len());
-        for (place, command) in (self.applied..).zip(&answer.apply) {
-            let (index, entry) = (place + 1, after.log().get(place).filter(|_| place < committed));
-            let shown = command.as_deref().unwrap_or("a no-op");
-            require!(
-                entry.is_some(),
-                APPLY,
-                "applies `{shown}`, although it has applied all that it knows to be committed"
-            );
-            require!(
-                entry.is_some_and(|it| it.command == *command),
-                APPLY,
-                "applies `{shown}`, but entry {index} is next"
-            );
+    fn check_figure_2(&self, step: &Step<'_>) -> Verdict {
+        terms::check(step)?;
+        self.check_election(step)?;
+        snapshot::check_change(step)?;
+        match step.current() {
+            Some((_, Message::AppendEntries(request))) => follower::check(step, request),
+            Some((_, Message::InstallSnapshot { snapshot, .. })) => {
+                snapshot::check_install(step, snapshot)
+            }
+            _ => self.check_leader(step),
         }
-        require!(last >= committed, APPLY, "does not apply the committed entry {}", last + 1);
-        Ok(())
     }
 
     /// Whether this server and so many `others` are a majority.

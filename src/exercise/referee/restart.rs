@@ -38,12 +38,8 @@ impl Promises {
         }
     }
 
-    pub(super) fn check_start(
-        &self,
-        Step { event, answer, before, after, .. }: &Step<'_>,
-    ) -> Verdict {
+    pub(super) fn check_start(&self, Step { event, before, after, .. }: &Step<'_>) -> Verdict {
         require!(after.role == Role::Follower, START, "starts as a {}", after.role);
-        require!(answer.send.is_empty(), START, "sends a message as it starts");
         let Some(promised) = self.states.first() else {
             // `jangada exercise node` starts from a disk whose past nobody knows.
             let has_disk = matches!(event, Event::Start { saved, .. } if !saved.is_null());
@@ -78,6 +74,8 @@ impl Promises {
             "term"
         } else if restored.voted_for != promised.voted_for {
             "vote"
+        } else if restored.snapshot != promised.snapshot {
+            "snapshot"
         } else {
             "log"
         };

@@ -11,25 +11,40 @@ pub(crate) struct Breach {
     pub(crate) rule: Rule,
     /// What the server does, as a sentence without its subject.
     pub(crate) what: String,
+    /// A safe design beyond figure 2 that behaves like this.
+    pub(crate) design: Option<&'static str>,
 }
 
 pub(crate) type Verdict = Result<(), Breach>;
 
 impl Rule {
     pub(crate) fn broken(self, what: impl Into<String>) -> Breach {
-        Breach { rule: self, what: what.into() }
+        Breach { rule: self, what: what.into(), design: None }
     }
 }
 
-/// Returns a breach of the rule unless the condition holds.
+impl Breach {
+    pub(crate) fn or_design(self, design: impl Into<Option<&'static str>>) -> Self {
+        Self { design: design.into(), ..self }
+    }
+}
+
+/// Returns a breach of the rule unless the condition holds. Brackets after the rule name a safe
+/// design that would also break it.
 macro_rules! require {
-    ($holds:expr, $rule:ident, $($what:tt)+) => {
+    ($holds:expr, $rule:ident $([$design:expr])?, $($what:tt)+) => {
         if !$holds {
-            return Err(crate::referee::rules::$rule.broken(format!($($what)+)));
+            let breach = crate::referee::rules::$rule.broken(format!($($what)+));
+            return Err(breach$(.or_design($design))?);
         }
     };
 }
-pub(super) use require;
+pub(crate) use require;
+
+pub(super) const PRE_VOTE: &str = "pre-vote";
+pub(super) const STICKINESS: &str = "leader stickiness";
+pub(super) const OWN_TIMERS: &str = "timers of your own";
+pub(super) const LAZY_COMMIT: &str = "a delayed commit";
 
 macro_rules! rules {
     ($($constant:ident $name:literal: $text:literal;)*) => {
@@ -59,7 +74,8 @@ rules! {
          current term, and must be ignored.";
     ROLE "role":
         "Figure 4: a role changes only with a timeout, a majority of votes, a higher term, or \
-         word from the leader. Only candidates send RequestVote, and only leaders AppendEntries.";
+         word from the leader. A server may also step down if it cannot reach a majority. Only \
+         candidates send RequestVote, and only leaders AppendEntries.";
     CAMPAIGN "campaign":
         "Figure 2, candidates: when its timer runs out, a server enters the next term, votes for \
          itself, and asks all others, with the index and the term of its last entry (section \
@@ -143,6 +159,30 @@ rules! {
     PERSIST "persist":
         "Figure 2, state: current_term, voted_for and the log are saved before any message that \
          depends on them is sent. This is the stage `persistence`.";
+    COMPACT "compact":
+        "Section 7: a snapshot replaces the entries up to its last included index, and no others. \
+         The server keeps that index and the term of that entry with the data. Without \
+         compaction, the log grows without bound.";
+    COMPACTED "compacted":
+        "Section 7: the entries that a snapshot covers are committed, so every leader has them. \
+         They count as matching when a late AppendEntries refers to them.";
+    SEND_SNAPSHOT "send-snapshot":
+        "Figure 13: a leader sends its latest snapshot to a follower that needs entries which the \
+         leader has discarded.";
+    INSTALL "install":
+        "Figure 13, steps 6 to 8: if a follower has the snapshot's last included entry, it keeps \
+         the entries after it. Otherwise it replaces its whole log with the snapshot.";
+    LATE_SNAPSHOT "late-snapshot":
+        "Figure 13: an InstallSnapshot can be late or repeated. A server never goes back to an \
+         earlier snapshot, commit_index or state of its state machine.";
+    RESTORE "restore":
+        "Figure 13, step 8: a server that cannot apply the entries which its snapshot covers gives \
+         the snapshot to its state machine instead, and continues with the next entry. It does \
+         the same after a restart.";
+    LINEARIZABLE "linearizable":
+        "Section 8: each operation must appear to take effect exactly once, at one instant \
+         between its first request and its reply. Clients retry, a deposed leader may not know \
+         that it is deposed, and a snapshot must preserve all that the service remembers.";
     SAFETY "safety":
         "The properties of figure 3 must hold at all times.";
     PROGRESS "progress":
@@ -154,6 +194,11 @@ rules! {
          for the next heartbeat.";
     CRASH "crash":
         "A program must answer each event, until its input ends.";
+    KILLED "killed":
+        "The operating system kills a program when the host runs out of memory.";
+    BUSY "busy":
+        "The host may be overloaded, so this is not a verdict on the program: run the check again. \
+         If this persists, make sure that the program flushes its output after each answer.";
     HANG "hang":
         "A program answers each event with one line, and flushes it. It never sleeps or waits: \
          time passes between the events. Look for a loop that does not end.";
@@ -162,7 +207,8 @@ rules! {
     MEMORY "memory":
         "Look for a loop that adds to a list without end.";
     SLOW "slow":
-        "In a stage, the answers may take a minute, and two seconds for each run. A program never \
+        "The host may be overloaded, so this is not a verdict on the program: run the check again. \
+         In a stage, the answers may take a minute, and two seconds for each run. A program never \
          needs to sleep.";
     OUTPUT "output":
         "Standard output is for the one line that answers an event. Print all else on standard \

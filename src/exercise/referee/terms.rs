@@ -4,7 +4,7 @@
 use jangada_raft::ServerId;
 
 use super::Step;
-use super::rules::{Verdict, require};
+use super::rules::{PRE_VOTE, STICKINESS, Verdict, require};
 use crate::protocol::{Event, Message, Role};
 
 pub(super) fn check(step: &Step<'_>) -> Verdict {
@@ -18,13 +18,17 @@ pub(super) fn check(step: &Step<'_>) -> Verdict {
     }
     for (_, message) in step.sent() {
         let (name, term, role) = (message.name(), message.term(), step.after.role);
-        require!(term == new, OWN_TERM, "sends {name} with term {term}, but is in term {new}");
+        let design = name.starts_with("RequestVote").then_some(PRE_VOTE);
+        require!(
+            term == new,
+            OWN_TERM[design],
+            "sends {name} with term {term}, but is in term {new}"
+        );
         let may_send = match message {
             Message::RequestVote { .. } => role == Role::Candidate,
-            Message::AppendEntries(_) => role == Role::Leader,
-            _ => true,
+            _ => role == Role::Leader || !message.is_from_leader(),
         };
-        require!(may_send, ROLE, "sends {name}, although it is a {role} by then");
+        require!(may_send, ROLE[design], "sends {name}, although it is a {role} by then");
     }
     Ok(())
 }
@@ -35,7 +39,11 @@ fn check_replies(step: &Step<'_>) -> Verdict {
         let name = request.name();
         let replies = step.replies().filter(|(to, it)| *to == from && it.name().starts_with(name));
         let count = replies.count();
-        require!(count > 0, REPLY, "gets {name} from {from}, and sends it no {name}Reply");
+        let design = match step.before.current_term {
+            term if request.term() < term => Some("ignoring stale requests"),
+            term => (term > 0 && !request.is_from_leader()).then_some(STICKINESS),
+        };
+        require!(count > 0, REPLY[design], "gets {name} from {from}, and sends it no {name}Reply");
         require!(count == 1, REPLY, "replies {count} times to one {name}");
     }
     let is_asked_for = step.replies().count() == usize::from(request.is_some());
@@ -51,7 +59,7 @@ fn check_higher(
     let (name, term, role, own) = (message.name(), message.term(), after.role, after.current_term);
     require!(
         (role, own) == (Role::Follower, term),
-        HIGHER_TERM,
+        HIGHER_TERM[(name == "RequestVote").then_some("pre-vote or leader stickiness")],
         "sees the higher term {term} in {from}'s {name}, and is then a {role} in term {own}"
     );
     // A vote for the leader of the new term does no harm.

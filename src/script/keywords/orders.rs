@@ -139,10 +139,11 @@ pub(super) const SERVERS: &[Keyword] = &[
     },
     Keyword {
         names: &["request"],
-        usage: "request SERVERS [commands NUMBER]",
-        help: "Hands a client's command to the servers of `jangada exercise`",
+        usage: "request SERVERS [commands NUMBER|client NUMBER get KEY|put KEY VALUE|append KEY VALUE|retry [SEQUENCE]]",
+        help: "Sends a command to the servers of `jangada exercise`, or a call to their key-value \
+               service",
         example: "request leader",
-        arguments: "SERVERS commands",
+        arguments: "SERVERS commands/client _ get/put/append/retry",
         grammar: Grammar::Order(interventions::request),
     },
 ];

@@ -152,7 +152,7 @@ impl Statement {
         let fits = match self {
             Self::Order(order) => check_kind_of_servers(order).is_ok(),
             Self::Intervene(Intervention::Bug(_) | Intervention::EntriesPerMessage(_))
-            | Self::Expect(Expectation::Progress { .. } | Expectation::Linearizable) => false,
+            | Self::Expect(Expectation::Linearizable) => false,
             _ => is_mark || matches!(self.need(), Need::Nothing),
         };
         Some(if fits { Ok(()) } else { Err(OrderError::NotInExercise.to_string()) })

@@ -18,6 +18,26 @@ class Entry:
 
 
 @dataclass(frozen=True)
+class Snapshot:
+    """The state of the state machine after an entry. With index 0, there is no snapshot."""
+
+    last_included_index: int = 0
+    last_included_term: int = 0
+    data: str = ""
+
+
+@dataclass(frozen=True)
+class Request:
+    """A client's request to the key-value service. A retry has the same `client` and `sequence`."""
+
+    client: int
+    sequence: int
+    operation: str  # "get", "put" or "append"
+    key: str
+    value: str
+
+
+@dataclass(frozen=True)
 class Message:
     """Every message has the current term of its sender."""
 
@@ -51,6 +71,18 @@ class AppendEntriesReply(Message):
     match_index: int
 
 
+@dataclass(frozen=True)
+class InstallSnapshot(Message):
+    last_included_index: int
+    last_included_term: int
+    data: str
+
+
+@dataclass(frozen=True)
+class InstallSnapshotReply(AppendEntriesReply):
+    """After a success, `match_index` is the `last_included_index` of the request."""
+
+
 class Laboratory:
     """The network, the timer, the disk and the state machine of one server."""
 
@@ -67,7 +99,7 @@ class Laboratory:
         self.answer["reset_timer"] = True
 
     def save(self, saved: dict[str, Any]) -> None:
-        """Replaces what is on the disk. The values may be numbers, texts, None, entries, and lists of those."""
+        """Replaces what is on the disk. The values may be numbers, texts, None, entries, snapshots and lists."""
         for name, value in saved.items():
             items = value if isinstance(value, list) else [value]
             if any(isinstance(item, (set, frozenset)) for item in items):
@@ -80,16 +112,27 @@ class Laboratory:
             raise TypeError(f"apply takes the command of an entry, and not {command!r}")
         self.answer.setdefault("apply", []).append(command)
 
+    def restore(self, data: str) -> None:
+        """Replaces the state of the state machine with the data of a snapshot. Empty data changes nothing."""
+        self.answer["restore"] = data
 
-MESSAGES = {kind.__name__: kind for kind in Message.__subclasses__()}
+    def reply(self, request: Request, value: str = "") -> None:
+        """Tells a client that its request is done. `value` is the result of a get."""
+        reply = {"client": request.client, "sequence": request.sequence, "value": value}
+        self.answer.setdefault("reply", []).append(reply)
+
+
+MESSAGES = {kind.__name__: kind for kind in [*Message.__subclasses__(), InstallSnapshotReply]}
 STATE = ("role", "current_term", "voted_for", "commit_index", "next_index", "match_index")
 
 
 def revive(fields: dict[str, Any]) -> object:
-    return Entry(**fields) if fields.keys() == {"term", "command"} else fields
+    if fields.keys() == {"term", "command"}:
+        return Entry(**fields)
+    return Snapshot(**fields) if fields.keys() == {"last_included_index", "last_included_term", "data"} else fields
 
 
-def run(new_server: Callable[[Laboratory, int, list[int]], Any]) -> None:
+def run(new_server: Callable[[Laboratory, int, list[int]], Any], new_service: Any = None) -> None:
     """Hands each event to the server, and answers with what that has done."""
     # Standard output is for the answers, so `print` goes to standard error.
     answers, sys.stdout = sys.stdout, sys.stderr
@@ -101,7 +144,8 @@ def run(new_server: Callable[[Laboratory, int, list[int]], Any]) -> None:
         signal.alarm(4)
         event, lab.answer = decoder.decode(line.decode()), {}
         if event["event"] == "start":
-            server, told_log = new_server(lab, event["id"], event["peers"]), None
+            server, told_log, told_snapshot = new_server(lab, event["id"], event["peers"]), None, Snapshot()
+            service: Any = new_service(lab, server) if event.get("service") else None
             if event["saved"] is not None:
                 server.restore(event["saved"])
         elif event["event"] == "message":
@@ -113,12 +157,23 @@ def run(new_server: Callable[[Laboratory, int, list[int]], Any]) -> None:
             server.on_heartbeat()
         elif event["event"] == "command":
             server.on_command(event["command"])
-        # An index beyond the log is a mistake of another method, which the check can name.
-        if server.commit_index <= len(server.log):
+        elif event["event"] == "snapshot":
+            server.on_snapshot(event["index"], service.take_snapshot() if service else event["data"])
+        elif event["event"] == "request":
+            service.on_request(Request(*(event[name] for name in ("client", "sequence", "operation", "key", "value"))))
+        # An index outside the log is a mistake of another method, which the check can name.
+        if server.snapshot.last_included_index <= server.last_applied and server.commit_index <= server.last_index():
             server.apply_committed()
+        if service and lab.answer.get("restore"):
+            service.restore_snapshot(lab.answer["restore"])
+        for command in lab.answer.get("apply", []) if service else []:
+            if command is not None:
+                service.apply(command)
         state = {name: getattr(server, name) for name in STATE}
         if server.log != told_log:
             state["log"] = told_log = list(server.log)
+        if server.snapshot != told_snapshot:
+            state["snapshot"] = told_snapshot = server.snapshot
         signal.alarm(0)
         sys.stderr.flush()
         answers.write(encoder.encode({"state": state, **lab.answer}) + "\n")

@@ -1,10 +1,23 @@
-"""One server of Raft, as in figure 2 of the paper. README.md says how to work on it."""
+"""One server of Raft, as in figures 2 and 13 of the paper. README.md says how to work on it."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from laboratory import AppendEntries, AppendEntriesReply, Entry, Laboratory, Message, RequestVote, RequestVoteReply, run
+from kv import Service
+from laboratory import (
+    AppendEntries,
+    AppendEntriesReply,
+    Entry,
+    InstallSnapshot,
+    InstallSnapshotReply,
+    Laboratory,
+    Message,
+    RequestVote,
+    RequestVoteReply,
+    Snapshot,
+    run,
+)
 
 FOLLOWER, CANDIDATE, LEADER = "follower", "candidate", "leader"
 # The most entries in one AppendEntries.
@@ -13,7 +26,7 @@ MAX_ENTRIES = 3
 
 class Server:
     def __init__(self, lab: Laboratory, own_id: int, peers: list[int]) -> None:
-        # Has the methods send, reset_election_timer, save and apply.
+        # Has the methods send, reset_election_timer, save, apply and restore.
         self.lab = lab
         self.id = own_id
         # The other servers.
@@ -21,8 +34,9 @@ class Server:
         self.role = FOLLOWER
         self.current_term = 0
         self.voted_for: int | None = None
-        # The paper counts from 1, so the entry at index i is log[i - 1].
+        # The entries after the snapshot, which is empty until stage 5. The entry at index i is log[position(i)].
         self.log: list[Entry] = []
+        self.snapshot = Snapshot()
         self.commit_index = 0
         self.last_applied = 0
         # The servers that have voted for this candidate, itself included.
@@ -33,17 +47,21 @@ class Server:
 
     # These methods are given. The blanks below can use them.
 
+    def position(self, index: int) -> int:
+        """Returns the place of an entry in `log`. The paper counts from 1, and a snapshot replaces the first ones."""
+        return index - self.snapshot.last_included_index - 1
+
     def last_index(self) -> int:
-        return len(self.log)
+        return self.snapshot.last_included_index + len(self.log)
 
     def term_at(self, index: int) -> int | None:
-        """Returns the term of an entry: 0 for index 0, and `None` if the log has no such entry."""
-        if index == 0:
-            return 0
-        return self.log[index - 1].term if 1 <= index <= len(self.log) else None
+        """Returns the term of an entry: 0 for index 0, and `None` if the server has no such entry."""
+        if index == self.snapshot.last_included_index:
+            return self.snapshot.last_included_term
+        return self.log[self.position(index)].term if 0 <= self.position(index) < len(self.log) else None
 
     def last_term(self) -> int:
-        return self.log[-1].term if self.log else 0
+        return self.log[-1].term if self.log else self.snapshot.last_included_term
 
     def cluster_size(self) -> int:
         return len(self.peers) + 1
@@ -89,9 +107,12 @@ class Server:
     def send_append(self, peer: int) -> None:
         """Sends a peer the entries from its `next_index` on. Without any, this is a heartbeat."""
         prev_index = self.next_index[peer] - 1
+        if 0 <= prev_index < self.snapshot.last_included_index:
+            self.send_snapshot(peer)
+            return
         prev_term = self.term_at(prev_index)
         assert prev_term is not None, f"next_index is {prev_index + 1}, and must be from 1 to last_index() + 1"
-        entries = self.log[prev_index:][:MAX_ENTRIES]
+        entries = self.log[self.position(prev_index + 1) :][:MAX_ENTRIES]
         self.lab.send(peer, AppendEntries(self.current_term, prev_index, prev_term, entries, self.commit_index))
 
     def on_message(self, sender: int, message: Message) -> None:
@@ -112,6 +133,8 @@ class Server:
             self.leader_append_entries(sender, message)
         elif self.role == LEADER and isinstance(message, AppendEntriesReply):
             self.leader_append_entries_reply(sender, message)
+        elif isinstance(message, InstallSnapshot):
+            self.on_install_snapshot(sender, message)
         elif message.term > self.current_term:
             # Of a reply to what it has asked in an earlier role, only the term still matters.
             self.step_down(message.term)
@@ -253,18 +276,18 @@ class Server:
     def accept_entries(self, request: AppendEntries) -> bool:
         """Blank 10: a follower takes the entries of its leader, and returns whether it could.
 
-        Figure 2, AppendEntries, steps 2 to 5: fail unless the log has the entry before the new ones. Where an entry has
-        another term than the new one at its index, delete it and all that follow. Append what is missing. Raise
+        Figure 2, AppendEntries, steps 2 to 5: fail unless the server `has_entry` before the new ones. Where an entry
+        has another term than the new one at its index, delete it and all that follow. Append what is missing. Raise
         `commit_index` to the leader's, but not beyond the end of this request, and never lower it.
         """
         # >>> replication
-        if self.term_at(request.prev_log_index) != request.prev_log_term:
+        if not self.has_entry(request.prev_log_index, request.prev_log_term):
             return False
         index = request.prev_log_index
         for entry in request.entries:
             index += 1
-            if self.term_at(index) != entry.term:
-                self.log[index - 1 :] = [entry]
+            if not self.has_entry(index, entry.term):
+                self.log[self.position(index) :] = [entry]
                 self.persist()
         self.commit_index = max(self.commit_index, min(request.leader_commit, index))
         return True
@@ -308,7 +331,7 @@ class Server:
         # >>> replication
         while self.last_applied < self.commit_index:
             self.last_applied += 1
-            self.lab.apply(self.log[self.last_applied - 1].command)
+            self.lab.apply(self.log[self.position(self.last_applied)].command)
         # <<< pass  # Your code goes here.
 
     def is_up_to_date(self, request: RequestVote) -> bool:
@@ -329,7 +352,8 @@ class Server:
         Figure 2, state: three variables must survive a crash. Call this wherever your blanks change one of them.
         """
         # >>> persistence
-        self.lab.save({"current_term": self.current_term, "voted_for": self.voted_for, "log": self.log})
+        saved = {"current_term": self.current_term, "voted_for": self.voted_for, "log": self.log}
+        self.lab.save({**saved, "snapshot": self.snapshot})
         # <<< pass  # Your code goes here.
 
     def restore(self, saved: dict[str, Any]) -> None:
@@ -341,6 +365,7 @@ class Server:
         self.current_term = saved["current_term"]
         self.voted_for = saved["voted_for"]
         self.log = saved["log"]
+        self.load_snapshot(saved["snapshot"])
         # <<< pass  # Your code goes here.
 
     # Stage 4, `figure-8` (section 5.4.2). Before you fill this in, watch what happens without it: `jangada exercise
@@ -355,6 +380,86 @@ class Server:
         return self.term_at(index) == self.current_term
         # <<< return True  # Your code goes here.
 
+    # Stage 5, `snapshots` (section 7 and figure 13). The snapshot is persistent state, too: `persist` must save it, and
+    # `restore` must pass it to `load_snapshot`.
+
+    def on_snapshot(self, index: int, data: str) -> None:
+        """Blank 18: the state machine has taken a snapshot after applying the entry at `index`.
+
+        Section 7: keep the data with the index and the term of that entry, and discard the log up to there.
+        """
+        # >>> snapshots
+        term = self.log[self.position(index)].term
+        self.log = self.log[self.position(index + 1) :]
+        self.snapshot = Snapshot(index, term, data)
+        self.persist()
+        # <<< pass  # Your code goes here.
+
+    def load_snapshot(self, snapshot: Snapshot) -> None:
+        """Blank 19: a server continues from a snapshot, which comes from its disk or from its leader.
+
+        Figure 13, step 8: keep the snapshot, and give its data to `lab.restore`. Its entries are now committed and
+        applied.
+        """
+        # >>> snapshots
+        self.snapshot = snapshot
+        self.commit_index = self.last_applied = snapshot.last_included_index
+        self.lab.restore(snapshot.data)
+        # <<< pass  # Your code goes here.
+
+    def send_snapshot(self, peer: int) -> None:
+        """Blank 20: a follower needs entries that the leader has discarded.
+
+        Figure 13: send it an InstallSnapshot. Blank 8 receives the reply, which has the same fields as that to an
+        AppendEntries.
+        """
+        # >>> snapshots
+        index, term = self.snapshot.last_included_index, self.snapshot.last_included_term
+        self.lab.send(peer, InstallSnapshot(self.current_term, index, term, self.snapshot.data))
+        # <<< pass  # Your code goes here.
+
+    def on_install_snapshot(self, sender: int, request: InstallSnapshot) -> None:
+        """Blank 21: a leader sends its snapshot to a server in any role.
+
+        Figure 13, step 1: terms, roles and the timer work as for AppendEntries. Call `install_snapshot`, and send an
+        InstallSnapshotReply. After a success, its `match_index` is the last index that the request includes.
+        """
+        # >>> snapshots
+        if request.term < self.current_term:
+            self.lab.send(sender, InstallSnapshotReply(self.current_term, False, 0))
+            return
+        self.step_down(request.term)
+        self.lab.reset_election_timer()
+        self.install_snapshot(Snapshot(request.last_included_index, request.last_included_term, request.data))
+        self.lab.send(sender, InstallSnapshotReply(self.current_term, True, request.last_included_index))
+        # <<< pass  # Your code goes here.
+
+    def install_snapshot(self, snapshot: Snapshot) -> None:
+        """Blank 22: a follower takes the snapshot of its leader.
+
+        Figure 13, steps 5 to 8: ignore a late snapshot, which covers only entries that are already committed here. If
+        the log has the snapshot's last entry, keep the entries after it, and otherwise none. Then `load_snapshot`.
+        """
+        # >>> snapshots
+        index = snapshot.last_included_index
+        if index <= self.commit_index:
+            return
+        matches = self.has_entry(index, snapshot.last_included_term)
+        self.log = self.log[self.position(index + 1) :] if matches else []
+        self.load_snapshot(snapshot)
+        self.persist()
+        # <<< pass  # Your code goes here.
+
+    def has_entry(self, index: int, term: int) -> bool:
+        """Blank 23: does this server have the leader's entry of this index and term?
+
+        Section 7: a late AppendEntries can refer to entries that the snapshot has replaced. Those are committed, so
+        they are the same as the leader's.
+        """
+        # >>> snapshots
+        return index < self.snapshot.last_included_index or self.term_at(index) == term
+        # <<< return self.term_at(index) == term  # This is enough until stage 5.
+
 
 if __name__ == "__main__":
-    run(Server)
+    run(Server, Service)

@@ -1,14 +1,15 @@
-//! One server of Raft, as in figure 2 of the paper. README.md says how to work on it.
-// >>> figure-8
+//! One server of Raft, as in figures 2 and 13 of the paper. README.md says how to work on it.
+// >>> kv
 // <<< #![allow(unused)] // Much is unused until all blanks are filled in.
 
+mod kv;
 mod laboratory;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use laboratory::{
-    AppendEntries, AppendEntriesReply, Entry, Laboratory, Message, RequestVote, RequestVoteReply,
-    Role, ServerId, Term,
+    AppendEntries, AppendEntriesReply, Entry, InstallSnapshot, InstallSnapshotReply, Laboratory,
+    Message, RequestVote, RequestVoteReply, Role, ServerId, Snapshot, Term,
 };
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,7 @@ const MAX_ENTRIES: usize = 3;
 
 #[derive(Default)]
 struct Server {
-    /// Has the methods `send`, `reset_election_timer`, `save` and `apply`.
+    /// Has the methods `send`, `reset_election_timer`, `save`, `apply` and `restore`.
     lab: Laboratory,
     id: ServerId,
     /// The other servers.
@@ -25,8 +26,10 @@ struct Server {
     role: Role,
     current_term: Term,
     voted_for: Option<ServerId>,
-    /// The paper counts from 1, so the entry at index `i` is `log[i - 1]`.
+    /// The entries after the snapshot. The entry at index `i` is `log[position(i)]`.
     log: Vec<Entry>,
+    /// This is empty until stage 5.
+    snapshot: Snapshot,
     commit_index: usize,
     last_applied: usize,
     /// The servers that have voted for this candidate, itself included.
@@ -43,25 +46,32 @@ pub struct Saved {
     current_term: Term,
     voted_for: Option<ServerId>,
     log: Vec<Entry>,
+    snapshot: Snapshot,
     // <<< // Blank 15 needs fields here.
 }
 
 /// These methods are given. The blanks below can use them.
 impl Server {
-    fn last_index(&self) -> usize {
-        self.log.len()
+    /// Returns the place of an entry in `log`. The paper counts from 1, and a snapshot replaces the
+    /// first entries.
+    fn position(&self, index: usize) -> usize {
+        index - self.snapshot.last_included_index - 1
     }
 
-    /// Returns the term of an entry: 0 for index 0, and `None` if the log has no such entry.
+    fn last_index(&self) -> usize {
+        self.snapshot.last_included_index + self.log.len()
+    }
+
+    /// Returns the term of an entry: 0 for index 0, and `None` if the server has no such entry.
     fn term_at(&self, index: usize) -> Option<Term> {
-        match index {
-            0 => Some(0),
-            _ => self.log.get(index - 1).map(|entry| entry.term),
+        match index.checked_sub(self.snapshot.last_included_index)? {
+            0 => Some(self.snapshot.last_included_term),
+            _ => self.log.get(self.position(index)).map(|entry| entry.term),
         }
     }
 
     fn last_term(&self) -> Term {
-        self.log.last().map_or(0, |entry| entry.term)
+        self.log.last().map_or(self.snapshot.last_included_term, |entry| entry.term)
     }
 
     fn cluster_size(&self) -> usize {
@@ -127,12 +137,15 @@ impl Server {
     /// Sends a peer the entries from its `next_index` on. Without any, this is a heartbeat.
     fn send_append(&mut self, peer: ServerId) {
         let next = self.next_index[&peer];
+        if (1..=self.snapshot.last_included_index).contains(&next) {
+            return self.send_snapshot(peer);
+        }
         let prev_log_term = next.checked_sub(1).and_then(|index| self.term_at(index));
         let request = AppendEntries {
             term: self.current_term,
             prev_log_term: prev_log_term.expect("next_index must be from 1 to last_index() + 1"),
             prev_log_index: next - 1,
-            entries: self.log[next - 1..].iter().take(MAX_ENTRIES).cloned().collect(),
+            entries: self.log[self.position(next)..].iter().take(MAX_ENTRIES).cloned().collect(),
             leader_commit: self.commit_index,
         };
         self.lab.send(peer, Message::AppendEntries(request));
@@ -151,12 +164,14 @@ impl Server {
             }
             (Leader, Message::RequestVote(it)) => self.leader_request_vote(sender, it),
             (Leader, Message::AppendEntries(it)) => self.leader_append_entries(sender, it),
-            (Leader, Message::AppendEntriesReply(it)) => {
+            (Leader, Message::AppendEntriesReply(it) | Message::InstallSnapshotReply(it)) => {
                 self.leader_append_entries_reply(sender, it)
             }
+            (_, Message::InstallSnapshot(it)) => self.on_install_snapshot(sender, it),
             // Of a reply to what it has asked in an earlier role, only the term still matters.
             (_, &Message::RequestVoteReply(RequestVoteReply { term, .. }))
-            | (_, &Message::AppendEntriesReply(AppendEntriesReply { term, .. })) => {
+            | (_, &Message::AppendEntriesReply(AppendEntriesReply { term, .. }))
+            | (_, &Message::InstallSnapshotReply(InstallSnapshotReply { term, .. })) => {
                 if term > self.current_term {
                     self.step_down(term);
                 }
@@ -316,20 +331,20 @@ impl Server {
 
     /// Blank 10: a follower takes the entries of its leader, and returns whether it could.
     ///
-    /// Figure 2, AppendEntries, steps 2 to 5: fail unless the log has the entry before the new
+    /// Figure 2, AppendEntries, steps 2 to 5: fail unless the server `has_entry` before the new
     /// ones. Where an entry has another term than the new one at its index, delete it and all that
     /// follow. Append what is missing. Raise `commit_index` to the leader's, but not beyond the end
     /// of this request, and never lower it.
     fn accept_entries(&mut self, request: &AppendEntries) -> bool {
         // >>> replication
-        if self.term_at(request.prev_log_index) != Some(request.prev_log_term) {
+        if !self.has_entry(request.prev_log_index, request.prev_log_term) {
             return false;
         }
         let mut index = request.prev_log_index;
         for entry in &request.entries {
             index += 1;
-            if self.term_at(index) != Some(entry.term) {
-                self.log.truncate(index - 1);
+            if !self.has_entry(index, entry.term) {
+                self.log.truncate(self.position(index));
                 self.log.push(entry.clone());
                 self.persist();
             }
@@ -383,7 +398,8 @@ impl Server {
         // >>> replication
         while self.last_applied < self.commit_index {
             self.last_applied += 1;
-            self.lab.apply(&self.log[self.last_applied - 1].command);
+            let position = self.position(self.last_applied);
+            self.lab.apply(&self.log[position].command);
         }
         // <<< // Your code goes here.
     }
@@ -408,7 +424,8 @@ impl Server {
     fn persist(&mut self) {
         // >>> persistence
         let (current_term, voted_for) = (self.current_term, self.voted_for);
-        self.lab.save(Saved { current_term, voted_for, log: self.log.clone() });
+        let (log, snapshot) = (self.log.clone(), self.snapshot.clone());
+        self.lab.save(Saved { current_term, voted_for, log, snapshot });
         // <<< // Your code goes here.
     }
 
@@ -420,6 +437,7 @@ impl Server {
         self.current_term = saved.current_term;
         self.voted_for = saved.voted_for;
         self.log = saved.log;
+        self.load_snapshot(saved.snapshot);
         // <<< // Your code goes here.
     }
 }
@@ -434,6 +452,97 @@ impl Server {
         // >>> figure-8
         self.term_at(index) == Some(self.current_term)
         // <<< true // Your code goes here.
+    }
+}
+
+/// Stage 5, `snapshots` (section 7 and figure 13). The snapshot is persistent state, too: `persist`
+/// must save it, and `restore` must pass it to `load_snapshot`.
+impl Server {
+    /// Blank 18: the state machine has taken a snapshot after applying the entry at `index`.
+    ///
+    /// Section 7: keep the data with the index and the term of that entry, and discard the log up
+    /// to there.
+    fn on_snapshot(&mut self, index: usize, data: String) {
+        // >>> snapshots
+        let term = self.log[self.position(index)].term;
+        self.log.drain(..self.position(index + 1));
+        self.snapshot = Snapshot { last_included_index: index, last_included_term: term, data };
+        self.persist();
+        // <<< // Your code goes here.
+    }
+
+    /// Blank 19: a server continues from a snapshot, which comes from its disk or from its leader.
+    ///
+    /// Figure 13, step 8: keep the snapshot, and give its data to `lab.restore`. Its entries are
+    /// now committed and applied.
+    fn load_snapshot(&mut self, snapshot: Snapshot) {
+        // >>> snapshots
+        self.commit_index = snapshot.last_included_index;
+        self.last_applied = snapshot.last_included_index;
+        self.lab.restore(&snapshot.data);
+        self.snapshot = snapshot;
+        // <<< // Your code goes here.
+    }
+
+    /// Blank 20: a follower needs entries that the leader has discarded.
+    ///
+    /// Figure 13: send it an InstallSnapshot. Blank 8 receives the reply, which has the same fields
+    /// as that to an AppendEntries.
+    fn send_snapshot(&mut self, peer: ServerId) {
+        // >>> snapshots
+        let request = InstallSnapshot { term: self.current_term, snapshot: self.snapshot.clone() };
+        self.lab.send(peer, Message::InstallSnapshot(request));
+        // <<< // Your code goes here.
+    }
+
+    /// Blank 21: a leader sends its snapshot to a server in any role.
+    ///
+    /// Figure 13, step 1: terms, roles and the timer work as for AppendEntries. Call
+    /// `install_snapshot`, and send an InstallSnapshotReply. After a success, its `match_index` is
+    /// the last index that the request includes.
+    fn on_install_snapshot(&mut self, sender: ServerId, request: &InstallSnapshot) {
+        // >>> snapshots
+        let success = request.term >= self.current_term;
+        if success {
+            self.step_down(request.term);
+            self.lab.reset_election_timer();
+            self.install_snapshot(request.snapshot.clone());
+        }
+        let match_index = if success { request.snapshot.last_included_index } else { 0 };
+        let reply = InstallSnapshotReply { term: self.current_term, success, match_index };
+        self.lab.send(sender, Message::InstallSnapshotReply(reply));
+        // <<< // Your code goes here.
+    }
+
+    /// Blank 22: a follower takes the snapshot of its leader.
+    ///
+    /// Figure 13, steps 5 to 8: ignore a late snapshot, which covers only entries that are already
+    /// committed here. If the log has the snapshot's last entry, keep the entries after it, and
+    /// otherwise none. Then `load_snapshot`.
+    fn install_snapshot(&mut self, snapshot: Snapshot) {
+        // >>> snapshots
+        let index = snapshot.last_included_index;
+        if index <= self.commit_index {
+            return;
+        }
+        if self.has_entry(index, snapshot.last_included_term) {
+            self.log.drain(..self.position(index + 1));
+        } else {
+            self.log.clear();
+        }
+        self.load_snapshot(snapshot);
+        self.persist();
+        // <<< // Your code goes here.
+    }
+
+    /// Blank 23: does this server have the leader's entry of this index and term?
+    ///
+    /// Section 7: a late AppendEntries can refer to entries that the snapshot has replaced. Those
+    /// are committed, so they are the same as the leader's.
+    fn has_entry(&self, index: usize, term: Term) -> bool {
+        // >>> snapshots
+        index < self.snapshot.last_included_index || self.term_at(index) == Some(term)
+        // <<< self.term_at(index) == Some(term) // This is enough until stage 5.
     }
 }
 

@@ -1,8 +1,10 @@
 //! These types are the lines of JSON that a student's program reads and prints, as
-//! `solutions/PROTOCOL.md` describes them. Their `Display` is for the reports of mistakes.
+//! `solutions/PROTOCOL.md` describes them.
+
+mod display;
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Display, Formatter};
+use std::rc::Rc;
 
 use jangada_raft::ServerId;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -11,19 +13,63 @@ use serde_json::Value;
 /// The most entries of a log, and the most messages of one answer.
 const MAX_ENTRIES: usize = 10_000;
 const MAX_MESSAGES: usize = 100;
-/// The most entries of a list that a report shows.
-const SHOWN_ENTRIES: usize = 8;
 
 pub(crate) type Term = u32;
 
 #[derive(Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
 pub(crate) enum Event {
-    Start { id: ServerId, peers: Vec<ServerId>, saved: Value },
-    Message { from: ServerId, message: Letter },
+    Start {
+        id: ServerId,
+        peers: Vec<ServerId>,
+        saved: Value,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        service: bool,
+    },
+    Message {
+        from: ServerId,
+        message: Letter,
+    },
     Timeout,
     Heartbeat,
-    Command { command: String },
+    Command {
+        command: String,
+    },
+    Snapshot {
+        index: usize,
+        /// A program with a key-value service provides the data itself.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        data: Option<String>,
+    },
+    Request(Request),
+}
+
+/// A client's request to the key-value service.
+#[derive(Clone, Serialize)]
+pub(crate) struct Request {
+    pub(crate) client: u64,
+    pub(crate) sequence: u64,
+    pub(crate) operation: Operation,
+    pub(crate) key: String,
+    pub(crate) value: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Operation {
+    Get,
+    Put,
+    Append,
+}
+
+/// The service's response to a [`Request`].
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Reply {
+    pub(crate) client: u64,
+    pub(crate) sequence: u64,
+    #[serde(default, deserialize_with = "or_default")]
+    pub(crate) value: String,
 }
 
 /// A message with all that its sender has written, so that further fields reach the receiver.
@@ -38,10 +84,45 @@ pub(crate) struct Letter {
 #[derive(Deserialize)]
 #[serde(tag = "type")]
 pub(crate) enum Message {
-    RequestVote { term: Term, last_log_index: usize, last_log_term: Term },
-    RequestVoteReply { term: Term, vote_granted: bool },
+    RequestVote {
+        term: Term,
+        last_log_index: usize,
+        last_log_term: Term,
+    },
+    RequestVoteReply {
+        term: Term,
+        vote_granted: bool,
+    },
     AppendEntries(Append),
-    AppendEntriesReply { term: Term, success: bool, match_index: usize },
+    AppendEntriesReply(Outcome),
+    InstallSnapshot {
+        term: Term,
+        #[serde(flatten)]
+        snapshot: Snapshot,
+    },
+    InstallSnapshotReply(Outcome),
+    /// A message that is none of the above, and the reason why not. Only the relaxed check allows it.
+    #[serde(skip)]
+    Own {
+        name: String,
+        term: Term,
+        why: String,
+    },
+}
+
+/// A follower's reply to its leader.
+#[derive(Clone, Copy, Deserialize)]
+pub(crate) struct Outcome {
+    pub(crate) term: Term,
+    pub(crate) success: bool,
+    pub(crate) match_index: usize,
+}
+
+#[derive(Clone, PartialEq, Deserialize)]
+pub(crate) struct Snapshot {
+    pub(crate) last_included_index: usize,
+    pub(crate) last_included_term: Term,
+    pub(crate) data: String,
 }
 
 #[derive(Deserialize)]
@@ -72,6 +153,9 @@ pub(crate) struct Answer {
     pub(crate) save: Option<Value>,
     #[serde(default, deserialize_with = "or_default")]
     pub(crate) apply: Vec<Option<String>>,
+    pub(crate) restore: Option<String>,
+    #[serde(default, deserialize_with = "or_default")]
+    pub(crate) reply: Vec<Reply>,
 }
 
 #[derive(Deserialize)]
@@ -87,8 +171,10 @@ pub(crate) struct State {
     pub(crate) current_term: Term,
     pub(crate) voted_for: Option<ServerId>,
     pub(crate) commit_index: usize,
-    /// An answer may leave out a log that has not changed.
-    pub(crate) log: Option<std::rc::Rc<[Entry]>>,
+    /// In an answer, these are the entries after the snapshot, and may be left out while they are
+    /// unchanged. In the referee's state, these are all entries from index 1 on.
+    pub(crate) log: Option<Rc<[Entry]>>,
+    pub(crate) snapshot: Option<Rc<Snapshot>>,
     #[serde(default, deserialize_with = "or_default")]
     pub(crate) next_index: BTreeMap<ServerId, i64>,
     #[serde(default, deserialize_with = "or_default")]
@@ -96,10 +182,11 @@ pub(crate) struct State {
 }
 
 #[derive(Clone, Copy, PartialEq, Default, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Role {
     #[default]
     Follower,
+    PreCandidate,
     Candidate,
     Leader,
 }
@@ -114,10 +201,17 @@ fn or_default<'a, T: Default + Deserialize<'a>, D: Deserializer<'a>>(
 impl<'a> Deserialize<'a> for Letter {
     fn deserialize<D: Deserializer<'a>>(from: D) -> Result<Self, D::Error> {
         let json = Value::deserialize(from)?;
-        match Message::deserialize(&json) {
-            Ok(message) => Ok(Self { json, message }),
-            Err(why) => Err(serde::de::Error::custom(format!("{why}, in the message {json}"))),
-        }
+        let message = match (Message::deserialize(&json), json["type"].as_str()) {
+            (Ok(message), _) => message,
+            (Err(why), Some(name)) => {
+                let term = json["term"].as_u64().and_then(|it| it.try_into().ok()).unwrap_or(0);
+                Message::Own { name: name.to_owned(), term, why: in_plain_words(&why) }
+            }
+            (Err(why), None) => {
+                return Err(serde::de::Error::custom(format!("{why}, in the message {json}")));
+            }
+        };
+        Ok(Self { json, message })
     }
 }
 
@@ -131,7 +225,11 @@ impl Answer {
         if answer.send.len() > MAX_MESSAGES {
             return Err(format!("it sends more than {MAX_MESSAGES} messages at once"));
         }
-        if answer.state.log().len().max(answer.state.commit_index) > MAX_ENTRIES {
+        if answer.reply.len() > MAX_MESSAGES {
+            return Err(format!("it sends more than {MAX_MESSAGES} replies to clients at once"));
+        }
+        let last = answer.state.base().saturating_add(answer.state.log().len());
+        if last.max(answer.state.commit_index) > MAX_ENTRIES {
             return Err(format!(
                 "its log length or its commit_index exceeds the limit of {MAX_ENTRIES}"
             ));
@@ -140,14 +238,20 @@ impl Answer {
     }
 }
 
-/// Rewords an error for somebody who knows no Rust, and shows the text that leads up to it.
-fn explain(error: &serde_json::Error, line: &str) -> String {
+/// Rewords an error for somebody who knows no Rust.
+fn in_plain_words(error: &serde_json::Error) -> String {
     let text = error.to_string();
     let mut text = text.rsplit_once(" at line ").map_or(&*text, |(why, _)| why).to_owned();
     for number in ["usize", "u32", "u64", "i64"] {
         text = text
             .replace(&format!("expected {number}"), "expected a whole number that is 0 or greater");
     }
+    text
+}
+
+/// Describes an error together with the text that leads up to it.
+fn explain(error: &serde_json::Error, line: &str) -> String {
+    let text = in_plain_words(error);
     if text.contains(", in the message ") {
         return text;
     }
@@ -161,6 +265,11 @@ impl State {
         self.log.as_deref().unwrap_or_default()
     }
 
+    /// Returns the index of the last entry that the snapshot covers, and 0 without a snapshot.
+    pub(crate) fn base(&self) -> usize {
+        self.snapshot.as_ref().map_or(0, |it| it.last_included_index)
+    }
+
     /// Returns the term of the entry at an index, and 0 for index 0.
     pub(crate) fn term_at(&self, index: usize) -> Option<Term> {
         index.checked_sub(1).map_or(Some(0), |place| Some(self.log().get(place)?.term))
@@ -172,8 +281,8 @@ impl State {
     }
 
     /// Returns what must survive a crash.
-    pub(crate) fn persistent(&self) -> (Term, Option<ServerId>, &[Entry]) {
-        (self.current_term, self.voted_for, self.log())
+    pub(crate) fn persistent(&self) -> (Term, Option<ServerId>, &[Entry], Option<&Snapshot>) {
+        (self.current_term, self.voted_for, self.log(), self.snapshot.as_deref())
     }
 }
 
@@ -189,97 +298,51 @@ impl Message {
         let (Self::RequestVote { term, .. }
         | Self::RequestVoteReply { term, .. }
         | Self::AppendEntries(Append { term, .. })
-        | Self::AppendEntriesReply { term, .. }) = self;
+        | Self::AppendEntriesReply(Outcome { term, .. })
+        | Self::InstallSnapshot { term, .. }
+        | Self::InstallSnapshotReply(Outcome { term, .. })
+        | Self::Own { term, .. }) = self;
         *term
     }
 
-    pub(crate) fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &str {
         match self {
             Self::RequestVote { .. } => "RequestVote",
             Self::RequestVoteReply { .. } => "RequestVoteReply",
             Self::AppendEntries(_) => "AppendEntries",
-            Self::AppendEntriesReply { .. } => "AppendEntriesReply",
+            Self::AppendEntriesReply(_) => "AppendEntriesReply",
+            Self::InstallSnapshot { .. } => "InstallSnapshot",
+            Self::InstallSnapshotReply(_) => "InstallSnapshotReply",
+            Self::Own { name, .. } => name,
         }
     }
 
     /// Returns whether a reply says yes, and `None` for a request.
     pub(crate) fn agrees(&self) -> Option<bool> {
-        match *self {
-            Self::RequestVoteReply { vote_granted: yes, .. }
-            | Self::AppendEntriesReply { success: yes, .. } => Some(yes),
-            Self::RequestVote { .. } | Self::AppendEntries(_) => None,
-        }
-    }
-}
-
-/// Lists the entries that follow an index, each as `INDEX@TERM`.
-fn listed(after: usize, entries: &[Entry]) -> String {
-    let skipped = entries.len().saturating_sub(SHOWN_ENTRIES);
-    let shown = entries.iter().enumerate().skip(skipped);
-    let shown = shown.map(|(place, it)| format!("{}@{}", after.saturating_add(place + 1), it.term));
-    format!("[{}{}]", if skipped > 0 { "… " } else { "" }, Vec::from_iter(shown).join(" "))
-}
-
-impl Display for Role {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.write_str(["follower", "candidate", "leader"][*self as usize])
-    }
-}
-
-impl Display for State {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let vote = self.voted_for.map_or("nobody".to_owned(), |it| it.to_string());
-        write!(f, "{} in term {}, voted for {vote}", self.role, self.current_term)?;
-        if self.log().is_empty() {
-            return Ok(());
-        }
-        write!(f, ", log {}, commit_index={}", listed(0, self.log()), self.commit_index)?;
-        if self.role != Role::Leader || self.next_index.is_empty() {
-            return Ok(());
-        }
-        let next = self.next_index.iter().map(|(peer, index)| format!("{peer}: {index}"));
-        write!(f, ", next_index={{{}}}", Vec::from_iter(next).join(", "))
-    }
-}
-
-impl Display for Message {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{}(term={}, ", self.name(), self.term())?;
         match self {
-            Self::RequestVote { last_log_index, last_log_term, .. } => {
-                write!(f, "last_log_index={last_log_index}, last_log_term={last_log_term})")
-            }
-            Self::RequestVoteReply { vote_granted, .. } => {
-                write!(f, "vote_granted={vote_granted})")
-            }
-            Self::AppendEntries(Append {
-                prev_log_index,
-                prev_log_term,
-                entries,
-                leader_commit,
-                ..
-            }) => write!(
-                f,
-                "prev_log_index={prev_log_index}, prev_log_term={prev_log_term}, entries={}, \
-                 leader_commit={leader_commit})",
-                listed(*prev_log_index, entries)
-            ),
-            Self::AppendEntriesReply { success, match_index, .. } => {
-                write!(f, "success={success}, match_index={match_index})")
-            }
+            Self::RequestVoteReply { vote_granted, .. } => Some(*vote_granted),
+            _ => self.outcome().map(|it| it.success),
         }
     }
-}
 
-impl Display for Event {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+    /// Returns the fields of a follower's reply to its leader.
+    pub(crate) fn outcome(&self) -> Option<Outcome> {
         match self {
-            Self::Start { saved: Value::Null, .. } => f.write_str("a start, with nothing saved"),
-            Self::Start { saved, .. } => write!(f, "a start with {:.300}", saved.to_string()),
-            Self::Message { from, message } => write!(f, "{} from {from}", message.message),
-            Self::Timeout => f.write_str("its election timeout"),
-            Self::Heartbeat => f.write_str("its heartbeat timer"),
-            Self::Command { command } => write!(f, "the command {command:?} of a client"),
+            Self::AppendEntriesReply(it) | Self::InstallSnapshotReply(it) => Some(*it),
+            _ => None,
         }
+    }
+
+    /// Returns the indexes that a leader's request covers, as the one before them and the last.
+    pub(crate) fn covered(&self) -> Option<(usize, usize)> {
+        match self {
+            Self::AppendEntries(it) => Some((it.prev_log_index, it.last_index())),
+            Self::InstallSnapshot { snapshot, .. } => Some((0, snapshot.last_included_index)),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_from_leader(&self) -> bool {
+        self.covered().is_some()
     }
 }

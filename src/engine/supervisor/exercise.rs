@@ -1,0 +1,72 @@
+//! Acts as the clients of servers that run a third-party Raft, as in `jangada exercise`.
+
+use actix::prelude::{Addr, Context, Handler, Message as ActixMessage};
+
+use super::Supervisor;
+use crate::foreign::{CallService, ForeignServer, Request};
+use crate::network::AnyServer;
+use crate::order::{OrderError, Servers, ServiceCall};
+
+/// Asks whether the command with this number is done. If it is not, the supervisor sends it to the
+/// leader, and responds with what is missing.
+#[derive(ActixMessage)]
+#[rtype(result = "Result<(), String>")]
+pub(crate) struct Probe(pub(crate) u64);
+
+impl Handler<Probe> for Supervisor {
+    type Result = Result<(), String>;
+
+    fn handle(&mut self, Probe(number): Probe, _: &mut Context<Self>) -> Self::Result {
+        let command = command(number);
+        let running = self.hosts.iter().filter(|(id, _)| self.network.running(**id).is_some());
+        let mut cores = running.filter_map(|(_, host)| host.foreign.as_ref()).peekable();
+        cores.peek().ok_or("no server is up")?;
+        let Some(missing) = cores.find_map(|core| core.borrow().unfinished(&command)) else {
+            return Ok(());
+        };
+        let leader = self.foreign_servers(&Servers::Leader).map_err(|it| it.to_string())?;
+        leader.iter().for_each(|leader| leader.do_send(Request(command.clone())));
+        Err(missing)
+    }
+}
+
+fn command(number: u64) -> String {
+    format!("x={number}")
+}
+
+impl Supervisor {
+    /// Sends the same new commands to each of these servers.
+    pub(super) fn request(&self, servers: &Servers, count: u64) -> Result<(), OrderError> {
+        let first = self.staging.borrow().requests + 1;
+        for server in self.foreign_servers(servers)? {
+            (first..first + count).for_each(|number| server.do_send(Request(command(number))));
+        }
+        self.staging.borrow_mut().requests += count;
+        Ok(())
+    }
+
+    /// Sends one call to the key-value service of each of these servers.
+    pub(super) fn call_service(
+        &self,
+        servers: &Servers,
+        call: &ServiceCall,
+    ) -> Result<(), OrderError> {
+        let servers = self.foreign_servers(servers)?;
+        let mut cores = self.hosts.values().filter_map(|host| host.foreign.as_ref());
+        if !cores.all(|core| core.borrow().has_service()) {
+            return Err(OrderError::NotInExercise);
+        }
+        let requests = &mut self.staging.borrow_mut().requests;
+        *requests += 1;
+        servers.iter().for_each(|server| server.do_send(CallService(*requests, call.clone())));
+        Ok(())
+    }
+
+    fn foreign_servers(&self, servers: &Servers) -> Result<Vec<Addr<ForeignServer>>, OrderError> {
+        let address = |server| match server {
+            AnyServer::Foreign(address, _) => Ok(address),
+            AnyServer::Own(_) => Err(OrderError::OnlyInExercise),
+        };
+        self.resolve_awake(servers)?.into_iter().map(address).collect()
+    }
+}

@@ -1,0 +1,93 @@
+//! Generates a stage's scenario with random faults from a seed.
+
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use crate::stage::Stage;
+
+/// The faults that each stage adds. `A` and `B` stand for any servers.
+const FAULTS: [(Stage, &[&str]); 4] = [
+    (
+        Stage::Election,
+        &[
+            "try partition leader",
+            "try partition A",
+            "try partition 1,2",
+            "try cut A -> all",
+            "try cut all -> A",
+            "try pause A",
+            "try timeout A\ntry timeout B",
+            "try hold every message A -> all",
+            "try hold next message all -> A",
+            "loss 25%",
+            "duplicate 30%",
+            "reorder 50%",
+            "delay all -> all 1ms jitter 40ms",
+        ],
+    ),
+    (
+        Stage::Persistence,
+        &[
+            "try crash A",
+            "try crash A\ntry recover A",
+            "try crash all\ntry recover all",
+            "try crash leader",
+        ],
+    ),
+    (Stage::Figure8, &["try crash leader\ntry timeout A", "try drop every entries leader -> A"]),
+    (
+        Stage::Snapshots,
+        &[
+            "try snapshot A",
+            "try snapshot all",
+            "try snapshot leader\ntry hold next InstallSnapshot",
+            "try hold next entries all -> A",
+            "try duplicate every InstallSnapshot",
+        ],
+    ),
+];
+
+pub(crate) fn generate(stage: Stage, seed: u64) -> String {
+    let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+    rng.set_stream(stage as u64);
+    let servers = [3, 3, 3, 4, 5, 5][rng.random_range(0..6)];
+    let all = FAULTS.iter().filter(|(from, _)| *from <= stage).flat_map(|(_, faults)| *faults);
+    // A run with few kinds of faults has more of each.
+    let mut faults: Vec<_> = all.filter(|_| rng.random_bool(0.5)).copied().collect();
+    faults.extend(["heal", "heal\ntry resume all", "try timeout A"]);
+    faults.extend((stage >= Stage::Persistence).then_some("try recover all"));
+    let mut text = format!("servers {servers}\nseed {seed}\n");
+    if stage >= Stage::Snapshots {
+        text += &format!("snapshots every {}\n", rng.random_range(2..12));
+    }
+    text += "try timeout 1\n";
+    for round in 0..rng.random_range(10..30) {
+        let longest = [15, 60, 60, 400][rng.random_range(0..4)];
+        text += &format!("wait {}ms\n", rng.random_range(1..longest));
+        let [a, b] = [(); 2].map(|()| rng.random_range(1..=servers).to_string());
+        let fault = faults.choose(rng).expect("invariant: some faults are always there");
+        text += &(fault.replace(" A", &format!(" {a}")).replace(" B", &format!(" {b}")) + "\n");
+        if stage == Stage::Kv {
+            text.extend((1..=3).filter_map(|client| call(rng, client, round)));
+        } else if stage >= Stage::Replication && rng.random_bool(0.5) {
+            text += &format!("try request all commands {}\n", rng.random_range(1..5));
+        }
+    }
+    text
+}
+
+/// Returns the line with which a client calls the service in a round, if it does. Every value is
+/// unique, so that a read shows which writes have taken effect.
+fn call(rng: &mut ChaCha8Rng, client: u32, round: i32) -> Option<String> {
+    let key = if rng.random_bool(0.8) { "a" } else { "b" };
+    let action = match rng.random_range(0..20) {
+        0 => format!("put {key} [{client}.{round}]"),
+        1..4 => format!("append {key} [{client}.{round}]"),
+        4..7 => format!("get {key}"),
+        7..10 => "retry".to_owned(),
+        10 => format!("retry {}", rng.random_range(1..4)),
+        _ => return None,
+    };
+    Some(format!("try request all client {client} {action}\n"))
+}

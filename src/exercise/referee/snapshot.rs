@@ -1,0 +1,163 @@
+//! These rules are about log compaction and `InstallSnapshot` (section 7 and figure 13).
+//!
+//! The referee puts the entries that a snapshot has replaced back in front of the server's log. All
+//! other rules, and the monitor, therefore work with whole logs.
+
+use std::rc::Rc;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::rules::{self, Breach, Verdict, require};
+use super::{Referee, Step, follower};
+use crate::protocol::{Entry, Event, Message, Snapshot, State};
+
+/// How many entries of a new snapshot a server may keep in its log, in relaxed mode.
+const MAX_KEPT_ENTRIES: usize = 20;
+
+/// Returns the data of the snapshot that the laboratory's state machine has after these entries.
+pub(crate) fn state_after(entries: &[Entry]) -> String {
+    let commands = entries.iter().map(|it| it.command.as_deref().unwrap_or_default());
+    let hash = commands.fold(0, |hash, command| xxh3_64_with_seed(command.as_bytes(), hash));
+    format!("state {:08x} after entry {}", hash as u32, entries.len())
+}
+
+impl Referee {
+    /// Adds to a `reported` state what an answer leaves out: the parts that are unchanged, and the
+    /// entries that the snapshot covers. `committed` has the entries that any server has committed.
+    pub(crate) fn complete(
+        &self,
+        reported: &State,
+        starts: bool,
+        committed: &[Entry],
+    ) -> Result<State, Breach> {
+        let (nothing, mut state) = (State::default(), reported.clone());
+        let before = if starts { &nothing } else { &self.state };
+        state.snapshot = state.snapshot.or(before.snapshot.clone());
+        state.snapshot.take_if(|it| it.last_included_index == 0);
+        state.log = match (&reported.log, &state.snapshot) {
+            (None, snapshot) if *snapshot == before.snapshot => before.log.clone(),
+            (Some(log), None) => Some(log.clone()),
+            (log, snapshot) => {
+                let covered = snapshot.as_ref().map(|it| self.covered_by(it, committed));
+                let rest = log.as_deref().unwrap_or(&before.log()[before.base()..]);
+                Some(Rc::from([covered.transpose()?.unwrap_or_default(), rest].concat()))
+            }
+        };
+        // A snapshot proves that its entries are committed. It is also safe to forget a commit.
+        let known = if self.mode.is_relaxed { before.commit_index } else { 0 };
+        state.commit_index = state.commit_index.max(state.base()).max(known);
+        Ok(state)
+    }
+
+    fn covered_by<'a>(
+        &'a self,
+        snapshot: &Snapshot,
+        committed: &'a [Entry],
+    ) -> Result<&'a [Entry], Breach> {
+        let Snapshot { last_included_index: index, last_included_term: term, .. } = *snapshot;
+        let logs = [self.state.log(), committed].into_iter().filter_map(|log| log.get(..index));
+        logs.into_iter().find(|log| log[index - 1].term == term).ok_or_else(|| {
+            rules::COMPACT.broken(match committed.get(index - 1) {
+                Some(entry) => {
+                    format!("has a {snapshot}, but entry {index} is of term {}", entry.term)
+                }
+                None => format!("has a {snapshot}, but no server has committed entry {index}"),
+            })
+        })
+    }
+
+    /// Checks that a new snapshot has the right data, and that the log does not grow without bound.
+    pub(super) fn check_compaction(&self, Step { event, before, after, .. }: &Step<'_>) -> Verdict {
+        if let Some(snapshot) = &after.snapshot
+            && after.snapshot != before.snapshot
+            && !self.mode.has_service()
+        {
+            let (data, index) = (&snapshot.data, snapshot.last_included_index);
+            require!(
+                *data == state_after(&after.log()[..index]),
+                COMPACT,
+                "has a {snapshot} whose data is `{data:.80}`, and not the state after entry {index}"
+            );
+        }
+        if let Event::Snapshot { index, .. } = **event {
+            let (kept, allowed) = (index.saturating_sub(after.base()), MAX_KEPT_ENTRIES);
+            require!(
+                kept <= if self.mode.is_relaxed { allowed } else { 0 },
+                COMPACT[(after.base() > 0 && kept <= allowed).then_some("delayed compaction")],
+                "gets a snapshot up to entry {index}, and keeps {kept} of those entries in its log"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Checks that a snapshot changes only for a reason, and that a leader sends the right one.
+pub(super) fn check_change(step: &Step<'_>) -> Verdict {
+    let (Step { before, after, .. }, old, new) = (step, step.before.base(), step.after.base());
+    require!(new >= old, LATE_SNAPSHOT, "replaces its snapshot up to {old} with one up to {new}");
+    match (step.event, step.current()) {
+        (&Event::Snapshot { index, .. }, _) => {
+            require!(
+                new <= index.max(old),
+                COMPACT,
+                "gets a snapshot up to entry {index}, and takes it for one up to entry {new}"
+            );
+            require!(
+                after.log() == before.log(),
+                COMPACT,
+                "does not keep exactly the entries that follow its snapshot"
+            );
+        }
+        (_, Some((_, Message::InstallSnapshot { .. }))) => {}
+        _ => require!(
+            after.snapshot == before.snapshot,
+            COMPACT["delayed compaction"],
+            "changes its snapshot without a reason"
+        ),
+    }
+    for (to, message) in step.sent() {
+        if let Message::InstallSnapshot { snapshot, .. } = message {
+            require!(
+                after.snapshot.as_deref() == Some(snapshot),
+                SEND_SNAPSHOT,
+                "sends {to} a snapshot that differs from its own"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Checks the answer to a snapshot from the leader of the current term.
+pub(super) fn check_install(step: &Step<'_>, snapshot: &Snapshot) -> Verdict {
+    let (Step { before, after, .. }, index) = (step, snapshot.last_included_index);
+    let (old, new) = (before.commit_index, after.commit_index);
+    require!(step.agrees(), INSTALL, "refuses the snapshot of its leader");
+    require!(new >= old, LATE_SNAPSHOT, "lowers its commit_index from {old} to {new}");
+    let is_installed = after.snapshot.as_deref() == Some(snapshot);
+    if before.term_at(index) == Some(snapshot.last_included_term) {
+        require!(
+            is_installed || after.snapshot == before.snapshot,
+            INSTALL,
+            "has another snapshot than the one that it has received"
+        );
+        require!(
+            after.log() == before.log(),
+            INSTALL,
+            "has the snapshot's last entry {index}, and does not keep the entries that follow it"
+        );
+    } else {
+        require!(is_installed, INSTALL, "lacks entry {index}, and does not install the {snapshot}");
+        require!(
+            after.log().len() == index,
+            INSTALL,
+            "keeps its entry {}, although its log conflicts with the snapshot",
+            index + 1
+        );
+    }
+    require!(
+        new <= old.max(index),
+        FOLLOWER_COMMIT,
+        "commits entry {new}, but the snapshot reaches only up to {index}"
+    );
+    follower::check_match_index(step, index)
+}
