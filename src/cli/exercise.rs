@@ -213,7 +213,11 @@ impl CheckArguments {
     ) -> Result<Option<(Stage, Failure)>, super::Failure> {
         let (program, path) = (build(dir)?, dir.join(FAILURE));
         let jobs = std::thread::available_parallelism().map_or(1, NonZero::get).min(MAX_JOBS);
-        let is_relaxed = self.strictness.relaxed;
+        let is_relaxed = self.strictness.relaxed
+            || self
+                .scenario
+                .as_ref()
+                .is_some_and(|own| Mode::of_scenario(&own.text, &[]).is_relaxed);
         for stage in self.stages(dir)? {
             let mode = Mode { stage, is_relaxed };
             let checked = match &self.scenario {
@@ -227,8 +231,9 @@ impl CheckArguments {
                 }),
             };
             let flag = if is_relaxed { ", with --relaxed" } else { "" };
-            let heading =
-                format!("# This run has failed the check `{}`{flag}.\n", self.name_of(stage));
+            let what =
+                if self.scenario.is_some() { "a scenario of the stage" } else { "the check" };
+            let heading = format!("# This run has failed {what} `{}`{flag}.\n", stage.name());
             if let Some(failure) = checked.map_err(failed)? {
                 if failure.finding.is_inconclusive() {
                     return Ok(Some((stage, failure)));

@@ -13,8 +13,17 @@ use crate::finding::Finding;
 use crate::protocol::{Operation, Reply, Request};
 use crate::referee::rules;
 
-/// The client that turns a plain command into a `put`. Scenarios number theirs up to 99.
+/// The client that turns a plain command into requests. Scenarios number theirs up to 99.
 const COMMAND_CLIENT: u64 = 100;
+/// The requests that stand for a command, each with its key and the number of replies that it needs.
+/// A reply can be lost, so a retry needs one, too. The last reads expose what the faults have done.
+const COMMAND_STEPS: [(Operation, &str, usize); 5] = [
+    (Operation::Put, "x", 1),
+    (Operation::Append, "x", 2),
+    (Operation::Get, "x", 2),
+    (Operation::Get, "a", 1),
+    (Operation::Get, "b", 1),
+];
 /// The most operations that a finding lists.
 const SHOWN_OPERATIONS: usize = 12;
 
@@ -24,7 +33,7 @@ pub(crate) struct Clients {
     requests: Vec<Sent>,
     /// The places in `requests` of the scenario's calls by their numbers, and of its commands.
     calls: BTreeMap<u64, usize>,
-    commands: BTreeMap<String, usize>,
+    commands: BTreeMap<String, Vec<usize>>,
     /// The latest moment in the history. Events at the same virtual time are a nanosecond apart.
     clock: Duration,
     has_failed: bool,
@@ -33,6 +42,8 @@ pub(crate) struct Clients {
 struct Sent {
     request: Request,
     at: Duration,
+    /// When the client has last sent it again.
+    retried_at: Option<Duration>,
     replies: Vec<Received>,
 }
 
@@ -62,8 +73,11 @@ impl Clients {
             ServiceAction::Put(key, value) => (Operation::Put, key, value.as_str()),
             ServiceAction::Append(key, value) => (Operation::Append, key, value.as_str()),
             ServiceAction::Retry(sequence) => {
-                let own = self.requests_of(call.client);
-                return own.filter(|it| sequence.is_none_or(|n| n == it.sequence)).last().cloned();
+                let sent = self.requests.iter_mut().rfind(|Sent { request, .. }| {
+                    request.client == call.client && sequence.is_none_or(|n| n == request.sequence)
+                })?;
+                sent.retried_at = Some(now);
+                return Some(sent.request.clone());
             }
         };
         let known = self.calls.get(&number).copied();
@@ -72,26 +86,38 @@ impl Clients {
         Some(self.requests[place].request.clone())
     }
 
-    /// Returns the request that stands for a plain command.
+    /// Returns the next request for a plain command. A command that is sent only once is a `put`.
     pub(crate) fn command(&mut self, now: Duration, command: &str) -> Request {
-        let known = self.commands.get(command).copied();
-        let place =
-            known.unwrap_or_else(|| self.begin(now, COMMAND_CLIENT, Operation::Put, "x", command));
-        self.commands.insert(command.to_owned(), place);
+        let step = self.unfinished_step(command).unwrap_or(COMMAND_STEPS.len() - 1);
+        let place = self.place_of(command, step).unwrap_or_else(|| {
+            let (operation, key, _) = COMMAND_STEPS[step];
+            let value = if operation == Operation::Get { "" } else { command };
+            let place = self.begin(now, COMMAND_CLIENT, operation, key, value);
+            self.commands.entry(command.to_owned()).or_default().push(place);
+            place
+        });
         self.requests[place].request.clone()
     }
 
-    /// Says which reply to a command is missing. A reply can be lost, so a retry needs one, too.
+    /// Says which reply to a command's requests is missing.
     pub(crate) fn unfinished(&self, command: &str) -> Option<String> {
-        let Some(place) = self.commands.get(command) else {
+        let Some(place) = self.place_of(command, self.unfinished_step(command)?) else {
             return Some("no leader has received the request".to_owned());
         };
-        let Sent { request, replies, .. } = &self.requests[*place];
-        match replies.len() {
-            0 => Some(format!("the leader does not reply to {request}")),
-            1 => Some(format!("the leader does not reply to a retry of {request}")),
-            _ => None,
-        }
+        let Sent { request, replies, .. } = &self.requests[place];
+        let retry = if replies.is_empty() { "" } else { "a retry of " };
+        Some(format!("the leader does not reply to {retry}{request}"))
+    }
+
+    fn unfinished_step(&self, command: &str) -> Option<usize> {
+        (0..COMMAND_STEPS.len()).find(|&step| {
+            let replies = self.place_of(command, step).map(|it| self.requests[it].replies.len());
+            replies.unwrap_or(0) < COMMAND_STEPS[step].2
+        })
+    }
+
+    fn place_of(&self, command: &str, step: usize) -> Option<usize> {
+        self.commands.get(command)?.get(step).copied()
     }
 
     /// Takes note of a server's reply, and checks that the history is still linearizable.
@@ -140,7 +166,7 @@ impl Clients {
     ) -> usize {
         let (sequence, at) = (self.requests_of(client).count() as u64 + 1, self.tick(now));
         let request = Request { client, sequence, operation, key: key.into(), value: value.into() };
-        self.requests.push(Sent { request, at, replies: Vec::new() });
+        self.requests.push(Sent { request, at, retried_at: None, replies: Vec::new() });
         self.requests.len() - 1
     }
 
@@ -232,6 +258,8 @@ impl Observed<'_> {
                 format!("{result} from {from} at {:.3} s", at.as_secs_f64())
             }
         };
-        format!("{:.3} s, {}: {outcome}", self.sent.at.as_secs_f64(), self.sent.request)
+        let Sent { request, at, retried_at, .. } = self.sent;
+        let retry = retried_at.map(|at| format!("; retried at {:.3} s", at.as_secs_f64()));
+        format!("{:.3} s, {request}: {outcome}{}", at.as_secs_f64(), retry.unwrap_or_default())
     }
 }

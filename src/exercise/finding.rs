@@ -88,7 +88,7 @@ impl Finding {
 
     /// Whether an overloaded host could do this to a correct program.
     pub(crate) fn may_be_due_to_load(&self) -> bool {
-        self.is(rules::HANG) || self.is(rules::KILLED)
+        [rules::HANG, rules::KILLED, rules::MEMORY].into_iter().any(|rule| self.is(rule))
     }
 
     /// Whether each further step of the program would take long.
@@ -111,6 +111,8 @@ impl Finding {
 /// Says why a program that has `printed` this has given no answer within a `limit`.
 pub(crate) fn breach_of(trouble: Trouble, limit: Duration, printed: &str) -> Breach {
     let lacks_memory = ["MemoryError", "memory allocation", "out of memory", "bad_alloc"];
+    let lacks_threads =
+        ["Cannot fork", "new thread", "new OS thread", "esource temporarily unavailable"];
     let mut lines = printed.lines().map(str::trim).filter(|line| !line.is_empty());
     let cause = lines
         .clone()
@@ -120,6 +122,9 @@ pub(crate) fn breach_of(trouble: Trouble, limit: Duration, printed: &str) -> Bre
     match trouble {
         Trouble::Ended(_) if lacks_memory.iter().any(|words| printed.contains(words)) => {
             rules::MEMORY.broken(format!("needs more than {MAX_MEMORY_MIB} MiB of memory"))
+        }
+        Trouble::Ended(_) if lacks_threads.iter().any(|words| printed.contains(words)) => {
+            rules::BUSY.broken(format!("cannot start a process or a thread{cause}"))
         }
         Trouble::Ended(status) => match status.code().or(status.signal().map(|it| 128 + it)) {
             Some(126 | 127) => rules::SETUP.broken(format!("cannot be started{cause}")),

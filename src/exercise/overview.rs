@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use jangada_invariants::{Property, Violation};
 use jangada_raft::ServerId;
+use jangada_raft::internal::majority;
 
-use crate::protocol::{Entry, Role, State};
+use crate::protocol::{Entry, Role, State, Term};
 use crate::referee::Referee;
 use crate::referee::rules::{Verdict, require};
 
@@ -17,6 +18,9 @@ pub(crate) struct Overview {
     applied: Vec<Option<String>>,
     /// The latest state of each server. Only the relaxed mode needs them.
     states: BTreeMap<ServerId, State>,
+    /// The leader of each term, and each server's vote in its latest term, in relaxed mode.
+    leaders: BTreeMap<Term, ServerId>,
+    votes: BTreeMap<ServerId, (Term, Option<ServerId>)>,
     /// The last commit that the monitor is told of in relaxed mode. The monitor would reject the
     /// commit of an old entry that all servers have, although that is safe.
     pub(crate) monitored_commit: usize,
@@ -29,6 +33,7 @@ impl Overview {
         let mut verdict = Ok(());
         if mode.is_relaxed {
             self.states.insert(*id, state.clone());
+            self.observe_vote(*id, state);
             if state.commit_index > self.committed.len() {
                 verdict = self.check_first_commit(referee);
             }
@@ -41,8 +46,15 @@ impl Overview {
     fn check_first_commit(&mut self, Referee { state, peers, .. }: &Referee) -> Verdict {
         let (index, term) = (state.commit_index, state.current_term);
         let own = state.term_at(index).unwrap_or(term);
-        let has_it = |peer| self.states.get(peer).is_some_and(|it| it.term_at(index) == Some(own));
-        if own == term || !peers.iter().all(has_it) {
+        let copies = |index| {
+            let others = peers.iter().filter_map(|peer| self.states.get(peer));
+            1 + others.filter(|it| it.term_at(index) == state.term_at(index)).count()
+        };
+        let servers = peers.len() + 1;
+        // An entry of this term on a majority commits all entries before it.
+        let first_own = (index..=state.log().len()).find(|it| state.term_at(*it) == Some(term));
+        let is_implied = first_own.is_some_and(|it| copies(it) >= majority(servers));
+        if own == term || copies(index) < servers && !is_implied {
             self.monitored_commit = index;
             require!(
                 own == term,
@@ -51,6 +63,24 @@ impl Overview {
             );
         }
         Ok(())
+    }
+
+    /// A server may change its vote to the term's elected leader, as in OpenRaft. That is safe, so
+    /// the monitor keeps the earlier vote.
+    fn observe_vote(&mut self, id: ServerId, state: &State) {
+        let (term, vote) = (state.current_term, state.voted_for);
+        if state.role == Role::Leader {
+            self.leaders.insert(term, id);
+        }
+        let has_voted = matches!(self.votes.get(&id), Some((of, Some(_))) if *of == term);
+        if !has_voted || vote.is_none() || vote.as_ref() != self.leaders.get(&term) {
+            self.votes.insert(id, (term, vote));
+        }
+    }
+
+    /// Returns the vote that the monitor is told of, if it may differ from the server's.
+    pub(crate) fn monitored_vote(&self, id: ServerId) -> Option<ServerId> {
+        self.votes.get(&id)?.1
     }
 
     /// Whether a server is known to lead this term.

@@ -90,10 +90,13 @@ fn read_settings(folder: &Path) -> Result<Settings, String> {
         return Err(format!("{} is not a directory", folder.display()));
     }
     if !path.is_file() {
-        let folder = folder.display();
-        return Err(format!(
-            "{folder} has no {SETTINGS}: pass a directory that `jangada exercise new` created"
-        ));
+        // Students often hand in the directory above theirs.
+        let inner = folder.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+        let advice = match inner.filter(|it| it.join(SETTINGS).is_file()).min() {
+            Some(inner) => format!("did you mean {}?", inner.display()),
+            None => "pass a directory that `jangada exercise new` created".to_owned(),
+        };
+        return Err(format!("{} has no {SETTINGS}: {advice}", folder.display()));
     }
     let text = jangada_text::read(&path, MAX_SETTINGS_BYTES).map_err(|it| it.to_string());
     let settings = text.and_then(|text| toml::from_str(&text).map_err(|it| it.to_string()));

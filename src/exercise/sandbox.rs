@@ -250,8 +250,10 @@ impl Shared {
     fn empty_step(&self, referee: &Referee) -> ForeignStep {
         let is_relaxed = referee.mode.is_relaxed;
         let last_commit = if is_relaxed { self.overview.monitored_commit } else { usize::MAX };
+        let mut state = state_of(referee, last_commit);
+        state.voted_for = self.overview.monitored_vote(referee.id).or(state.voted_for);
         ForeignStep {
-            state: state_of(referee, last_commit),
+            state,
             log: None,
             sent: Vec::new(),
             has_standard_messages: !is_relaxed,

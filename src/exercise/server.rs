@@ -180,10 +180,12 @@ fn check_vocabulary(Answer { state, send, .. }: &Answer) -> Verdict {
         "{INVALID}: figure 2 has no role `pre-candidate`"
     );
     for letter in send.iter().map(|it| &it.message) {
-        if let Message::Own { why, .. } = &letter.message {
+        if let Message::Own { name, why, .. } = &letter.message {
             let breach =
                 rules::PROTOCOL.broken(format!("{INVALID}: {why}, in the message {}", letter.json));
-            return Err(breach.or_design("message types of your own"));
+            let kinds = ["RequestVote", "AppendEntries", "InstallSnapshot"];
+            let is_standard = kinds.contains(&name.strip_suffix("Reply").unwrap_or(name));
+            return Err(breach.or_design((!is_standard).then_some("message types of your own")));
         }
     }
     Ok(())

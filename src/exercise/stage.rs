@@ -106,8 +106,11 @@ impl Stage {
                 "conflicting-snapshot",
                 "partial-snapshot",
                 "late-snapshots",
+                "committed-snapshot",
                 "compacted-entries",
                 "compacted-refusal",
+                "vote-after-snapshot",
+                "late-snapshot-reply",
                 "long-log"
             ],
             Self::Kv => situations![
@@ -119,7 +122,11 @@ impl Stage {
                 "lost-write",
                 "early-read",
                 "retry-after-snapshot",
-                "read-after-install"
+                "read-after-install",
+                "retry-after-install",
+                "retried-read",
+                "superseded-request",
+                "late-heartbeat-replies"
             ],
         }
     }
@@ -175,7 +182,6 @@ impl Mode {
                 Stage::Election,
                 "heal\ntimer all run\nresume all\nexpect leader within 10s for 400ms\n",
             ),
-            (Stage::Kv, "request leader client 8 get a\nrequest leader client 9 get b\n"),
             (Stage::Replication, "request leader\nexpect logs equal within 20s for 150ms\n"),
             (probes, "expect progress within 20s\n"),
         ];

@@ -239,6 +239,31 @@ impl Progress {
         }
     }
 
+    /// Without pipelining, records a message that starts at `next_index` and so supersedes the one
+    /// in flight. Returns `false` if the message would add nothing, and need not be sent.
+    pub(crate) fn supersede_in_flight(&mut self, sent: InFlight) -> bool {
+        let is_needed = match &self.state {
+            ProgressState::Probe { waiting } => !waiting,
+            ProgressState::Replicate { in_flight } => {
+                in_flight.back().is_none_or(|it| it.last < sent.last)
+            }
+            ProgressState::Snapshot { .. } => false,
+        };
+        if is_needed {
+            self.state = ProgressState::Replicate { in_flight: VecDeque::from([sent]) };
+        }
+        is_needed
+    }
+
+    /// Gives up on a message that has had no reply for a whole heartbeat interval before this
+    /// `round`, so that it is sent again. Returns whether there was one.
+    pub(crate) fn expire_in_flight(&mut self, round: Round) -> bool {
+        let ProgressState::Replicate { in_flight } = &mut self.state else { return false };
+        let before = in_flight.len();
+        in_flight.retain(|sent| sent.round.0 + 1 >= round.0);
+        in_flight.len() < before
+    }
+
     /// Switches to the snapshot, because the log no longer has the entries that the peer lacks.
     pub(crate) fn become_snapshot(&mut self, last_included: Position) {
         let again = matches!(self.state, ProgressState::Snapshot { last_included: offered, .. }

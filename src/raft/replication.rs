@@ -94,15 +94,21 @@ impl Node {
             let prev = peer.next_index.previous();
             let end = self.log.batch_end(prev, limits.message_entries, limits.message_bytes);
             let payload_bytes = self.log.bytes_between(prev, end);
+            let sent = InFlight { last: end, payload_bytes, round: *round };
             // Committed entries may have to be read from disk, which the leader would wait for.
             // Replication continues with the next reply or heartbeat.
             let is_old = prev < self.commit_index;
-            if !peer.has_room(payload_bytes, &self.log, limits)
+            if limits.window_messages == 0 {
+                if !peer.supersede_in_flight(sent) {
+                    return;
+                }
+            } else if !peer.has_room(payload_bytes, &self.log, limits)
                 || is_old && self.log.bytes_between(before, prev) > limits.message_bytes
             {
                 return;
+            } else {
+                peer.on_sent(sent);
             }
-            peer.on_sent(InFlight { last: end, payload_bytes, round: *round });
             let term = self.log.term_at(prev).expect("invariant: next_index is in the log");
             let append = AppendEntries {
                 term: self.current_term,
@@ -128,9 +134,10 @@ impl Node {
         }
         leader.heartbeat_due = context.now + heartbeat;
         for place in 0..leader.peers.len() {
-            let sent = context.effects.len();
+            let (sent, is_retry) = (context.effects.len(), self.is_retry_due(place));
             self.replicate_to(place, context);
-            if context.effects.len() == sent {
+            // A retry does not replace the heartbeat, because it may be lost for the same reason.
+            if is_retry || context.effects.len() == sent {
                 self.heartbeat_to(place, context);
             }
         }
@@ -138,6 +145,12 @@ impl Node {
         // This check cannot be left to the heartbeat timer, because rounds for reads postpone that
         // timer for as long as clients read.
         self.maybe_hand_over(context);
+    }
+
+    /// Without pipelining, a leader retries a request that gets no reply in time (section 5.1).
+    fn is_retry_due(&mut self, place: usize) -> bool {
+        let Role::Leader(Leader { peers, round, .. }) = &mut self.role else { return false };
+        self.options.limits.window_messages == 0 && peers[place].expire_in_flight(*round)
     }
 
     /// Sends an `AppendEntries` without entries. Its `prev_log` is the entry before the next one to

@@ -124,6 +124,14 @@ impl<'a> Cursor<'a> {
         self.semicolon_ends_word
     }
 
+    pub(crate) fn has_comma(&self) -> bool {
+        self.line[..self.at].contains(',')
+    }
+
+    pub(crate) fn with_blanks_between_servers(&self) -> Self {
+        Self { blanks_separate_servers: true, ..self.clone() }
+    }
+
     pub(crate) fn blanks_separate_servers(&self) -> bool {
         self.blanks_separate_servers
     }

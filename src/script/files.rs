@@ -151,7 +151,7 @@ pub(super) const KEYWORDS: &[Keyword] = &[
         grammar: Grammar::File(load),
     },
     Keyword {
-        names: &["write", "set"],
+        names: &["write"],
         usage: "write NAME TEXT|@PATH [if revision NUMBER]",
         help: "Creates a file with this content (TEXT as for `append`), or replaces it",
         example: "write notes.txt \"first line\\n\"",

@@ -9,7 +9,7 @@ pub use crate::files::FileCommand;
 pub use crate::fuzzing::check_line;
 pub use crate::help::{help, help_for, usage};
 pub use crate::json::Json;
-pub use crate::keywords::nearest;
+pub use crate::keywords::{displayed_keyword, nearest};
 pub use crate::locks::{Claim, Manner, Take};
 pub use crate::machine::EXERCISE;
 pub use crate::machine::{Part, Schema};

@@ -42,14 +42,18 @@ pub(super) fn speed(c: &mut Cursor<'_>) -> Result<Statement> {
 
 /// Parses the arguments of `throttle`, which are those of `speed` with a default.
 pub(super) fn throttle(c: &mut Cursor<'_>) -> Result<Statement> {
-    let mut ahead = c.clone();
-    match value::servers(&mut ahead) {
-        Ok(servers) if ahead.at_end() => {
+    // A single digit at the end is a server, and a larger number is in milliseconds.
+    let is_list = |it: &Servers| matches!(it, Servers::Only(ids) if ids.iter().all(|id| id.0 < 10));
+    for (mut ahead, is_plain) in [(c.clone(), true), (c.with_blanks_between_servers(), false)] {
+        if let Ok(servers) = value::servers(&mut ahead)
+            && ahead.at_end()
+            && (is_plain || is_list(&servers))
+        {
             *c = ahead;
-            Ok(Statement::Order(Order::Speed { servers, latency: value::SLOW }))
+            return Ok(Statement::Order(Order::Speed { servers, latency: value::SLOW }));
         }
-        _ => speed(c),
     }
+    speed(c)
 }
 
 pub(super) fn disk(c: &mut Cursor<'_>) -> Result<Statement> {
@@ -92,6 +96,10 @@ pub(super) fn partition(c: &mut Cursor<'_>) -> Result<Statement> {
     loop {
         let start = c.position();
         let group = value::servers(c)?;
+        // `1,2 3,4` is meant as two groups, and must not silently become one.
+        if c.blanks_separate_servers() && groups.is_empty() && c.at_end() && c.has_comma() {
+            return Err(c.expected("`|` between the groups"));
+        }
         if let Servers::Only(numbers) = &group {
             if let Some(twice) = numbers.iter().find(|server| named.contains(*server)) {
                 let message = format!("{twice} is in two groups");

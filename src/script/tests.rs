@@ -113,6 +113,9 @@ fn natural_words_and_lists_with_blanks_mean_the_usual_commands() {
         ("spawn server 6", "add 6"),
         ("throttle 2", "speed 2 slow"),
         ("slow 1 2 200 ms", "speed 1,2 200ms"),
+        ("throttle 2 3", "speed 2,3 slow"),
+        ("throttle 2 200", "speed 2 200ms"),
+        ("unthrottle 2", "speed 2 fast"),
         ("throttle leader fast", "speed leader fast"),
         ("kill 1 2", "crash 1,2"),
         ("kill servers S1 S2, S3", "crash 1,2,3"),
@@ -122,12 +125,12 @@ fn natural_words_and_lists_with_blanks_mean_the_usual_commands() {
         ("cut 1 2 -> 3 4", "cut 1,2 -> 3,4"),
         ("members 1 2 3", "members 1,2,3"),
         ("clock-rate 1 2 0.5", "clock-rate 1,2 0.5"),
-        ("set x 5", "write x 5"),
         // A line that has a meaning without a list keeps that.
         ("speed 3 2", "speed 3 2ms"),
     ] {
         assert_eq!(parsed(natural), parsed(usual), "{natural}");
     }
+    assert!(crate::parse::parse("partition 1,2 3,4", &Variables::new()).is_err());
     assert!(help().starts_with("Servers\n  create, throttle, kill, "));
 }
 

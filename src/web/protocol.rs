@@ -263,6 +263,7 @@ pub(crate) struct Frame {
     pub(crate) leader: Option<ServerId>,
     pub(crate) members: Members,
     pub(crate) links: Vec<Link>,
+    pub(crate) interceptions: Vec<String>,
     pub(crate) messages: Vec<Message>,
     pub(crate) calls: Vec<Call>,
     pub(crate) locks: Vec<Lock>,

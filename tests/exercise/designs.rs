@@ -45,6 +45,21 @@ fn a_leader_may_ignore_a_success_that_is_superseded() {
     desk.expect("jangada exercise check raft --stage replication --seeds 25", 0, "passes");
 }
 
+/// Figure 2 lowers `nextIndex` after every refusal, even below `matchIndex` (trap 12), and does not
+/// raise `matchIndex` after an `InstallSnapshot`.
+#[test]
+fn figure_2_may_be_followed_to_the_letter() {
+    let only_next = "if isinstance(reply, InstallSnapshotReply):
+            self.next_index[peer] = max(self.next_index[peer], reply.match_index + 1)
+        elif reply.success:";
+    let desk = Desk::new().edit("track_follower", "> self.match_index[peer] + 1", "> 1").edit(
+        "track_follower",
+        "if reply.success:",
+        only_next,
+    );
+    desk.expect("jangada exercise check raft --stage replication,snapshots --seeds 5", 0, "passes");
+}
+
 #[test]
 fn a_leader_is_not_blamed_for_entries_that_the_network_drops() {
     let also_empty = "self.lab.send(peer, AppendEntries(self.current_term, prev_index, prev_term, \
@@ -167,7 +182,7 @@ fn ignoring_stale_requests_needs_the_relaxed_check() {
 
 #[test]
 fn lazy_apply_needs_the_relaxed_check() {
-    let desk = Desk::new().edit("apply_committed", "while ", "if ");
+    let desk = Desk::new().edit("apply_committed", "while self", "if self");
     assert_needs_relaxed(&desk, "lazy apply");
 }
 
@@ -176,6 +191,17 @@ fn committing_an_old_entry_that_all_servers_have_needs_the_relaxed_check() {
     let everywhere = "return min(self.match_index.values()) >= index or ";
     let desk = Desk::new().edit("may_commit", "return ", everywhere);
     assert_needs_relaxed(&desk, "committing what all servers have");
+}
+
+#[test]
+fn a_vote_for_the_elected_leader_and_a_stepwise_commit_pass_the_relaxed_check() {
+    let adopts = "self.step_down(request.term); self.voted_for = sender; self.persist()";
+    let desk = Desk::new()
+        .edit("follower_append_entries", "self.step_down(request.term)", adopts)
+        .edit("on_heartbeat", "for peer", "self.advance_commit()\n        for peer")
+        .edit("advance_commit", "self.commit_index = index", "self.commit_index += 1; return");
+    let check = "jangada exercise check raft --relaxed --stage election,figure-8 --seeds 10";
+    desk.expect(check, 0, "figure-8     passes");
 }
 
 #[test]
@@ -193,7 +219,7 @@ fn the_relaxed_check_still_fails_what_is_unsafe_not_durable_or_stuck() {
             "leader-completeness",
         ),
         ("replication", ["on_command", "self.role == LEADER", "False"], "progress"),
-        ("replication", ["apply_committed", "while ", "while False and "], "progress"),
+        ("replication", ["apply_committed", "while self", "while False and self"], "progress"),
         ("persistence", ["accept_entries", "self.persist()", "pass"], "persist"),
         ("figure-8", ["may_commit", "==", "<="], "old-term"),
         ("snapshots", ["on_snapshot", "term = ", "return; term = "], "compact"),

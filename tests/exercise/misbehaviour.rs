@@ -29,6 +29,11 @@ fn a_hang_ends() {
 }
 
 #[test]
+fn a_host_without_free_threads_gives_no_verdict() {
+    with(r#"raise RuntimeError("can't start new thread")"#).expect(CHECK, 1, "cannot be judged");
+}
+
+#[test]
 fn one_late_answer_is_no_hang() {
     with("os.path.exists('once') or open('once', 'w').close() or time.sleep(600)")
         .expect(CHECK, 0, "passes");

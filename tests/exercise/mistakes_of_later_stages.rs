@@ -7,7 +7,7 @@ mistakes! {
     "snapshots";
     trap_70_the_log_is_never_compacted:
         ["on_snapshot", "term = ", "return; term = "]
-        => "compact", "keeps 4 of those entries";
+        => "compact", "of those entries in its log";
     a_snapshot_has_the_term_of_the_last_entry:
         ["on_snapshot", "self.log[self.position(index)].term", "self.last_term()"]
         => "compact", "but entry";
@@ -41,6 +41,9 @@ mistakes! {
     trap_61_a_repeated_snapshot_crashes_the_follower:
         ["install_snapshot", "if index <=", "assert index != self.snapshot.last_included_index\n        if index <="]
         => "crash", "AssertionError";
+    an_empty_log_has_the_last_term_0:
+        ["last_term", "self.snapshot.last_included_term", "0"]
+        => "up-to-date", "whose log is behind its own";
     trap_14_a_refusal_leads_into_compacted_entries:
         ["track_follower", "-= 1", "-= 1; self.term_at(self.next_index[peer] - 1) + 0"]
         => "crash", "TypeError";
@@ -56,7 +59,7 @@ mistakes! {
         => "linearizable", "no order of these operations";
     trap_64_a_retry_is_executed_again:
         ["apply", "request.sequence > self.executed.get(request.client, 0)", "True"]
-        => "linearizable", "[1][1]";
+        => "linearizable", "; retried at ";
     a_late_retry_is_executed_again:
         ["apply", "request.sequence > self", "request.sequence != self"]
         => "linearizable", "no order of these operations";
@@ -66,12 +69,69 @@ mistakes! {
     a_snapshot_does_not_replace_the_values:
         ["restore_snapshot", "self.values, executed", "_, executed"]
         => "linearizable", "replies \"\"";
+    a_snapshot_does_not_replace_the_clients:
+        ["restore_snapshot", "dict(executed)", "{**dict(executed), **self.executed}"]
+        => "linearizable", "[2][2]";
     any_command_answers_a_waiting_client:
         ["apply", "if self.waiting.get(", "[self.lab.reply(Request(*it, '', '', '')) for it in self.waiting.items() if it[0] < min(request.client, 8)]\n        if self.waiting.get("]
         => "linearizable", "no order of these operations";
+    a_request_that_was_skipped_is_confirmed:
+        ["apply", " == self.executed[request.client]:", ":"]
+        => "linearizable", "no order of these operations";
+    a_get_gets_no_reply:
+        ["on_request", "== \"leader\"", "== 'leader' and request.operation != 'get'"]
+        => "progress", "get x";
+    an_append_gets_no_reply:
+        ["on_request", "== \"leader\"", "== 'leader' and request.operation != 'append'"]
+        => "progress", "append x";
     a_retry_gets_no_reply:
         ["on_request", "== \"leader\"", "== 'leader' and request.sequence > self.executed.get(request.client, 0)"]
         => "progress", "does not reply to a retry";
+}
+
+/// Returns a solution whose leader serves a get without a log entry, once a majority has replied to
+/// it and `is_ready` holds. It counts every reply for which `is_recent` holds.
+fn with_read_index(is_recent: &str, is_ready: &str) -> Desk {
+    let reads = "if request.operation == 'get':
+                self.raft.round += 1; self.raft.reads.append((request, self.raft.round, set(), self))
+                return self.raft.on_heartbeat()
+            self.waiting[";
+    let serves = format!(
+        "for read in list(self.reads):
+            request, began, peers, service = read
+            if {is_recent}: peers.add(peer)
+            if 2 * (len(peers) + 1) > self.cluster_size() and {is_ready}:
+                self.reads.remove(read); self.lab.reply(request, service.values.get(request.key, ''))
+        if reply.success:"
+    );
+    let no_op = "self.reads, self.round = [], 0; self.log.append(Entry(self.current_term, None))
+        self.persist(); self.on_heart";
+    let desk = Desk::new()
+        .edit("on_request", "self.waiting[", reads)
+        .edit("become_leader", "self.on_heart", no_op)
+        .edit("track_follower", "if reply.success:", &serves);
+    let (harness, source) = (desk.read("raft/laboratory.py"), desk.read("raft/raft.py"));
+    let [harness, source] = [
+        harness
+            .replace("    leader_commit: int\n", "    leader_commit: int\n    round: int = 0\n")
+            .replace("    match_index: int\n", "    match_index: int\n    round: int = 0\n"),
+        source
+            .replace("entries, self.commit_index))", "entries, self.commit_index, self.round))")
+            .replace("success, match_index))", "success, match_index, request.round))"),
+    ];
+    desk.write("raft/laboratory.py", &harness);
+    desk.write("raft/raft.py", &source);
+    desk
+}
+
+#[test]
+fn traps_23_and_24_a_read_without_a_log_entry_needs_fresh_replies_and_a_commit() {
+    let (is_recent, is_ready) =
+        ("reply.round >= began", "self.term_at(self.last_applied) == self.current_term");
+    let check = "jangada exercise check raft --stage kv --seeds 0";
+    with_read_index(is_recent, is_ready).expect(check, 0, "passes");
+    with_read_index("True", is_ready).expect(check, 1, ": linearizable");
+    with_read_index(is_recent, "True").expect(check, 1, ": linearizable");
 }
 
 #[test]
@@ -91,7 +151,7 @@ fn a_contradiction_shows_only_the_operations_that_it_needs() {
     desk.write("calls", &format!("servers 3\ntimeout 1\nwait 50ms\n{lines}"));
     let said = desk.expect("jangada exercise check raft --scenario calls", 1, "");
     let history = r#"
-  history  0.150 s, request 3 of client 1, put a "[1]": done from S1 at 0.170 s
+  history  0.150 s, request 3 of client 1, put a "[1]": done from S1 at 0.170 s; retried at 0.350 s
            0.300 s, request 6 of client 1, append a "[3]": done from S1 at 0.320 s
            0.400 s, request 7 of client 1, get a: "[1]" from S1 at 0.420 s
 

@@ -92,3 +92,14 @@ test("an order during a talk lets the timers run that the talk has held", async 
   await user.type("play 2s");
   assert.equal(await user.count("#ring .leader"), 1);
 });
+
+test("an order during a talk shows the faults that the talk has left in force", async (t) => {
+  const user = await visit(t, `${await address(ENGINES[0])}#talk=figure_7&stop=7`);
+  await user.reads("#caption", "This is figure 7");
+  assert.doesNotMatch(await user.text("#caption"), /in force/);
+  await user.tell(1, "Crash");
+  await user.reads("#caption", "Still in force: drop every entries");
+  await user.press("Heal all");
+  await user.idle();
+  assert.doesNotMatch(await user.text("#caption"), /in force/);
+});

@@ -451,6 +451,23 @@ fn names_what_ended_a_leader_that_an_order_had_elected() {
 }
 
 #[test]
+fn names_the_election_timeout_only_if_it_prevents_an_election() {
+    let staged = "raft paper\nlatency 15ms\nelection-timeout 200ms..200ms\ncrash all\nrecover all";
+    for (orders, remark) in [
+        ("speed all normal", Some("(`election-timeout 150ms..350ms`) must be much longer")),
+        ("raft paper\nlatency 400ms", Some("a vote took 800 ms to arrive")),
+        (staged, Some("(`election-timeout 200ms..200ms`) varies too little")),
+        ("partition 1,2 | 3,4 | 5", None),
+    ] {
+        let answer =
+            ask(&format!("wait leader\n{orders}\nwait 10s\n"), "why no-leader").to_string();
+        let answer = answer.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(answer.contains("(`election-timeout"), remark.is_some(), "{answer}");
+        assert!(answer.contains(remark.unwrap_or("no server has the votes")), "{answer}");
+    }
+}
+
+#[test]
 fn the_order_that_elected_the_leader_is_not_blamed_for_a_setting() {
     let scenario = "raft paper\ntimer 1 expire\nwait 100ms\nlatency 1s\nwait 1s\n";
     assert_cause(&ask(scenario, "why no-leader"), 4);

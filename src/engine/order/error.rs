@@ -72,7 +72,7 @@ pub enum OrderError {
     #[error(transparent)]
     Timing(#[from] TimingError),
     /// The leader refused the membership change.
-    #[error("the members were not changed: {0}")]
+    #[error("the members were not changed: {0}{hint}", hint = hint_for(.0))]
     Change(ChangeRefusal),
     /// The leader refused to hand over.
     #[error("the leadership was not transferred: {0}")]
@@ -128,7 +128,7 @@ pub enum OrderError {
     NoMuseum,
     /// The servers of `jangada exercise` cannot carry out this order.
     #[error(
-        "the servers of an exercise have only the Raft of figure 2: `request leader` gives them a \
+        "the servers of an exercise have only the basic Raft of the paper: `request leader` gives them a \
          command, and their processes, timers, links and messages take orders. `request ... \
          client` needs a scenario of the stage `kv`"
     )]
@@ -136,4 +136,11 @@ pub enum OrderError {
     /// Only those servers can.
     #[error("`request` is for the servers of `jangada exercise`; these take `write NAME TEXT`")]
     OnlyInExercise,
+}
+
+fn hint_for(refusal: &ChangeRefusal) -> &'static str {
+    match refusal {
+        ChangeRefusal::Member(_) => "; `recover` restarts a member that was killed",
+        _ => "",
+    }
 }

@@ -114,6 +114,7 @@ impl Supervisor {
             Intervention::PaperRaft => {
                 let raft = &mut self.options.raft;
                 (raft.pre_vote, raft.check_quorum, raft.leases) = (false, false, false);
+                raft.limits.window_messages = 0;
                 self.network.set_announces_exits(false);
                 self.staging.borrow_mut().paper = true;
                 self.tell_all(&ByHand::SetOptions(self.options.raft.clone()));

@@ -43,7 +43,9 @@ impl Progress {
             (self.has_succeeded, self.has_replied) = (success, true);
             self.replied_at = Some(step.now);
             self.confirmed = self.confirmed.max(if success { match_index } else { 0 });
-            if success && match_index == self.last_sent {
+            // Figure 2 updates `matchIndex` only after an `AppendEntries`.
+            let is_append = matches!(reply, Message::AppendEntriesReply(_));
+            if success && is_append && match_index == self.last_sent {
                 self.counted = self.counted.max(match_index);
             }
         }
@@ -136,9 +138,11 @@ impl Referee {
                 "commits entry {new}, of term {own}, in term {term}. All servers have it this \
                  time, which is safe, but figure 2 makes no exception for that"
             );
+            let first_own = (new..=after.log().len()).find(|it| after.term_at(*it) == Some(term));
+            let is_implied = first_own.is_some_and(|index| self.is_majority(copies(index)));
             require!(
                 own == term,
-                OLD_TERM,
+                OLD_TERM[is_implied.then_some(LAZY_COMMIT)],
                 "commits entry {new}, of term {own}, by counting its copies in term {term}"
             );
         }

@@ -158,7 +158,7 @@ rules! {
          time in term 0, with no vote and no entries.";
     PERSIST "persist":
         "Figure 2, state: current_term, voted_for and the log are saved before any message that \
-         depends on them is sent. This is the stage `persistence`.";
+         depends on them is sent. The rule applies from the stage `persistence` on.";
     COMPACT "compact":
         "Section 7: a snapshot replaces the entries up to its last included index, and no others. \
          The server keeps that index and the term of that entry with the data. Without \
@@ -198,7 +198,8 @@ rules! {
         "The operating system kills a program when the host runs out of memory.";
     BUSY "busy":
         "The host may be overloaded, so this is not a verdict on the program: run the check again. \
-         If this persists, make sure that the program flushes its output after each answer.";
+         If this persists on an idle host, the program hangs when it starts, or does not flush its \
+         output after each answer.";
     HANG "hang":
         "A program answers each event with one line, and flushes it. It never sleeps or waits: \
          time passes between the events. Look for a loop that does not end.";

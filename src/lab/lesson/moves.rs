@@ -113,7 +113,7 @@ impl Lesson {
                     false => Ok(()),
                 }
             }
-            Move::Order(keyword) if self.allowed.contains(keyword) => Ok(()),
+            Move::Order(keyword) if self.allowed.iter().any(|it| means(it, keyword)) => Ok(()),
             Move::Host => Err("commands in a lesson cannot read or write local files".to_owned()),
             Move::Order(keyword) if self.allowed.is_empty() => Err(format!(
                 "`{keyword}` is not allowed in a prediction lesson: inspect the cluster, then \
@@ -125,4 +125,10 @@ impl Lesson {
             )),
         }
     }
+}
+
+/// Whether a word in a lesson's `allowed` is this keyword, or another name for it.
+fn means(word: &str, keyword: &str) -> bool {
+    word == keyword
+        || jangada_script::internal::displayed_keyword(word).is_some_and(|it| it == keyword)
 }

@@ -128,7 +128,7 @@ impl Schedule {
         let limits = Limits {
             message_entries: 1 + below(4),
             message_bytes: 1 + below(40),
-            window_messages: 1 + below(4) as usize,
+            window_messages: below(4) as usize,
             window_bytes: 1 + below(100),
             uncommitted_entries: 4 + below(20),
             pending_reads: 1 + below(4) as usize,

@@ -5,25 +5,44 @@ use super::nearest;
 /// Commands, each with the words that people try in its place.
 const GUESSES: &[(&str, &[&str])] = &[
     ("create", &["new", "join", "launch", "grow"]),
-    ("throttle", &["slowdown", "lag", "unthrottle"]),
-    ("recover", &["resurrect", "restore", "reboot", "respawn", "reset", "up"]),
+    ("throttle", &["slowdown", "lag"]),
+    ("recover", &["resurrect", "restore", "reboot", "respawn", "reset", "up", "unkill", "uncrash"]),
     ("stop", &["shutdown", "halt", "down"]),
+    ("start", &["unstop"]),
     ("pause", &["freeze", "suspend", "hang"]),
     ("resume", &["unpause", "unfreeze", "continue", "thaw"]),
     ("partition", &["disconnect", "split", "unplug"]),
-    ("heal", &["connect", "reconnect", "repair", "unpartition", "merge"]),
+    ("heal", &["connect", "reconnect", "repair", "unpartition", "merge", "uncut", "undrop"]),
+    ("release", &["unhold"]),
+    ("disk-mend", &["disk-fix", "disk-repair", "disk-heal", "disk-clear"]),
     ("timeout", &["campaign", "election", "vote"]),
-    ("status", &["leader", "state", "info", "nodes", "show", "ps"]),
+    ("status", &["leader", "state", "info", "nodes", "show", "ps", "top"]),
     ("cat", &["read", "print", "view"]),
-    ("write", &["store", "update", "insert", "touch"]),
+    ("write", &["store", "update", "insert", "touch", "set"]),
     ("rename", &["move"]),
     ("rewind", &["undo", "back", "revert"]),
     ("play", &["run", "go", "tick"]),
 ];
 
 /// These commands lose data or servers, so only an obvious typing error leads to them.
-const DESTRUCTIVE: &[&str] =
-    &["crash", "kill", "remove", "delete", "rm", "salvage", "rejoin", "disk-destroy", "disk-lose"];
+const DESTRUCTIVE: &[&str] = &[
+    "crash",
+    "kill",
+    "stop",
+    "remove",
+    "members",
+    "delete",
+    "rm",
+    "salvage",
+    "rejoin",
+    "disk-destroy",
+    "disk-lose",
+    "disk-fail",
+    "disk-tear",
+    "disk-flip",
+    "disk-rot",
+    "disk-misdirect",
+];
 
 /// Returns the one of the `known` words that was probably meant.
 pub(crate) fn suggestion<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
@@ -31,13 +50,19 @@ pub(crate) fn suggestion<'a>(word: &str, known: impl Iterator<Item = &'a str>) -
     let guess = GUESSES
         .iter()
         .find(|(command, guesses)| guesses.contains(&&*word) && known.contains(command));
-    let is_typo_of = |command: &str| {
-        word.len() <= command.len() + 1
-            && word.chars().next() == command.chars().next()
-            && strsim::damerau_levenshtein(&word, command) == 1
+    let is_safe = |command: &&str| {
+        let is_opposite = word.strip_prefix("un") == Some(command);
+        !is_opposite && (!DESTRUCTIVE.contains(command) || is_typo(&word, command))
     };
-    let safe = known.into_iter().filter(|it| !DESTRUCTIVE.contains(it) || is_typo_of(it));
+    let safe = known.into_iter().filter(is_safe);
     guess.map(|(command, _)| *command).or_else(|| nearest(&word, safe))
+}
+
+/// Whether a letter is missing, added or swapped. A replaced letter often makes another word.
+fn is_typo(word: &str, command: &str) -> bool {
+    word.chars().next() == command.chars().next()
+        && strsim::damerau_levenshtein(word, command) == 1
+        && strsim::hamming(word, command) != Ok(1)
 }
 
 #[cfg(test)]
@@ -58,10 +83,13 @@ mod tests {
     #[test]
     fn only_a_typing_error_leads_to_a_destructive_command() {
         assert!(DESTRUCTIVE.iter().all(|command| find(all(), command).is_some()));
-        for word in ["fill", "trash", "relive", "deflate", "remake"] {
+        for word in
+            ["fill", "trash", "relive", "deflate", "remake", "remote", "disk-test", "numbers"]
+        {
             let suggested = suggestion(word, names(all()));
             assert!(suggested.is_none_or(|it| !DESTRUCTIVE.contains(&it)), "{word}: {suggested:?}");
         }
         assert_eq!(suggestion("remvoe", names(all())), Some("remove"));
+        assert_eq!(suggestion("undelay", names(all())), None);
     }
 }

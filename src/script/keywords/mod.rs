@@ -60,6 +60,14 @@ pub(crate) fn find(
     words.into_iter().find(|word| word.names.iter().any(|known| known.eq_ignore_ascii_case(name)))
 }
 
+/// Returns the word with which an order is displayed, such as `add` for `create`.
+pub fn displayed_keyword(name: &str) -> Option<String> {
+    let word = find(all(), name).filter(|it| matches!(it.grammar, Grammar::Order(_)))?;
+    let statement =
+        crate::parse::parse(word.example, &crate::statement::Variables::new()).ok()??;
+    statement.to_string().split(' ').next().map(str::to_owned)
+}
+
 pub(crate) fn names(
     words: impl IntoIterator<Item = &'static Keyword>,
 ) -> impl Iterator<Item = &'static str> {

@@ -1,6 +1,8 @@
 //! This part of the table of keywords has the orders, which act on servers, members, disks, links
 //! and single messages.
 
+use std::time::Duration;
+
 use jangada_engine::Order;
 use jangada_engine::internal::MessageAction;
 use jangada_storage::DiskFault;
@@ -20,7 +22,7 @@ pub(super) const SERVERS: &[Keyword] = &[
     Keyword {
         names: &["throttle", "slow"],
         usage: "throttle SERVERS [fast|normal|slow|DURATION]",
-        help: "Slows servers down, as `speed` does; the default is `slow`, and `fast` ends it",
+        help: "Slows servers down, as `speed` does; the default is `slow`",
         example: "throttle 2",
         arguments: "SERVERS fast/normal/slow",
         grammar: Grammar::Order(orders::throttle),
@@ -32,6 +34,16 @@ pub(super) const SERVERS: &[Keyword] = &[
         example: "kill leader",
         arguments: "SERVERS",
         grammar: Grammar::Order(|c| orders::about(c, Order::Crash)),
+    },
+    Keyword {
+        names: &["unthrottle"],
+        usage: "unthrottle SERVERS",
+        help: "Makes servers fast again",
+        example: "unthrottle all",
+        arguments: "SERVERS",
+        grammar: Grammar::Order(|c| {
+            orders::about(c, |servers| Order::Speed { servers, latency: Duration::ZERO })
+        }),
     },
     Keyword {
         names: &["crash"],
@@ -139,7 +151,7 @@ pub(super) const SERVERS: &[Keyword] = &[
     },
     Keyword {
         names: &["request"],
-        usage: "request SERVERS [commands NUMBER|client NUMBER get KEY|put KEY VALUE|append KEY VALUE|retry [SEQUENCE]]",
+        usage: "request SERVERS [commands NUMBER|client NUMBER get KEY|put KEY VALUE|append KEY VALUE|retry [N]]",
         help: "Sends a command to the servers of `jangada exercise`, or a call to their key-value \
                service",
         example: "request leader",
@@ -447,7 +459,7 @@ pub(super) const BY_HAND: &[Keyword] = &[
     Keyword {
         names: &["raft"],
         usage: "raft paper",
-        help: "Switches off pre-vote, check-quorum, leases and fast failover, as in the paper",
+        help: "Switches off pre-vote, check-quorum, leases, fast failover and pipelining",
         example: "raft paper",
         arguments: "paper",
         grammar: Grammar::Order(interventions::raft),

@@ -131,6 +131,8 @@ export interface Frame {
   members: { voters: ServerId[]; old: ServerId[] | null; learners: ServerId[] };
   /** Directed; only those that do not pass everything on at once. */
   links: Link[];
+  /** The orders in force that apply to future messages, such as `drop every entries`. */
+  interceptions: string[];
   /** Those on their way or held, and those that arrived or were lost in the last 100 ms; at most 400. */
   messages: Message[];
   /** The latest 20 file commands, oldest first. */

@@ -33,7 +33,10 @@ impl Run {
         let (debugger, present) = (self.debugger(), self.debugger().present());
         let mut status =
             present.status().ok_or("the simulated cluster has stopped: reload the page")?;
-        add_latency(&mut status, &present.sandbox().interventions());
+        let interventions = present.sandbox().interventions();
+        add_latency(&mut status, &interventions);
+        let interceptions =
+            interventions.iter().filter(|it| matches!(it, Intervention::Messages { .. }));
         let entries = |server: &ServerStatus| {
             let last = server.last_log.index;
             let base = server.raft.as_ref().map_or(Index(0), |raft| raft.log_base);
@@ -58,6 +61,7 @@ impl Run {
             fingerprint: Some(format!("{}:{:016x}", fingerprint.lines, fingerprint.hash)),
             begun,
             busy,
+            interceptions: interceptions.map(ToString::to_string).collect(),
             messages,
             lesson: self.session.attempt.as_ref().map(attempt),
             calls: present.latest_calls().into_iter().map(call).collect(),

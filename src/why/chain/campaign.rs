@@ -2,9 +2,10 @@
 //! candidate has won.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use jangada_engine::ServerStatus;
-use jangada_raft::{Message, RoleChangeReason, RoleKind, ServerId, Term, Time};
+use jangada_raft::{Message, RoleChangeReason, RoleKind, ServerId, Term, Time, Timing};
 
 use super::{ChainBuilder, Rank, list};
 use crate::run_log::{Event, MessageEvent, MessageStatus, Record};
@@ -154,7 +155,7 @@ impl ChainBuilder<'_> {
         } else if let Some(leader) = alone {
             format!("{leader} believes that it leads, but no majority follows it")
         } else if !campaigns.is_empty() {
-            format!("no server has the votes of {quorum}")
+            format!("no server has the votes of {quorum}{}", self.timing_problem(since))
         } else if stand.is_empty() {
             "no running server may start an election: each has priority 0, or has lost its disk"
                 .to_owned()
@@ -165,6 +166,44 @@ impl ChainBuilder<'_> {
             format!("no server has started an election yet{next}")
         };
         self.conclude(Rank::End, at, text);
+    }
+
+    /// Returns a remark that names the election timeout, if it is too short for the votes that have
+    /// arrived since this moment, or too narrow a range to break a tie.
+    fn timing_problem(&self, since: Time) -> String {
+        use jangada_script::internal::Time as Shown;
+        let Timing { election_timeout_min: min, election_timeout_max: max, .. } = self.timing;
+        let Some(round_trip) = self.last_vote_round_trip(since) else { return String::new() };
+        let setting =
+            format!("the election timeout (`election-timeout {}..{}`)", Shown(min), Shown(max));
+        if round_trip >= min {
+            format!(
+                ": a vote took {} ms to arrive, and {setting} must be much longer than that \
+                 (section 5.6)",
+                round_trip.as_millis()
+            )
+        } else if max - min <= round_trip / 2 {
+            format!(
+                ": {setting} varies too little, so the servers keep becoming candidates together \
+                 (section 5.2)"
+            )
+        } else {
+            String::new()
+        }
+    }
+
+    /// Returns the time from request to reply, for the last vote that arrived since this moment.
+    fn last_vote_round_trip(&self, since: Time) -> Option<Duration> {
+        let reply = self.message_before(u64::MAX, |it| {
+            it.status == MessageStatus::Delivered
+                && matches!(it.message, Message::RequestVoteReply(_))
+        });
+        let reply = reply.filter(|it| it.at >= since)?;
+        let request = self.message_before(self.sending(reply)?.seq, |it| {
+            it.is_delivered(reply.what.to, reply.what.from)
+                && matches!(it.message, Message::RequestVote(_))
+        })?;
+        Some(reply.at.since(self.sending(request)?.at))
     }
 
     /// Returns the last term that this server began to lead up to this moment, and the sequence

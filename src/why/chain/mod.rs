@@ -240,7 +240,7 @@ impl<'a> ChainBuilder<'a> {
                 let patience = jangada_script::internal::Time(self.timing.election_timeout_max);
                 format!(
                     "{server} stepped down: {}no heartbeat of the last {patience} was answered by a \
-                     quorum (check-quorum); it takes {}",
+                     quorum (check-quorum waits for the longest election timeout); it takes {}",
                     self.by_its_clock(server),
                     self.quorum()
                 )

@@ -22,13 +22,15 @@ func NewService(lab *Laboratory, raft *Server) *Service {
 
 // Blank 24: a client sends a request.
 //
-// Section 8: the leader proposes it with raft.onCommand, and notes that the client is waiting. Any
-// other server ignores it. A get goes through the log, too: a leader may not know yet that it has
-// been deposed.
+// Section 8: the leader proposes it with raft.onCommand, and notes that the client is waiting,
+// unless it waits for a later request. Any other server ignores it. A get goes through the log, too:
+// a leader may not know yet that it has been deposed.
 func (s *Service) onRequest(request Request) {
 	// >>> kv
 	if s.raft.role == Leader {
-		s.waiting[request.Client] = request.Sequence
+		if request.Sequence > s.waiting[request.Client] {
+			s.waiting[request.Client] = request.Sequence
+		}
 		s.raft.onCommand(encode(request))
 	}
 	// <<< // Your code goes here.
@@ -38,7 +40,7 @@ func (s *Service) onRequest(request Request) {
 //
 // Section 8: the log can have a request twice, so execute it only if it is newer than the client's
 // latest. Then call lab.Reply if the client waits here for exactly this request, even if it is a
-// retry.
+// retry. Do not reply to an older request than the latest, because it may never have been executed.
 func (s *Service) apply(command string) {
 	// >>> kv
 	request := decode[Request](command)
@@ -51,7 +53,7 @@ func (s *Service) apply(command string) {
 			s.values[request.Key] += request.Value
 		}
 	}
-	if s.waiting[request.Client] == request.Sequence {
+	if s.waiting[request.Client] == request.Sequence && s.executed[request.Client] == request.Sequence {
 		delete(s.waiting, request.Client)
 		result := ""
 		if request.Operation == "get" {

@@ -38,12 +38,13 @@ class Service:
     def on_request(self, request: Request) -> None:
         """Blank 24: a client sends a request.
 
-        Section 8: the leader proposes it with `raft.on_command`, and notes that the client is `waiting`. Any other
-        server ignores it. A get goes through the log, too: a leader may not know yet that it has been deposed.
+        Section 8: the leader proposes it with `raft.on_command`, and notes that the client is `waiting`, unless it
+        waits for a later request. Any other server ignores it. A get goes through the log, too: a leader may not know
+        yet that it has been deposed.
         """
         # >>> kv
         if self.raft.role == "leader":
-            self.waiting[request.client] = request.sequence
+            self.waiting[request.client] = max(request.sequence, self.waiting.get(request.client, 0))
             self.raft.on_command(encode(request))
         # <<< pass  # Your code goes here.
 
@@ -51,7 +52,8 @@ class Service:
         """Blank 25: Raft has committed a command. All servers get the same ones, in the same order.
 
         Section 8: the log can have a request twice, so execute it only if it is newer than the client's latest.
-        Then `lab.reply` if the client waits here for exactly this request, even if it is a retry.
+        Then `lab.reply` if the client waits here for exactly this request, even if it is a retry. Do not reply to an
+        older request than the latest, because it may never have been executed.
         """
         # >>> kv
         request = decode(command)
@@ -61,7 +63,7 @@ class Service:
                 self.values[request.key] = request.value
             elif request.operation == "append":
                 self.values[request.key] = self.values.get(request.key, "") + request.value
-        if self.waiting.get(request.client) == request.sequence:
+        if self.waiting.get(request.client) == request.sequence == self.executed[request.client]:
             del self.waiting[request.client]
             self.lab.reply(request, self.values.get(request.key, "") if request.operation == "get" else "")
         # <<< pass  # Your code goes here.

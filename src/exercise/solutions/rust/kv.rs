@@ -34,12 +34,13 @@ impl Service {
     /// Blank 24: a client sends a request.
     ///
     /// Section 8: the leader proposes it with `raft.on_command`, and notes that the client is
-    /// `waiting`. Any other server ignores it. A get goes through the log, too: a leader may not
-    /// know yet that it has been deposed.
+    /// `waiting`, unless it waits for a later request. Any other server ignores it. A get goes
+    /// through the log, too: a leader may not know yet that it has been deposed.
     pub fn on_request(&mut self, raft: &mut Server, request: &Request) {
         // >>> kv
         if raft.role == Role::Leader {
-            self.waiting.insert(request.client, request.sequence);
+            let waiting = self.waiting.entry(request.client).or_default();
+            *waiting = request.sequence.max(*waiting);
             raft.on_command(encode(request));
         }
         // <<< // Your code goes here.
@@ -49,7 +50,8 @@ impl Service {
     ///
     /// Section 8: the log can have a request twice, so execute it only if it is newer than the
     /// client's latest. Then `lab.reply` if the client waits here for exactly this request, even if
-    /// it is a retry.
+    /// it is a retry. Do not reply to an older request than the latest, because it may never have
+    /// been executed.
     pub fn apply(&mut self, lab: &mut Laboratory, command: &str) {
         // >>> kv
         let request: Request = decode(command);
@@ -63,7 +65,7 @@ impl Service {
                 Operation::Append => value.push_str(&request.value),
             }
         }
-        if self.waiting.get(&request.client) == Some(&request.sequence) {
+        if request.sequence == *latest && self.waiting.get(&request.client) == Some(latest) {
             self.waiting.remove(&request.client);
             lab.reply(&request, if request.operation == Operation::Get { value } else { "" });
         }

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use jangada_raft::{AppendOutcome, Effect, Index, Message, RoleKind, VoteRefusal};
+use jangada_raft::{
+    AppendOutcome, Effect, Index, Limits, Message, Options, PersistentState, RoleKind, VoteRefusal,
+};
 
 use crate::support::cluster::Cluster;
 use crate::support::disk::Disk;
@@ -15,6 +17,38 @@ fn figure_2_state_at_first_boot() {
     let status = Server::of(3).status();
     assert_eq!((status.term.0, status.voted_for), (0, None));
     assert_eq!((status.last_log, status.commit_index), (at(0, 0), Index(0)));
+}
+
+/// A leader sends the entries from `next_index` on, and moves `next_index` only when it has a reply.
+#[test]
+fn figure_2_next_index_moves_only_with_a_reply() {
+    let limits = Limits { window_messages: 0, ..Limits::default() };
+    let options = Options { limits, ..Options::default() };
+    let mut leader = Server::with(3, options, PersistentState::default());
+    leader.establish();
+    let to_s2 = |effects: &[Effect]| {
+        let range = |(to, message): &(_, Message)| match message {
+            Message::AppendEntries(it) if *to == S2 => Some((it.prev_log.index.0, it.last.0)),
+            _ => None,
+        };
+        sent(effects).iter().filter_map(range).collect::<Vec<_>>()
+    };
+    assert_eq!(to_s2(&leader.propose(1)), [(1, 2)]);
+    assert_eq!(to_s2(&leader.propose(1)), [(1, 3)]);
+    assert_eq!(leader.status().peers[0].next_index, Index(2));
+    assert_eq!(to_s2(&leader.receive(S2, matched(1, 2, leader.round()))), []);
+    assert_eq!(leader.status().peers[0].next_index, Index(3));
+
+    // The reply to the next heartbeat shows that the second message was lost.
+    leader.advance(50);
+    assert_eq!(to_s2(&leader.wake()), [(2, 2)]);
+    assert_eq!(to_s2(&leader.receive(S2, matched(1, 2, leader.round()))), [(2, 3)]);
+
+    // Without any reply, the leader retries after a whole heartbeat interval.
+    for expected in [&[(2, 2)][..], &[(2, 3), (2, 2)]] {
+        leader.advance(50);
+        assert_eq!(to_s2(&leader.wake()), expected);
+    }
 }
 
 /// `current_term` and `voted_for` are on disk before the server responds to an RPC.

@@ -34,6 +34,14 @@ function survey(frame) {
 }
 
 /**
+ * Lists the orders in force that drop or hold messages, which no link in the ring shows.
+ * @param {Frame} frame
+ */
+export function interceptions({ interceptions: lines }) {
+  return lines.length > 0 && h("p", {}, h("b", {}, "Still in force: "), lines.join("; "));
+}
+
+/**
  * Shows the state of the network as the panel of a talk.
  * @param {Frame} frame
  */
@@ -51,7 +59,8 @@ export function traffic(frame) {
         links.map(({ from, to }) => `S${from}→S${to}`).join(", "),
       ),
     ),
-    !parted && odd.length === 0 && h("p", {}, "All links work."),
+    !parted && odd.length === 0 && frame.interceptions.length === 0 && h("p", {}, "All links work."),
+    interceptions(frame),
     messages(travelling.slice(0, LINES_IN_A_TALK)),
     more > 0 && h("small", {}, `and ${more} more`),
   ];
@@ -60,7 +69,7 @@ export function traffic(frame) {
 /** @param {Frame} frame */
 export function network(frame) {
   const { usual, odd, travelling, parted } = survey(frame);
-  const faulty = parted || odd.length > 0;
+  const faulty = parted || odd.length > 0 || frame.interceptions.length > 0;
   const latency = (/** @type {number} */ ms) =>
     orderButton(`${ms} ms`, `latency ${ms}ms`, { "aria-pressed": ms === usual });
   return [
@@ -68,6 +77,7 @@ export function network(frame) {
     choices("Latency", ...[0, 5, 15, 40].map(latency)),
     h("div.heading", {}, h("h3", {}, "Faulty links"), faulty && orderButton("Heal all", "heal")),
     parted,
+    interceptions(frame),
     !faulty && h("p.quiet", {}, "None."),
     h(
       "div.row",
