@@ -102,9 +102,16 @@ impl RemovedServers {
         latest_members: impl Fn() -> Option<(Index, Vec<ServerId>)>,
     ) {
         let mut saved = lock(&self.state).stored();
+        let mut logged = lock(&self.state).own.removed.clone();
         loop {
             let (index, members) = latest_members().unwrap_or_default();
             let own = lock(&self.state).roster_at(index, members);
+            for removed in own.removed.difference(&own.members).filter(|it| logged.insert(**it)) {
+                log::warn!(
+                    "{removed} was removed from the cluster: wipe its disk, which has a copy of the \
+                     data and of any shared secrets (docs/security.md#removed-servers)"
+                );
+            }
             let others = peers.exchange_rosters(&own);
             lock(&self.state).merge(id, &others, || self.environment.new_uuid().as_u64_pair().1);
             let text = lock(&self.state).stored();

@@ -81,6 +81,7 @@ fn every_removal_reports_the_exposed_secrets_until_the_operator_dismisses_them()
         until(command, || site.run(&format!("jangada {command} || true")).find(&warning));
     }
     assert_eq!(exposed(&site), "S2 S4\n");
+    site.servers[&1].wait_for("S2 was removed from the cluster: wipe its disk");
 }
 
 #[test]
