@@ -304,6 +304,13 @@ impl Display for Statement {
         match self {
             Self::Order(order) => order.fmt(f),
             Self::BothWays { there, back: _ } => write_order(f, there, "<->"),
+            Self::Create { servers, learner } => {
+                f.write_str("create")?;
+                if !servers.is_empty() {
+                    write!(f, " {}", jangada_engine::Servers::Only(servers.clone()))?;
+                }
+                f.write_str(if *learner { " learner" } else { "" })
+            }
             Self::Try(order) => write!(f, "try {order}"),
             Self::Intervene(order) => order.fmt(f),
             Self::TryIntervene(order) => write!(f, "try {order}"),

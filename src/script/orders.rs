@@ -45,12 +45,11 @@ pub(super) fn throttle(c: &mut Cursor<'_>) -> Result<Statement> {
     // A single digit at the end is a server, and a larger number is in milliseconds.
     let is_list = |it: &Servers| matches!(it, Servers::Only(ids) if ids.iter().all(|id| id.0 < 10));
     for (mut ahead, is_plain) in [(c.clone(), true), (c.with_blanks_between_servers(), false)] {
-        if let Ok(servers) = value::servers(&mut ahead)
-            && ahead.at_end()
-            && (is_plain || is_list(&servers))
-        {
+        let Ok(servers) = value::servers(&mut ahead) else { continue };
+        let latency = if ahead.eat_keyword("off") { Duration::ZERO } else { value::SLOW };
+        if ahead.at_end() && (is_plain || is_list(&servers)) {
             *c = ahead;
-            return Ok(Statement::Order(Order::Speed { servers, latency: value::SLOW }));
+            return Ok(Statement::Order(Order::Speed { servers, latency }));
         }
     }
     speed(c)
@@ -169,6 +168,22 @@ pub(super) fn reorder(c: &mut Cursor<'_>) -> Result<Statement> {
 pub(super) fn add(c: &mut Cursor<'_>) -> Result<Statement> {
     let server = one_number(c)?;
     Ok(Statement::Order(Order::Add { server, learner: c.eat_keyword("learner") }))
+}
+
+/// Parses the arguments of `create`, which are those of `add` with any number of servers.
+pub(super) fn create(c: &mut Cursor<'_>) -> Result<Statement> {
+    let mut ahead = c.clone();
+    let _ = ["server", "node"].iter().any(|noun| ahead.eat_keyword(noun));
+    let learner = ahead.eat_keyword("learner");
+    if ahead.at_end() {
+        *c = ahead;
+        return Ok(Statement::Create { servers: Vec::new(), learner });
+    }
+    let servers = value::server_list(c)?;
+    Ok(match servers[..] {
+        [server] => Statement::Order(Order::Add { server, learner: c.eat_keyword("learner") }),
+        _ => Statement::Create { servers, learner: false },
+    })
 }
 
 /// Parses the arguments of `members`, which without any shows the members. `list`, `set`, `add` and

@@ -219,6 +219,10 @@ pub(super) fn attempt(c: &mut Cursor<'_>) -> Result<Statement> {
         match finish(c, word, parsed)? {
             Statement::Order(order) => return Ok(Statement::Try(order)),
             Statement::Intervene(order) => return Ok(Statement::TryIntervene(order)),
+            Statement::Create { .. } => {
+                let message = "after `try`, `create` needs the number of one server";
+                return Err(ParseError::new(c.span_since(start), message));
+            }
             _ => {}
         }
     }

@@ -32,6 +32,13 @@ pub enum Statement {
         /// The order for the links from right to left.
         back: Order,
     },
+    /// `create` without exactly one number. The order that it stands for depends on the cluster.
+    Create {
+        /// The new servers. Without any, one server gets the next free number.
+        servers: Vec<ServerId>,
+        /// Whether the new server is a learner. Only a single one can be.
+        learner: bool,
+    },
     /// An order that may be refused, in which case nothing happens.
     Try(Order),
     /// An order that only a sandbox can carry out.

@@ -111,7 +111,10 @@ fn natural_words_and_lists_with_blanks_mean_the_usual_commands() {
     for (natural, usual) in [
         ("create 6", "add 6"),
         ("spawn server 6", "add 6"),
+        ("spawn server", "create"),
+        ("create servers 6 7", "create 6,7"),
         ("throttle 2", "speed 2 slow"),
+        ("throttle 2 3 off", "speed 2,3 fast"),
         ("slow 1 2 200 ms", "speed 1,2 200ms"),
         ("throttle 2 3", "speed 2,3 slow"),
         ("throttle 2 200", "speed 2 200ms"),
@@ -129,6 +132,9 @@ fn natural_words_and_lists_with_blanks_mean_the_usual_commands() {
         ("speed 3 2", "speed 3 2ms"),
     ] {
         assert_eq!(parsed(natural), parsed(usual), "{natural}");
+    }
+    for line in ["create", "create learner", "create 6,7"] {
+        assert_eq!(parsed(line).unwrap().to_string(), line);
     }
     assert!(crate::parse::parse("partition 1,2 3,4", &Variables::new()).is_err());
     assert!(help().starts_with("Servers\n  create, throttle, kill, "));

@@ -258,6 +258,22 @@ fn the_variables_of_a_set_up_can_be_used_and_not_changed() {
     );
 }
 
+#[test]
+fn a_lesson_allows_a_command_under_any_of_its_names() {
+    for allowed in ["create throttle", "add speed"] {
+        let text = format!(
+            "== title T\n== setup\nservers 3\nwait leader\n== allowed {allowed}\n\
+             == goal expect members 1,2,3,4 within 10s"
+        );
+        let lesson = Lesson::parse("own", &text).unwrap();
+        for moves in ["throttle 2 1ms\ncreate", "speed 2 1ms\nadd 4"] {
+            assert_eq!(lesson.read(moves).unwrap().mistake, None);
+            assert!(lesson.grade(moves).unwrap().passed, "{allowed}: {moves}");
+        }
+        assert!(lesson.grade("kill 2").is_err());
+    }
+}
+
 /// `scripts/shortcuts` searches for such moves.
 #[test]
 fn no_lesson_passes_without_what_it_teaches() {

@@ -13,6 +13,7 @@ mod call_history;
 mod caller;
 mod cluster;
 mod contenders;
+mod create;
 mod expectations;
 mod failure;
 pub(crate) mod flow;
@@ -446,9 +447,10 @@ impl<C: Cluster> Runner<C> {
         outcome: &Rc<Cell<CommandOutcome>>,
     ) -> Result<Flow, Failure> {
         match statement {
-            Statement::Order(_) | Statement::BothWays { .. } | Statement::Intervene(_) => {
-                self.give(statement).await?;
-            }
+            Statement::Order(_)
+            | Statement::BothWays { .. }
+            | Statement::Create { .. }
+            | Statement::Intervene(_) => self.give(statement).await?,
             Statement::Try(order) => self.tolerate(self.order(order).await),
             Statement::TryIntervene(order) => self.tolerate(self.intervene(order).await),
             Statement::Messages(number) => self.show_messages(*number)?,
@@ -554,6 +556,7 @@ impl<C: Cluster> Runner<C> {
                 self.order(there).await?;
                 self.cluster.order(back.clone()).await.map(drop)
             }
+            Statement::Create { servers, learner } => self.create(servers, *learner).await,
             Statement::Intervene(order) => self.intervene(order).await,
             _ => Ok(()),
         }
@@ -762,6 +765,7 @@ fn statement_to_record(
         | Statement::TryCall { .. }
         | Statement::TryFor { .. }
         | Statement::BothWays { .. }
+        | Statement::Create { .. }
         | Statement::Clients(_)
         | Statement::Level(_)
         | Statement::Install { .. }

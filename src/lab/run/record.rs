@@ -73,7 +73,10 @@ impl Recording {
     /// names servers has seen which one leads.
     pub(super) fn needs_leader(&self, leader: ServerId, statement: &Statement) -> bool {
         let matters = match statement {
-            Statement::Order(_) | Statement::Try(_) | Statement::BothWays { .. } => true,
+            Statement::Order(_)
+            | Statement::Try(_)
+            | Statement::BothWays { .. }
+            | Statement::Create { .. } => true,
             Statement::Intervene(order) | Statement::TryIntervene(order) => !order.is_setting(),
             Statement::File { call, .. }
             | Statement::TryCall { call, .. }

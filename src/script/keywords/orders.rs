@@ -13,15 +13,15 @@ use crate::{interventions, orders};
 pub(super) const SERVERS: &[Keyword] = &[
     Keyword {
         names: &["create", "spawn"],
-        usage: "create SERVER [learner]",
-        help: "Creates a server with this number, and adds it to the cluster, as `add` does",
+        usage: "create [SERVERS] [learner]",
+        help: "Creates servers, and adds them to the cluster; the default is the next free number",
         example: "create 6",
         arguments: "NUMBERS learner",
-        grammar: Grammar::Order(orders::add),
+        grammar: Grammar::Order(orders::create),
     },
     Keyword {
         names: &["throttle", "slow"],
-        usage: "throttle SERVERS [fast|normal|slow|DURATION]",
+        usage: "throttle SERVERS [off|fast|normal|slow|DURATION]",
         help: "Slows servers down, as `speed` does; the default is `slow`",
         example: "throttle 2",
         arguments: "SERVERS fast/normal/slow",

@@ -561,6 +561,21 @@ fn host_files_load_under_both_clocks() {
 }
 
 #[test]
+fn create_takes_the_next_free_number_or_a_list() {
+    let text = shown(&[
+        "create",
+        "wait members 1,2,3,4",
+        "create 5 7",
+        "wait members 1,2,3,4,5,7",
+        "create server learner",
+        "expect learners 8 within 1s",
+    ]);
+    assert!(text.contains("the new server is S4") && text.contains("the new server is S8"));
+    let text = shown(&["stop all", "expect refused create", "status"]);
+    assert!(text.contains("status of 3 servers"), "{text}");
+}
+
+#[test]
 fn refused_orders_suggest_a_remedy() {
     let directory = directory();
     for (text, part) in [
