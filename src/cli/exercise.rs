@@ -280,7 +280,9 @@ impl CheckArguments {
             let lines = scenario.to_string().trim_end().replace('\n', "\n  ");
             print(format_args!("\n{finding:#}\n"));
             if finding.can_be_watched() {
-                print(format_args!("\nThis run leads there:\n  {lines}\n\n"));
+                print(format_args!(
+                    "\nThe shortest run that was found with this mistake:\n  {lines}\n\n"
+                ));
                 print(format_args!("To watch it: jangada exercise show {}\n", quote_path(dir)));
             }
         }

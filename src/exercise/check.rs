@@ -105,7 +105,9 @@ impl Check {
     ) -> io::Result<Option<Failure>> {
         let (origin, scenario) = (origin.to_owned(), scenario.clone());
         let trial = Trial { origin, scenario, closing: None, is_repeated: true };
-        let finding = Self::new(program, mode, 1).attempt(&trial)?;
+        let check = Self::new(program, mode, 1);
+        let mut finding = check.attempt(&trial)?;
+        finding.iter_mut().try_for_each(|it| check.verify_advice(it, &trial.scenario))?;
         Ok(finding.map(|finding| Failure {
             origin: trial.origin,
             finding,
@@ -135,7 +137,10 @@ impl Check {
             .map(|(number, it)| {
                 let trial = mode.trial(number);
                 found(&trial.origin, &it);
-                check.shrink(trial, it)
+                let mut failure = check.shrink(trial, it)?;
+                let relaxed = Mode { is_relaxed: true, ..mode }.trial(number);
+                check.verify_advice(&mut failure.finding, &relaxed.scenario)?;
+                Ok(failure)
             })
             .transpose();
         program.end_idle_processes();
@@ -178,6 +183,17 @@ impl Check {
             (record, stuck_at) = (self.anew().run_once(scenario)?, step);
         }
         Ok(record)
+    }
+
+    /// Withdraws the advice to use `--relaxed` if the scenario fails the relaxed check, too.
+    fn verify_advice(&self, finding: &mut Finding, scenario: &Scenario) -> io::Result<()> {
+        if finding.design.is_some() {
+            let relaxed = Self::new(&self.program, Mode { is_relaxed: true, ..self.mode }, 1);
+            if relaxed.run_despite_load(scenario)?.finding.is_some_and(|it| !it.is_error()) {
+                finding.design = None;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the same check with other processes.

@@ -1,15 +1,14 @@
 //! [`Clients`] are the clients of a student's key-value service. The lines of a scenario say when
-//! they send and retry requests, so the shrinker can remove single operations. The linearizability
-//! checker of the file store judges the replies, with a file for each key.
+//! they send and retry requests, so the shrinker can remove single operations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jangada_engine::internal::{ServiceAction, ServiceCall};
-use jangada_invariants::{self as checker, History, LinearizabilityError, check_linearizable};
 use jangada_raft::ServerId;
 
 use crate::finding::Finding;
+use crate::history::{Observed, Received, Sent, contradiction, likely_cause};
 use crate::protocol::{Operation, Reply, Request};
 use crate::referee::rules;
 
@@ -37,27 +36,6 @@ pub(crate) struct Clients {
     /// The latest moment in the history. Events at the same virtual time are a nanosecond apart.
     clock: Duration,
     has_failed: bool,
-}
-
-struct Sent {
-    request: Request,
-    at: Duration,
-    /// When the client has last sent it again.
-    retried_at: Option<Duration>,
-    replies: Vec<Received>,
-}
-
-struct Received {
-    from: ServerId,
-    at: Duration,
-    value: String,
-}
-
-/// One operation of a history. A `get` is one for each value that it has returned.
-#[derive(Clone, Copy)]
-struct Observed<'a> {
-    sent: &'a Sent,
-    reply: Option<&'a Received>,
 }
 
 impl Clients {
@@ -151,7 +129,8 @@ impl Clients {
             "{from} replies {value:.200?} to {request}, but no order of these operations explains that"
         );
         let shown = operations.iter().skip(operations.len().saturating_sub(SHOWN_OPERATIONS));
-        let facts = shown.map(|it| ("history", it.describe())).collect();
+        let mut facts: Vec<_> = shown.map(|it| ("history", it.describe())).collect();
+        facts.extend(likely_cause(&operations).lines().map(|line| ("cause", line.to_owned())));
         self.has_failed = true;
         Some(Finding { facts, ..Finding::new(rules::LINEARIZABLE, now, what) })
     }
@@ -191,75 +170,5 @@ impl Clients {
             }
         }
         operations
-    }
-}
-
-/// Returns few operations on one key that contradict each other, if these are not linearizable.
-fn contradiction(mut operations: Vec<Observed<'_>>) -> Option<Vec<Observed<'_>>> {
-    if !is_violated(&operations) {
-        return None;
-    }
-    for removes_reads in [true, false] {
-        for place in (0..operations.len()).rev() {
-            let (mut rest, operation) = (operations.clone(), operations[place]);
-            rest.remove(place);
-            // Without a write that a read has seen, that read would be wrong for no real reason.
-            let value = &operation.sent.request.value;
-            let is_seen = rest.iter().any(|it| it.read().is_some_and(|read| read.contains(value)));
-            let is_candidate = if removes_reads {
-                operation.read().is_some()
-            } else {
-                operation.read().is_none() && !is_seen
-            };
-            if is_candidate && is_violated(&rest) {
-                operations = rest;
-            }
-        }
-    }
-    Some(operations)
-}
-
-fn is_violated(operations: &[Observed<'_>]) -> bool {
-    // The key has the empty value before the first request, which is at least a nanosecond later.
-    let operation =
-        checker::Operation::Create { name: String::new(), content: "".into(), replace: true };
-    let answer = Some(checker::Answer { at: 0, outcome: checker::Outcome::Done });
-    let empty = checker::Call { client: 0, operation, invoked: 0, answer };
-    let calls = [empty].into_iter().chain(operations.iter().map(Observed::call)).collect();
-    let history = History::from_calls(calls).expect("invariant: the clock only advances");
-    matches!(check_linearizable(&history), Err(LinearizabilityError::Violated(_)))
-}
-
-impl Observed<'_> {
-    /// Returns the value that a `get` has returned.
-    fn read(&self) -> Option<&str> {
-        self.reply.filter(|_| self.sent.request.operation == Operation::Get).map(|it| &*it.value)
-    }
-
-    fn call(&self) -> checker::Call {
-        let Sent { request, at, .. } = self.sent;
-        let (name, content) = (String::new(), request.value.as_str().into());
-        let operation = match request.operation {
-            Operation::Get => checker::Operation::Read { name },
-            Operation::Put => checker::Operation::Create { name, content, replace: true },
-            Operation::Append => checker::Operation::Append { name, content },
-        };
-        let outcome =
-            self.read().map_or(checker::Outcome::Done, |it| checker::Outcome::Observed(it.into()));
-        let answer = self.reply.map(|it| checker::Answer { at: it.at.as_nanos() as u64, outcome });
-        checker::Call { client: request.client, operation, invoked: at.as_nanos() as u64, answer }
-    }
-
-    fn describe(&self) -> String {
-        let outcome = match self.reply {
-            None => "no reply".to_owned(),
-            Some(Received { from, at, .. }) => {
-                let result = self.read().map_or("done".to_owned(), |it| format!("{it:.200?}"));
-                format!("{result} from {from} at {:.3} s", at.as_secs_f64())
-            }
-        };
-        let Sent { request, at, retried_at, .. } = self.sent;
-        let retry = retried_at.map(|at| format!("; retried at {:.3} s", at.as_secs_f64()));
-        format!("{:.3} s, {request}: {outcome}{}", at.as_secs_f64(), retry.unwrap_or_default())
     }
 }

@@ -27,6 +27,7 @@ mod blanks;
 mod check;
 mod clients;
 mod finding;
+mod history;
 #[doc(hidden)]
 pub mod internal;
 mod node;

@@ -61,6 +61,13 @@ fn figure_2_may_be_followed_to_the_letter() {
 }
 
 #[test]
+fn a_server_that_never_campaigns_is_not_advised_to_relax_the_check() {
+    let desk = Desk::new().edit("on_timeout", "self.role = ", "return; self.role = ");
+    let said = desk.expect("jangada exercise check raft", 1, "does not become a candidate");
+    assert!(!said.contains("--relaxed"), "{said}");
+}
+
+#[test]
 fn a_leader_is_not_blamed_for_entries_that_the_network_drops() {
     let also_empty = "self.lab.send(peer, AppendEntries(self.current_term, prev_index, prev_term, \
                       [], self.commit_index)); entries = ";

@@ -53,16 +53,19 @@ mistakes! {
     "kv";
     trap_22_a_leader_reads_its_own_state:
         ["on_request", "self.waiting[", "if request.operation == 'get': return self.lab.reply(request, self.values.get(request.key, ''))\n            self.waiting["]
-        => "linearizable", "no order of these operations";
+        => "linearizable", "missed a write";
     trap_28_a_write_is_confirmed_before_it_is_committed:
         ["on_request", "self.waiting[", "request.operation == 'get' or self.lab.reply(request); self.waiting["]
-        => "linearizable", "no order of these operations";
+        => "linearizable", "missed a write";
     trap_64_a_retry_is_executed_again:
         ["apply", "request.sequence > self.executed.get(request.client, 0)", "True"]
         => "linearizable", "; retried at ";
     a_late_retry_is_executed_again:
         ["apply", "request.sequence > self", "request.sequence != self"]
-        => "linearizable", "no order of these operations";
+        => "linearizable", "executed more than once";
+    an_append_writes_a_separator:
+        ["apply", " + request.value", " + ',' + request.value"]
+        => "linearizable", "No sequence of these writes";
     a_snapshot_forgets_the_clients:
         ["take_snapshot", "list(self.executed.items())", "[]"]
         => "linearizable", "[1][1]";
@@ -97,7 +100,9 @@ fn with_read_index(is_recent: &str, is_ready: &str) -> Desk {
                 return self.raft.on_heartbeat()
             self.waiting[";
     let serves = format!(
-        "for read in list(self.reads):
+        "if reply.success: self.match_index[peer] = max(self.match_index[peer], reply.match_index)
+        self.advance_commit()
+        for read in list(self.reads):
             request, began, peers, service = read
             if {is_recent}: peers.add(peer)
             if 2 * (len(peers) + 1) > self.cluster_size() and {is_ready}:
@@ -125,13 +130,15 @@ fn with_read_index(is_recent: &str, is_ready: &str) -> Desk {
 }
 
 #[test]
-fn traps_23_and_24_a_read_without_a_log_entry_needs_fresh_replies_and_a_commit() {
+fn traps_23_24_and_27_a_read_without_a_log_entry_needs_fresh_replies_a_commit_and_a_replay() {
     let (is_recent, is_ready) =
         ("reply.round >= began", "self.term_at(self.last_applied) == self.current_term");
     let check = "jangada exercise check raft --stage kv --seeds 0";
     with_read_index(is_recent, is_ready).expect(check, 0, "passes");
     with_read_index("True", is_ready).expect(check, 1, ": linearizable");
     with_read_index(is_recent, "True").expect(check, 1, ": linearizable");
+    let has_committed = is_ready.replace("last_applied", "commit_index");
+    with_read_index(is_recent, &has_committed).expect(check, 1, ": linearizable");
 }
 
 #[test]
@@ -154,7 +161,6 @@ fn a_contradiction_shows_only_the_operations_that_it_needs() {
   history  0.150 s, request 3 of client 1, put a "[1]": done from S1 at 0.170 s; retried at 0.350 s
            0.300 s, request 6 of client 1, append a "[3]": done from S1 at 0.320 s
            0.400 s, request 7 of client 1, get a: "[1]" from S1 at 0.420 s
-
-"#;
+  cause    A write seems to have been executed more than once."#;
     assert!(said.contains(history), "{said}");
 }

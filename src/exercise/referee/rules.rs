@@ -181,8 +181,7 @@ rules! {
          the same after a restart.";
     LINEARIZABLE "linearizable":
         "Section 8: each operation must appear to take effect exactly once, at one instant \
-         between its first request and its reply. Clients retry, a deposed leader may not know \
-         that it is deposed, and a snapshot must preserve all that the service remembers.";
+         between its first request and its reply.";
     SAFETY "safety":
         "The properties of figure 3 must hold at all times.";
     PROGRESS "progress":

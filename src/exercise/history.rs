@@ -1,0 +1,132 @@
+//! Judges the operations on one key of the key-value service, and explains a contradiction. It uses
+//! the linearizability checker of the file store, with a file for the key.
+
+use std::time::Duration;
+
+use jangada_invariants::{self as checker, History, LinearizabilityError, check_linearizable};
+use jangada_raft::ServerId;
+
+use crate::protocol::{Operation, Request};
+
+pub(crate) struct Sent {
+    pub(crate) request: Request,
+    pub(crate) at: Duration,
+    /// When the client has last sent it again.
+    pub(crate) retried_at: Option<Duration>,
+    pub(crate) replies: Vec<Received>,
+}
+
+pub(crate) struct Received {
+    pub(crate) from: ServerId,
+    pub(crate) at: Duration,
+    pub(crate) value: String,
+}
+
+/// One operation of a history. A `get` is one for each value that it has returned.
+#[derive(Clone, Copy)]
+pub(crate) struct Observed<'a> {
+    pub(crate) sent: &'a Sent,
+    pub(crate) reply: Option<&'a Received>,
+}
+
+/// Returns few operations on one key that contradict each other, if these are not linearizable.
+pub(crate) fn contradiction(mut operations: Vec<Observed<'_>>) -> Option<Vec<Observed<'_>>> {
+    if !is_violated(calls(&operations)) {
+        return None;
+    }
+    for removes_reads in [true, false] {
+        for place in (0..operations.len()).rev() {
+            let (mut rest, operation) = (operations.clone(), operations[place]);
+            rest.remove(place);
+            // Without a write that a read has seen, that read would be wrong for no real reason.
+            let value = &operation.sent.request.value;
+            let is_seen = rest.iter().any(|it| it.read().is_some_and(|read| read.contains(value)));
+            let is_candidate = if removes_reads {
+                operation.read().is_some()
+            } else {
+                operation.read().is_none() && !is_seen
+            };
+            if is_candidate && is_violated(calls(&rest)) {
+                operations = rest;
+            }
+        }
+    }
+    Some(operations)
+}
+
+/// Names the first of the common mistakes that would explain a contradiction.
+pub(crate) fn likely_cause(operations: &[Observed<'_>]) -> &'static str {
+    let writes = || operations.iter().filter(|it| it.read().is_none());
+    let unconfirmed = |it: &Observed<'_>| checker::Call { answer: None, ..it.call() };
+    // A second `put` would also explain any stale read, so it counts only if the client retried.
+    let may_repeat = |it: &&Observed<'_>| {
+        it.sent.request.operation == Operation::Append || it.sent.retried_at.is_some()
+    };
+    let is_doubled = |write: &Observed<'_>| {
+        let (value, mut reads) =
+            (&write.sent.request.value, operations.iter().filter_map(Observed::read));
+        reads.any(|read| !value.is_empty() && read.matches(value).count() > 1)
+            || !is_violated(calls(operations).chain([unconfirmed(write)]))
+    };
+    let reads = operations.iter().filter(|it| it.read().is_some()).map(Observed::call);
+    let timeless_reads = reads.map(|call| checker::Call { invoked: 1, ..call });
+    if writes().filter(may_repeat).any(is_doubled) {
+        "A write seems to have been executed more than once. Execute a request only if it is\n\
+         newer than its client's latest, and keep those numbers in snapshots."
+    } else if !is_violated(writes().map(unconfirmed).chain(timeless_reads)) {
+        "A get seems to have missed a write that had taken effect. Reply only to a request that\n\
+         was committed and executed, even to a get, and restore all values from a snapshot."
+    } else {
+        "No sequence of these writes gives this value. Check how the service executes put and\n\
+         append, and what its snapshots contain."
+    }
+}
+
+fn calls(operations: &[Observed<'_>]) -> impl Iterator<Item = checker::Call> {
+    operations.iter().map(Observed::call)
+}
+
+fn is_violated(calls: impl Iterator<Item = checker::Call>) -> bool {
+    // The key has the empty value before the first request, which is at least a nanosecond later.
+    let operation =
+        checker::Operation::Create { name: String::new(), content: "".into(), replace: true };
+    let answer = Some(checker::Answer { at: 0, outcome: checker::Outcome::Done });
+    let empty = checker::Call { client: 0, operation, invoked: 0, answer };
+    let history = History::from_calls([empty].into_iter().chain(calls).collect());
+    let history = history.expect("invariant: the clock only advances");
+    matches!(check_linearizable(&history), Err(LinearizabilityError::Violated(_)))
+}
+
+impl Observed<'_> {
+    /// Returns the value that a `get` has returned.
+    fn read(&self) -> Option<&str> {
+        self.reply.filter(|_| self.sent.request.operation == Operation::Get).map(|it| &*it.value)
+    }
+
+    fn call(&self) -> checker::Call {
+        let Sent { request, at, .. } = self.sent;
+        let (name, content) = (String::new(), request.value.as_str().into());
+        let operation = match request.operation {
+            Operation::Get => checker::Operation::Read { name },
+            Operation::Put => checker::Operation::Create { name, content, replace: true },
+            Operation::Append => checker::Operation::Append { name, content },
+        };
+        let outcome =
+            self.read().map_or(checker::Outcome::Done, |it| checker::Outcome::Observed(it.into()));
+        let answer = self.reply.map(|it| checker::Answer { at: it.at.as_nanos() as u64, outcome });
+        checker::Call { client: request.client, operation, invoked: at.as_nanos() as u64, answer }
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        let outcome = match self.reply {
+            None => "no reply".to_owned(),
+            Some(Received { from, at, .. }) => {
+                let result = self.read().map_or("done".to_owned(), |it| format!("{it:.200?}"));
+                format!("{result} from {from} at {:.3} s", at.as_secs_f64())
+            }
+        };
+        let Sent { request, at, retried_at, .. } = self.sent;
+        let retry = retried_at.map(|at| format!("; retried at {:.3} s", at.as_secs_f64()));
+        format!("{:.3} s, {request}: {outcome}{}", at.as_secs_f64(), retry.unwrap_or_default())
+    }
+}
