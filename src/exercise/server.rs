@@ -75,7 +75,13 @@ impl Server {
         });
         let broken = judged.as_ref().err().map(|it| it.rule);
         let judged = judged.and_then(|()| self.check_disk(now, &before, committed, &mut exchange));
-        let Err(Breach { mut rule, what, design }) = judged else { return exchange };
+        let Err(Breach { mut rule, what, design }) = judged else {
+            // A flood is safe, so the relaxed check only drops the excess, as a real network would.
+            if self.referee.is_flooding() && matches!(event, Event::Message { .. }) {
+                exchange.answer.iter_mut().for_each(|answer| answer.send.clear());
+            }
+            return exchange;
+        };
         if starts && now.is_zero() && self.saved.is_null() && rule.name == rules::CRASH.name {
             rule = rules::SETUP;
         }

@@ -68,6 +68,16 @@ fn a_server_that_never_campaigns_is_not_advised_to_relax_the_check() {
 }
 
 #[test]
+fn the_relaxed_check_drops_a_flood_and_does_not_fail_it() {
+    let floods = "self.advance_commit(); self.on_heartbeat()";
+    let desk = Desk::new().edit("track_follower", "self.advance_commit()", floods);
+    desk.write("calm", "servers 5\ntimeout 1\nwait 500ms\nexpect progress within 3s");
+    let check = "jangada exercise check raft --scenario calm";
+    desk.expect(check, 1, "floods the network");
+    desk.expect(&format!("{check} --relaxed"), 0, "passes");
+}
+
+#[test]
 fn a_leader_is_not_blamed_for_entries_that_the_network_drops() {
     let also_empty = "self.lab.send(peer, AppendEntries(self.current_term, prev_index, prev_term, \
                       [], self.commit_index)); entries = ";

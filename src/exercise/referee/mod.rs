@@ -132,6 +132,11 @@ impl Referee {
         verdict
     }
 
+    /// Whether the server has sent more than [`MAX_REQUESTS`] in the present second.
+    pub(crate) fn is_flooding(&self) -> bool {
+        self.requests.1 > MAX_REQUESTS
+    }
+
     /// Checks the state with which the server would start if it crashed now, after sending.
     pub(crate) fn check_restored(&self, restored: &State) -> Verdict {
         if restored.persistent() == self.state.persistent() {
@@ -179,7 +184,7 @@ impl Referee {
         }
         self.check_compaction(step)?;
         require!(
-            self.requests.1 <= MAX_REQUESTS,
+            !self.is_flooding() || self.mode.is_relaxed,
             STORM,
             "floods the network with more than {MAX_REQUESTS} requests a second"
         );

@@ -45,6 +45,7 @@ fn start(event: &Value) -> Result<Node> {
         election_tick: ELECTION_TICKS,
         // The laboratory randomizes the timeouts, so the library gets a range of one value.
         max_election_tick: ELECTION_TICKS + 1,
+        max_size_per_msg: 1 << 20,
         pre_vote: true,
         check_quorum: true,
         ..Config::new(id)
