@@ -55,7 +55,11 @@ pub fn doubts_about(lesson: &Lesson) -> Vec<String> {
     }
     if !lesson.solution.is_empty() {
         let unmet = |(line, found): (String, Option<String>)| Some(format!("{line}: {}", found?));
-        let graded = grade(lesson, &lesson.solution.join("\n"));
+        let solution = lesson.solution.join("\n");
+        // A student's refused line is skipped, but the author's solution must have none.
+        let graded = lesson
+            .read(&solution)
+            .and_then(|work| work.mistake.map_or_else(|| grade(lesson, &solution), Err));
         let why = graded.map_or_else(Some, |verdict| verdict.goals.into_iter().find_map(unmet));
         doubts.extend(why.map(|why| format!("its solution does not pass: {why}")));
     }

@@ -118,7 +118,6 @@ fn natural_words_and_lists_with_blanks_mean_the_usual_commands() {
         ("slow 1 2 200 ms", "speed 1,2 200ms"),
         ("throttle 2 3", "speed 2,3 slow"),
         ("throttle 2 200", "speed 2 200ms"),
-        ("unthrottle 2", "speed 2 fast"),
         ("throttle leader fast", "speed leader fast"),
         ("kill 1 2", "crash 1,2"),
         ("kill servers S1 S2, S3", "crash 1,2,3"),

@@ -99,28 +99,28 @@ status
 #[test]
 fn first_error_ends_piped_session() {
     let errors = "line 2: there is no S9: the servers are S1 to S5\n";
-    expect_console(&[], "\ncrash 9\ncrush 1\n", 1, errors);
+    expect_console(&[], "\ncrash 9\ncrahs 1\n", 1, errors);
 }
 
 #[test]
 fn parse_error_exits_with_2() {
     let errors = "\
-line 3: unknown word `crush`; did you mean `crash`?
-    crush 1
+line 3: unknown word `crahs`; did you mean `crash`?
+    crahs 1
     ^^^^^
 ";
-    expect_console(&[], "# one\n\ncrush 1\nstatus\n", 2, errors);
+    expect_console(&[], "# one\n\ncrahs 1\nstatus\n", 2, errors);
 }
 
 #[test]
 fn keep_going_continues_and_exits_with_1() {
     let errors = "\
 line 1: there is no S9: the servers are S1 to S3
-line 2: unknown word `crush`; did you mean `crash`?
-    crush 1
+line 2: unknown word `crahs`; did you mean `crash`?
+    crahs 1
     ^^^^^
 ";
-    let lines = "crash 9\ncrush 1\nstatus\n";
+    let lines = "crash 9\ncrahs 1\nstatus\n";
     let shown = expect_console(&["--keep-going", "--servers", "3"], lines, 1, errors);
     assert!(shown.contains("3 of 3 up"), "{shown}");
 }
@@ -139,7 +139,7 @@ fn rejects_control_bytes_and_endless_lines() {
 
 #[test]
 fn quit_ignores_remaining_input() {
-    expect_console(&[], "quit\ncrush\n", 0, "");
+    expect_console(&[], "quit\ncrahs\n", 0, "");
     expect_console(&[], "", 0, "");
 }
 

@@ -6,6 +6,7 @@ use super::nearest;
 const GUESSES: &[(&str, &[&str])] = &[
     ("create", &["new", "join", "launch", "grow"]),
     ("throttle", &["slowdown", "lag"]),
+    ("throttle SERVERS off", &["unthrottle", "unslow"]),
     ("recover", &["resurrect", "restore", "reboot", "respawn", "reset", "up", "unkill", "uncrash"]),
     ("stop", &["shutdown", "halt", "down"]),
     ("start", &["unstop"]),
@@ -47,9 +48,9 @@ const DESTRUCTIVE: &[&str] = &[
 /// Returns the one of the `known` words that was probably meant.
 pub(crate) fn suggestion<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let (word, known) = (word.to_lowercase(), Vec::from_iter(known));
-    let guess = GUESSES
-        .iter()
-        .find(|(command, guesses)| guesses.contains(&&*word) && known.contains(command));
+    let is_known = |command: &str| command.split(' ').next().is_some_and(|it| known.contains(&it));
+    let guess =
+        GUESSES.iter().find(|(command, guesses)| guesses.contains(&&*word) && is_known(command));
     let is_safe = |command: &&str| {
         let is_opposite = word.strip_prefix("un") == Some(command);
         !is_opposite && (!DESTRUCTIVE.contains(command) || is_typo(&word, command))

@@ -1,8 +1,6 @@
 //! This part of the table of keywords has the orders, which act on servers, members, disks, links
 //! and single messages.
 
-use std::time::Duration;
-
 use jangada_engine::Order;
 use jangada_engine::internal::MessageAction;
 use jangada_storage::DiskFault;
@@ -34,16 +32,6 @@ pub(super) const SERVERS: &[Keyword] = &[
         example: "kill leader",
         arguments: "SERVERS",
         grammar: Grammar::Order(|c| orders::about(c, Order::Crash)),
-    },
-    Keyword {
-        names: &["unthrottle"],
-        usage: "unthrottle SERVERS",
-        help: "Makes servers fast again",
-        example: "unthrottle all",
-        arguments: "SERVERS",
-        grammar: Grammar::Order(|c| {
-            orders::about(c, |servers| Order::Speed { servers, latency: Duration::ZERO })
-        }),
     },
     Keyword {
         names: &["crash"],

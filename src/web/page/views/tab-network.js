@@ -59,7 +59,10 @@ export function traffic(frame) {
         links.map(({ from, to }) => `S${from}→S${to}`).join(", "),
       ),
     ),
-    !parted && odd.length === 0 && frame.interceptions.length === 0 && h("p", {}, "All links work."),
+    !parted &&
+      odd.length === 0 &&
+      frame.interceptions.length === 0 &&
+      h("p", {}, "All links work."),
     interceptions(frame),
     messages(travelling.slice(0, LINES_IN_A_TALK)),
     more > 0 && h("small", {}, `and ${more} more`),
