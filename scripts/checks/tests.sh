@@ -50,7 +50,12 @@ check_old_exercises() {
     test_program exercise released_folders
 }
 
-# Runs each solution of the exercise through 1,000 seeds, and the whole check for each planted mistake.
+# Runs the exercise's whole check for each planted mistake.
+check_mistakes() {
+    build_optimized && JANGADA_THOROUGH=1 test_program exercise "${as_optimized[@]:?}" -- mistakes
+}
+
+# Runs each solution of the exercise with 170 seeds in each of the six stages.
 check_solutions() {
-    build_optimized && JANGADA_THOROUGH=1 test_program exercise "${as_optimized[@]:?}" -- the_stages mistakes
+    build_optimized && JANGADA_THOROUGH=1 test_program exercise "${as_optimized[@]:?}" -- the_stages
 }

@@ -23,7 +23,7 @@ use tempfile::TempDir;
 
 use crate::process::shell;
 
-/// Whether this is `scripts/check solutions`, which takes too long for every change.
+/// Whether this is `scripts/check mistakes solutions`, which takes too long for every change.
 fn is_thorough() -> bool {
     std::env::var_os("JANGADA_THOROUGH").is_some()
 }
