@@ -224,9 +224,10 @@ impl Incident {
 fn every_claim_about_incidents_from_all_orders_holds_when_it_is_run() {
     let incidents = std::env::var("JANGADA_INCIDENTS").map_or(0, |count| count.parse().unwrap());
     // Completion offers the orders of the language after `try`, and two calls. Only the servers of
-    // an exercise take `request`.
+    // an exercise take `request`. `create`, `throttle` and `kill` are `add`, `speed` and `crash`.
     let mut unused = complete("try ", 4, &CompletionContext::default()).candidates;
-    unused.retain(|word| !["propose", "query", "request"].contains(&word.as_str()));
+    let exempt = ["propose", "query", "request", "create", "throttle", "kill"];
+    unused.retain(|word| !exempt.contains(&word.as_str()));
     assert!(unused.contains(&"crash".to_owned()));
     let (mut claims, mut failures) = (BTreeMap::<_, usize>::new(), Vec::new());
     for seed in 0..incidents.max(2 * draw::USES.len() as u64) {
