@@ -172,11 +172,14 @@ impl Check {
             let Some(finding) = record.finding.as_mut().filter(|it| it.may_be_due_to_load()) else {
                 break;
             };
-            let step = Some(record.step_count).filter(|it| *it > 1 && record.took.0 < PATIENCE);
+            // At the first event, only a program that has promptly read it counts as hanging.
+            let has_started = record.step_count > 1 || finding.is(rules::HANG);
+            let step = Some(record.step_count)
+                .filter(|_| has_started && !finding.is(rules::BUSY) && record.took.0 < PATIENCE);
             if step.is_some() && step == stuck_at {
                 break;
             }
-            if tries == MAX_TRIES || record.step_count == 1 {
+            if tries == MAX_TRIES || !has_started {
                 (finding.name, finding.rule) = (rules::BUSY.name.to_owned(), rules::BUSY.text);
                 break;
             }

@@ -88,7 +88,9 @@ impl Finding {
 
     /// Whether an overloaded host could do this to a correct program.
     pub(crate) fn may_be_due_to_load(&self) -> bool {
-        [rules::HANG, rules::KILLED, rules::MEMORY].into_iter().any(|rule| self.is(rule))
+        [rules::BUSY, rules::HANG, rules::KILLED, rules::MEMORY]
+            .into_iter()
+            .any(|rule| self.is(rule))
     }
 
     /// Whether each further step of the program would take long.
@@ -138,6 +140,7 @@ pub(crate) fn breach_of(trouble: Trouble, limit: Duration, printed: &str) -> Bre
             }
         },
         Trouble::Silent => rules::HANG.broken(format!("hangs: it has not answered for {limit:?}")),
+        Trouble::SlowToStart => rules::BUSY.broken(format!("has not started within {limit:?}")),
         Trouble::Floods => rules::FLOOD.broken("prints too much for one event"),
         Trouble::Io(error) => rules::SETUP.broken(format!("cannot be run: {error}")),
     }

@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::io::{Errno, ioctl_fionbio};
+use rustix::io::{Errno, ioctl_fionbio, ioctl_fionread};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 /// How long an answer may take.
@@ -29,6 +29,8 @@ pub(crate) struct Process {
     /// Leads the process group, and kills it when its input closes: even if jangada is killed.
     guard: Child,
     input: PipeWriter,
+    /// The other end of `input`, which shows whether the program has read it.
+    unread: PipeReader,
     /// Standard output and standard error, until they are closed.
     outputs: [Option<PipeReader>; 2],
 }
@@ -37,6 +39,8 @@ pub(crate) struct Process {
 pub(crate) enum Trouble {
     Ended(ExitStatus),
     Silent,
+    /// It was silent, and took longer than [`PATIENCE`] even to read its input.
+    SlowToStart,
     Floods,
     Io(io::Error),
 }
@@ -83,11 +87,11 @@ impl Process {
             // Python would otherwise order its sets of strings differently in each process.
             .env("PYTHONHASHSEED", "0")
             .process_group(guard.id().cast_signed())
-            .stdin(stdin)
+            .stdin(stdin.try_clone()?)
             .stdout(stdout)
             .stderr(stderr)
             .spawn()?;
-        Ok(Self { child, guard, input, outputs: [Some(answers), Some(printed)] })
+        Ok(Self { child, guard, input, unread: stdin, outputs: [Some(answers), Some(printed)] })
     }
 
     /// Writes `input`, and returns the standard output once that has a whole line. Standard error
@@ -98,14 +102,11 @@ impl Process {
         printed: &mut Vec<u8>,
         patience: &mut Duration,
     ) -> Result<Vec<u8>, Trouble> {
-        let mut answer = Vec::new();
+        let (mut answer, mut silence) = (Vec::new(), Trouble::Silent);
+        let should_have_read = patience.saturating_sub(PATIENCE);
         while !patience.is_zero() {
             let stopwatch = Stopwatch::start();
-            match self.input.write(input) {
-                Ok(written) => input = &input[written..],
-                Err(error) if error.kind() == ErrorKind::BrokenPipe => input = &[],
-                Err(_) => {}
-            }
+            input = &input[self.input.write(input).unwrap_or(0)..];
             self.wait_for_pipes(!input.is_empty())?;
             *patience = patience.saturating_sub(stopwatch.elapsed().min(STEP));
             let ended = self.child.try_wait()?;
@@ -119,8 +120,11 @@ impl Process {
             if let Some(status) = ended {
                 return Err(Trouble::Ended(status));
             }
+            if *patience < should_have_read && ioctl_fionread(&self.unread).is_ok_and(|it| it > 0) {
+                silence = Trouble::SlowToStart;
+            }
         }
-        Err(Trouble::Silent)
+        Err(silence)
     }
 
     fn wait_for_pipes(&self, has_input: bool) -> io::Result<()> {

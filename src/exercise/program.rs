@@ -111,7 +111,9 @@ fn build(folder: &Path, command: &str) -> Result<(), String> {
     let why = match process.and_then(|mut it| it.ask(&[], &mut printed, &mut patience)) {
         Ok(_) => return Ok(()),
         Err(Trouble::Ended(_)) => "fails".to_owned(),
-        Err(Trouble::Silent) => format!("did not finish within {BUILD_PATIENCE:?}"),
+        Err(Trouble::Silent | Trouble::SlowToStart) => {
+            format!("did not finish within {BUILD_PATIENCE:?}")
+        }
         Err(Trouble::Floods) => "prints too much".to_owned(),
         Err(Trouble::Io(error)) => format!("cannot be run: {error}"),
     };

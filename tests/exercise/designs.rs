@@ -45,8 +45,8 @@ fn a_leader_may_ignore_a_success_that_is_superseded() {
     desk.expect("jangada exercise check raft --stage replication --seeds 25", 0, "passes");
 }
 
-/// Figure 2 lowers `nextIndex` after every refusal, even below `matchIndex` (trap 12), and does not
-/// raise `matchIndex` after an `InstallSnapshot`.
+/// Figure 2 lowers `nextIndex` after every refusal, even below `matchIndex`, until the next success.
+/// It does not raise `matchIndex` after an `InstallSnapshot`.
 #[test]
 fn figure_2_may_be_followed_to_the_letter() {
     let only_next = "if isinstance(reply, InstallSnapshotReply):

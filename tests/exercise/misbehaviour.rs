@@ -29,6 +29,16 @@ fn a_hang_ends() {
 }
 
 #[test]
+fn a_program_hangs_at_start_only_if_it_has_read_the_event() {
+    let desk = Desk::new();
+    for (folder, run) in [("reads", "read -r _; sleep 600"), ("waits", "sleep 600")] {
+        desk.write(&format!("{folder}/exercise.toml"), &format!("run = '{run}'"));
+    }
+    let check = "jangada exercise check reads waits --stage election --seeds 0 --csv";
+    desk.expect(&format!("{check} | cut -d, -f1,2,5"), 0, "reads,fail,hang\nwaits,error,\n");
+}
+
+#[test]
 fn a_host_without_free_threads_gives_no_verdict() {
     with(r#"raise RuntimeError("can't start new thread")"#).expect(CHECK, 1, "cannot be judged");
 }

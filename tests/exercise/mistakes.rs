@@ -168,12 +168,19 @@ mistakes! {
     trap_12_the_next_index_falls_without_end:
         ["track_follower", "self.next_index[peer] > self.match_index[peer] + 1", "True"]
         => "crash", "next_index is 0";
+    trap_12_the_next_index_stays_below_the_match_index:
+        ["track_follower", "if reply.success:", "if not reply.success:
+            self.next_index[peer] = max(1, self.next_index[peer] - 1)
+        elif reply.match_index <= self.match_index[peer]:
+            pass
+        elif reply.success:"]
+        => "send", "keeps resending";
     trap_13_a_conflict_is_never_resolved:
         ["track_follower", "self.next_index[peer] -= 1", "return"]
         => "back-up", "never goes further back";
     the_next_index_stays:
         ["track_follower", "self.next_index[peer] = self.match_index[peer] + 1", "pass"]
-        => "send", "never brings entry 4";
+        => "send", "keeps resending";
     trap_09_the_entries_have_a_gap:
         ["send_append", "[:MAX_ENTRIES]", "[:MAX_ENTRIES:2]"]
         => "send", "other entries";

@@ -11,6 +11,8 @@ use crate::protocol::{Append, Entry, Event, Message, Outcome, Role};
 
 /// A leader is stuck with a follower that has answered so many heartbeats, for so long, in vain.
 const STUCK_AFTER: (u32, Duration) = (30, Duration::from_secs(2));
+/// A leader may resend entries that a follower has just confirmed fewer times in a row than this.
+const MAX_RESENDS: u32 = 5;
 /// A leader may consider a follower unreachable after two heartbeats without a reply.
 const CONTACT_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -31,6 +33,10 @@ pub(super) struct Progress {
     replied_at: Option<Duration>,
     /// The answered heartbeats since anything has moved, and when that was.
     stuck: (u32, Duration),
+    /// Whether the latest reply was a success for the latest request.
+    has_confirmed_latest: bool,
+    /// The requests in a row that have started before what such a success has confirmed.
+    resends: u32,
 }
 
 impl Progress {
@@ -45,11 +51,19 @@ impl Progress {
             self.confirmed = self.confirmed.max(if success { match_index } else { 0 });
             // Figure 2 updates `matchIndex` only after an `AppendEntries`.
             let is_append = matches!(reply, Message::AppendEntriesReply(_));
-            if success && is_append && match_index == self.last_sent {
+            self.has_confirmed_latest = success && is_append && match_index == self.last_sent;
+            if !success {
+                self.resends = 0;
+            } else if self.has_confirmed_latest {
                 self.counted = self.counted.max(match_index);
             }
         }
         let sent = || step.sent().filter(|(to, _)| *to == peer).filter_map(|(_, it)| it.covered());
+        if let Some((prev, _)) = sent().next()
+            && std::mem::take(&mut self.has_confirmed_latest)
+        {
+            self.resends = if prev < self.last_sent { self.resends + 1 } else { 0 };
+        }
         self.lowest_prev = sent().map(|(prev, _)| prev).chain(self.lowest_prev).min();
         self.last_sent = sent().last().map_or(self.last_sent, |(_, last)| last);
         // Entries of earlier terms may wait until the leader has one of its own to commit.
@@ -78,6 +92,11 @@ impl Progress {
                  in this term"
             );
         }
+        require!(
+            self.resends < MAX_RESENDS,
+            SEND["resending of confirmed entries"],
+            "keeps resending entries that {peer} has confirmed"
+        );
         // The step that a student is shown must be one with that follower.
         let has_replied = step.received().is_some_and(|(from, _)| from == peer);
         if has_replied && self.stuck.0 >= STUCK_AFTER.0 && step.now >= self.stuck.1 + STUCK_AFTER.1

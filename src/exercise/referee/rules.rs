@@ -197,8 +197,8 @@ rules! {
         "The operating system kills a program when the host runs out of memory.";
     BUSY "busy":
         "The host may be overloaded, so this is not a verdict on the program: run the check again. \
-         If this persists on an idle host, the program hangs when it starts, or does not flush its \
-         output after each answer.";
+         If this persists on an idle host, the program blocks before it reads its input, or its \
+         command `run` does work that belongs in `build`.";
     HANG "hang":
         "A program answers each event with one line, and flushes it. It never sleeps or waits: \
          time passes between the events. Look for a loop that does not end.";
