@@ -35,7 +35,8 @@ pub struct Limits {
     /// Maximum payload bytes in one `AppendEntries`; a larger entry is sent alone.
     pub message_bytes: u64,
     /// Maximum `AppendEntries` with entries in flight to one peer. With 0, the leader does not
-    /// pipeline: as in figure 2, `nextIndex` moves only with a reply, and each message starts there.
+    /// pipeline: as in figure 2, `nextIndex` moves only with a reply, a rejection decrements it by
+    /// one, and each message starts there.
     pub window_messages: usize,
     /// The leader pauses replication to a peer that has this many unacknowledged bytes.
     pub window_bytes: u64,

@@ -421,7 +421,9 @@ impl Node {
                     // are sent again.
                     peer.match_index = peer.match_index.min(agreed);
                 }
-                peer.on_rejected(prev, agreed);
+                // Figure 2 decrements `nextIndex`; the hint is the optimization of section 5.3.
+                let is_plain = self.options.limits.window_messages == 0;
+                peer.on_rejected(prev, if is_plain { prev.previous() } else { agreed });
             }
         }
         // Look the peer up again: committing a configuration may have removed it.

@@ -51,6 +51,21 @@ fn figure_2_next_index_moves_only_with_a_reply() {
     }
 }
 
+/// After a rejection, a leader decrements `next_index` and retries.
+#[test]
+fn figure_2_a_rejection_decrements_next_index() {
+    let limits = Limits { window_messages: 0, ..Limits::default() };
+    let options = Options { limits, ..Options::default() };
+    let log = persistent(1, None, &[1; 5]);
+    let mut leader = Server::with(3, options, log);
+    leader.elect();
+    let term = leader.status().term.0;
+    for prev in [5, 4, 3] {
+        leader.receive(S2, rejected(term, prev, at(0, 0), leader.round()));
+        assert_eq!(leader.status().peers[0].next_index, Index(prev));
+    }
+}
+
 /// `current_term` and `voted_for` are on disk before the server responds to an RPC.
 #[test]
 fn figure_2_a_vote_is_on_disk_before_it_is_given() {
