@@ -311,6 +311,10 @@ impl Display for Statement {
                 }
                 f.write_str(if *learner { " learner" } else { "" })
             }
+            Self::Remove(servers) => {
+                f.write_str("remove")?;
+                servers.iter().try_for_each(|server| write!(f, " {}", server.0))
+            }
             Self::Try(order) => write!(f, "try {order}"),
             Self::Intervene(order) => order.fmt(f),
             Self::TryIntervene(order) => write!(f, "try {order}"),

@@ -186,6 +186,17 @@ pub(super) fn create(c: &mut Cursor<'_>) -> Result<Statement> {
     })
 }
 
+/// Parses the arguments of `remove`. A list with commas remains the order that the Supervisor
+/// refuses, because scenarios may rely on that.
+pub(super) fn remove(c: &mut Cursor<'_>) -> Result<Statement> {
+    Ok(match value::servers(c)? {
+        Servers::Only(list) if list.len() > 1 && c.blanks_separate_servers() => {
+            Statement::Remove(list)
+        }
+        servers => Statement::Order(Order::Remove(servers)),
+    })
+}
+
 /// Parses the arguments of `members`, which without any shows the members. `list`, `set`, `add` and
 /// `remove` may come first, as on the command line.
 pub(super) fn members(c: &mut Cursor<'_>) -> Result<Statement> {
@@ -193,7 +204,7 @@ pub(super) fn members(c: &mut Cursor<'_>) -> Result<Statement> {
         return add(c);
     }
     if c.eat_keyword("remove") {
-        return about(c, Order::Remove);
+        return remove(c);
     }
     if c.eat_keyword("list") || c.at_end() {
         return Ok(Statement::Members);

@@ -219,8 +219,8 @@ pub(super) fn attempt(c: &mut Cursor<'_>) -> Result<Statement> {
         match finish(c, word, parsed)? {
             Statement::Order(order) => return Ok(Statement::Try(order)),
             Statement::Intervene(order) => return Ok(Statement::TryIntervene(order)),
-            Statement::Create { .. } => {
-                let message = "after `try`, `create` needs the number of one server";
+            Statement::Create { .. } | Statement::Remove(_) => {
+                let message = "after `try`, this command needs the number of one server";
                 return Err(ParseError::new(c.span_since(start), message));
             }
             _ => {}

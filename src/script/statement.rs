@@ -39,6 +39,8 @@ pub enum Statement {
         /// Whether the new server is a learner. Only a single one can be.
         learner: bool,
     },
+    /// `remove` with several servers, separated by spaces.
+    Remove(Vec<ServerId>),
     /// An order that may be refused, in which case nothing happens.
     Try(Order),
     /// An order that only a sandbox can carry out.

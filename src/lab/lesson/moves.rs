@@ -49,6 +49,7 @@ impl Move {
             Statement::Let { name, .. } => Self::Let(name.clone()),
             Statement::Wait(_) | Statement::AsTyped => Self::Wait,
             Statement::Create { .. } => Self::Order("add".to_owned()),
+            Statement::Remove(_) => Self::Order("remove".to_owned()),
             Statement::Try(order) => Self::keyword(order),
             Statement::TryIntervene(order) => Self::keyword(order),
             // Any other statement counts as an order, so a new one is refused until a lesson allows

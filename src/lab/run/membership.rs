@@ -1,7 +1,7 @@
-//! The statement `create` adds servers without the user knowing which numbers are free, or which
-//! servers are members.
+//! The statements `create` and `remove` change the members, without the user knowing which numbers
+//! are free, or which servers are members.
 
-use jangada_engine::{Order, OrderError};
+use jangada_engine::{Order, OrderError, Servers};
 use jangada_raft::ServerId;
 
 use super::{Cluster, Runner};
@@ -27,5 +27,21 @@ impl<C: Cluster> Runner<C> {
         voters.sort();
         voters.dedup();
         self.order(&Order::Members(voters)).await
+    }
+
+    /// Removes voters in one change, so that the leader may be among them, and any other servers
+    /// one by one before that.
+    pub(super) async fn remove(&self, servers: &[ServerId]) -> Result<(), OrderError> {
+        let status = self.cluster.status().await?;
+        let leader = status.leader().and_then(|leader| leader.raft.as_ref());
+        let voters = leader.ok_or(OrderError::NoLeader)?.configuration.voters();
+        for server in servers.iter().filter(|it| !voters.contains(it)) {
+            self.order(&Order::Remove(Servers::Only(vec![*server]))).await?;
+        }
+        let remaining = Vec::from_iter(voters.iter().copied().filter(|it| !servers.contains(it)));
+        if remaining == voters {
+            return Ok(());
+        }
+        self.order(&Order::Members(remaining)).await
     }
 }

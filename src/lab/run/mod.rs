@@ -13,7 +13,6 @@ mod call_history;
 mod caller;
 mod cluster;
 mod contenders;
-mod create;
 mod expectations;
 mod failure;
 pub(crate) mod flow;
@@ -24,6 +23,7 @@ mod jobs;
 mod known_names;
 mod level;
 pub(crate) mod machine;
+mod membership;
 mod programs;
 mod record;
 mod references;
@@ -450,6 +450,7 @@ impl<C: Cluster> Runner<C> {
             Statement::Order(_)
             | Statement::BothWays { .. }
             | Statement::Create { .. }
+            | Statement::Remove(_)
             | Statement::Intervene(_) => self.give(statement).await?,
             Statement::Try(order) => self.tolerate(self.order(order).await),
             Statement::TryIntervene(order) => self.tolerate(self.intervene(order).await),
@@ -557,6 +558,7 @@ impl<C: Cluster> Runner<C> {
                 self.cluster.order(back.clone()).await.map(drop)
             }
             Statement::Create { servers, learner } => self.create(servers, *learner).await,
+            Statement::Remove(servers) => self.remove(servers).await,
             Statement::Intervene(order) => self.intervene(order).await,
             _ => Ok(()),
         }
@@ -766,6 +768,7 @@ fn statement_to_record(
         | Statement::TryFor { .. }
         | Statement::BothWays { .. }
         | Statement::Create { .. }
+        | Statement::Remove(_)
         | Statement::Clients(_)
         | Statement::Level(_)
         | Statement::Install { .. }

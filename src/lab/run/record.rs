@@ -76,7 +76,8 @@ impl Recording {
             Statement::Order(_)
             | Statement::Try(_)
             | Statement::BothWays { .. }
-            | Statement::Create { .. } => true,
+            | Statement::Create { .. }
+            | Statement::Remove(_) => true,
             Statement::Intervene(order) | Statement::TryIntervene(order) => !order.is_setting(),
             Statement::File { call, .. }
             | Statement::TryCall { call, .. }

@@ -167,11 +167,11 @@ pub(super) const MEMBERS: &[Keyword] = &[
     },
     Keyword {
         names: &["remove"],
-        usage: "remove SERVER",
-        help: "Removes a server from the members; it keeps running",
+        usage: "remove SERVER...",
+        help: "Removes servers from the members; they keep running",
         example: "remove 3",
         arguments: "leader/NUMBERS",
-        grammar: Grammar::Order(|c| orders::about(c, Order::Remove)),
+        grammar: Grammar::Order(orders::remove),
     },
     Keyword {
         names: &["priority"],
@@ -447,7 +447,7 @@ pub(super) const BY_HAND: &[Keyword] = &[
     Keyword {
         names: &["raft"],
         usage: "raft paper",
-        help: "Switches off pre-vote, check-quorum, leases, fast failover and pipelining",
+        help: "Follows figure 2: no pre-vote, check-quorum, leases, fast failover or pipelining",
         example: "raft paper",
         arguments: "paper",
         grammar: Grammar::Order(interventions::raft),

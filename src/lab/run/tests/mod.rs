@@ -576,6 +576,21 @@ fn create_takes_the_next_free_number_or_a_list() {
 }
 
 #[test]
+fn remove_takes_a_list_with_the_leader_and_a_learner() {
+    shown(&[
+        "create 4 5",
+        "create 6 learner",
+        "create 7 learner",
+        "expect role 2 leader",
+        "expect refused remove 2,3",
+        "expect refused remove 1 2 3 4 5",
+        "remove 2 6 3",
+        "wait members 1,4,5",
+        "expect learners 7 within 1s",
+    ]);
+}
+
+#[test]
 fn refused_orders_suggest_a_remedy() {
     let directory = directory();
     for (text, part) in [
