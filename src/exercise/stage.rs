@@ -91,6 +91,7 @@ impl Stage {
                     "late-entries",
                     "late-replies",
                     "many-refusals",
+                    "late-refusal",
                     "leads-twice",
                     "stale-successes",
                     "unconfirmed-entry",

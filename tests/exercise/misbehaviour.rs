@@ -31,11 +31,12 @@ fn a_hang_ends() {
 #[test]
 fn a_program_hangs_at_start_only_if_it_has_read_the_event() {
     let desk = Desk::new();
+    desk.expect("mkdir reads waits", 0, "");
     for (folder, run) in [("reads", "read -r _; sleep 600"), ("waits", "sleep 600")] {
         desk.write(&format!("{folder}/exercise.toml"), &format!("run = '{run}'"));
     }
     let check = "jangada exercise check reads waits --stage election --seeds 0 --csv";
-    desk.expect(&format!("{check} | cut -d, -f1,2,5"), 0, "reads,fail,hang\nwaits,error,\n");
+    desk.expect(&format!("{check} | cut -d, -f1,2,5"), 1, "reads,fail,hang\nwaits,error,\n");
 }
 
 #[test]
