@@ -128,7 +128,8 @@ impl Schedule {
         let limits = Limits {
             message_entries: 1 + below(4),
             message_bytes: 1 + below(40),
-            window_messages: below(4) as usize,
+            // One schedule in eight follows figure 2, whose slow repairs need fewer snapshots.
+            window_messages: below(8).div_ceil(3) as usize,
             window_bytes: 1 + below(100),
             uncommitted_entries: 4 + below(20),
             pending_reads: 1 + below(4) as usize,
