@@ -43,8 +43,8 @@ pub use crate::replica::{ReplicaExt, ReplicaHandleExt};
 pub use crate::sandbox::{SandboxExt, VirtualTime};
 pub use crate::state_machine::actor::polls::StateMachineActorExt;
 pub use crate::state_machine::{
-    Checkpoint, EXPORT_PAUSE, ExportedChunks, Gate, MachineControls, MachineOpener, OpenMachine,
-    Spawner, TemporaryFile, spawn_thread,
+    Checkpoint, DetachedQuery, EXPORT_PAUSE, ExportedChunks, Gate, MachineControls, MachineOpener,
+    OpenMachine, Rebuild, Spawner, TemporaryFile, spawn_thread,
 };
 #[cfg(any(test, feature = "testing"))]
 pub use crate::status::ServerStatusExampleExt;

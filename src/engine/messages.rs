@@ -138,6 +138,8 @@ pub(crate) enum SnapshotReply {
     WantsChunk(Index, Option<ChunkId>),
     /// It has restored the snapshot that ends with this entry.
     Restored(Index),
+    /// It cannot complete the snapshot, but keeps running.
+    Refused,
     /// The chunks are not a valid snapshot, for this reason.
     Invalid(String),
     /// A chunk of the state cannot be read any more. Nothing is applied or answered until the state

@@ -18,6 +18,8 @@ pub struct Context<M> {
     pub(crate) setting: Setting,
     pub(crate) index: Index,
     pub(crate) place: usize,
+    /// Why the current migration was refused, if it was.
+    pub(crate) refusal: Option<String>,
     machine: PhantomData<fn() -> M>,
 }
 
@@ -30,11 +32,21 @@ pub(crate) struct Setting {
     pub(crate) time: u64,
     /// When the machine is to be woken.
     pub(crate) alarm: Option<u64>,
+    /// What [`Context::index`] adds to the log index. Only format 3 stores it, after the rest.
+    #[serde(skip)]
+    pub(crate) offset: u64,
+}
+
+/// Returns the number from which [`Context::index`] continues after a restore or a salvage at this
+/// time. It is above all numbers of an earlier cluster that has logged fewer than 1,024 entries per
+/// millisecond, even those that were lost, and below 2<sup>53</sup> until the year 2248.
+pub(crate) fn index_at(since_epoch: Duration) -> u64 {
+    milliseconds(since_epoch).min(1 << 50) << 10
 }
 
 impl Default for Setting {
     fn default() -> Self {
-        Self { version: 1, time: 0, alarm: None }
+        Self { version: 1, time: 0, alarm: None, offset: 0 }
     }
 }
 
@@ -42,6 +54,7 @@ impl Setting {
     /// Mixes the setting into the hash of a state. For a machine without versions and alarms, the
     /// hash stays what release 0.1.0 (2026-12-26) computes.
     pub(crate) fn mix_into(self, hash: u64) -> u64 {
+        let hash = if self.offset == 0 { hash } else { mix(hash, self.offset) };
         match (self.version, self.alarm) {
             (1, None) => hash,
             (version, alarm) => mix(mix(hash, version.into()), alarm.unwrap_or(0)),
@@ -51,7 +64,7 @@ impl Setting {
 
 impl<M> Context<M> {
     pub(crate) fn of(setting: Setting) -> Self {
-        Self { setting, index: Index(0), place: 0, machine: PhantomData }
+        Self { setting, index: Index(0), place: 0, refusal: None, machine: PhantomData }
     }
 }
 
@@ -59,7 +72,7 @@ impl<M: AnyMachine> Context<M> {
     /// Returns a context for a unit test of a state machine, with the given active version and
     /// time.
     pub fn for_test(version: u32, time: Duration) -> Self {
-        Self::of(Setting { version, time: milliseconds(time), alarm: None })
+        Self::of(Setting { version, time: milliseconds(time), ..Setting::default() })
     }
 
     /// The active version of the state machine. It is below the binary's own
@@ -69,10 +82,23 @@ impl<M: AnyMachine> Context<M> {
         self.setting.version
     }
 
-    /// The index of the entry in the log. Commands that were proposed together share an entry, so
-    /// only the index and the [place](Self::place) together identify a command.
+    /// The number of the entry, which only increases. Commands that were proposed together share
+    /// an entry, so only the index and the [place](Self::place) together identify a command.
+    ///
+    /// This is the entry's index in the log, until a backup is restored or the cluster is salvaged.
+    /// The number then jumps ahead, to about a thousand times the Unix time in milliseconds, so that
+    /// it repeats no number of the earlier cluster. Store it in 64 bits.
     pub fn index(&self) -> u64 {
-        self.index.0
+        self.index.0.saturating_add(self.setting.offset)
+    }
+
+    /// Cancels the version change during [`migrate`](crate::Machine::migrate), because the data does
+    /// not allow it. The cluster keeps serving at its previous version, and `raise_version` fails
+    /// with this reason. Outside `migrate`, the call has no effect.
+    ///
+    /// `migrate` must leave the state unchanged, and the decision must depend only on the state.
+    pub fn refuse_migration(&mut self, reason: impl fmt::Display) {
+        self.refusal = Some(format!("{:.1000}", reason.to_string()));
     }
 
     /// The position of the command in its log entry, starting at 0.

@@ -7,16 +7,18 @@ use std::panic::catch_unwind;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_engine::internal::MachineControls;
 use jangada_files::Timestamp;
 use jangada_net::internal::lock;
+use jangada_raft::Index;
 
 use crate::backup;
-use crate::context::Setting;
+use crate::context::{Setting, index_at};
 use crate::machine::AnyMachine;
-use crate::shape::{Examples, Shape};
+use crate::shape::{Examples, Shape, is_suspect};
 use crate::skips::Skips;
 use crate::value::decode;
 use crate::wire::{self, Item, Message};
@@ -40,7 +42,11 @@ pub struct Controls {
     /// Whether a node still runs the earlier program, even if that has the same version.
     has_elder: AtomicBool,
     is_pausing: AtomicBool,
-    /// The commands that are not applied, because they panic.
+    /// The first entry after a salvage, until `Context::index` has jumped; otherwise 0.
+    renumbers_from: AtomicU64,
+    /// Whether some answers do not survive their encoding, so that each must be checked.
+    pub(crate) checks_answers: bool,
+    /// The commands that are not applied, because they fail.
     pub skips: Skips,
     /// The example values that are needed to trace the state machine's types.
     pub examples: Examples,
@@ -62,6 +68,8 @@ impl Controls {
             earlier: Mutex::new(None),
             has_elder: AtomicBool::new(false),
             is_pausing: AtomicBool::new(false),
+            renumbers_from: AtomicU64::new(0),
+            checks_answers: is_suspect::<M, M::Answer>(),
             skips: Skips::default(),
             examples: Examples::default(),
         })
@@ -95,6 +103,23 @@ impl Controls {
         self.has_elder.store(is_running, Relaxed);
     }
 
+    /// Makes this server, as the leader, log a jump of `Context::index`, because a salvage has lost
+    /// the entries after `last`.
+    pub fn renumber_after(&self, last: Index) {
+        self.renumbers_from.store(last.next().0, Relaxed);
+    }
+
+    /// Whether that jump has not been applied yet.
+    pub fn is_renumbering(&self) -> bool {
+        self.renumbers_from.load(Relaxed) > 0
+    }
+
+    pub(crate) fn note_renumbered(&self, index: Index) {
+        if index.0 >= self.renumbers_from.load(Relaxed) {
+            self.renumbers_from.store(0, Relaxed);
+        }
+    }
+
     #[inline]
     pub(crate) fn publish(&self, setting: Setting, is_new: bool) {
         self.version.store(setting.version, Relaxed);
@@ -105,10 +130,14 @@ impl Controls {
 
     /// Does work on the whole state. However long it takes, the machine does not count as stalled.
     pub(crate) fn pause_for<T>(&self, work: impl FnOnce() -> T) -> T {
-        let was_pausing = self.is_pausing.swap(true, Relaxed);
-        let done = work();
-        self.is_pausing.store(was_pausing, Relaxed);
-        done
+        struct Reset<'a>(&'a AtomicBool, bool);
+        impl Drop for Reset<'_> {
+            fn drop(&mut self) {
+                self.0.store(self.1, Relaxed);
+            }
+        }
+        let _reset = Reset(&self.is_pausing, self.is_pausing.swap(true, Relaxed));
+        work()
     }
 
     /// Strikes from a request what some server may be unable to read. So all of them refuse the
@@ -123,7 +152,9 @@ impl Controls {
         let is_readable =
             |item| matches!(item, Item::Value(it) if (self.is_readable)(it) && is_known(it));
         match message {
-            _ if wire::time_of(entry).is_some() => Some(Bytes::new()),
+            _ if wire::time_of(entry).is_some() || wire::split_index(entry).is_some() => {
+                Some(Bytes::new())
+            }
             Message::Request { session, serial, commands }
                 if !commands.into_iter().all(is_readable) =>
             {
@@ -156,18 +187,31 @@ impl Controls {
 impl MachineControls for Controls {
     fn rewrite(&self, entry: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
         let Some(message) = Message::parse(&entry) else {
-            return if backup::is_step(&entry) { entry } else { Bytes::new() };
+            return if backup::is_step(&entry) || entry == wire::AUDIT {
+                entry
+            } else {
+                Bytes::new()
+            };
         };
         let (struck, needs_time) =
             (self.strike_unreadable(&entry, message), self.needs_time(message));
         let entry = struck.unwrap_or(entry);
-        match needs_time && !entry.is_empty() {
-            true => wire::timed((date().nanos() / NANOS_PER_MILLISECOND).max(0) as u64, &entry),
+        let mut now = || (date().nanos() / NANOS_PER_MILLISECOND).max(0) as u64;
+        let entry = match needs_time && !entry.is_empty() {
+            true => wire::timed(now(), &entry),
+            false => entry,
+        };
+        match self.is_renumbering() {
+            true => wire::renumbered(index_at(Duration::from_millis(now())), &entry),
             false => entry,
         }
     }
 
     fn alarm(&self) -> Option<(Timestamp, Bytes)> {
+        // The jump must be logged before another server can become the leader.
+        if self.is_renumbering() {
+            return Some((Timestamp::from_nanos(0), wire::TICK));
+        }
         let alarm = Some(self.alarm.load(Relaxed)).filter(|alarm| *alarm > 0 && self.uses_time)?;
         let nanos = i64::try_from(alarm).unwrap_or(i64::MAX).saturating_mul(NANOS_PER_MILLISECOND);
         Some((Timestamp::from_nanos(nanos), wire::TICK))
@@ -175,5 +219,9 @@ impl MachineControls for Controls {
 
     fn is_pausing(&self) -> bool {
         self.is_pausing.load(Relaxed)
+    }
+
+    fn is_long(&self, query: &[u8]) -> bool {
+        wire::is_long(query)
     }
 }

@@ -6,7 +6,7 @@ use jangada_files::escape_control;
 use crate::backup::describe_step;
 use crate::machine::AnyMachine;
 use crate::value::to_json;
-use crate::wire::{Item, Message, Outcome};
+use crate::wire::{AUDIT, Item, Message, Outcome};
 
 /// The most characters of a command that are shown in events, and in errors.
 const IN_EVENTS: usize = 100;
@@ -25,6 +25,7 @@ pub fn entry<M: AnyMachine>(entry: &[u8]) -> String {
                 more => format!("{first} and {more} more"),
             }
         }
+        None if AUDIT == entry => "compare the records".to_owned(),
         Some(Message::Query { .. }) | None => {
             describe_step(entry).unwrap_or("an unreadable command").to_owned()
         }

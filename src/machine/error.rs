@@ -46,6 +46,10 @@ pub enum Error {
     /// keeps running.
     #[error("not done: the query has panicked: {0}")]
     Panicked(String),
+    /// A [`DiskMachine`](crate::DiskMachine) has returned this error for the query. The node keeps
+    /// running.
+    #[error("not done: the query has failed: {0}")]
+    QueryFailed(String),
     /// The responses come from a different state machine. Servers that announce the name of their
     /// state machine in advance cause [`NotDone::OtherMachine`] instead.
     #[error("not done: the cluster does not run the machine `{expected}`: check its addresses")]
@@ -80,6 +84,14 @@ impl Error {
     pub fn may_have_applied(&self) -> bool {
         matches!(self, Self::Unknown | Self::ResultLost(_))
     }
+}
+
+/// Returns the message of an application's error, followed by those of its causes.
+pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(error.source(), |&cause| cause.source());
+    causes.map(ToString::to_string).fold(error.to_string(), |text, cause| {
+        if text.contains(&cause) { text } else { format!("{text}: {cause}") }
+    })
 }
 
 /// Returns a hint to append to a `Busy` refusal. The protocol uses that refusal both for a server

@@ -1,5 +1,5 @@
-//! Encodes a state machine in memory for a snapshot or a backup, and checks that it can be read
-//! back. As much of that as possible happens on another thread, while the state machine applies
+//! Encodes a state machine in memory for a snapshot or a backup, and checks that it is read back
+//! unchanged. As much of that as possible happens on another thread, while the state machine applies
 //! further commands.
 
 use std::iter;
@@ -7,10 +7,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{self, TryRecvError};
 
 use bytes::Bytes;
-use jangada_engine::internal::{ExportedChunks, Spawner, panic_text};
+use jangada_engine::internal::{ExportedChunks, Spawner, catch_panics, panic_text};
 
+use crate::fields::as_of;
 use crate::machine::Machine;
-use crate::replicated::{Replicated, read_back};
+use crate::recipe::Arguments;
+use crate::replicated::{Replicated, cannot_be_stored, read_back};
 use crate::snapshot::Snapshot;
 
 /// A larger state is read back on another thread.
@@ -20,7 +22,7 @@ const READ_BACK_AT_ONCE: usize = 1 << 20;
 /// until then.
 pub(crate) fn export<M: Machine>(machine: &Replicated<M>) -> Result<ExportedChunks, String> {
     let (recipe, version) = (&machine.instance.recipe, machine.instance.setting().version);
-    let controls = recipe.controls.clone();
+    let (controls, arguments) = (recipe.controls.clone(), recipe.arguments.clone());
     let collect_examples =
         move |state: &[u8]| controls.examples.in_states::<M>(version).look_at(state);
     if let Some(cloner) = recipe.arguments.cloner {
@@ -28,19 +30,48 @@ pub(crate) fn export<M: Machine>(machine: &Replicated<M>) -> Result<ExportedChun
         let encode = machine.encoder();
         return meanwhile(recipe.spawner, move || {
             let (snapshot, state) = encode((*clone).borrow())?;
+            let hash = hash_of::<M>((*clone).borrow(), version);
             drop(clone);
             collect_examples(&state);
-            read_back::<M>(&state, version).map(|_| Some(snapshot))
+            check(&state, version, hash, &arguments).map(|()| Some(snapshot))
         });
     }
     let (mut snapshot, state) = machine.encode()?;
     recipe.controls.pause_for(|| collect_examples(&state));
     let spawner = recipe.spawner.filter(|_| state.len() > READ_BACK_AT_ONCE);
-    let check = move || read_back::<M>(&state, version).map(|_| None);
+    let hash = machine.whole_hash();
+    let check = move || check(&state, version, hash, &arguments).map(|()| None);
     let chunks = iter::from_fn(move || snapshot.next_bytes().map(Ok));
     Ok(match spawner {
         Some(_) => Box::new(chunks.chain(meanwhile(spawner, check)?)),
         None => check().map(|_| Box::new(chunks))?,
+    })
+}
+
+fn hash_of<M: Machine>(state: &M, version: u32) -> u64 {
+    as_of(version, || state.state_hash()).value()
+}
+
+/// Checks that an encoded state is restored with the `expected` hash. Otherwise the node would fail
+/// the verification of its next start.
+fn check<M: Machine>(
+    state: &[u8],
+    version: u32,
+    expected: u64,
+    arguments: &Arguments<M>,
+) -> Result<(), String> {
+    let mut copy = read_back::<M>(state, version)?;
+    let has_hash = |copy: &M| catch_panics(true, || hash_of(copy, version)).0 == Some(expected);
+    if has_hash(&copy) {
+        return Ok(());
+    }
+    // The setup may have side effects, so it is called only if the hash may depend on it.
+    arguments.setup.iter().for_each(|setup| setup(&mut copy));
+    has_hash(&copy).then_some(()).ok_or_else(|| {
+        cannot_be_stored::<M>(
+            &"the restored state has another hash, as when a float is stored as text (serde_json \
+              needs its feature `float_roundtrip`)",
+        )
     })
 }
 

@@ -38,10 +38,22 @@ impl StateHash {
     /// arrays, slices, `Vec` and `VecDeque`. It is ignored in maps, sets and other collections,
     /// where it may be arbitrary.
     pub fn of<T: Serialize + ?Sized>(value: &T) -> Self {
-        let mut hasher = Hasher(Self::from(0));
+        Self::with_skipped_field(value).0
+    }
+
+    /// Also returns the name of a field that `skip_serializing_if` has left out, if there is one.
+    #[inline]
+    pub(crate) fn with_skipped_field<T: Serialize + ?Sized>(
+        value: &T,
+    ) -> (Self, Option<&'static str>) {
+        let mut hasher = Hasher(Self::from(0), None);
         // A value that fails to serialize does so on every server, but perhaps after different
         // elements, so the partial hash is discarded.
-        value.serialize(&mut hasher).map_or(Self::from(0), |()| hasher.0)
+        (value.serialize(&mut hasher).map_or(Self::from(0), |()| hasher.0), hasher.1)
+    }
+
+    pub(crate) fn cost(self) -> u64 {
+        self.cost
     }
 
     pub(crate) fn value(self) -> u64 {
@@ -82,7 +94,8 @@ impl LastHash {
     }
 }
 
-struct Hasher(StateHash);
+/// The hash so far, and the last field that was skipped.
+struct Hasher(StateHash, Option<&'static str>);
 
 /// A collection whose elements are hashed each by itself, and then added up.
 struct Unordered<'a> {
@@ -279,6 +292,11 @@ macro_rules! fields {
             fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Hashed {
                 value.serialize(&mut **self)
             }
+
+            $(fn skip_field(&mut self, name: $name) -> Hashed {
+                self.1 = Some(name);
+                Ok(())
+            })?
 
             fn end(self) -> Hashed {
                 Ok(())

@@ -8,7 +8,7 @@ pub use crate::controls::Controls;
 pub use crate::describe::entry as describe_entry;
 pub use crate::instance::check_version;
 pub use crate::recipe::{Arguments, Recipe};
-pub use crate::shape::{Collector, Examples, Shape, Shapes};
+pub use crate::shape::{Collector, Examples, Shape, Shapes, check_encoding};
 pub use crate::skips::Skip;
 pub use crate::unopened::Unopened;
 

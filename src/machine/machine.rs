@@ -14,7 +14,7 @@ use crate::disk::DiskResult;
 use crate::hash::StateHash;
 use crate::recipe::Recipe;
 use crate::replicated::{self, Replicated};
-use crate::shape::Shape;
+use crate::shape::{Shape, check_type};
 use crate::specimen::Handling;
 use crate::{threaded, value};
 
@@ -40,7 +40,8 @@ use crate::{threaded, value};
 /// **Values are encoded by [postcard](https://docs.rs/postcard)**, in at most
 /// [`MAX_VALUE_BYTES`](crate::MAX_VALUE_BYTES) each. postcard does not store field names, and
 /// therefore does not support `#[serde(flatten)]`, `untagged`, `tag`, `skip_serializing_if` or
-/// `serde_json::Value`. For long data, `Bytes` and `String` are much faster than `Vec<u8>`.
+/// `serde_json::Value`. A `Node` refuses to bootstrap a cluster with such a state or reply, and a
+/// client refuses such a command. For long data, `Bytes` and `String` are much faster than `Vec<u8>`.
 ///
 /// # Changing the program
 ///
@@ -103,17 +104,29 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
     /// Called when the active version is raised, once for each new [version](Context::version), at
     /// the same log index on all servers. Before and after it, the state is
     /// [restored](Self::restore) from a snapshot of itself. It is not called for the versions up to
-    /// the one at which the cluster was bootstrapped.
+    /// the one at which the cluster was bootstrapped. If the data does not allow the migration, call
+    /// [`Context::refuse_migration`].
     fn migrate(&mut self, _context: &mut Context<Self>) {}
 
     /// Answers a query. A query runs on a single server, and is not written to the log.
     fn query(&self, query: Self::Query) -> Self::Answer;
 
+    /// Begins a [long query](crate::Client::long_query), and returns a function that completes it.
+    /// A `Node` runs that function on another thread, while it applies further commands. So give the
+    /// function a clone of the data that it needs, such as an `Arc`.
+    ///
+    /// By default, [`query`](Self::query) does all the work, and commands wait meanwhile.
+    fn long_query(&self, query: Self::Query) -> impl FnOnce() -> Self::Answer + Send + 'static {
+        let answer = self.query(query);
+        move || answer
+    }
+
     /// Encodes the whole state, so that the log before it can be compacted.
     ///
     /// # Errors
-    /// If the state cannot be encoded. The server then stops, with its log intact. It also stops if
-    /// the bytes cannot be [restored](Self::restore).
+    /// If the state cannot be encoded. A `Node` then logs the error, and keeps its log and keeps
+    /// serving. It does the same unless [`restore`](Self::restore) returns a state with the same
+    /// [hash](Self::state_hash). A sandbox or a `Replica` stops instead.
     fn snapshot(&self) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
         Ok(value::encode(self)?)
     }
@@ -147,6 +160,8 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     const USES_TIME: bool;
     /// Whether incompatible changes to the types are detected. See [`Machine::CHECKS_TYPES`].
     const CHECKS_TYPES: bool;
+    #[doc(hidden)]
+    const IS_ON_DISK: bool;
 
     /// The state that commands are applied to.
     type State: 'static;
@@ -171,6 +186,10 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     #[doc(hidden)]
     fn stored_shape(examples: &[Vec<u8>]) -> Shape;
 
+    /// Checks that the type of what snapshots consist of survives its encoding.
+    #[doc(hidden)]
+    fn check_stored_type() -> Result<(), String>;
+
     /// Returns how a simulation makes and reads a state outside any server.
     #[doc(hidden)]
     fn handling() -> Handling<Self::State>;
@@ -186,6 +205,9 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     fn call_query(state: &Self::State, query: Self::Query) -> DiskResult<Self::Answer>;
 
     #[doc(hidden)]
+    fn call_long_query(state: &Self::State, query: Self::Query) -> DiskResult<Rest<Self::Answer>>;
+
+    #[doc(hidden)]
     fn call_wake(state: &mut Self::State, context: &mut Context<Self>) -> DiskResult;
 
     #[doc(hidden)]
@@ -195,6 +217,9 @@ pub trait AnyMachine: Sealed + Sized + 'static {
         recipe: &Recipe<Self>,
     ) -> DiskResult;
 }
+
+/// Completes a long query.
+pub(crate) type Rest<A> = Box<dyn FnOnce() -> DiskResult<A> + Send>;
 
 /// Keeps other crates from implementing [`AnyMachine`].
 pub trait Sealed {}
@@ -206,6 +231,7 @@ impl<M: Machine> AnyMachine for M {
     const VERSION: u32 = <M as Machine>::VERSION;
     const USES_TIME: bool = <M as Machine>::USES_TIME;
     const CHECKS_TYPES: bool = <M as Machine>::CHECKS_TYPES;
+    const IS_ON_DISK: bool = false;
 
     type State = M;
     type Command = <M as Machine>::Command;
@@ -223,9 +249,11 @@ impl<M: Machine> AnyMachine for M {
 
     /// The shape is unknown if the machine encodes its snapshots itself, and is then not compared.
     fn stored_shape(examples: &[Vec<u8>]) -> Shape {
-        let empty = M::default();
-        let is_by_postcard = empty.snapshot().ok() == value::encode(&empty).ok();
-        if is_by_postcard { Shape::within::<M, M>(examples) } else { Shape::default() }
+        if uses_postcard::<M>() { Shape::within::<M, M>(examples) } else { Shape::default() }
+    }
+
+    fn check_stored_type() -> Result<(), String> {
+        if uses_postcard::<M>() { check_type::<M>() } else { Ok(()) }
     }
 
     fn handling() -> Handling<M> {
@@ -245,6 +273,11 @@ impl<M: Machine> AnyMachine for M {
         Ok(state.query(query))
     }
 
+    fn call_long_query(state: &M, query: Self::Query) -> DiskResult<Rest<Self::Answer>> {
+        let rest = state.long_query(query);
+        Ok(Box::new(move || Ok(rest())))
+    }
+
     fn call_wake(state: &mut M, context: &mut Context<M>) -> DiskResult {
         state.wake(context);
         Ok(())
@@ -255,7 +288,14 @@ impl<M: Machine> AnyMachine for M {
     fn call_migrate(state: &mut M, context: &mut Context<M>, recipe: &Recipe<M>) -> DiskResult {
         *state = recipe.set_up(replicated::as_stored(state, context.version() - 1)?);
         state.migrate(context);
-        *state = recipe.set_up(replicated::as_stored(state, context.version())?);
+        let version = context.version() - u32::from(context.refusal.is_some());
+        *state = recipe.set_up(replicated::as_stored(state, version)?);
         Ok(())
     }
+}
+
+/// Whether the snapshots of `M` are the default ones.
+fn uses_postcard<M: Machine>() -> bool {
+    let empty = M::default();
+    empty.snapshot().ok() == value::encode(&empty).ok()
 }

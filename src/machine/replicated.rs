@@ -52,7 +52,7 @@ impl<M: Machine> Replicated<M> {
         let version = self.instance.setting().version;
         let calls = self.instance.apply(index, entry).map_err(|stop| match stop {
             Stop::Foreign(reason) => reason,
-            Stop::Failed(error) => format!("`{}` cannot apply entry {index}: {error}", M::NAME),
+            Stop::Failed(error) => format!("{error}{}", self.instance.explain(entry, false)),
         })?;
         if self.instance.setting().version != version {
             self.begin_version(version == 1 && calls == 0);
@@ -84,10 +84,6 @@ impl<M: Machine> Replicated<M> {
     pub(crate) fn running_hash(&self) -> u64 {
         let hash = checksum::mix(self.hash.value(), self.instance.sessions.checksum());
         self.instance.setting().mix_into(hash)
-    }
-
-    pub(crate) fn answer(&self, query: &[u8]) -> Bytes {
-        self.instance.query(query).expect("invariant: a machine in memory returns no error")
     }
 
     /// Returns a snapshot, and the encoded state in it. The caller must [read that state
@@ -126,12 +122,12 @@ fn hash_of<M: Machine>(instance: &Instance<M>) -> StateHash {
 }
 
 fn write<M: Machine>(state: &M, version: u32) -> Result<Vec<u8>, String> {
-    as_of(version, || state.snapshot()).map_err(|reason| cannot_be_stored::<M>(&*reason))
+    as_of(version, || state.snapshot()).map_err(|reason| cannot_be_stored::<M>(&reason))
 }
 
 /// Decodes a state that this program has just encoded.
 pub(crate) fn read_back<M: Machine>(bytes: &[u8], version: u32) -> Result<M, String> {
-    as_of(version, || M::restore(bytes)).map_err(|reason| cannot_be_stored::<M>(&*reason))
+    as_of(version, || M::restore(bytes)).map_err(|reason| cannot_be_stored::<M>(&reason))
 }
 
 /// Returns a state as it would be restored while this version is in force.
@@ -139,7 +135,7 @@ pub(crate) fn as_stored<M: Machine>(state: &M, version: u32) -> Result<M, String
     read_back(&write(state, version)?, version)
 }
 
-fn cannot_be_stored<M: Machine>(reason: &dyn std::error::Error) -> String {
+pub(crate) fn cannot_be_stored<M: Machine>(reason: &dyn std::fmt::Display) -> String {
     format!(
         "the state of `{}` cannot be written and read back: {reason}; change its type, or \
          implement `Machine::snapshot` and `restore`. No data is lost",
@@ -170,7 +166,7 @@ impl<M: Machine> StateMachine for Replicated<M> {
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
-        self.answer(query)
+        self.instance.query(query)
     }
 
     fn digest(&self) -> [u8; 32] {

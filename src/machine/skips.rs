@@ -1,4 +1,4 @@
-//! A committed command that makes the state machine panic would stop every server at every start.
+//! A committed command that makes the state machine fail would stop every server at every start.
 //! An operator can therefore list commands to skip. This module names those commands, and holds a
 //! server's list.
 
@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Mutex, OnceLock};
 
 use jangada_files::internal::checksum;
@@ -30,7 +30,7 @@ pub struct Skip {
 #[derive(Default)]
 pub struct Skips {
     all: Mutex<BTreeSet<Skip>>,
-    has_any: AtomicBool,
+    count: AtomicUsize,
     /// Whether another program has applied the current entry without a panic.
     is_applied_before: AtomicBool,
     /// The file in which an operator lists the skips, if the server has one.
@@ -58,8 +58,15 @@ impl Skips {
 
     /// Adds calls that are to be left out.
     pub fn add(&self, skips: &[Skip]) {
-        self.has_any.fetch_or(!skips.is_empty(), Relaxed);
-        lock(&self.all).extend(skips);
+        let all = &mut *lock(&self.all);
+        all.extend(skips);
+        self.count.store(all.len(), Relaxed);
+    }
+
+    /// Returns the number of skips, without taking the lock.
+    #[inline]
+    pub fn count(&self) -> usize {
+        self.count.load(Relaxed)
     }
 
     /// Returns all skips, in the order of the log.
@@ -69,7 +76,7 @@ impl Skips {
 
     #[inline]
     pub(crate) fn has(&self, index: Index, place: usize, entry: &[u8]) -> bool {
-        self.has_any.load(Relaxed) && self.lists(index, place, entry)
+        self.count() > 0 && self.lists(index, place, entry)
     }
 
     #[cold]
@@ -80,13 +87,18 @@ impl Skips {
         all.range(here(0)..=here(u16::MAX)).any(|it| *it == Skip::new(index, place, entry))
     }
 
-    /// Returns what an operator can do about a call that panics.
-    pub(crate) fn advice(&self, skip: Skip) -> String {
+    /// Returns what an operator can do about a call that has panicked, or else returned an error.
+    pub(crate) fn advice(&self, skip: Skip, is_panic: bool) -> String {
         let Some(file) = self.file.get() else { return String::new() };
+        let (local, failure) = match is_panic {
+            true => ("", "panic"),
+            false => (". If this node's disk is the cause, fix it and restart the node", "error"),
+        };
         if self.is_applied_before.load(Relaxed) {
-            return ". Another binary has applied this entry, and may have acknowledged it: restart \
-                 this node with that binary"
-                .to_owned();
+            return format!(
+                "{local}. Another binary has applied this entry, and may have acknowledged it: \
+                 restart this node with that binary"
+            );
         }
         let found = match file.exists() {
             true => "has no such line",
@@ -97,9 +109,9 @@ impl Skips {
             _ => "",
         };
         format!(
-            ". If other nodes are still running, restart this node with their binary. If every \
+            "{local}. If other nodes are still running, restart this node with their binary. If every \
              node stops at this entry, no client has received its reply. In that case, start a \
-             binary that fixes the panic, or skip the call: add the line `{skip}` to the file {}, \
+             binary that fixes the {failure}, or skip the call: add the line `{skip}` to the file {}, \
              which {found} yet, and to the same file on every other node, then restart the \
              nodes{alarm}",
             file.display()

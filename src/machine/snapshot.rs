@@ -1,11 +1,12 @@
 //! This module encodes and parses the snapshot of a state machine in memory, which has this layout:
 //!
 //! ```text
-//! snapshot = "jangada machine\n", ( 1, head | 2, head, setting ), state
+//! snapshot = "jangada machine\n", ( 1, head | 2, head, setting | 3, head, setting, offset ), state
 //! ```
 //!
 //! A state machine at version 1 that has never used the leader's time keeps format 1, which release
-//! 0.1.0 (2026-12-26) reads. [`Head`] and [`Setting`] are encoded by postcard, and the state by the
+//! 0.1.0 (2026-12-26) reads. Format 3 is used only after a restore or a salvage.
+//! [`Head`] and [`Setting`] are encoded by postcard, and the state by the
 //! state machine. Each begins a chunk, so the chunks of a state that has not changed are not stored
 //! again.
 
@@ -23,7 +24,7 @@ use crate::value;
 
 const MAGIC: &[u8] = b"jangada machine\n";
 /// The newest format, here and for machines on disk.
-pub(crate) const FORMAT: u8 = 2;
+pub(crate) const FORMAT: u8 = 3;
 
 /// What a snapshot has beside the state.
 #[derive(Serialize, Deserialize)]
@@ -61,10 +62,16 @@ impl StateSnapshot for Snapshot {
 
 /// Encodes a head after its magic and its format, and the setting if it needs one.
 pub(crate) fn encode_head(magic: &[u8], head: &impl Serialize, setting: Setting) -> Vec<u8> {
-    let setting = Some(setting).filter(|it| *it != Setting::default());
-    let mut bytes = [magic, &[if setting.is_some() { FORMAT } else { 1 }]].concat();
-    let appended = value::append(head, &mut bytes)
-        .and_then(|()| setting.iter().try_for_each(|it| value::append(it, &mut bytes)));
+    let format = match setting {
+        Setting { offset: 1.., .. } => 3,
+        _ => 1 + u8::from(setting != Setting::default()),
+    };
+    let mut bytes = [magic, &[format]].concat();
+    let appended = match format {
+        1 => value::append(head, &mut bytes),
+        2 => value::append(&(head, setting), &mut bytes),
+        _ => value::append(&(head, setting, setting.offset), &mut bytes),
+    };
     appended.expect("invariant: postcard can write numbers and bytes");
     bytes
 }
@@ -77,7 +84,8 @@ pub(crate) fn decode_head<T: DeserializeOwned>(
     let (head, rest) = postcard::take_from_bytes(bytes)?;
     let (setting, rest) =
         if format == 1 { (Setting::default(), rest) } else { postcard::take_from_bytes(rest)? };
-    Ok((head, setting, rest))
+    let (offset, rest) = if format < 3 { (0, rest) } else { postcard::take_from_bytes(rest)? };
+    Ok((head, Setting { offset, ..setting }, rest))
 }
 
 /// Returns the format and what follows it, if the bytes begin like a snapshot.

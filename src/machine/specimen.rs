@@ -111,6 +111,7 @@ impl<D: DiskMachine> Handling<D> {
                 for (_, record) in export(state, version)? {
                     restored.import(as_of(version, || decode(&record))?)?;
                 }
+                restored.commit(&[])?;
                 Ok((restored, directory))
             },
         }
@@ -183,7 +184,9 @@ impl<M: AnyMachine> Specimen<M> {
             Input::Raise(version) => {
                 while context.version() < version {
                     (context.setting.version, *calls) = (context.version() + 1, *calls + 1);
+                    context.refusal = None;
                     M::call_migrate(state, context, &Recipe::default())?;
+                    context.refusal.take().map_or(Ok(()), Err)?;
                 }
             }
         }

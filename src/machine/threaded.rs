@@ -5,7 +5,9 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use jangada_engine::internal::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine};
+use jangada_engine::internal::{
+    Checkpoint, DetachedQuery, ExportedChunks, MachineOpener, OpenMachine,
+};
 use jangada_raft::Index;
 use uuid::Uuid;
 
@@ -35,7 +37,6 @@ impl<M: Machine> MachineOpener for Opener<M> {
 
 impl<M: Machine> Replaceable for Open<M> {
     type Machine = M;
-    const IS_ON_DISK: bool = false;
 
     fn open(_: &Path, _: Uuid, recipe: Recipe<M>) -> Result<Self, String> {
         Ok(Self { machine: Replicated::new(recipe), import: None })
@@ -82,7 +83,11 @@ impl<M: Machine> OpenMachine for Open<M> {
     }
 
     fn query(&self, query: &Bytes) -> Result<Bytes, String> {
-        Ok(self.machine.answer(query))
+        Ok(self.machine.instance.query(query))
+    }
+
+    fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String> {
+        Ok(self.machine.instance.detach_query(query))
     }
 
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {

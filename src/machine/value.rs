@@ -1,11 +1,14 @@
 //! This module encodes an application's commands, replies, queries and answers with postcard,
 //! limits their size, and converts them from and to JSON for people.
 
+use std::any::type_name;
+
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
+use crate::hash::StateHash;
 
 /// The maximum size of an encoded command, reply, query or answer: 4 MiB minus 1 KiB.
 pub const MAX_VALUE_BYTES: usize = (4 << 20) - 1024;
@@ -29,9 +32,40 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     }
 }
 
+/// Why postcard cannot read some types, and what to do.
+pub(crate) const NOT_SELF_DESCRIBING: &str = "it needs a self-describing format, as \
+    `#[serde(flatten)]`, `untagged`, `tag`, `serde_json::Value` and some decimal types do; use \
+    plain structs and enums, or keep the JSON or the decimal in a `String`";
+
+/// Encodes a value, and checks that it is read back unchanged. The error names its type.
+pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(
+    value: &T,
+) -> Result<Vec<u8>, String> {
+    const ASYMMETRIC: &str = "use no attribute that affects only one direction, such as \
+        `skip_serializing` or `deserialize_with`, and put skipped variants last";
+    let (hash, skipped) = StateHash::with_skipped_field(value);
+    let checked = encode(value).and_then(|bytes| match (skipped, decode::<T>(&bytes)) {
+        (Some(field), _) => Err(format!(
+            "postcard stores no field names, so it cannot leave out the field `{field}`; remove \
+             its `skip_serializing_if`"
+        )),
+        (_, Err(reason)) if reason == NOT_SELF_DESCRIBING => Err(reason),
+        (_, Err(reason)) => Err(format!("it cannot be read back ({reason}); {ASYMMETRIC}")),
+        (_, Ok(copy)) if StateHash::of(&copy).value() == hash.value() => Ok(bytes),
+        (_, Ok(_)) => Err(format!("it is read back as another value; {ASYMMETRIC}")),
+    });
+    checked.map_err(|reason| format!("in `{}`, {reason}", type_name::<T>()))
+}
+
 /// Encodes a command or a query, unless it is too large.
-pub(crate) fn encode_request<T: Serialize>(value: &T) -> Result<Vec<u8>, Error> {
-    let bytes = encode(value).map_err(Error::Unsupported)?;
+/// If its type `is_suspect`, the value must also be read back unchanged.
+#[inline]
+pub(crate) fn encode_request<T>(value: &T, is_suspect: bool) -> Result<Vec<u8>, Error>
+where
+    T: Serialize + DeserializeOwned,
+{
+    let bytes = if is_suspect { encode_checked(value) } else { encode(value) };
+    let bytes = bytes.map_err(Error::Unsupported)?;
     check_size(&bytes).map(|()| bytes)
 }
 
@@ -51,11 +85,7 @@ pub(crate) fn check_size(value: &[u8]) -> Result<(), Error> {
 fn explain(error: postcard::Error) -> String {
     use postcard::Error::{SerializeSeqLengthUnknown, WontImplement};
     match error {
-        WontImplement | SerializeSeqLengthUnknown => {
-            "it needs a self-describing format, as `#[serde(flatten)]`, `untagged`, `tag` and \
-             `serde_json::Value` do; use plain structs and enums, or keep JSON in a `String`"
-                .to_owned()
-        }
+        WontImplement | SerializeSeqLengthUnknown => NOT_SELF_DESCRIBING.to_owned(),
         other => other.to_string(),
     }
 }
@@ -63,8 +93,7 @@ fn explain(error: postcard::Error) -> String {
 /// Encodes the value that the JSON stands for.
 pub(crate) fn from_json<T: Serialize + DeserializeOwned>(json: &str) -> Result<Bytes, String> {
     let value: T = serde_json::from_str(json).map_err(|error| error.to_string())?;
-    let bytes = encode_request(&value).and_then(|it| check_readable::<T>(&it).map(|()| it));
-    bytes.map(Bytes::from).map_err(|error| error.to_string())
+    encode_request(&value, true).map(Bytes::from).map_err(|error| error.to_string())
 }
 
 /// Shows an encoded value as JSON, or by its size if it has no such form.

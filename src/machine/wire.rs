@@ -8,23 +8,28 @@
 //! ```text
 //! message = 0x7f, 1,      ( 0, name                     an entry that opens a session
 //!                         | 1, session, serial, item*   an entry with commands
-//!                         | 2, name, item?              a query
+//!                         | 2, name, item?, 0?          a query; with the 0, a long one
 //!                         | 3, ...                      a question to a node, not to its machine
 //!                         | 4, ...                      a long poll, answered by the server
-//!                         | 5, ...                      a query for a page of the history )
+//!                         | 5, ...                      a query for a page of the history
+//!                         | 6, ...                      a probe for the progress of a query
+//!                         | 7                           an entry at which nodes hash their records )
 //!         | 0x7f, 2,      ( 0, milliseconds, message    an entry with the time of its leader
 //!                         | 1, 0                        an entry for the sake of that time
 //!                         | 2, version                  an entry that raises the version
 //!                         | 3, version, name            opens a session; if it is the first, the
-//!                                                       cluster begins at that version )
+//!                                                       cluster begins at that version
+//!                         | 4, number, message          an entry from which `Context::index` is at
+//!                                                       least that number )
 //! outcome = 0x7f, 1,      ( 0, index, item*             replies, or the answer; or a session's id
 //!                         | 1                           the session has expired
 //!                         | 2                           another machine
-//!                         | 3                           not understood )
+//!                         | 3, text?                    not understood, or a refused migration )
 //! item    = 0                     a command or query that the server could not read
 //!         | 1                     a reply or answer that is too large
-//!         | 2                     one that postcard could not write; or, if a value
-//!                                 follows, a query that has panicked with this text
+//!         | 2                     one that postcard could not write. If a value follows, it is
+//!                                 the text of a query's panic; of its error, if a 0 follows too;
+//!                                 or of the reason why its answer is lost, if a 1 does
 //!         | 3 + length, bytes     a value, by postcard
 //! name    = length, bytes
 //! ```
@@ -42,6 +47,9 @@ const FORMAT: u8 = 1;
 const SECOND_FORMAT: u8 = 2;
 /// The entry that a leader proposes when the alarm of its machine is due.
 pub(crate) const TICK: Bytes = Bytes::from_static(&[MAGIC, SECOND_FORMAT, 1, 0]);
+/// The entry at which nodes hash their records, to compare them. It changes no state, so earlier
+/// releases may ignore it.
+pub const AUDIT: Bytes = Bytes::from_static(&[MAGIC, FORMAT, 7]);
 /// The prefix of the queries that nodes send each other. The state machine does not handle them.
 pub const FOR_THE_NODE: [u8; 3] = [MAGIC, FORMAT, 3];
 /// The most bytes before the first item of an entry or an outcome.
@@ -118,8 +126,9 @@ pub enum Item<'a> {
 pub struct Items<'a>(&'a [u8]);
 
 impl<'a> Message<'a> {
-    /// Returns the message, without its time.
+    /// Returns the message, without its time and its new index.
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let bytes = split_index(bytes).map_or(bytes, |(_, message)| message);
         let bytes = split_time(bytes).map_or(bytes, |(_, message)| message);
         let [MAGIC, format, kind, body @ ..] = bytes else { return None };
         let (first, rest) = take_number(body)?;
@@ -155,6 +164,23 @@ fn take_name(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 fn split_time(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let [MAGIC, SECOND_FORMAT, 0, rest @ ..] = bytes else { return None };
     take_number(rest)
+}
+
+/// Splits an entry that makes `Context::index` jump into the new index and the rest.
+#[inline]
+pub(crate) fn split_index(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let [MAGIC, SECOND_FORMAT, 4, rest @ ..] = bytes else { return None };
+    take_number(rest)
+}
+
+/// Returns an entry from which `Context::index` is at least `index`.
+pub(crate) fn renumbered(index: u64, entry: &[u8]) -> Bytes {
+    second(4, index, entry)
+}
+
+/// Returns the reason in the outcome of a migration that was refused.
+pub fn refusal_of(outcome: &[u8]) -> Option<&str> {
+    str::from_utf8(outcome.strip_prefix(&[MAGIC, FORMAT, 3])?).ok().filter(|it| !it.is_empty())
 }
 
 /// Returns the time of an entry, in milliseconds since the Unix epoch, if it has one.
@@ -224,6 +250,17 @@ pub fn query(machine: &str, query: Option<&[u8]>) -> Bytes {
         Item::Value(query).put(&mut bytes);
     }
     bytes.into()
+}
+
+/// Returns a query that is to run on a thread of its own.
+pub(crate) fn long_query(machine: &str, value: &[u8]) -> Bytes {
+    [&query(machine, Some(value))[..], &[0]].concat().into()
+}
+
+/// Whether a query is [long](long_query).
+pub(crate) fn is_long(query: &[u8]) -> bool {
+    query.ends_with(&[0])
+        && matches!(Message::parse(query), Some(Message::Query { query, .. }) if query.count() > 1)
 }
 
 fn named(kind: u8, machine: &str) -> Vec<u8> {

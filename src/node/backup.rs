@@ -22,7 +22,8 @@ impl<M: AnyMachine> Node<M> {
     /// a restart.
     ///
     /// # Errors
-    /// Fails after 10 s if the node is still not serving requests, or its disk is still full.
+    /// If the state cannot be exported, or would not be restored exactly. Fails after 10 s if the
+    /// node is still not serving requests, or its disk is still full.
     pub async fn snapshot(&self) -> Result<u64, NodeError> {
         Ok(self.unless_ended(self.operator.snapshot(self.server()).await.ok()).await??)
     }
@@ -70,7 +71,8 @@ impl<M: AnyMachine> Node<M> {
     ///
     /// A backup that is older than the active version is [migrated](crate::Machine::migrate) to
     /// that version. A new cluster starts at the version of its binary. A backup of a later version
-    /// raises the cluster to it. Neither the version nor the time ever decreases.
+    /// raises the cluster to it. Neither the version nor the time ever decreases, and
+    /// [`Context::index`](crate::Context::index) repeats no number.
     ///
     /// # Errors
     /// [`Refused`](NodeError::Refused), with the state unchanged, if the file is corrupted, belongs

@@ -225,7 +225,8 @@ impl<M: AnyMachine> Builder<M> {
     /// Returns once the node has read its log and is listening. The node may not know a leader yet;
     /// its client waits for one.
     ///
-    /// This method fails if the binary's types would misread the stored data. If replaying the log
+    /// This method fails if the binary's types would misread the stored data, or, in a new
+    /// cluster, cannot be encoded. If replaying the log
     /// gives different results than clients saw, the node [fails](Node::failed) shortly afterwards,
     /// before it becomes ready or serves any request.
     ///

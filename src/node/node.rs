@@ -12,7 +12,7 @@ use jangada_engine::internal::watch as ordered;
 use jangada_host::internal::{
     Control, Environment, Goal, Hosted, MachineAdmin, ServerError, run_server, spawn,
 };
-use jangada_machine::internal::Arguments;
+use jangada_machine::internal::{Arguments, check_encoding};
 use jangada_machine::{AnyMachine, Client, block_on};
 use jangada_net::internal::lock;
 use jangada_raft::ServerId;
@@ -78,8 +78,11 @@ impl<M: AnyMachine> Node<M> {
         let (config, only_loopback) = given.into_config()?;
         let founds_alone =
             config.founders == [id] && config.settings.peers.0.keys().all(|peer| *peer == id);
-        let (proof, make) = Proof::new::<M>(&environment, &config.settings.data, arguments);
-        let operator = Operator::new(M::NAME);
+        let data = &config.settings.data;
+        let is_new = environment.files.locate(&data.join("log")).metadata().is_err();
+        check_types::<M>(is_new && config.founders.contains(&id))?;
+        let (proof, make) = Proof::new::<M>(&environment, data, arguments);
+        let operator = Operator::new(M::NAME, environment.clone(), proof.clone());
         let machine = Hosted::new(name, make).with_admin(operator.clone());
 
         let (leads, leader) = watch::channel(None);
@@ -123,7 +126,7 @@ impl<M: AnyMachine> Node<M> {
             let error = end.error().await;
             return Err(loaded.err().map_or(error, NodeError::Start));
         };
-        start_proof_tasks(proof, control.handle());
+        start_proof_tasks::<M>(proof, control.handle());
         operator.start_import_cleanup(control.handle());
 
         let (client, stop) = (Client::of_replica(control.handle()), Mutex::new(Some(stop)));
@@ -302,7 +305,8 @@ impl<M: AnyMachine> Node<M> {
     /// From then on, no node can roll back to an earlier binary.
     ///
     /// # Errors
-    /// If a member runs an earlier version, or does not serve within 10 s.
+    /// If a member runs an earlier version or does not serve within 10 s, or if the state machine
+    /// [refuses the migration](crate::Context::refuse_migration).
     pub async fn raise_version(&self) -> Result<(), NodeError> {
         let raised = self.operator.raise(self.server(), M::VERSION);
         Ok(self.unless_ended(raised.await.ok()).await??)
@@ -364,6 +368,20 @@ impl<M: AnyMachine> Node<M> {
             );
         }
     }
+}
+
+/// Refuses to bootstrap a cluster with types that do not survive their encoding. An existing cluster
+/// may never have had such a value, so its nodes only warn.
+fn check_types<M: AnyMachine>(may_bootstrap: bool) -> Result<(), NodeError> {
+    let Err(why) = check_encoding::<M>() else { return Ok(()) };
+    if may_bootstrap {
+        return Err(NodeError::Start(format!(
+            "{why}. To add this node to a cluster that already uses the type, start it with \
+             `.join(..)`"
+        )));
+    }
+    log::warn!("{why}");
+    Ok(())
 }
 
 impl<M: AnyMachine> fmt::Debug for Node<M> {

@@ -9,13 +9,14 @@ use jangada_client::internal::api::{MachineVersions, Restored};
 use jangada_client::internal::{FrameReader, FrameWriter, MachineVersionsExt, RestoredExt};
 use jangada_engine::internal::{ReplicaHandleBesideExt, ReplicaHandleExt, ReplicaHandleRoomExt};
 use jangada_engine::{Consistency, ReplicaHandle};
-use jangada_host::internal::{MachineAdmin, Missed};
+use jangada_host::internal::{Environment, MachineAdmin, Missed};
 use jangada_machine::internal::{Export, ImportError, abandon_stalled_imports, wire};
 use jangada_raft::Index;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::proof::Proof;
 use crate::{Versions, versions};
 
 /// How long an operation waits for a node that does not serve, has no leader, or has a full disk.
@@ -28,6 +29,8 @@ type Pieces = mpsc::Sender<Result<Bytes, String>>;
 
 pub(crate) struct Operator {
     machine: &'static str,
+    environment: Environment,
+    proof: Arc<Proof>,
     /// A node has one export and one import at a time, and the others wait.
     exporting: Arc<Mutex<()>>,
     importing: Arc<Mutex<()>>,
@@ -46,8 +49,13 @@ pub(crate) fn beside<T: Send + 'static, F: Future<Output = Option<T>> + 'static>
 }
 
 impl Operator {
-    pub(crate) fn new(machine: &'static str) -> Arc<Self> {
-        Arc::new(Self { machine, exporting: Arc::default(), importing: Arc::default() })
+    pub(crate) fn new(
+        machine: &'static str,
+        environment: Environment,
+        proof: Arc<Proof>,
+    ) -> Arc<Self> {
+        let (exporting, importing) = Default::default();
+        Arc::new(Self { machine, environment, proof, exporting, importing })
     }
 
     /// Starts the task that clears up after imports whose sender has gone.
@@ -66,18 +74,22 @@ impl Operator {
         &self,
         server: &ReplicaHandle,
     ) -> oneshot::Receiver<Result<u64, Missed>> {
-        let machine = self.machine;
+        let (machine, proof) = (self.machine, self.proof.clone());
         beside(server, async move |server| {
             let deadline = Instant::now() + PATIENCE;
             // The leader may have answered the caller's last command before this node has applied
             // it.
             let _ = timeout(CATCH_UP_WITHIN, catch_up(&server, machine, Consistency::Linearizable))
                 .await;
-            let applied = server.observe().await?.applied;
+            let (applied, mut failed) = (server.observe().await?.applied, None);
             loop {
                 let latest = server.observe().await?.raft.snapshot;
                 if latest >= applied {
                     return Some(Ok(latest.0));
+                }
+                let (count, reason) = proof.failed_snapshots();
+                if count > *failed.get_or_insert(count) {
+                    return Some(Err(Missed::Refused(reason)));
                 }
                 let is_full = || server.has_no_room().then(|| "the disk is full".to_owned());
                 if Instant::now() >= deadline
@@ -140,16 +152,19 @@ impl MachineAdmin for Operator {
         replace: bool,
     ) -> oneshot::Receiver<Result<Restored, Missed>> {
         let (machine, turn) = (self.machine, self.importing.clone());
+        let environment = self.environment.clone();
         beside(server, async move |server| {
             let _turn = turn.lock().await;
-            Some(import(&server, machine, backup, replace).await.map_err(|error| match error {
-                ImportError::Refused(why) => {
-                    Missed::Refused(format!("{why}. The state was not changed"))
-                }
-                ImportError::Unknown(why) => {
-                    Missed::Unfinished(format!("the import may have taken effect ({why})"))
-                }
-            }))
+            Some(import(&server, machine, backup, replace, environment.now()).await.map_err(
+                |error| match error {
+                    ImportError::Refused(why) => {
+                        Missed::Refused(format!("{why}. The state was not changed"))
+                    }
+                    ImportError::Unknown(why) => {
+                        Missed::Unfinished(format!("the import may have taken effect ({why})"))
+                    }
+                },
+            ))
         })
     }
 }
@@ -192,6 +207,7 @@ async fn import(
     machine: &str,
     mut backup: mpsc::Receiver<Bytes>,
     replace: bool,
+    now: Duration,
 ) -> Result<Restored, ImportError> {
     let mut reader = FrameReader::default();
     let mut next = async || {
@@ -219,6 +235,7 @@ async fn import(
         (&servers, machine),
         members,
         (description, replace),
+        now,
         next,
     )
     .await?;

@@ -91,17 +91,29 @@ pub(crate) async fn raise(
              here"
         ))));
     }
-    let (client, entry) = (handle.client_for(machine), Request::Write(wire::raise(version)));
-    Some(match client.repeat(entry, None, PATIENCE).await {
-        (Ok(done), _) if matches!(Outcome::parse(&done.answer), Some(Outcome::Done { .. })) => {
-            Ok(())
-        }
-        (Ok(_), _) => Err(Missed::Refused(format!(
-            "the leader's binary does not support version {version}: upgrade it first"
-        ))),
-        (Err(why), true) => Err(Missed::Unfinished(why.to_string())),
-        (Err(why), false) => Err(Missed::Refused(why.to_string())),
-    })
+    // Each version has its own entry, so that a migration that fails cancels only its own version.
+    let client = handle.client_for(machine);
+    for next in in_force + 1..=version {
+        let missed = match client.repeat(Request::Write(wire::raise(next)), None, PATIENCE).await {
+            (Ok(done), _) if matches!(Outcome::parse(&done.answer), Some(Outcome::Done { .. })) => {
+                continue;
+            }
+            (Ok(done), _) => Missed::Refused(match wire::refusal_of(&done.answer) {
+                Some(reason) => format!(
+                    "{reason}. The cluster keeps serving at version {} of `{machine}`: fix the \
+                     data or the migration, and raise the version again",
+                    next - 1
+                ),
+                None => {
+                    format!("the leader's binary does not support version {next}: upgrade it first")
+                }
+            }),
+            (Err(why), true) => Missed::Unfinished(why.to_string()),
+            (Err(why), false) => Missed::Refused(why.to_string()),
+        };
+        return Some(Err(missed));
+    }
+    Some(Ok(()))
 }
 
 /// Waits until a new member has proven its replay, for as long as it answers. Call it on the

@@ -6,6 +6,7 @@
 
 #[cfg(feature = "tcp")]
 pub(crate) mod connection;
+mod slow_query;
 pub(crate) mod state_machine;
 mod transport;
 
@@ -63,6 +64,8 @@ pub(crate) struct Attempts {
     pub(crate) per_server: Duration,
     /// The timeout, if it is not that of the requester.
     pub(crate) timeout: Option<Duration>,
+    /// Whether to wait for as long as the server reports that it is running the query.
+    pub(crate) probes: bool,
 }
 
 impl Attempts {
@@ -73,6 +76,7 @@ impl Attempts {
         patience: Duration::MAX,
         per_server: ATTEMPT_TIMEOUT,
         timeout: None,
+        probes: false,
     };
 }
 
@@ -352,6 +356,9 @@ impl Requester {
         }
         let (reply, mut answer) = oneshot::channel();
         self.transport.call(target, Call { request: request.clone(), reply: reply.into() });
+        if let (true, Request::Read(query, _)) = (attempts.probes, request) {
+            return self.await_query((target, known), attempts, query, answer, timeout).await;
+        }
         let length = if attempts.at_most_once { timeout.length } else { attempts.per_server };
         let mut attempt = Timeout { from: Instant::now(), length };
         loop {

@@ -72,6 +72,33 @@ impl StateMachineClient {
     }
 }
 
+impl StateMachineClient {
+    /// Makes one attempt, and takes its time from `timeout`.
+    async fn ask(
+        &self,
+        server: ServerId,
+        request: &Request,
+        attempts: Attempts,
+        timeout: &mut Duration,
+    ) -> Result<Response, NotDone> {
+        if let Some(mismatch) = self.requester.transport.mismatch(server, self.requester.machine) {
+            return Err(mismatch);
+        }
+        let attempts = Attempts { pinned: Some(server), ..attempts };
+        let attempt = Attempt { target: server, known: None, attempts, permit: None };
+        let mut limit = Timeout { from: Instant::now(), length: *timeout };
+        self.requester.call_server(attempt, request, &mut limit).await.map_err(|error| {
+            let spent = limit.from.elapsed().min(*timeout);
+            *timeout = limit.length.saturating_sub(spent);
+            match error {
+                CallError::Refused(refusal) => NotDone::Refused { server, refusal },
+                CallError::Unreachable => NotDone::Down(server),
+                CallError::Unknown => NotDone::Timeout(spent),
+            }
+        })
+    }
+}
+
 /// The methods of [`StateMachineClient`] that are for the other crates, and not for programs.
 #[ext(StateMachineClientExt)]
 pub impl StateMachineClient {
@@ -93,6 +120,13 @@ pub impl StateMachineClient {
         (outcome.answered, outcome.maybe_applied)
     }
 
+    /// Sends a query of a typed state machine to the leader, like [`repeat`](Self::repeat). A server
+    /// that is running the query gets the whole timeout.
+    async fn repeat_query(&self, query: Request, timeout: Duration) -> Result<Response, NotDone> {
+        let attempts = Attempts { timeout: Some(timeout), probes: true, ..Attempts::UNLIMITED };
+        self.requester.call(query, attempts, None).await.answered
+    }
+
     /// Sends a request to one server, once. That does not affect where other requests go.
     async fn ask_once(
         &self,
@@ -100,20 +134,22 @@ pub impl StateMachineClient {
         request: &Request,
         timeout: Duration,
     ) -> Result<Response, NotDone> {
-        if let Some(mismatch) = self.requester.transport.mismatch(server, self.requester.machine) {
-            return Err(mismatch);
-        }
-        let attempts =
-            Attempts { pinned: Some(server), per_server: timeout, ..Attempts::UNLIMITED };
-        let attempt = Attempt { target: server, known: None, attempts, permit: None };
-        let mut limit = Timeout { from: Instant::now(), length: timeout };
-        self.requester.call_server(attempt, request, &mut limit).await.map_err(
-            |error| match error {
-                CallError::Refused(refusal) => NotDone::Refused { server, refusal },
-                CallError::Unreachable => NotDone::Down(server),
-                CallError::Unknown => NotDone::Timeout(timeout),
-            },
-        )
+        let attempts = Attempts { per_server: timeout, ..Attempts::UNLIMITED };
+        self.ask(server, request, attempts, &mut { timeout }).await
+    }
+
+    /// Sends a query of a typed state machine to one server, once. The server gets the whole
+    /// `timeout` if it starts the query within the `patience`. `timeout` is reduced to the time
+    /// that is left for other servers.
+    async fn query_once(
+        &self,
+        server: ServerId,
+        query: &Request,
+        patience: Duration,
+        timeout: &mut Duration,
+    ) -> Result<Response, NotDone> {
+        let attempts = Attempts { per_server: patience, probes: true, ..Attempts::UNLIMITED };
+        self.ask(server, query, attempts, timeout).await
     }
 
     /// Returns the servers that it can ask.

@@ -505,6 +505,11 @@ pub impl ReplicaHandle {
         self.0.state_machine.do_send(CheckState);
     }
 
+    /// Returns why its machine should get no traffic, even if it serves.
+    fn unready_because(&self) -> Option<String> {
+        self.closed_because().or_else(|| self.0.gate.as_ref()?.warning())
+    }
+
     /// Returns why the gate of its machine is closed, if it is.
     fn closed_because(&self) -> Option<String> {
         self.0.gate.as_ref().filter(|gate| !gate.is_open()).map(|gate| gate.reason())

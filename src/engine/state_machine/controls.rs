@@ -19,6 +19,9 @@ pub trait MachineControls: Send + Sync {
 
     /// Whether the machine applies nothing for a good reason, such as that it encodes a snapshot.
     fn is_pausing(&self) -> bool;
+
+    /// Whether a query is to run on a thread of its own.
+    fn is_long(&self, query: &[u8]) -> bool;
 }
 
 /// Keeps a server from serving until the state of its machine is known to be right. No method
@@ -32,6 +35,9 @@ pub trait Gate: Send + Sync {
 
     /// Returns why it is closed, for an operator.
     fn reason(&self) -> String;
+
+    /// Returns why the server should get no traffic although the gate is open, if there is a reason.
+    fn warning(&self) -> Option<String>;
 
     /// Returns the last command that may be applied while it is closed. As long as that is none, no
     /// snapshot is restored, either.

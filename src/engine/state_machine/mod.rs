@@ -7,12 +7,13 @@
 pub(crate) mod actor;
 mod controls;
 mod disk;
+pub(crate) mod progress;
 
 pub(crate) use actor::Owner;
 pub use actor::StateMachineActor;
 pub use controls::{Gate, MachineControls};
 pub use disk::{
-    Checkpoint, EXPORT_PAUSE, ExportedChunks, MachineOpener, OpenMachine, Spawner, TemporaryFile,
-    spawn_thread,
+    Checkpoint, DetachedQuery, EXPORT_PAUSE, ExportedChunks, MachineOpener, OpenMachine, Rebuild,
+    Spawner, TemporaryFile, spawn_thread,
 };
 pub(crate) use disk::{MachineHome, SandboxHome};

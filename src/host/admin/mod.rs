@@ -331,7 +331,7 @@ impl Admin for AdminService {
         if self.is_stopping() {
             reasons.push("the server is shutting down".to_owned());
         }
-        reasons.extend(self.handle.closed_because());
+        reasons.extend(self.handle.unready_because());
         match self.health.latest() {
             None => reasons.push("the server has just started".to_owned()),
             Some(sample) => {

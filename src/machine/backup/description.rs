@@ -2,9 +2,11 @@
 //! version and the shapes of its types. Before an import, each server uses the description to check
 //! that its binary can read the backup.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
-use crate::context::Setting;
+use crate::context::{Setting, index_at};
 use crate::machine::AnyMachine;
 use crate::shape::{Examples, Shapes};
 
@@ -22,15 +24,37 @@ pub(super) struct Description {
     /// Whether the machine has never been given a command or a backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) unused: bool,
+    /// What `Context::index` has added to `index`.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    offset: u64,
+    /// In the log, but not in a backup: the number from which `Context::index` continues.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) continues_at: Option<u64>,
     #[serde(flatten)]
     pub(super) setting: Setting,
     shapes: Shapes,
 }
 
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
 impl Description {
     pub(super) fn of<M: AnyMachine>(on_disk: bool, setting: Setting, examples: &Examples) -> Self {
         let shapes = Shapes::traced_with::<M>(setting.version, examples.all());
-        Self { machine: M::NAME.to_owned(), on_disk, index: 0, unused: false, setting, shapes }
+        let (machine, offset, continues_at) = (M::NAME.to_owned(), setting.offset, None);
+        Self { machine, on_disk, index: 0, unused: false, offset, continues_at, setting, shapes }
+    }
+
+    /// Returns the JSON of a backup's description for an import at this time, after which
+    /// `Context::index` repeats no number.
+    pub(super) fn for_import(json: &[u8], now: Duration) -> Result<Vec<u8>, String> {
+        let (description, unusable) = (Self::parse(json)?, |it: serde_json::Error| it.to_string());
+        let next = description.index.saturating_add(description.offset).saturating_add(1);
+        // The members may know fields that this binary does not.
+        let mut fields: serde_json::Map<_, _> = serde_json::from_slice(json).map_err(unusable)?;
+        fields.insert("continues_at".to_owned(), next.max(index_at(now)).into());
+        serde_json::to_vec(&fields).map_err(unusable)
     }
 
     /// Traces the types again, with the examples that are known by now.

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use super::description::Description;
 use super::messages::{Question, Step, parse_answer};
 use crate::wire::{self, Outcome};
 
@@ -47,19 +48,24 @@ pub enum ImportError {
 }
 
 /// Imports a backup into the cluster of the state machine with this name. `next` returns the parts
-/// of its state, of at most 1 MiB each, and `None` only if all of them were intact.
+/// of its state, of at most 1 MiB each, and `None` only if all of them were intact. `now` is the
+/// time since the Unix epoch.
 pub async fn import(
     (servers, machine): (&StateMachineClient, &str),
     members: impl AsyncFn() -> Vec<ServerId>,
     (description, replace): (Bytes, bool),
+    now: Duration,
     next: impl AsyncFnMut() -> Result<Option<Bytes>, String>,
 ) -> Result<Imported, ImportError> {
     let question = Question::Examine { description: description.clone(), replace };
-    examine(servers, members().await, &question).await.map_err(ImportError::Refused)?;
+    for question in [question, Question::Renumbers] {
+        examine(servers, members().await, &question).await.map_err(ImportError::Refused)?;
+    }
+    let description = Description::for_import(&description, now).map_err(ImportError::Refused)?;
     let id = open_session(servers, machine).await.map_err(ImportError::Refused)?;
     let mut sender = Sender { servers, id, length: 0 };
     let prepared = async {
-        sender.send(Step::Begin { description, replace }, PATIENCE).await?;
+        sender.send(Step::Begin { description: description.into(), replace }, PATIENCE).await?;
         sender.send_state(next).await?;
         for member in members().await {
             sender.await_candidate(member).await?;
@@ -116,7 +122,7 @@ async fn ask<T: DeserializeOwned>(
             answer.map(Some).map_err(|why| format!("{member} refuses the backup: {why}"))
         }
         None => Err(format!(
-            "{member} runs a binary built with jangada 0.1.0, which cannot import: upgrade every \
+            "{member} runs a binary built with an earlier jangada, which cannot import: upgrade every \
              member first"
         )),
     }

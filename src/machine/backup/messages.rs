@@ -63,6 +63,9 @@ pub(super) enum Question {
     /// Asks for this description with the types that the state has shown since the export began. The
     /// answer is `None` until the first chunk is ready.
     Describe(Bytes),
+    /// Asks whether the server makes `Context::index` jump at an import. Release 0.1.1 does not
+    /// understand the question.
+    Renumbers,
 }
 
 impl Step {

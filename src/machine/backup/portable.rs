@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
-use jangada_engine::internal::{Checkpoint, ExportedChunks, OpenMachine};
+use jangada_engine::internal::{Checkpoint, DetachedQuery, ExportedChunks, OpenMachine, Rebuild};
 use jangada_raft::Index;
 use uuid::Uuid;
 
@@ -29,7 +29,7 @@ const SUPERSEDED: &str = "the import was abandoned, or another one has taken its
 /// A machine whose state can be exchanged for that of a second one.
 pub(crate) trait Replaceable: OpenMachine + Sized + 'static {
     type Machine: AnyMachine;
-    const IS_ON_DISK: bool;
+    const IS_ON_DISK: bool = Self::Machine::IS_ON_DISK;
 
     fn open(directory: &Path, cluster: Uuid, recipe: Recipe<Self::Machine>)
     -> Result<Self, String>;
@@ -260,7 +260,9 @@ impl<R: Replaceable> Portable<R> {
         }
         let machine = staging.finish(self.machine.take().expect(IS_THERE))?;
         let instance = self.machine.get_mut().insert(machine).instance();
-        let setting = Setting { time: theirs.time.max(instance.setting().time), ..theirs };
+        let Setting { time, offset, .. } = instance.setting();
+        let setting =
+            Setting { time: theirs.time.max(time), offset: theirs.offset.max(offset), ..theirs };
         instance.resume(setting, instance.sessions.save_all())?;
         // No command leads from the old state to this one, so no watch may pass this entry.
         instance.history.begin_after(index);
@@ -299,6 +301,7 @@ impl<R: Replaceable> Portable<R> {
                 }
             }),
             Question::Describe(description) => answer(&self.describe(&description)),
+            Question::Renumbers => answer(&Ok(())),
             Question::EndExport => {
                 self.backup.take();
                 answer(&Ok(()))
@@ -354,6 +357,31 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
 
     fn whole_hash(&self) -> Option<u64> {
         self.machine().whole_hash()
+    }
+
+    fn compare_rebuild(&mut self, applied: Index) -> Result<Rebuild, String> {
+        self.machine_mut().compare_rebuild(applied)
+    }
+
+    fn begin_scan(&mut self, index: Index) -> Result<(), String> {
+        self.save(Checkpoint { index, fingerprint: None })?;
+        self.machine_mut().begin_scan(index)
+    }
+
+    fn continue_scan(&self) -> Result<Option<u64>, String> {
+        self.machine().continue_scan()
+    }
+
+    fn mark_diverged(&mut self) {
+        self.machine_mut().mark_diverged();
+    }
+
+    fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String> {
+        // The worker does not commit a machine that has applied nothing yet.
+        if let Some(index) = self.uncommitted.get().filter(|it| *it == Index(0)) {
+            self.save(Checkpoint { index, fingerprint: None })?;
+        }
+        self.machine().detach_query(query)
     }
 
     fn query(&self, query: &Bytes) -> Result<Bytes, String> {

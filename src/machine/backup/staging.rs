@@ -110,15 +110,19 @@ impl<R: Replaceable> Staging<R> {
     pub(super) fn seal(&mut self) {
         let Progress { id, version, time, length, .. } = self.progress;
         self.progress.is_sealed = true;
+        let description = Description::parse(&self.progress.description);
         self.attempt(|Work { candidate, .. }| {
             if length == 0 {
                 return Err("it has no state".to_owned());
             }
             candidate.commit(Checkpoint::default())?;
+            if let Some(index) = description?.continues_at {
+                candidate.apply(Index(id), &wire::renumbered(index, &[]))?;
+            }
             if candidate.instance().setting().version < version {
                 let raise = wire::raise(version);
-                candidate
-                    .apply(Index(id), &if time > 0 { wire::timed(time, &raise) } else { raise })?;
+                let raise = if time > 0 { wire::timed(time, &raise) } else { raise };
+                wire::refusal_of(&candidate.apply(Index(id), &raise)?).map_or(Ok(()), Err)?;
                 candidate.commit(Checkpoint::default())?;
             }
             // A state that cannot be hashed would stop every server later.

@@ -208,6 +208,7 @@ impl<M: Words> Cluster<M> {
             (&servers, "words"),
             async || ALL.to_vec(),
             (backup.description.clone(), replace),
+            Duration::ZERO,
             next,
         )
         .await
@@ -439,7 +440,7 @@ fn another_kind_of_machine_and_a_program_that_cannot_import_are_refused() {
         let cluster = Cluster::<InMemory<1>> { client: Client::of_sandbox(&sandbox), sandbox };
         assert_has(
             &cluster.refusal(&backup, true).await,
-            "S1 runs a binary built with jangada 0.1.0",
+            "S1 runs a binary built with an earlier jangada",
         );
     };
     run(ClockKind::Virtual, main).unwrap();

@@ -40,6 +40,14 @@ impl<M: AnyMachine> BlockingClient<M> {
         self.wait(self.0.query(query))
     }
 
+    /// Returns the answer to a query that commands do not wait for. See [`Client::long_query`].
+    ///
+    /// # Errors
+    /// [`Error`] lists the ways in which this can fail.
+    pub fn long_query(&self, query: M::Query) -> Result<M::Answer, Error> {
+        self.wait(self.0.long_query(query))
+    }
+
     /// Returns the answer to a query with the given consistency. See [`Client::query_with`].
     ///
     /// # Errors

@@ -46,6 +46,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(1 << 30);
 pub(super) enum Kind {
     Write,
     Read(Consistency, Option<ServerId>),
+    LongRead(Option<ServerId>),
     /// A read of a later state than the one with this index.
     Wait(Topic, Option<ServerId>, Option<Index>),
     /// An empty answer with the index of a linearizable read.
@@ -183,6 +184,10 @@ impl Driver {
                     self.held_bytes.update(|held| held + call.bytes());
                     spawn_local(self.clone().read(call, consistency, server));
                 }
+                Kind::LongRead(server) => {
+                    self.held_bytes.update(|held| held + call.bytes());
+                    spawn_local(self.clone().read_long(call, server));
+                }
                 Kind::Write => {
                     self.held_bytes.update(|held| held + call.bytes());
                     let deadline = now + call.timeout.min(MAX_TIMEOUT);
@@ -200,6 +205,12 @@ impl Driver {
 
     async fn read(self: Rc<Self>, call: Call, consistency: Consistency, server: Option<ServerId>) {
         let done = self.client.read(Some(&call.value), consistency, server, call.timeout).await;
+        self.held_bytes.update(|held| held - call.bytes());
+        call.finish(done.and_then(Done::only_result));
+    }
+
+    async fn read_long(self: Rc<Self>, call: Call, server: Option<ServerId>) {
+        let done = self.client.read_long(&call.value, server, call.timeout).await;
         self.held_bytes.update(|held| held - call.bytes());
         call.finish(done.and_then(Done::only_result));
     }

@@ -35,6 +35,7 @@ pub use watch::{Change, ChangeKind, Watch};
 
 use crate::error::Error;
 use crate::machine::AnyMachine;
+use crate::shape::is_suspect;
 use crate::value::{check_readable, decode, encode_request};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,6 +60,9 @@ pub struct Client<M: AnyMachine> {
     driver: Arc<Handle>,
     timeout: Duration,
     reads_at: Option<ServerId>,
+    /// Whether some commands, or some queries, do not survive their encoding.
+    checks_commands: bool,
+    checks_queries: bool,
     machine: PhantomData<fn() -> M>,
 }
 
@@ -70,6 +74,8 @@ impl<M: AnyMachine> Client<M> {
                 driver: Arc::new(driver),
                 timeout: DEFAULT_TIMEOUT,
                 reads_at,
+                checks_commands: is_suspect::<M, M::Command>(),
+                checks_queries: is_suspect::<M, M::Query>(),
                 machine: PhantomData,
             },
             inbox,
@@ -131,7 +137,7 @@ impl<M: AnyMachine> Client<M> {
     /// [`Error`] lists the ways in which this can fail. If the state machine refuses the command,
     /// the refusal is returned as a reply, not as an error.
     pub async fn propose(&self, command: M::Command) -> Result<M::Reply, Error> {
-        let value = encode_request(&command)?;
+        let value = encode_request(&command, self.checks_commands)?;
         drop(command);
         let (result, received) = oneshot::channel();
         let (check, timeout) = (check_readable::<M::Command>, self.timeout);
@@ -151,6 +157,20 @@ impl<M: AnyMachine> Client<M> {
     /// [`Error`] lists the ways in which this can fail. It never returns [`Error::Unknown`].
     pub async fn query(&self, query: M::Query) -> Result<M::Answer, Error> {
         self.query_with(query, Consistency::Linearizable).await
+    }
+
+    /// Runs a linearizable query on a thread of its own, so that commands do not wait for it. The
+    /// state machine must implement [`long_query`](crate::Machine::long_query) for that. A node runs
+    /// up to four long queries at a time. Use [`with_timeout`](Self::with_timeout) to allow more
+    /// than 5 s.
+    ///
+    /// # Errors
+    /// [`Error`] lists the ways in which this can fail. It never returns [`Error::Unknown`].
+    pub async fn long_query(&self, query: M::Query) -> Result<M::Answer, Error> {
+        let value = encode_request(&query, self.checks_queries)?;
+        drop(query);
+        let kind = Kind::LongRead(self.reads_at);
+        read_result(&self.send(value, check_readable::<M::Query>, kind).await?)
     }
 
     /// Like [`query`](Self::query), with a choice of how recent the state must be.
@@ -175,7 +195,8 @@ impl<M: AnyMachine> Client<M> {
         query: M::Query,
         consistency: Consistency,
     ) -> Result<(M::Answer, u64), Error> {
-        let (value, kind) = (encode_request(&query)?, Kind::Read(consistency, self.reads_at));
+        let (value, kind) =
+            (encode_request(&query, self.checks_queries)?, Kind::Read(consistency, self.reads_at));
         drop(query);
         let response = self.send(value, check_readable::<M::Query>, kind).await?;
         Ok((read_result(&response)?, response.index.0))
@@ -211,7 +232,7 @@ impl<M: AnyMachine> Client<M> {
         query: M::Query,
         mut is_wanted: impl FnMut(&M::Answer) -> bool,
     ) -> Result<M::Answer, Error> {
-        let (value, mut seen) = (encode_request(&query)?, None);
+        let (value, mut seen) = (encode_request(&query, self.checks_queries)?, None);
         drop(query);
         loop {
             let kind = Kind::Wait(Topic::State, self.reads_at, seen);

@@ -1,6 +1,6 @@
 //! This module chooses the server that answers a client's read. It prefers the server that the
 //! client has named, and falls back on the others if that one is slow or down, unless the read is
-//! stale.
+//! stale. A server that is running the query is not slow in that sense, however long it takes.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -62,15 +62,14 @@ impl Reader {
                 // next heartbeat to learn that the last entry is committed. For a linearizable
                 // read, the leader sends one at once.
                 let request = Request::Read(query.clone(), Consistency::Linearizable);
-                let began = Instant::now();
-                match self.try_once(server, &request, PATIENCE.min(timeout / 2)).await {
-                    Ok(response) => return Ok(response),
-                    Err(_) => timeout = timeout.saturating_sub(began.elapsed()),
+                match self.try_once(server, &request, &mut timeout).await {
+                    Err(_) if !timeout.is_zero() => {}
+                    answered => return answered,
                 }
             }
             _ => {}
         }
-        self.servers.repeat(Request::Read(query, consistency), None, timeout).await.0
+        self.servers.repeat_query(Request::Read(query, consistency), timeout).await
     }
 
     /// Asks every server for a linearizable read, until one gives an answer that `is_wanted`. Those
@@ -133,12 +132,13 @@ impl Reader {
         &self,
         server: ServerId,
         request: &Request,
-        patience: Duration,
+        timeout: &mut Duration,
     ) -> Result<Response, NotDone> {
-        let answered = self.servers.ask_once(server, request, patience).await;
-        match answered {
-            Err(NotDone::Timeout(_)) => self.slow.borrow_mut().insert(server, Instant::now()),
-            _ => self.slow.borrow_mut().remove(&server),
+        let (patience, before) = (PATIENCE.min(*timeout / 2), *timeout);
+        let answered = self.servers.query_once(server, request, patience, timeout).await;
+        match before - *timeout >= patience / 2 && answered.is_err() {
+            true => self.slow.borrow_mut().insert(server, Instant::now()),
+            false => self.slow.borrow_mut().remove(&server),
         };
         answered
     }

@@ -163,6 +163,18 @@ impl SessionClient {
         self.done(answered.map_err(Error::NotDone)?)
     }
 
+    /// Sends a long query, to the `chosen` server if there is one.
+    pub(super) async fn read_long(
+        &self,
+        query: &[u8],
+        chosen: Option<ServerId>,
+        timeout: Duration,
+    ) -> Result<Done, Error> {
+        let query = wire::long_query(self.shared.machine, query);
+        let answered = self.reader().read(query, Consistency::Linearizable, chosen, timeout).await;
+        self.done(answered.map_err(Error::NotDone)?)
+    }
+
     pub(super) fn reader(&self) -> &Reader {
         &self.shared.reader
     }
@@ -225,7 +237,12 @@ impl Done {
     pub(super) fn only_result(self) -> Result<Response, Error> {
         let mut items = self.items();
         if let (Some(Item::Unwritable), Some(Item::Value(text))) = (items.next(), items.next()) {
-            return Err(Error::Panicked(String::from_utf8_lossy(text).into_owned()));
+            let text = String::from_utf8_lossy(text).into_owned();
+            return Err(match items.next() {
+                None => Error::Panicked(text),
+                Some(Item::TooLarge) => Error::ResultLost(text),
+                Some(_) => Error::QueryFailed(text),
+            });
         }
         self.results().next().unwrap_or(Err(Error::NotUnderstood))
     }

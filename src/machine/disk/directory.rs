@@ -9,16 +9,21 @@
 //! | `import/` | a directory like this one, for a backup that is being imported |
 //! | `previous/` | the old state, while a new binary builds `state/` again from the log |
 //! | `obsolete/` | the old state, while it is removed |
+//! | `diverged` | an empty file; with it, `state/` differs from that of the other servers |
+//! | `kept/`, `kept-latest/` | the first and the latest state that was replaced without being equal |
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 const LOCK: &str = "lock";
 const STATE: &str = "state";
 const COMPLETE: &str = "complete";
 const PREVIOUS: &str = "previous";
 const OBSOLETE: &str = "obsolete";
+const DIVERGED: &str = "diverged";
+const KEPT: [&str; 2] = ["kept", "kept-latest"];
 
 /// A larger state is not built again for a new program, because each upgrade would take too long.
 const MAX_REBUILT_BYTES: u64 = 256 << 20;
@@ -29,8 +34,10 @@ pub(super) struct Directory {
     is_complete: bool,
     /// Whether commits leave the state marked as incomplete, so that the next start discards it.
     is_provisional: bool,
-    has_previous: bool,
-    _lock: File,
+    is_diverged: bool,
+    /// Whether a state was set aside, and if so, whether it can be compared with its replacement.
+    previous: Option<bool>,
+    lock: Arc<File>,
 }
 
 impl Directory {
@@ -45,10 +52,15 @@ impl Directory {
             path: path.to_owned(),
             is_complete,
             is_provisional: false,
-            has_previous: false,
-            _lock: lock,
+            is_diverged: false,
+            previous: None,
+            lock: Arc::new(lock),
         };
         removed(fs::remove_dir_all(path.join(OBSOLETE)))?;
+        if path.join(DIVERGED).try_exists()? {
+            directory.keep_state()?;
+            fs::remove_file(path.join(DIVERGED))?;
+        }
         if path.join(PREVIOUS).try_exists()? {
             directory.replace_state(&path.join(PREVIOUS))?;
             directory.mark_complete()?;
@@ -56,29 +68,69 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Moves the state away, unless it is large. It comes back when the directory is locked again
-    /// before [`drop_previous`](Self::drop_previous).
-    pub(super) fn set_aside(&mut self) -> io::Result<()> {
-        // A link may lead to another disk, where the new state would not be.
-        if self.is_complete
-            && !self.state().is_symlink()
-            && bytes_in(&self.state())? <= MAX_REBUILT_BYTES
-        {
-            fs::rename(self.state(), self.path.join(PREVIOUS))?;
-            self.has_previous = true;
-            self.mark_incomplete()?;
-        }
-        Ok(())
+    /// Returns a value that keeps the directory locked for as long as it exists.
+    pub(super) fn share_lock(&self) -> Arc<File> {
+        self.lock.clone()
     }
 
-    /// Removes the state that was set aside. It is renamed first, so that no half of it comes back.
+    /// Whether there is a state, and it is small enough to be built again.
+    pub(super) fn can_rebuild(&self) -> io::Result<bool> {
+        // A link may lead to another disk, where the new state would not be.
+        Ok(self.is_complete
+            && !self.state().is_symlink()
+            && bytes_in(&self.state())? <= MAX_REBUILT_BYTES)
+    }
+
+    /// Moves the state away. It comes back when the directory is locked again before
+    /// [`drop_previous`](Self::drop_previous).
+    pub(super) fn set_aside(&mut self, is_comparable: bool) -> io::Result<()> {
+        fs::rename(self.state(), self.path.join(PREVIOUS))?;
+        self.previous = Some(is_comparable);
+        self.mark_incomplete()
+    }
+
+    /// Removes the state that was set aside, or keeps it if it could not be compared. It is renamed
+    /// first, so that no half of it comes back.
     pub(super) fn drop_previous(&mut self) -> io::Result<()> {
-        if std::mem::take(&mut self.has_previous) {
-            fs::rename(self.path.join(PREVIOUS), self.path.join(OBSOLETE))?;
-            File::open(&self.path)?.sync_all()?;
-            fs::remove_dir_all(self.path.join(OBSOLETE))?;
+        match self.previous.take() {
+            Some(true) => {
+                fs::rename(self.path.join(PREVIOUS), self.path.join(OBSOLETE))?;
+                File::open(&self.path)?.sync_all()?;
+                fs::remove_dir_all(self.path.join(OBSOLETE))
+            }
+            Some(false) => self.keep(&self.path.join(PREVIOUS)),
+            None => Ok(()),
         }
-        Ok(())
+    }
+
+    /// Moves the state to where an operator can inspect it.
+    pub(super) fn keep_state(&mut self) -> io::Result<()> {
+        if self.state().try_exists()? {
+            self.keep(&self.state())?;
+        }
+        self.mark_incomplete()
+    }
+
+    /// The first state that was kept is never overwritten: the later ones may have been rebuilt from
+    /// a damaged snapshot.
+    fn keep(&self, state: &Path) -> io::Result<()> {
+        let [first, latest] = KEPT.map(|name| self.path.join(name));
+        let kept = if first.try_exists()? { latest } else { first };
+        removed(fs::remove_dir_all(&kept))?;
+        fs::rename(state, &kept)?;
+        log::warn!(
+            "the state machine's database is replaced by one that is rebuilt from the log. The \
+             old one is kept in {}; remove it when you no longer need it",
+            kept.display()
+        );
+        File::open(&self.path)?.sync_all()
+    }
+
+    /// Makes the next start [keep](Self::keep_state) the state, and build another.
+    pub(super) fn mark_diverged(&mut self) -> io::Result<()> {
+        self.is_diverged = true;
+        File::create(self.path.join(DIVERGED))?;
+        self.mark_incomplete()
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -98,7 +150,10 @@ impl Directory {
     /// Records that the machine has committed a whole state. If a crash undoes this, the state is
     /// only built again.
     pub(super) fn mark_complete(&mut self) -> io::Result<()> {
-        if !self.is_provisional && !std::mem::replace(&mut self.is_complete, true) {
+        if !self.is_provisional
+            && !self.is_diverged
+            && !std::mem::replace(&mut self.is_complete, true)
+        {
             File::create(self.path.join(COMPLETE))?;
         }
         Ok(())
@@ -163,7 +218,9 @@ mod tests {
             fs::create_dir_all(file.parent().unwrap()).unwrap();
             File::create(&file).unwrap().set_len(bytes).unwrap();
             directory.mark_complete().unwrap();
-            directory.set_aside().unwrap();
+            if directory.can_rebuild().unwrap() {
+                directory.set_aside(true).unwrap();
+            }
             assert_eq!((directory.is_complete(), file.exists()), (stays, stays));
             drop(directory);
             assert!(Directory::lock(folder.path()).unwrap().is_complete() && file.exists());

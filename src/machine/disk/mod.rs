@@ -5,6 +5,7 @@
 mod directory;
 mod format;
 mod open;
+mod scan;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -21,13 +22,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::context::Context;
-use crate::machine::{AnyMachine, Sealed};
+use crate::machine::{AnyMachine, Rest, Sealed};
 use crate::recipe::Recipe;
-use crate::shape::Shape;
+use crate::shape::{Shape, check_type};
 use crate::specimen::Handling;
 use crate::unopened::Unopened;
 
-/// The result of a method of a [`DiskMachine`]. An error stops the node; no client ever sees it.
+/// The result of a method of a [`DiskMachine`]. The error of a query goes to its caller, and
+/// that of an export fails the snapshot or the backup. Any other error stops the node.
 pub type DiskResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// A [`Machine`](crate::Machine) whose state is stored in its own database, and may be larger than
@@ -50,12 +52,12 @@ pub type DiskResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 /// the state. That happens if the directory is lost, older than the snapshot, or left over from an
 /// unfinished import. A directory from another cluster or another log is refused. A node that
 /// starts with a new binary also rebuilds a directory of up to 256 MiB, to verify that the new code
-/// gives the same replies.
+/// gives the same replies and the same records.
 ///
 /// **The state machine must be deterministic**, like any other, and its values are encoded in the
-/// same way. To refuse a command, return a reply that says so. An `Err` means that this node has
-/// failed. A node whose replies differ from those of the majority stops, and rebuilds its state
-/// when it restarts.
+/// same way. To refuse a command, return a reply that says so. An `Err` of `apply` means that
+/// this node has failed. Nodes compare their replies, and periodically their records. A node that
+/// differs from the majority stops, and rebuilds its state when it restarts.
 ///
 /// In a sandbox or a simulation, the state machine runs on the sandbox's thread, in a temporary
 /// directory that survives a crash of its server and is lost with its disk. In such runs, exports
@@ -112,18 +114,34 @@ pub trait DiskMachine: Sized + 'static {
 
     /// Called when the active version is raised, once for each new [version](Context::version), at
     /// the same log index on all servers. It writes to the open transaction. A field of the records
-    /// that is [`Since`](crate::Since) that version must get its value here.
+    /// that is [`Since`](crate::Since) that version must get its value here. If the data does not
+    /// allow the migration, undo its changes and call [`Context::refuse_migration`]: an `Err` would
+    /// stop every node.
     fn migrate(&mut self, _context: &mut Context<OnDisk<Self>>) -> DiskResult {
         Ok(())
     }
 
     /// Answers a query. The query must see all applied commands, including those that are not
-    /// durable yet.
+    /// durable yet. The caller gets an error as [`Error::QueryFailed`](crate::Error::QueryFailed).
     fn query(&self, query: Self::Query) -> DiskResult<Self::Answer>;
+
+    /// Begins a [long query](crate::Client::long_query) right after a commit, and returns a function
+    /// that completes it. A `Node` runs that function on another thread, while it applies further
+    /// commands. So the function should own a read transaction. The state machine may be dropped,
+    /// and its directory replaced, before the function returns.
+    ///
+    /// By default, [`query`](Self::query) does all the work, and commands wait meanwhile.
+    fn long_query(
+        &self,
+        query: Self::Query,
+    ) -> DiskResult<impl FnOnce() -> DiskResult<Self::Answer> + Send + 'static> {
+        let answer = self.query(query)?;
+        Ok(move || Ok(answer))
+    }
 
     /// Atomically makes all changes durable, together with `checkpoint`. These bytes hold the last
     /// applied entry and the client sessions. Called one second after a change, after 16 MiB of
-    /// changes, before an export, and when the node stops.
+    /// changes, before an export or a long query, and when the node stops.
     fn commit(&mut self, checkpoint: &[u8]) -> DiskResult;
 
     /// Returns the checkpoint that was passed to the last `commit`, if any. Called once, after
@@ -160,6 +178,7 @@ impl<D: DiskMachine> AnyMachine for OnDisk<D> {
     const VERSION: u32 = D::VERSION;
     const USES_TIME: bool = D::USES_TIME;
     const CHECKS_TYPES: bool = D::CHECKS_TYPES;
+    const IS_ON_DISK: bool = true;
 
     type State = D;
     type Command = D::Command;
@@ -179,6 +198,10 @@ impl<D: DiskMachine> AnyMachine for OnDisk<D> {
         Shape::within::<Self, D::Record>(examples)
     }
 
+    fn check_stored_type() -> Result<(), String> {
+        check_type::<D::Record>()
+    }
+
     fn handling() -> Handling<D> {
         Handling::on_disk()
     }
@@ -193,6 +216,10 @@ impl<D: DiskMachine> AnyMachine for OnDisk<D> {
 
     fn call_query(state: &D, query: D::Query) -> DiskResult<D::Answer> {
         state.query(query)
+    }
+
+    fn call_long_query(state: &D, query: D::Query) -> DiskResult<Rest<D::Answer>> {
+        Ok(Box::new(state.long_query(query)?))
     }
 
     fn call_wake(state: &mut D, context: &mut Context<Self>) -> DiskResult {

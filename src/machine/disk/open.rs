@@ -1,21 +1,26 @@
 //! This module opens a [`DiskMachine`] in its directory and drives it for a server. It applies
 //! entries, commits checkpoints, and converts between the state machine's records and snapshots.
 
+use std::cell::RefCell;
 use std::error::Error;
 use std::path::Path;
 
 use bytes::Bytes;
-use jangada_engine::internal::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine};
+use jangada_engine::internal::{
+    Checkpoint, DetachedQuery, ExportedChunks, MachineOpener, OpenMachine, Rebuild, catch_panics,
+};
 use jangada_files::internal::checksum;
 use jangada_raft::Index;
 use uuid::Uuid;
 
 use super::directory::Directory;
 use super::format::{self, Head, SavedCheckpoint};
+use super::scan::Scan;
 use super::stream::{Chunks, Frames, LENGTH_BYTES};
-use super::{DiskMachine, OnDisk};
+use super::{DiskMachine, DiskResult, OnDisk};
 use crate::backup::{Portable, Replaceable};
 use crate::context::Setting;
+use crate::error::with_causes;
 use crate::fields::as_of;
 use crate::instance::{Instance, Stop};
 use crate::recipe::Recipe;
@@ -32,7 +37,8 @@ const ADVICE: &str =
 pub(super) struct Opener<D: DiskMachine>(pub(super) Recipe<OnDisk<D>>);
 
 struct Open<D: DiskMachine> {
-    /// Declared first, so that it is closed before the directory is unlocked.
+    /// The fields are dropped in this order: the scan reads the state, which uses the directory.
+    scan: RefCell<Option<Scan>>,
     instance: Instance<OnDisk<D>>,
     directory: Directory,
     cluster: Uuid,
@@ -40,6 +46,11 @@ struct Open<D: DiskMachine> {
     replies: u64,
     checkpoint: Checkpoint,
     import: Option<Import>,
+    /// The last entry that was applied or restored.
+    at: Index,
+    /// The checkpoint of the state that was set aside, and the hash of its records, until the
+    /// rebuilt state has been compared with it.
+    original: Option<(Index, u64)>,
 }
 
 #[derive(Default)]
@@ -74,16 +85,23 @@ fn failed<'a, D: DiskMachine, E: Into<Box<dyn Error + Send + Sync>>>(
     path: &'a Path,
 ) -> impl FnOnce(E) -> String {
     move |error| {
-        let error = error.into();
-        let mut text = format!("`{}` cannot {what} in {}: {error}", D::NAME, place(path));
-        for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
-            let cause = cause.to_string();
-            if !text.contains(&cause) {
-                text = format!("{text}: {cause}");
-            }
-        }
-        text
+        format!("`{}` cannot {what} in {}: {}", D::NAME, place(path), with_causes(&*error.into()))
     }
+}
+
+/// Returns the checkpoint of a committed state, and the hash of its records.
+fn scan_stored<D: DiskMachine>(
+    directory: &Path,
+    cluster: Uuid,
+    recipe: &Recipe<OnDisk<D>>,
+) -> DiskResult<(Index, u64)> {
+    let state = recipe.make(directory, || D::open(directory))?;
+    let checkpoint = state.checkpoint()?.ok_or("it has no checkpoint")?;
+    let (saved, setting): (SavedCheckpoint, _) = format::decode("its checkpoint", &checkpoint)?;
+    if saved.cluster != cluster {
+        return Err("it belongs to another cluster".into());
+    }
+    Ok((Index(saved.index), Scan::begin(&state, setting.version)?.finish()?))
 }
 
 impl<D: DiskMachine> Open<D> {
@@ -101,23 +119,35 @@ impl<D: DiskMachine> Open<D> {
         let state = state.map_err(failed::<D, _>("open its state", path));
         let state = if directory.is_complete() { state.map_err(advised)? } else { state? };
         let mut open = Self {
+            scan: RefCell::default(),
             instance: Instance::new(state, recipe),
             directory,
             cluster,
             replies: 0,
             checkpoint: Checkpoint::default(),
             import: None,
+            at: Index(0),
+            original: None,
         };
         if open.directory.is_complete() {
             let saved = open.instance.state.checkpoint();
             match saved.map_err(failed::<D, _>("read its checkpoint", path)).map_err(advised)? {
                 Some(saved) => open.resume(&saved).map_err(advised)?,
                 // A complete state has a checkpoint, so the machine has lost some or all of its
-                // files.
-                None => return open.emptied(),
+                // files, or a new binary looks for them elsewhere.
+                None => return open.reopened(Directory::keep_state),
             }
         }
         Ok(open)
+    }
+
+    /// Closes the state, lets `empty` remove it from the directory, and opens an empty one.
+    fn reopened(self, empty: fn(&mut Directory) -> std::io::Result<()>) -> Result<Self, String> {
+        let Self { scan, instance, mut directory, cluster, original, .. } = self;
+        let recipe = instance.recipe.clone();
+        drop((scan, instance));
+        empty(&mut directory).map_err(failed::<D, _>("clear its state", directory.path()))?;
+        Ok(Self { original, ..Self::load(directory, cluster, recipe)? })
     }
 
     fn resume(&mut self, checkpoint: &[u8]) -> Result<(), String> {
@@ -129,7 +159,8 @@ impl<D: DiskMachine> Open<D> {
             let own = self.cluster;
             return Err(format!("{what} belongs to the cluster {cluster}, not to {own}"));
         }
-        self.checkpoint = Checkpoint { index: Index(index), fingerprint };
+        (self.checkpoint, self.at) =
+            (Checkpoint { index: Index(index), fingerprint }, Index(index));
         self.instance.history.begin_after(Index(index));
         self.observe();
         Ok(())
@@ -160,21 +191,33 @@ impl<D: DiskMachine> Open<D> {
         let (head, cluster, index) = (self.head(), self.cluster, index.0);
         let saved = SavedCheckpoint { head, cluster, index, fingerprint };
         let saved = format::encode(&saved, self.instance.setting());
-        self.instance.state.commit(&saved).map_err(failed::<D, _>("commit", self.directory.path()))
+        let committed = self.instance.state.commit(&saved);
+        committed.map_err(failed::<D, _>("commit", self.directory.path())).map_err(|it| {
+            format!("{it}. Fix the cause and restart the node, which applies the commands again")
+        })
     }
 }
 
 impl<D: DiskMachine> Replaceable for Open<D> {
     type Machine = OnDisk<D>;
-    const IS_ON_DISK: bool = true;
 
     fn open(path: &Path, cluster: Uuid, recipe: Recipe<OnDisk<D>>) -> Result<Self, String> {
         let mut directory =
             Directory::lock(path).map_err(failed::<D, _>("lock its directory", path))?;
-        if recipe.rebuilds {
-            directory.set_aside().map_err(failed::<D, _>("set its state aside", path))?;
+        let unmovable = || failed::<D, _>("set its state aside", path);
+        let mut original = None;
+        if recipe.rebuilds && directory.can_rebuild().map_err(unmovable())? {
+            let scan = || scan_stored(&directory.state(), cluster, &recipe);
+            match catch_panics(true, scan).0.unwrap_or_else(|| Err("it panics".into())) {
+                Ok(scanned) => original = Some(scanned),
+                Err(error) => log::warn!(
+                    "{}; only its replies will be verified",
+                    failed::<D, _>("read the previous binary's state", path)(error)
+                ),
+            }
+            directory.set_aside(original.is_some()).map_err(unmovable())?;
         }
-        Self::load(directory, cluster, recipe)
+        Ok(Self { original, ..Self::load(directory, cluster, recipe)? })
     }
 
     fn instance(&mut self) -> &mut Instance<OnDisk<D>> {
@@ -182,11 +225,7 @@ impl<D: DiskMachine> Replaceable for Open<D> {
     }
 
     fn emptied(self) -> Result<Self, String> {
-        let Self { instance, mut directory, cluster, .. } = self;
-        let recipe = instance.recipe.clone();
-        drop(instance);
-        directory.clear().map_err(failed::<D, _>("clear its state", directory.path()))?;
-        Self::load(directory, cluster, recipe)
+        self.reopened(Directory::clear)
     }
 
     fn set_provisional(&mut self, is_provisional: bool) -> Result<(), String> {
@@ -197,7 +236,7 @@ impl<D: DiskMachine> Replaceable for Open<D> {
     /// Closes both machines, moves the other's files into this one's directory, and opens them.
     fn with_state_of(mut self, other: Self) -> Result<Self, String> {
         let (theirs, own) = (other.directory.state(), self.directory.state());
-        drop((other, self.instance.state));
+        drop((self.scan.take(), other, self.instance.state));
         let moved = self.directory.replace_state(&theirs);
         moved.map_err(failed::<D, _>("replace its state", self.directory.path()))?;
         let state = self.instance.recipe.make(&own, || D::open(&own));
@@ -216,9 +255,12 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         self.instance.apply(index, entry).map_err(|stop| match stop {
             Stop::Foreign(reason) => reason,
             Stop::Failed(error) => {
-                failed::<D, _>(&format!("apply entry {index}"), self.directory.path())(error)
+                let what = format!("apply entry {index}");
+                failed::<D, _>(&what, self.directory.path())(error)
+                    + &self.instance.explain(entry, false)
             }
         })?;
+        self.at = index;
         let hash = self.instance.setting().mix_into(self.instance.sessions.checksum());
         self.replies = checksum::mix(self.replies, hash);
         Ok(Bytes::copy_from_slice(self.instance.outcome()))
@@ -233,8 +275,53 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         if self.import.is_some() { 0 } else { self.replies }
     }
 
+    fn compare_rebuild(&mut self, applied: Index) -> Result<Rebuild, String> {
+        let (index, expected) = match self.original {
+            Some((index, _)) if applied < index => return Ok(Rebuild::Awaits(index)),
+            Some(original @ (index, _)) if self.at <= index => original,
+            // A later snapshot has superseded the original, as it would without a new binary.
+            _ => return Ok(Rebuild::Done),
+        };
+        self.save(Checkpoint { index, fingerprint: None })?;
+        let Instance { state, recipe, .. } = &self.instance;
+        let scan = || Scan::begin(state, self.instance.setting().version)?.finish();
+        let hash = recipe.controls.pause_for(scan);
+        if hash.map_err(failed::<D, _>("export a record", self.directory.path()))? != expected {
+            return Ok(Rebuild::Differs(index));
+        }
+        self.original = None;
+        Ok(Rebuild::Done)
+    }
+
+    fn begin_scan(&mut self, _: Index) -> Result<(), String> {
+        self.scan.take();
+        // An export that fails is reported by the next snapshot.
+        let begin = || Scan::begin(&self.instance.state, self.instance.setting().version);
+        self.scan.replace(catch_panics(false, begin).0.and_then(Result::ok));
+        Ok(())
+    }
+
+    fn continue_scan(&self) -> Result<Option<u64>, String> {
+        let mut scan = self.scan.take().ok_or("the export has failed, or was interrupted")?;
+        let step = catch_panics(false, || scan.step()).0.unwrap_or_else(|| Err("it panics".into()));
+        let hash = step.map_err(failed::<D, _>("export a record", self.directory.path()))?;
+        self.scan.replace(hash.is_none().then_some(scan));
+        Ok(hash)
+    }
+
+    fn mark_diverged(&mut self) {
+        if let Err(error) = self.directory.mark_diverged() {
+            log::warn!("{}", failed::<D, _>("mark its state", self.directory.path())(error));
+        }
+    }
+
     fn query(&self, query: &Bytes) -> Result<Bytes, String> {
-        self.instance.query(query).map_err(failed::<D, _>("answer a query", self.directory.path()))
+        Ok(self.instance.query(query))
+    }
+
+    fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String> {
+        let (rest, lock) = (self.instance.detach_query(query), self.directory.share_lock());
+        Ok(Box::new(move || (rest(), lock).0))
     }
 
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
@@ -245,6 +332,7 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         self.save(checkpoint)?;
         self.checkpoint = checkpoint;
         if import.is_some() {
+            self.at = checkpoint.index;
             self.instance.history.begin_after(checkpoint.index);
             self.observe();
         }
@@ -266,10 +354,7 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
             let record = record.map_err(failed::<D, _>("export a record", &path))?;
             // Check now that the record can be read back, because the log is dropped once the
             // snapshot is stored.
-            let readable = as_of(setting.version, || {
-                value::encode(&record)
-                    .and_then(|bytes| value::decode::<D::Record>(&bytes).map(|_| bytes))
-            });
+            let readable = as_of(setting.version, || value::encode_checked(&record));
             readable.iter().for_each(|bytes| collector.look_at(bytes));
             readable.map_err(failed::<D, _>("write a record and read it back", &path))
         });

@@ -6,11 +6,11 @@
 //! read a committed command stops, because refusing it would make its state diverge.
 
 pub(crate) mod history;
+mod queries;
 
 use std::error::Error;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use bytes::Bytes;
 use jangada_engine::internal::panic_text;
 use jangada_raft::Index;
 
@@ -28,8 +28,6 @@ use crate::wire::{self, Item, Items, Message, Outcome};
 /// Once an outcome has this many bytes, the other commands of its request are left for the next
 /// one. With the largest reply on top, it still fits into a message.
 pub(crate) const FULL_OUTCOME_BYTES: usize = 1 << 20;
-/// The most characters of the message of a query's panic that its caller gets.
-const MAX_PANIC_TEXT: usize = 1000;
 
 /// A state with its sessions, its version and its time.
 pub(crate) struct Instance<M: AnyMachine> {
@@ -112,17 +110,21 @@ impl<M: AnyMachine> Instance<M> {
         self.outcome.shrink_to(2 * FULL_OUTCOME_BYTES);
         match catch_unwind(AssertUnwindSafe(|| self.interpret(index, entry))) {
             Ok(done) => done?,
-            Err(panic) => self.explain_panic(entry, &panic_text(&*panic)),
+            Err(panic) => panic!("{}{}", panic_text(&*panic), self.explain(entry, true)),
         }
         self.recipe.controls.publish(self.context.setting, self.sessions.is_empty());
         Ok(self.calls)
     }
 
     fn interpret(&mut self, index: Index, entry: &[u8]) -> Result<(), Stop> {
-        if let Some(time) = wire::time_of(entry) {
+        let message = wire::split_index(entry).map_or(entry, |(least, message)| {
+            self.renumber(least);
+            message
+        });
+        if let Some(time) = wire::time_of(message) {
             self.advance(time, entry).map_err(Stop::Failed)?;
         }
-        let outcome = match Message::parse(entry) {
+        let outcome = match Message::parse(message) {
             Some(Message::Request { session, serial, commands }) => {
                 if self.sessions.admit(index, session, serial, &mut self.outcome) {
                     self.execute(commands, entry)?;
@@ -148,17 +150,23 @@ impl<M: AnyMachine> Instance<M> {
             Some(Message::Open { .. }) => Outcome::WrongMachine,
             Some(Message::Tick) => Outcome::done(index),
             Some(Message::Raise(_)) if self.is_skipped(1, entry) => Outcome::NotUnderstood,
-            Some(Message::Raise(version)) => {
-                self.raise(version)?;
-                Outcome::done(index)
-            }
-            None if wire::is_newer(entry) => {
+            Some(Message::Raise(version)) => return self.raise(version, entry),
+            None if wire::AUDIT == message => Outcome::done(index),
+            None if wire::is_newer(message) => {
                 return Err(unreadable::<M>(index, "its format is that of a later jangada"));
             }
             Some(Message::Query { .. }) | None => Outcome::NotUnderstood,
         };
         outcome.put(&mut self.outcome);
         Ok(())
+    }
+
+    /// Makes `Context::index` at least this large, from the current entry on.
+    #[cold]
+    fn renumber(&mut self, least: u64) {
+        let Context { setting, index, .. } = &mut self.context;
+        setting.offset = setting.offset.max(least.saturating_sub(index.0));
+        self.recipe.controls.note_renumbered(*index);
     }
 
     /// Notes which call is next, and returns whether it is to be left out.
@@ -205,66 +213,45 @@ impl<M: AnyMachine> Instance<M> {
         Ok(())
     }
 
-    /// Migrates the state to each version up to this one.
-    fn raise(&mut self, version: u32) -> Result<(), Stop> {
+    /// Migrates the state to each version up to this one, and writes the outcome.
+    fn raise(&mut self, version: u32, entry: &[u8]) -> Result<(), Stop> {
         check_version::<M>(version).map_err(Stop::Foreign)?;
+        let first = self.context.version();
         while self.context.version() < version {
-            self.context.setting.version += 1;
             let Self { state, context, recipe, .. } = self;
+            let before = context.setting;
+            (context.setting.version, context.refusal) = (before.version + 1, None);
             let migrated = recipe.controls.pause_for(|| M::call_migrate(state, context, recipe));
             migrated.map_err(Stop::Failed)?;
+            if let Some(reason) = context.refusal.take() {
+                context.setting = before;
+                // A replay must skip the entry: an earlier binary lacks the migration, and a later
+                // one may have a migration that succeeds.
+                if before.version == first {
+                    recipe.controls.skips.add(&[Skip::new(context.index, 1, entry)]);
+                }
+                Outcome::NotUnderstood.put(&mut self.outcome);
+                let text =
+                    format!("the migration to version {} failed: {reason}", before.version + 1);
+                self.outcome.extend(text.bytes());
+                return Ok(());
+            }
             self.history.note_raise(context.index, context.setting.time, context.version());
             self.has_called();
         }
+        Outcome::done(self.context.index).put(&mut self.outcome);
         Ok(())
     }
 
+    /// Returns what follows the message of a panic or an error: which call of this entry has failed,
+    /// and what to do.
     #[cold]
-    fn explain_panic(&self, entry: &[u8], message: &str) -> ! {
+    pub(crate) fn explain(&self, entry: &[u8], is_panic: bool) -> String {
         let (index, name) = (self.context.index, M::NAME);
         let call = describe::call::<M>(entry, self.place);
-        let advice = self.recipe.controls.skips.advice(Skip::new(index, self.place, entry));
-        panic!("{message}; `{name}` was applying entry {index}, {call}{advice}")
-    }
-
-    /// Returns the outcome of a query. If the program panics, the outcome says so. Only a machine
-    /// on disk can return an error.
-    ///
-    /// # Errors
-    /// That of a machine on disk.
-    pub(crate) fn query(&self, query: &[u8]) -> DiskResult<Bytes> {
-        let mut outcome = Vec::with_capacity(32);
-        match Message::parse(query) {
-            Some(Message::Query { machine, mut query }) if machine == M::NAME.as_bytes() => {
-                Outcome::done(Index(0)).put(&mut outcome);
-                let (head, query) = (outcome.len(), query.next());
-                match catch_unwind(AssertUnwindSafe(|| self.answer(query, &mut outcome))) {
-                    Ok(answered) => answered?,
-                    Err(panic) => {
-                        outcome.truncate(head);
-                        let text: String =
-                            panic_text(&*panic).chars().take(MAX_PANIC_TEXT).collect();
-                        Item::Unwritable.put(&mut outcome);
-                        Item::Value(text.as_bytes()).put(&mut outcome);
-                    }
-                }
-            }
-            Some(Message::Query { .. }) => Outcome::WrongMachine.put(&mut outcome),
-            _ => self.history.answer(M::NAME, query, &mut outcome),
-        }
-        Ok(outcome.into())
-    }
-
-    fn answer(&self, query: Option<Item<'_>>, outcome: &mut Vec<u8>) -> DiskResult {
-        match query {
-            Some(Item::Value(query)) => match decode(query) {
-                Ok(query) => wire::put_result(&M::call_query(&self.state, query)?, outcome),
-                Err(_) => Item::Unreadable.put(outcome),
-            },
-            Some(_) => Item::Unreadable.put(outcome),
-            None => {}
-        }
-        Ok(())
+        let advice =
+            self.recipe.controls.skips.advice(Skip::new(index, self.place, entry), is_panic);
+        format!("; `{name}` was applying entry {index}, {call}{advice}")
     }
 }
 

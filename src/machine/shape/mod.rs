@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `trace.rs` | finds the shape of a type, from its `Deserialize` |
 //! | `sample.rs` | makes up the values that tracing has to get past |
+//! | `round_trip.rs` | checks that made-up values survive their encoding |
 //! | `examples.rs` | collects real values, where those are refused |
 //! | `compare.rs` | says why one shape cannot read what another wrote |
 //! | `variants/` | finds the variants in an encoded value |
@@ -22,6 +23,7 @@
 
 mod compare;
 mod examples;
+mod round_trip;
 mod sample;
 #[cfg(test)]
 mod tests;
@@ -34,6 +36,8 @@ use crate::fields::as_of;
 use crate::machine::AnyMachine;
 
 pub use examples::{Collector, Examples};
+pub use round_trip::check_encoding;
+pub(crate) use round_trip::{check_type, is_suspect};
 
 /// The shapes of all types of a state machine. Their JSON is stored, so they can only gain
 /// variants.

@@ -1,12 +1,14 @@
 //! This module makes up values for tracing the shape of a type. To see an element of a tuple, a
 //! probe has to supply the elements before it. Types may validate those, so there are several
-//! samples to try.
+//! samples to try. With [`Dice`], a sample varies in every part, for checking the encoding.
 //!
 //! A type may also panic at a sample. Where that would abort the process, a cautious sample is
 //! used: it gives values only to serde's own and to derived code, which return errors.
 
 use std::any::type_name;
+use std::cell::{Cell, RefCell};
 
+use jangada_files::internal::checksum::mix;
 use serde::de::value::{Error, U32Deserializer};
 use serde::de::{self, DeserializeSeed, Deserializer, Error as _, Visitor};
 
@@ -29,19 +31,68 @@ pub(super) const SAMPLES: usize = TEXTS.len();
 /// end.
 const MAX_DEPTH: usize = 16;
 
-/// A deserializer that has a small value of any type.
-#[derive(Clone, Copy)]
-pub(super) struct Sample {
-    number: usize,
-    depth: usize,
-    is_cautious: bool,
-    /// The name of the type that is being deserialized.
-    receiver: &'static str,
+/// Below this depth, options and collections are empty.
+const MAX_FILLED_DEPTH: usize = 12;
+
+/// The pseudo-random choices of a sample. They are recorded, so that a sample which a type refuses
+/// can be tried again with only its last choice changed.
+#[derive(Default)]
+pub(super) struct Dice {
+    rolls: RefCell<Vec<u64>>,
+    used: Cell<usize>,
+    count: Cell<u64>,
+    /// A type that has asked for a self-describing format, after the struct or enum that has it.
+    pub(super) self_describing: Cell<Option<(&'static str, &'static str)>>,
 }
 
-impl Sample {
+impl Dice {
+    fn roll(&self, sides: usize) -> usize {
+        let (rolls, at) = (&mut *self.rolls.borrow_mut(), self.used.replace(self.used.get() + 1));
+        if at == rolls.len() {
+            rolls.push(mix(mix(self.count.replace(self.count.get() + 1), 1), 2) >> 32);
+        }
+        (rolls[at] as usize).checked_rem(sides).unwrap_or(0)
+    }
+
+    pub(super) fn retry_last(&self) {
+        self.rolls.borrow_mut().truncate(self.used.take().saturating_sub(1));
+    }
+
+    pub(super) fn begin_anew(&self) {
+        self.used.set(0);
+        self.retry_last();
+    }
+}
+
+/// A deserializer that has a small value of any type.
+#[derive(Clone, Copy)]
+pub(super) struct Sample<'a> {
+    number: usize,
+    dice: Option<&'a Dice>,
+    depth: usize,
+    is_cautious: bool,
+    /// The name of the type that is being deserialized, and of the struct or enum that has it.
+    receiver: &'static str,
+    owner: &'static str,
+}
+
+impl<'a> Sample<'a> {
     pub(super) fn new(number: usize, is_cautious: bool) -> Self {
-        Self { number, depth: 0, is_cautious, receiver: "" }
+        Self { number, dice: None, depth: 0, is_cautious, receiver: "", owner: "" }
+    }
+
+    pub(super) fn rolled(dice: &'a Dice) -> Self {
+        Self { dice: Some(dice), ..Self::new(0, cfg!(panic = "abort")) }
+    }
+
+    /// Returns a number below `sides`: a roll of the dice, or without dice the `usual` one.
+    fn choose(self, sides: usize, usual: usize) -> usize {
+        self.dice.map_or(usual, |dice| dice.roll(sides))
+    }
+
+    /// Returns how many elements an option or a collection has.
+    fn length(self) -> usize {
+        if self.depth < MAX_FILLED_DEPTH { self.choose(4, 0).min(1) } else { 0 }
     }
 
     pub(super) fn give_to<'de, T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
@@ -80,21 +131,44 @@ macro_rules! constant {
     )*};
 }
 
-impl<'de> Deserializer<'de> for Sample {
+macro_rules! integers {
+    ($($method:ident),*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+            self.admit(visitor)?.visit_u8(self.choose(2, usize::from(self.number != 1)) as u8)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for Sample<'_> {
     type Error = Error;
 
-    constant!(deserialize_bool: visit_bool(false), deserialize_char: visit_char('a'));
-    constant!(deserialize_unit: visit_unit(), deserialize_option: visit_none());
+    constant!(deserialize_char: visit_char('a'), deserialize_unit: visit_unit());
     constant!(deserialize_i128: visit_i128(1), deserialize_u128: visit_u128(1));
     constant!(deserialize_f32: visit_f32(1.0), deserialize_f64: visit_f64(1.0));
-    serde::forward_to_deserialize_any!(i8 i16 i32 i64 u8 u16 u32 u64 identifier ignored_any);
+    integers!(deserialize_i8, deserialize_i16, deserialize_i32, deserialize_i64);
+    integers!(deserialize_u8, deserialize_u16, deserialize_u32, deserialize_u64);
+    serde::forward_to_deserialize_any!(identifier ignored_any);
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.admit(visitor)?.visit_u8(u8::from(self.number != 1))
+        let Some(dice) = self.dice else { return self.deserialize_u8(visitor) };
+        dice.self_describing.set(Some((self.owner, self.receiver)));
+        Err(Error::custom("postcard is not self-describing"))
+    }
+
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.admit(visitor)?.visit_bool(self.choose(2, 0) == 1)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.length() {
+            0 => self.admit(visitor)?.visit_none(),
+            _ => self.admit(visitor)?.visit_some(self.deeper()?),
+        }
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.admit(visitor)?.visit_borrowed_str(TEXTS[self.number])
+        let text = TEXTS.get(self.choose(SAMPLES + 2, self.number));
+        self.admit(visitor)?.visit_borrowed_str(text.unwrap_or(&""))
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -102,7 +176,8 @@ impl<'de> Deserializer<'de> for Sample {
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.admit(visitor)?.visit_borrowed_bytes(&[1; 32][..BYTES[self.number % BYTES.len()]])
+        let length = BYTES.get(self.choose(BYTES.len() + 1, self.number % BYTES.len()));
+        self.admit(visitor)?.visit_borrowed_bytes(&[1; 32][..*length.unwrap_or(&0)])
     }
 
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -126,7 +201,7 @@ impl<'de> Deserializer<'de> for Sample {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.repeated(0, visitor)
+        self.repeated(self.length(), visitor)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, it: V) -> Result<V::Value, Error> {
@@ -143,27 +218,27 @@ impl<'de> Deserializer<'de> for Sample {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.admit(visitor)?
-            .visit_map(de::value::MapDeserializer::new(std::iter::empty::<((), ())>()))
+        self.admit(visitor)?.visit_map(Repeated { sample: self.deeper()?, left: self.length() })
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
-        _: &str,
+        owner: &'static str,
         fields: &[&str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.repeated(fields.len(), visitor)
+        Self { owner, ..self }.repeated(fields.len(), visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
         self,
-        _: &str,
+        owner: &'static str,
         variants: &[&str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let variant = self.number.checked_rem(variants.len()).unwrap_or(0) as u32;
-        self.admit(visitor)?.visit_enum(Variant(variant, self.deeper()?))
+        let usual = self.number.checked_rem(variants.len()).unwrap_or(0);
+        let variant = self.choose(variants.len(), usual) as u32;
+        self.admit(visitor)?.visit_enum(Variant(variant, Self { owner, ..self.deeper()? }))
     }
 
     fn is_human_readable(&self) -> bool {
@@ -171,12 +246,12 @@ impl<'de> Deserializer<'de> for Sample {
     }
 }
 
-struct Repeated {
-    sample: Sample,
+struct Repeated<'a> {
+    sample: Sample<'a>,
     left: usize,
 }
 
-impl<'de> de::SeqAccess<'de> for Repeated {
+impl<'de> de::SeqAccess<'de> for Repeated<'_> {
     type Error = Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(
@@ -189,18 +264,33 @@ impl<'de> de::SeqAccess<'de> for Repeated {
     }
 }
 
-struct Variant(u32, Sample);
-
-impl<'de> de::EnumAccess<'de> for Variant {
+impl<'de> de::MapAccess<'de> for Repeated<'_> {
     type Error = Error;
-    type Variant = Sample;
 
-    fn variant_seed<K: DeserializeSeed<'de>>(self, seed: K) -> Result<(K::Value, Sample), Error> {
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, it: K) -> Result<Option<K::Value>, Error> {
+        de::SeqAccess::next_element_seed(self, it)
+    }
+
+    fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
+        self.sample.give_to(seed)
+    }
+}
+
+struct Variant<'a>(u32, Sample<'a>);
+
+impl<'a, 'de> de::EnumAccess<'de> for Variant<'a> {
+    type Error = Error;
+    type Variant = Sample<'a>;
+
+    fn variant_seed<K: DeserializeSeed<'de>>(
+        self,
+        seed: K,
+    ) -> Result<(K::Value, Sample<'a>), Error> {
         Ok((seed.deserialize(U32Deserializer::<Error>::new(self.0))?, self.1))
     }
 }
 
-impl<'de> de::VariantAccess<'de> for Sample {
+impl<'de> de::VariantAccess<'de> for Sample<'_> {
     type Error = Error;
 
     fn unit_variant(self) -> Result<(), Error> {

@@ -74,6 +74,17 @@ fn format_2_is_as_in_its_golden_files() {
 }
 
 #[test]
+fn format_3_is_as_in_its_golden_files() {
+    let mut copy = Replica::of::<Tally>();
+    let entry = wire::renumbered(1 << 40, &request(1, 1, &[add("pad")]));
+    copy.apply(&entry);
+    let (hash, snapshot) = (copy.machine.state_hash().unwrap(), copy.chunks().concat());
+    assert_golden("renumbered-v3.bin", &[&entry[..], &hash.to_le_bytes()].concat());
+    assert_golden("snapshot-v3.bin", &snapshot);
+    assert_eq!(copy.restored(&[snapshot.into()]).unwrap().machine.state_hash(), Some(hash));
+}
+
+#[test]
 fn a_snapshot_of_something_else_is_refused_with_the_reason() {
     let (tally, loose) = (Replica::of::<Tally>(), Replica::of::<Loose>());
     let reason = |copy: &Replica, chunks: &[Bytes]| copy.restored(chunks).err().unwrap();
@@ -89,7 +100,7 @@ fn a_snapshot_of_something_else_is_refused_with_the_reason() {
     assert!(
         reason(&tally, &["files".into()]).contains("does not belong to the state machine `tally`")
     );
-    assert!(reason(&tally, &["jangada machine\n\x03".into()]).contains("has format 3"));
+    assert!(reason(&tally, &["jangada machine\n\x04".into()]).contains("has format 4"));
     let damaged = [chunks[0].clone(), Bytes::from_static(&[9, 9])];
     assert!(reason(&tally, &damaged).contains("cannot read the state of `tally`"));
 }

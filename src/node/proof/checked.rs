@@ -2,29 +2,30 @@
 //! machine's hashes with the journal and with the evidence of other nodes. If they agree, it lets
 //! the node serve client calls, and from then on writes the journal.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::io::ErrorKind::{QuotaExceeded, StorageFull};
-use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::Bytes;
-use jangada_engine::internal::{Checkpoint, ExportedChunks, Gate, MachineOpener, OpenMachine};
+use jangada_engine::internal::{
+    Checkpoint, DetachedQuery, ExportedChunks, Gate, MachineOpener, OpenMachine, Rebuild,
+    panic_text,
+};
 use jangada_machine::AnyMachine;
-use jangada_machine::internal::{Collector, Controls, Recipe, Shapes, describe_entry};
+use jangada_machine::internal::{Recipe, wire};
 use jangada_net::internal::lock;
-use jangada_raft::{Index, ServerId};
+use jangada_raft::Index;
 use uuid::Uuid;
 
-use super::difference::{Difference, HashSource, NEW_RULE};
-use super::inquiry::Evidence;
+use super::Proof;
+use super::audit::Scan;
+use super::difference::{NEW_RULE, other_records};
 use super::journal::{Journal, Mark};
-use super::program::{Program, Types, fingerprint};
+use super::program::fingerprint;
+use super::records::Records;
 use super::testimony::{Question, Testimony};
 use super::whole_hash::Marker;
-use super::{Proof, skip_file};
 
 pub(super) struct Opener<M: AnyMachine> {
     recipe: Recipe<M>,
@@ -36,116 +37,15 @@ struct Checked<M> {
     records: Records<M>,
 }
 
-/// All that outlasts a state which is replaced.
-struct Records<M> {
-    controls: Arc<Controls>,
-    proof: Arc<Proof>,
-    journal: Option<Journal>,
-    /// What the directory says, and the types that the cluster is known to have, which may be
-    /// newer.
-    program: Option<Program>,
-    types: Option<Types>,
-    /// Completes the shape of the command, if a part of it cannot be traced without a real one.
-    commands: Collector,
-    /// The marks that the state has not reached yet.
-    expected: BTreeMap<u64, Vec<(Mark, HashSource)>>,
-    /// The last command that was applied, or the entry at which the state was opened or restored.
-    at: u64,
-    /// The last entry that was applied. It is kept only while the gate is closed.
-    last_entry: Option<Bytes>,
-    /// The last entry after which the whole state was as expected.
-    same_until: u64,
-    is_importing: bool,
-    marker: Marker,
-    machine: PhantomData<fn() -> M>,
-}
-
 impl<M: AnyMachine> Opener<M> {
     pub(super) fn new(recipe: Recipe<M>, proof: Arc<Proof>) -> Self {
         Self { recipe, proof }
-    }
-
-    /// Reads the directory, and refuses a program whose types do not fit.
-    fn load(&self) -> Result<Records<M>, String> {
-        let Self { recipe: Recipe { controls, .. }, proof } = self;
-        let (folder, skip_file) = (proof.folder(), proof.data.join(skip_file::FILE));
-        controls.skips.add(&skip_file::read(&*proof.environment.files, &skip_file)?);
-        controls.skips.set_file(skip_file);
-        if !M::CHECKS_TYPES {
-            log::warn!(
-                "incompatible changes to the types of `{}` will not be detected: set its \
-                 `CHECKS_TYPES` to true (the default is false in a binary built with `panic = \
-                 \"abort\"`)",
-                M::NAME
-            );
-        }
-        if Shapes::of::<M>(M::VERSION) != Shapes::of::<M>(u32::MAX) {
-            return Err(format!(
-                "a `Since` or a `Before` in the state of `{}` names a version above the state \
-                 machine's `VERSION`, which is {}: increase `VERSION`, or correct the version of \
-                 the field",
-                M::NAME,
-                M::VERSION
-            ));
-        }
-        let program = Program::read(&folder)?;
-        let fingerprint = fingerprint::<M>(&proof.environment);
-        let is_same_program = fingerprint.is_some()
-            && program.as_ref().is_some_and(|it| it.fingerprint == fingerprint);
-        let types = program.as_ref().map(|it| it.types.clone());
-        let source = format!("in {}", proof.data.display());
-        let checked = types.iter().try_for_each(|types| types.check::<M>(&source));
-        checked.map_err(|why| format!("{why}. Nothing was changed"))?;
-        program.iter().for_each(|program| controls.skips.add(&program.skips));
-
-        let prepared = folder.ensure_dir().and_then(|()| Journal::finish_salvage(&folder));
-        let (journal, marks) = match prepared.and_then(|()| Journal::open(&folder)) {
-            Ok((journal, marks)) => (Some(journal), marks),
-            // A node must start on a full disk.
-            Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => Default::default(),
-            Err(error) => return Err(format!("cannot use {}: {error}", folder.path().display())),
-        };
-        let last_whole = marks.values().rfind(|mark| mark.whole.is_some());
-        let own = Testimony {
-            version: M::VERSION,
-            in_force: types.as_ref().map_or(1, |it| it.in_force),
-            is_proven: false,
-            fingerprint: fingerprint.clone(),
-            marks: last_whole.into_iter().chain(marks.values().last()).copied().collect(),
-            types: types.clone(),
-            skips: controls.skips.all(),
-        };
-        let predecessor = program.as_ref().and_then(|it| it.predecessor_of(fingerprint.as_ref()));
-        proof.rollout.fingerprints.get_or_init(|| (fingerprint, predecessor));
-        if !is_same_program {
-            proof.rollout.begin();
-        }
-        lock(&proof.inquiry).begin(own, is_same_program);
-        let mut records = Records {
-            controls: controls.clone(),
-            proof: proof.clone(),
-            journal,
-            program,
-            types: None,
-            commands: controls.examples.in_commands::<M>(),
-            expected: BTreeMap::new(),
-            at: 0,
-            last_entry: None,
-            same_until: 0,
-            is_importing: false,
-            marker: Marker::new(),
-            machine: PhantomData,
-        };
-        let version = types.as_ref().map_or(1, |types| types.version);
-        records.expect(marks.into_values(), HashSource { node: None, version, is_same_program });
-        types.into_iter().for_each(|types| records.adopt(types, is_same_program));
-        Ok(records)
     }
 }
 
 impl<M: AnyMachine> MachineOpener for Opener<M> {
     fn open(&self, directory: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String> {
-        let records = self.load();
+        let records = Records::<M>::load(&self.recipe.controls, &self.proof);
         self.proof.loaded.send_replace(Some(records.as_ref().map(drop).map_err(String::clone)));
         let (records, mut recipe) = (records?, self.recipe.clone());
         recipe.rebuilds = !records.expected.is_empty()
@@ -153,7 +53,11 @@ impl<M: AnyMachine> MachineOpener for Opener<M> {
                 .program
                 .as_ref()
                 .is_some_and(|it| it.fingerprint != fingerprint::<M>(&self.proof.environment));
+        let is_new_binary = recipe.rebuilds;
         let mut checked = Checked { records, inner: M::opener(recipe).open(directory, cluster)? };
+        if is_new_binary && M::IS_ON_DISK {
+            checked.warn_of_uncommitted()?;
+        }
         checked.restored(checked.inner.checkpoint().index)?;
         Ok(Box::new(checked))
     }
@@ -170,6 +74,33 @@ impl<M: AnyMachine> MachineOpener for Opener<M> {
 impl<M: AnyMachine> Checked<M> {
     fn is_open(&self) -> bool {
         self.records.proof.is_open()
+    }
+
+    /// Warns if the previous binary has acknowledged commands that its database does not have.
+    fn warn_of_uncommitted(&mut self) -> Result<(), String> {
+        let committed = match self.inner.compare_rebuild(Index(0))? {
+            Rebuild::Awaits(index) => index,
+            _ => self.inner.checkpoint().index,
+        };
+        if let Some(last) = self.records.expected.keys().last().filter(|it| **it > committed.0) {
+            log::warn!(
+                "the previous binary was not stopped cleanly, so this one applies entries {} to \
+                 {last} again. It can verify only their replies, until it compares its records \
+                 with those of other nodes. Call `Node::stop` before an upgrade",
+                committed.next()
+            );
+        }
+        Ok(())
+    }
+
+    /// Hashes some more records for the audit.
+    fn scan(&self) {
+        let step = self.inner.continue_scan();
+        let own = &mut *lock(&self.records.proof.audit.own);
+        (own.is_running, own.hash) = (step == Ok(None), step.clone().ok().flatten());
+        if let Err(reason) = step {
+            log::warn!("cannot compare the records with those of other nodes: {reason}");
+        }
     }
 
     fn restored(&mut self, index: Index) -> Result<(), String> {
@@ -197,8 +128,15 @@ impl<M: AnyMachine> Checked<M> {
         }
         let has_enough = self.records.take_evidence()?;
         self.compare(applied)?;
-        if let Some((last, _)) = self.records.expected.last_key_value() {
-            return self.records.check_reachable(*last);
+        let awaited = match self.inner.compare_rebuild(Index(applied))? {
+            Rebuild::Differs(index) => {
+                return Err(other_records(M::NAME, index, self.records.proof.folder().path()));
+            }
+            Rebuild::Awaits(index) => Some(index.0),
+            Rebuild::Done => None,
+        };
+        if let Some(last) = self.records.expected.keys().last().copied().max(awaited) {
+            return self.records.check_reachable(last);
         }
         if has_enough && lock(&self.records.proof.inquiry).has_replayed(applied) {
             self.record(false);
@@ -250,12 +188,20 @@ impl<M: AnyMachine> Checked<M> {
         if !records.proof.is_open() || records.are_types_outdated() {
             records.write_program();
         }
+        if records.is_salvaged && !records.controls.is_renumbering() {
+            records.is_salvaged = false;
+            Journal::forget_salvage(&records.proof.folder());
+        }
     }
 
     fn testify(&self, question: Question) -> Testimony {
         let Records { controls, proof, journal, program, types, at, marker, .. } = &self.records;
         let marks = match question {
             Question::Version => Vec::new(),
+            Question::Scan => {
+                self.scan();
+                Vec::new()
+            }
             Question::State(id) => {
                 proof.rollout.expect_a_new_program(id);
                 marker.testify(&*self.inner, *at)
@@ -274,117 +220,17 @@ impl<M: AnyMachine> Checked<M> {
             marks,
             types: types.as_ref().filter(|_| matches!(question, Question::State(_))).cloned(),
             skips: controls.skips.all(),
+            scan: Some(*lock(&proof.audit.own)),
         }
     }
 }
 
-impl<M: AnyMachine> Records<M> {
-    /// Takes what other nodes have said. Returns whether that is all.
-    fn take_evidence(&mut self) -> Result<bool, String> {
-        let (evidence, has_enough) = lock(&self.proof.inquiry).take();
-        for (from, evidence) in evidence {
-            let old_release = HashSource { node: Some(from), version: 1, is_same_program: false };
-            match evidence {
-                Evidence::Hash(mark) => self.expect([mark], old_release),
-                Evidence::Testimony(testimony) => self.take_testimony(from, *testimony)?,
-            }
-        }
-        if has_enough {
-            lock(&self.proof.inquiry).release();
-        }
-        Ok(has_enough)
-    }
-
-    fn take_testimony(&mut self, from: ServerId, testimony: Testimony) -> Result<(), String> {
-        let is_same_program = testimony.is_proven
-            && testimony.fingerprint == fingerprint::<M>(&self.proof.environment);
-        let version = testimony.types.as_ref().map_or(1, |types| types.version);
-        if let Some(types) = testimony.types {
-            types.check::<M>(&format!("that {from} has"))?;
-            self.adopt(types, is_same_program);
-        }
-        self.controls.skips.add(&testimony.skips);
-        self.expect(testimony.marks, HashSource { node: Some(from), version, is_same_program });
-        Ok(())
-    }
-
-    fn expect(&mut self, marks: impl IntoIterator<Item = Mark>, hash_source: HashSource) {
-        for mark in marks {
-            self.expected.entry(mark.index).or_default().push((mark, hash_source));
-        }
-    }
-
-    /// Takes the types that the directory or another node has, which fit this program.
-    fn adopt(&mut self, types: Types, is_same_program: bool) {
-        let types = if is_same_program { types } else { types.for_a_successor() };
-        types.shapes.examples.iter().for_each(|example| _ = self.controls.examples.add(example));
-        self.commands = self.controls.examples.in_commands::<M>();
-        // The earliest program at the latest version in force has the fewest commands.
-        let rank = |it: &Types| (it.in_force, Reverse(it.fallback.version));
-        if self.types.as_ref().is_none_or(|own| rank(&types) > rank(own)) {
-            self.controls.succeed(types.fallback.version, &types.fallback.command);
-            self.types = Some(types);
-        }
-    }
-
-    /// Fails if the state can never get to this entry.
-    fn check_reachable(&self, last: u64) -> Result<(), String> {
-        match lock(&self.proof.inquiry).end_of_log {
-            Some(end) if end.0 < last => Err(format!(
-                "entry {last} was acknowledged, but the log ends at entry {end}: it was replaced \
-                 by an older copy, or the cluster was bootstrapped again. If that is intended, \
-                 remove {} on every node",
-                self.proof.folder().path().display()
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    fn are_types_outdated(&self) -> bool {
-        let now = (self.controls.version(), self.controls.examples.count());
-        self.types.as_ref().is_none_or(|it| (it.in_force, it.shapes.examples.len()) != now)
-    }
-
-    fn write_program(&mut self) {
-        let Self { controls, proof, .. } = self;
-        let mut types = Types::of::<M>(
-            controls.version(),
-            controls.examples.all(),
-            self.types.as_ref().map(|it| it.fallback.clone()),
-        );
-        // A program that cannot trace its types leaves the known ones for the next that can.
-        if let Some(known) =
-            self.types.take().filter(|it| !M::CHECKS_TYPES && it.in_force == types.in_force)
-        {
-            let examples = std::mem::replace(&mut types.shapes, known.shapes).examples;
-            types.shapes.examples = examples;
-        }
-        let (fingerprint, predecessor) =
-            proof.rollout.fingerprints.get().cloned().unwrap_or_default();
-        let same = self.program.as_ref().filter(|it| it.fingerprint == fingerprint);
-        let (proven_up_to, skips) =
-            (same.map_or(self.at, |it| it.proven_up_to), controls.skips.all());
-        let program =
-            Program { fingerprint, predecessor, proven_up_to, skips, types: types.clone() };
-        if self.program.as_ref() != Some(&program)
-            && let Err(error) = program.write(&proof.folder())
-        {
-            log::warn!("cannot write to {}: {error}", proof.folder().path().display());
-        }
-        (self.program, self.types) = (Some(program), Some(types));
-    }
-
-    fn difference_from(&self, hash_source: HashSource) -> Difference {
-        Difference {
-            machine: M::NAME,
-            hash_source,
-            index: self.at,
-            commands: self.last_entry.as_ref().map(|entry| describe_entry::<M>(entry)),
-            first: self.same_until + 1,
-            has_skips: !self.controls.skips.all().is_empty(),
-            folder: self.proof.folder().path().to_owned(),
-        }
-    }
+/// Runs a part of an export, and reports its error or panic.
+fn exporting<T>(proof: &Proof, work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    let done = catch_unwind(AssertUnwindSafe(work));
+    let done =
+        done.unwrap_or_else(|it| Err(format!("the export has panicked: {}", panic_text(&*it))));
+    done.map_err(|reason| proof.note_failed_snapshot(&reason))
 }
 
 impl<M: AnyMachine> OpenMachine for Checked<M> {
@@ -403,16 +249,26 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
         commands.look_at_entry(entry);
         let outcome = self.inner.apply(index, entry)?;
         self.records.at = index.0;
+        if M::IS_ON_DISK && *entry == wire::AUDIT && self.is_open() {
+            self.inner.begin_scan(index)?;
+            *lock(&self.records.proof.audit.own) =
+                Scan { index: index.0, is_running: true, hash: None };
+        }
         self.advance(index.0).map(|()| outcome)
     }
 
     fn check_state(&mut self, applied: Index) -> Result<(), String> {
         if let Some((index, elder)) = self.records.proof.rollout.refuted.get() {
+            self.inner.mark_diverged();
             return Err(format!(
                 "after entry {index}, its state or its replies differ from those of {elder}, \
                  which runs the previous binary: this binary has changed a rule without a \
                  version. Roll back to the previous binary. {NEW_RULE}"
             ));
+        }
+        if let Some(failure) = self.records.proof.audit.failure.get() {
+            self.inner.mark_diverged();
+            return Err(failure.clone());
         }
         let is_complete = !self.records.proof.is_incomplete.load(SeqCst);
         match self.is_open() {
@@ -422,12 +278,17 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
         }
     }
 
+    fn mark_diverged(&mut self) {
+        self.records.is_diverged = true;
+        self.inner.mark_diverged();
+    }
+
     fn may_commit(&self) -> bool {
-        self.is_open()
+        self.is_open() && !self.records.is_diverged
     }
 
     fn close(&mut self) {
-        if self.is_open() && !self.records.is_importing {
+        if self.may_commit() && !self.records.is_importing {
             self.record(true);
             let _ = Journal::sync(&self.records.proof.folder());
         }
@@ -448,6 +309,10 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
         }
     }
 
+    fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String> {
+        self.inner.detach_query(query)
+    }
+
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
         self.inner.commit(checkpoint)?;
         match std::mem::take(&mut self.records.is_importing) {
@@ -457,7 +322,10 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
     }
 
     fn export(&self) -> Result<ExportedChunks, String> {
-        self.inner.export()
+        let proof = self.records.proof.clone();
+        let mut chunks = exporting(&proof, || self.inner.export())?;
+        let next = move || exporting(&proof, || chunks.next().transpose()).transpose();
+        Ok(Box::new(std::iter::from_fn(next)))
     }
 
     fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {

@@ -2,9 +2,9 @@
 //! message, which names the likely cause and says what to do.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use jangada_raft::ServerId;
+use jangada_raft::{Index, ServerId};
 
 /// How to change a rule.
 pub(crate) const NEW_RULE: &str = "To change how commands are applied, increase the state \
@@ -19,6 +19,19 @@ pub(super) struct HashSource {
     /// The `VERSION` of the program that has computed it, and whether that is this program.
     pub(super) version: u32,
     pub(super) is_same_program: bool,
+}
+
+/// Returns the error for a `DiskMachine` that was rebuilt up to this entry with other records.
+/// `folder` is that of the journal.
+pub(super) fn other_records(machine: &str, index: Index, folder: &Path) -> String {
+    format!(
+        "this binary would change the past of `{machine}` by replaying the log: after entry \
+         {index}, its records are not those in this node's database. No data was changed, and no \
+         request was served: roll back to the previous binary. {NEW_RULE}. If no rule has changed, \
+         `apply` or `migrate` uses a clock or a random number, or `import` loses data. To keep the \
+         database as it is and start without this check, remove {}",
+        folder.display()
+    )
 }
 
 /// A hash that the replay has not reached again.
@@ -59,6 +72,7 @@ impl fmt::Display for Difference {
             write!(f, ". {NEW_RULE}. If neither a rule nor `state_hash` has changed,")?;
         }
         f.write_str(" its arguments differ, or `apply` or `migrate` is not deterministic")?;
+        f.write_str(", or its snapshot does not restore the state exactly")?;
         if self.has_skips {
             f.write_str(", or the file `skip` leaves out a command that was acknowledged")?;
         }

@@ -21,6 +21,8 @@ use serde::{Deserialize, Serialize};
 const FILE: &str = "hashes-1";
 /// `salvage` leaves this file, with the index of the last entry that it has saved.
 const SALVAGED: &str = "salvaged";
+/// That file has this name from the first start until `Context::index` has jumped.
+const RENUMBER: &str = "renumber-1";
 const SLOTS: u64 = 1 << 15;
 const SLOT_BYTES: usize = 32;
 const FILE_BYTES: usize = SLOTS as usize * SLOT_BYTES;
@@ -76,15 +78,26 @@ impl Journal {
         file.sync_data()
     }
 
-    /// Drops the marks of the entries that a salvage has lost, if the folder comes from one.
-    pub(super) fn finish_salvage(folder: &DataPath) -> io::Result<()> {
-        let last = match folder.join(SALVAGED).read_to_string() {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            text => text?.trim().parse().map_err(io::Error::other)?,
+    /// Drops the marks of the entries that a salvage has lost, if the folder comes from one. Returns
+    /// the last entry that it has saved, until [`forget_salvage`](Self::forget_salvage).
+    pub(super) fn finish_salvage(folder: &DataPath) -> io::Result<Option<u64>> {
+        let read = |name| match folder.join(name).read_to_string() {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            text => text?.trim().parse().map(Some).map_err(io::Error::other),
         };
-        Self::truncate(folder, last)?;
-        folder.join(SALVAGED).remove_file()?;
-        folder.sync_dir()
+        if let Some(last) = read(SALVAGED)? {
+            Self::truncate(folder, last)?;
+            folder.join(RENUMBER).replace(&format!("{last}\n"))?;
+            folder.sync_dir()?;
+            folder.join(SALVAGED).remove_file()?;
+            folder.sync_dir()?;
+        }
+        read(RENUMBER)
+    }
+
+    /// Records that `Context::index` has jumped. If this fails, it only jumps again.
+    pub(super) fn forget_salvage(folder: &DataPath) {
+        let _ = folder.join(RENUMBER).remove_file();
     }
 
     /// Makes the journal in a folder durable.

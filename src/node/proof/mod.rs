@@ -20,8 +20,9 @@
 //! voters that are down.
 //!
 //! The proof has limits. The whole state is hashed for at most 2% of the time, so after `kill -9` a
-//! change that no reply shows may go unnoticed in the last commands. A `DiskMachine` is compared by
-//! its replies alone. A node without a leader can replay nothing; if its binary is the same as
+//! change that no reply shows may go unnoticed in the last commands. A small `DiskMachine` is
+//! rebuilt, and its records are compared as of its last commit; after that commit, and in a large
+//! one, only the replies are, until the next audit. A node without a leader can replay nothing; if its binary is the same as
 //! before, it answers stale queries from its snapshot after 2 s.
 //!
 //! | file | contents |
@@ -31,17 +32,21 @@
 //! | `skip_file.rs` | the commands that an operator has left out |
 //! | `testimony.rs` | what nodes tell each other |
 //! | `inquiry.rs` | decides whether the evidence is complete |
+//! | `records.rs` | reads and writes those files, and takes the evidence |
 //! | `checked.rs` | compares and records hashes, on the state machine's thread |
 //! | `whole_hash.rs` | limits the time for hashing the whole state |
 //! | `difference.rs` | says what to do if a hash differs |
 //! | `tasks.rs` | asks the other nodes, on the server's thread |
 //! | `rollout.rs` | confirms replies while the nodes run different binaries |
+//! | `audit.rs` | compares the records of `DiskMachine`s while they serve |
 
+mod audit;
 mod checked;
 mod difference;
 mod inquiry;
 mod journal;
 mod program;
+mod records;
 mod rollout;
 mod skip_file;
 mod tasks;
@@ -64,6 +69,7 @@ use jangada_raft::{Index, ServerId};
 use jangada_storage::internal::DataPath;
 use tokio::sync::watch;
 
+use audit::Audit;
 pub(crate) use difference::NEW_RULE;
 use inquiry::Inquiry;
 use journal::Journal;
@@ -86,6 +92,9 @@ pub(crate) struct Proof {
     is_incomplete: AtomicBool,
     inquiry: Mutex<Inquiry>,
     rollout: Rollout,
+    audit: Audit,
+    /// How many snapshots have failed, and why the last one has.
+    failed_snapshots: Mutex<(u64, String)>,
     /// Set when the directory has been read: to why the program is refused, if it is.
     loaded: watch::Sender<Option<Result<(), String>>>,
 }
@@ -105,6 +114,8 @@ impl Proof {
             is_incomplete: AtomicBool::default(),
             inquiry: Mutex::default(),
             rollout: Rollout::default(),
+            audit: Audit::default(),
+            failed_snapshots: Mutex::default(),
             loaded: watch::Sender::default(),
         });
         let (mut recipe, files) = (Recipe::<M>::new(arguments), environment.files.clone());
@@ -150,6 +161,25 @@ impl Proof {
     pub(crate) fn is_refuted(&self) -> bool {
         self.rollout.refuted.get().is_some()
     }
+
+    /// Returns how many snapshots have failed, and why the last one has.
+    pub(crate) fn failed_snapshots(&self) -> (u64, String) {
+        lock(&self.failed_snapshots).clone()
+    }
+
+    /// Reports that the state cannot be exported, which does not stop the node.
+    fn note_failed_snapshot(&self, reason: &str) -> String {
+        let reason = format!(
+            "{reason}. The node keeps serving, but its log grows until a snapshot succeeds. If \
+             the fixed binary is refused because its hashes differ, stop all nodes, and remove {} \
+             on each",
+            self.folder().path().display()
+        );
+        log::error!("cannot take a snapshot: {reason}");
+        let failed = &mut *lock(&self.failed_snapshots);
+        *failed = (failed.0 + 1, reason.clone());
+        reason
+    }
 }
 
 impl Gate for Proof {
@@ -159,6 +189,10 @@ impl Gate for Proof {
 
     fn reason(&self) -> String {
         lock(&self.inquiry).reason(&self.data.join(FOLDER))
+    }
+
+    fn warning(&self) -> Option<String> {
+        lock(&self.audit.warning).clone()
     }
 
     fn applies_up_to(&self) -> Index {

@@ -114,6 +114,20 @@ impl Rollout {
             || self.is(id, Relation::Predecessor) && self.elders() == Elders::InStep
     }
 
+    /// Whether a node runs this binary or the one that it has replaced.
+    pub(super) fn is_known_binary(&self, id: ServerId) -> bool {
+        self.is(id, Relation::Same) || self.is(id, Relation::Predecessor)
+    }
+
+    pub(super) fn is_uniform(&self) -> bool {
+        self.is_uniform.load(SeqCst)
+    }
+
+    /// Returns the index of the last command that was applied, or 0.
+    pub(super) fn last_command(&self) -> u64 {
+        lock(&self.latest).map_or(0, |mark| mark.index)
+    }
+
     fn is(&self, id: ServerId, relation: Relation) -> bool {
         lock(&self.others).get(&id) == Some(&relation)
     }
@@ -159,7 +173,7 @@ impl Rollout {
     }
 }
 
-/// Keeps track of the programs of the voters.
+/// Keeps track of the programs of the voters, and of their scans.
 pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
     let rollout = &proof.rollout;
     while let Some(seen) = handle.observe().await {
@@ -170,15 +184,19 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
                 (id, timeout(POLL_TIMEOUT, ask(&handle, id, Question::Version)).await)
             });
         }
-        let (was_open, mut elders) = (proof.is_open(), Vec::new());
+        let (was_open, mut elders, mut scans) = (proof.is_open(), Vec::new(), BTreeMap::new());
         while let Some(Ok((id, answer))) = asking.join_next().await {
             // A voter that does not answer keeps its last known program, with which it may come
             // back.
             if let Ok(Some(answer)) = answer {
                 lock(&rollout.others).insert(id, rollout.relation_to(&answer));
                 elders.extend(rollout.is(id, Relation::Predecessor).then_some(id));
+                if let Answer::Testimony(it) = answer {
+                    scans.extend(it.scan.map(|scan| (id, scan)));
+                }
             }
         }
+        *lock(&proof.audit.others) = scans;
         let (has_changed, is_complete) = {
             let others = &mut *lock(&rollout.others);
             others.retain(|id, _| voters.contains(id));

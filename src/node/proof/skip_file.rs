@@ -1,4 +1,4 @@
-//! An operator lists the commands that make the state machine panic in the file `skip` of the data
+//! An operator lists the commands that make the state machine fail in the file `skip` of the data
 //! directory. This module reads that file when the node starts.
 
 use std::io::ErrorKind;
@@ -23,7 +23,7 @@ pub(super) fn read(files: &dyn FileSystem, path: &Path) -> Result<Vec<Skip>, Str
         line.trim_matches(['`', '"', '\'']).parse().map_err(|()| {
             format!(
                 "{}, line {number}: {line:?} names no command; copy the line from the error of the \
-                 node that has panicked, as in `17.1.c0de`",
+                 node that has failed, as in `17.1.c0de`",
                 path.display()
             )
         })

@@ -9,12 +9,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use jangada_engine::internal::{Gate, ReplicaHandleBesideExt, ReplicaHandleExt};
 use jangada_engine::{Observation, ReplicaHandle};
+use jangada_machine::AnyMachine;
 use jangada_net::internal::lock;
 use jangada_raft::{RoleKind, ServerId};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Proof;
+use super::audit::audit;
 use super::inquiry::View;
 use super::journal::Journal;
 use super::rollout::{confirm_replies, follow_programs};
@@ -37,12 +39,15 @@ const COMPLETE_EVERY: Duration = Duration::from_millis(100);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 
 /// Starts the tasks of the proof, which end with the server's thread.
-pub(crate) fn start_proof_tasks(proof: Arc<Proof>, handle: &ReplicaHandle) {
+pub(crate) fn start_proof_tasks<M: AnyMachine>(proof: Arc<Proof>, handle: &ReplicaHandle) {
     let own = handle.clone();
     handle.run_beside(move || {
         spawn_local(keep_durable(proof.clone()));
         spawn_local(follow_programs(proof.clone(), own.clone()));
         spawn_local(confirm_replies(proof.clone(), own.clone()));
+        if M::IS_ON_DISK {
+            spawn_local(audit(proof.clone(), own.clone(), M::NAME));
+        }
         spawn_local(async move {
             prove(&proof, &own).await;
             loop {

@@ -10,6 +10,7 @@ use jangada_machine::internal::wire::{FOR_THE_NODE, Outcome};
 use jangada_raft::{Index, ServerId};
 use serde::{Deserialize, Serialize};
 
+use super::audit::Scan;
 use super::journal::Mark;
 use super::program::Types;
 
@@ -25,6 +26,8 @@ pub(crate) enum Question {
     State(ServerId),
     /// Asks, as a linearizable read, for the hash that the state has had after this entry.
     Hash(u64),
+    /// Asks this node to hash some more of its records.
+    Scan,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -39,6 +42,9 @@ pub(crate) struct Testimony {
     pub(super) marks: Vec<Mark>,
     pub(super) types: Option<Types>,
     pub(super) skips: Vec<Skip>,
+    /// The latest scan of a proven node. Release 0.1.1 has none.
+    #[serde(default)]
+    pub(super) scan: Option<Scan>,
 }
 
 pub(crate) enum Answer {
@@ -53,6 +59,7 @@ impl Question {
             [0] => Some(Self::Version),
             [1, id @ ..] => Some(Self::State(ServerId(u64::from_le_bytes(id.try_into().ok()?)))),
             [2, index @ ..] => Some(Self::Hash(u64::from_le_bytes(index.try_into().ok()?))),
+            [3] => Some(Self::Scan),
             _ => None,
         }
     }
@@ -62,6 +69,7 @@ impl Question {
             Self::Version => vec![0],
             Self::State(id) => [&[1], &id.0.to_le_bytes()[..]].concat(),
             Self::Hash(index) => [&[2], &index.to_le_bytes()[..]].concat(),
+            Self::Scan => vec![3],
         };
         [&FOR_THE_NODE[..], &question].concat().into()
     }
@@ -81,7 +89,7 @@ pub(crate) async fn ask(
 ) -> Option<Answer> {
     let query = question.encode();
     let consistency = match question {
-        Question::Version => Consistency::Stale,
+        Question::Version | Question::Scan => Consistency::Stale,
         Question::State(_) | Question::Hash(_) => Consistency::Linearizable,
     };
     let proposer = handle.proposer(node);

@@ -3,11 +3,17 @@
 //!
 //! tests/daemon/nodes.rs has the commands of the admin port, and TLS.
 
+mod advice;
+mod audits;
 mod backups;
 mod clones;
+mod encodings;
+mod identifiers;
 mod panics;
+mod queries;
 mod replays;
 mod shapes;
+mod table;
 mod upgrades;
 mod watches;
 
@@ -74,6 +80,10 @@ impl Site {
     /// Its own: an address that a node remembers may be that of another test by now.
     fn name(&self) -> String {
         self.0.path().display().to_string()
+    }
+
+    fn path(&self, below: &str) -> std::path::PathBuf {
+        self.0.path().join(below)
     }
 
     fn builder<M: AnyMachine>(&self, id: u64) -> Builder<M> {

@@ -35,11 +35,11 @@ impl Trio {
         Self(Site::new(), (1..=3).map(|id| (id, ANY.to_owned())).collect(), 40)
     }
 
-    pub(super) fn start<M: Machine>(&mut self, id: u64) -> Node<M> {
+    pub(super) fn start<M: AnyMachine>(&mut self, id: u64) -> Node<M> {
         self.try_start(id).unwrap()
     }
 
-    fn try_start<M: Machine>(&mut self, id: u64) -> Result<Node<M>, NodeError> {
+    fn try_start<M: AnyMachine>(&mut self, id: u64) -> Result<Node<M>, NodeError> {
         self.1.insert(id, ANY.to_owned());
         let builder = self.0.builder(id).members(self.1.clone()).snapshot_after(self.2, 1 << 20);
         builder.start_blocking().inspect(|node| drop(self.1.insert(id, node.address().to_owned())))
@@ -51,7 +51,7 @@ pub(super) fn patient<M: AnyMachine>(node: &Node<M>) -> BlockingClient<M> {
 }
 
 /// Returns the body of `/readyz`, unless the node is ready.
-fn unready<M: Machine>(node: &Node<M>) -> Option<String> {
+pub(super) fn unready<M: AnyMachine>(node: &Node<M>) -> Option<String> {
     use std::io::{Read, Write};
     let (mut socket, mut answer) =
         (TcpStream::connect(node.admin_address()).unwrap(), String::new());
@@ -74,7 +74,7 @@ pub(super) fn until(mut holds: impl FnMut() -> bool + Send) {
 }
 
 /// Waits until a node serves, and has applied all that the other has.
-pub(super) fn catch_up<M: Machine, O: Machine>(node: &Node<M>, other: &Node<O>) {
+pub(super) fn catch_up<M: AnyMachine, O: AnyMachine>(node: &Node<M>, other: &Node<O>) {
     let applied = wait(other.status()).unwrap().last_applied;
     until(|| unready(node).is_none() && wait(node.status()).unwrap().last_applied >= applied);
 }

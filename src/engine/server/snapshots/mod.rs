@@ -40,6 +40,8 @@ use super::{InputData, Server};
 use crate::messages::SnapshotReply;
 use crate::snapshot_transfer::SnapshotDownload;
 
+/// The pause after a snapshot that the state machine could not complete.
+const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(30);
 /// No further chunk is requested while this many bytes of chunks are waiting for an fsync.
 const MAX_UNSYNCED: usize = 4 << 20;
 /// If a chunk is not durable after this long, the disk is assumed to be full.
@@ -90,6 +92,8 @@ pub(super) struct Snapshots {
     last_check: (Index, Time),
     /// Whether the state machine does not support snapshots.
     unsupported: bool,
+    /// No automatic snapshot begins before this time, because the state machine has refused one.
+    paused_until: Time,
 }
 
 /// A snapshot of this server's state that is being taken.
@@ -356,6 +360,12 @@ impl Server {
                 let done = |it: &mut Snapshot| it.meta.last_included.index == index;
                 if self.snapshots.restoring.take_if(done).is_some() {
                     self.apply_committed();
+                }
+            }
+            SnapshotReply::Refused => {
+                self.snapshots.paused_until = self.clock.now() + RETRY_REFUSED_AFTER;
+                if self.snapshots.taking.is_some() {
+                    self.abort();
                 }
             }
             SnapshotReply::Invalid(reason) => self.failure = Some(StorageError::Snapshot(reason)),

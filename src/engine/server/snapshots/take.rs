@@ -30,7 +30,8 @@ impl Server {
         let clears = self.disk_space.cleared();
         let frees = clears <= applied && !self.snapshots.all_cover(clears)
             || self.may_help_full_peer(applied, now);
-        if *unsupported || (nothing_new && !quiet && !frees) || self.snapshots.is_busy() {
+        let is_paused = *unsupported || now < self.snapshots.paused_until;
+        if is_paused || (nothing_new && !quiet && !frees) || self.snapshots.is_busy() {
             return;
         }
         // A new snapshot would be aborted as too large and restarted in an endless loop.
@@ -90,6 +91,7 @@ impl Server {
         let applied = self.shared.applied();
         let is_possible = self.snapshots.are_automatic()
             && !self.snapshots.unsupported
+            && self.clock.now() >= self.snapshots.paused_until
             && !self.snapshots.is_busy()
             && self.node.snapshot_at(applied).is_some();
         let (_, unsaved) = self.node.log_since_snapshot(self.node.last_log().index);

@@ -127,7 +127,7 @@ impl Drop for StateMachineActor {
     fn drop(&mut self) {
         self.base().server.end.do_send(End);
         if let Driver::OnDisk(disk) = &self.driver {
-            disk.clear_if_diverged();
+            disk.mark_if_diverged();
         }
     }
 }

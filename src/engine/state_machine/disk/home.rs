@@ -42,7 +42,7 @@ pub(crate) struct SandboxHome {
 /// The way to a worker.
 pub(crate) enum Runner {
     /// The actor sends the next job when the last is done, so this has one at most, and a
-    /// [`Job::Clear`]. The thread closes the machine when this is dropped.
+    /// [`Job::MarkDiverged`]. The thread closes the machine when this is dropped.
     Thread(mpsc::UnboundedSender<Job>),
     Inline(Weak<SandboxHome>),
 }
@@ -94,6 +94,11 @@ impl MachineHome {
                 Ok((Runner::Inline(weak.clone()), home.open(&*opener, cluster)?))
             }
         }
+    }
+
+    /// Returns what starts further threads, if the process has any.
+    pub(crate) fn spawner(&self) -> Option<Spawner> {
+        if let Self::Directory(.., spawn) = self { Some(*spawn) } else { None }
     }
 
     /// Whether a thread still has the machine open.

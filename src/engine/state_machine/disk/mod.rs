@@ -37,7 +37,7 @@ pub trait MachineOpener: Send + Sync {
     }
 }
 
-/// A machine on disk. It is dropped after any error.
+/// A machine on disk. It is dropped after any error but that of an export.
 pub trait OpenMachine {
     /// Returns what was committed last.
     fn checkpoint(&self) -> Checkpoint;
@@ -64,6 +64,26 @@ pub trait OpenMachine {
         Ok(())
     }
 
+    /// Compares the state, which is that after this entry, with the one that it is to replace.
+    fn compare_rebuild(&mut self, _applied: Index) -> Result<Rebuild, String> {
+        Ok(Rebuild::Done)
+    }
+
+    /// Commits the state, which is that after this entry, and begins to hash its records.
+    fn begin_scan(&mut self, _applied: Index) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Hashes records for a few milliseconds. Returns their hash after the last one. An error ends
+    /// only the scan.
+    fn continue_scan(&self) -> Result<Option<u64>, String> {
+        Err("no scan is in progress".to_owned())
+    }
+
+    /// Records that the state differs from that of the other servers, so that the next start sets
+    /// it aside and builds another.
+    fn mark_diverged(&mut self) {}
+
     /// Whether what it has applied may be made durable.
     fn may_commit(&self) -> bool {
         true
@@ -81,6 +101,9 @@ pub trait OpenMachine {
     /// Answers a query, like [`StateMachine::query`](crate::StateMachine::query).
     fn query(&self, query: &Bytes) -> Result<Bytes, String>;
 
+    /// Begins a [long query](super::MachineControls::is_long), which another thread completes.
+    fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String>;
+
     /// Makes what was applied or imported durable, in one step with the checkpoint.
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String>;
 
@@ -93,6 +116,20 @@ pub trait OpenMachine {
     /// Adds the next chunk of an export to a machine that was empty. Until the next commit, the
     /// machine is empty when it is opened again.
     fn import(&mut self, chunk: &Bytes) -> Result<(), String>;
+}
+
+/// Returns the answer to a query, without using the machine.
+pub type DetachedQuery = Box<dyn FnOnce() -> Bytes + Send>;
+
+/// How a state that is rebuilt from the log compares with the one that it is to replace.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rebuild {
+    /// They are equal, or there is nothing to compare.
+    Done,
+    /// They can be compared after this entry.
+    Awaits(Index),
+    /// They differ after this entry.
+    Differs(Index),
 }
 
 /// The chunks of a snapshot, of at most 1 MiB each. An empty one says that another thread is still

@@ -2,24 +2,34 @@
 //! [`Job`] at a time and responds with [`Report`]s; the state machine actor decides which job comes
 //! next.
 
+use std::time::Duration;
+
 use actix::Message;
 use bytes::Bytes;
 use jangada_raft::{ChunkId, Entries, Entry, Index, Payload};
+use tokio::time::Instant;
 
-use super::{Checkpoint, ExportedChunks, OpenMachine, fingerprint};
+use super::{Checkpoint, DetachedQuery, ExportedChunks, OpenMachine, fingerprint};
 use crate::messages::Inspection;
+
+/// After this time, a job starts no further query, so that entries get their turn.
+const QUERY_SLICE: Duration = Duration::from_millis(20);
 
 /// What the actor has its worker do.
 pub(crate) enum Job {
     /// Apply the entries that follow the last one.
     Apply(Entries),
+    /// Answer some of these queries, beginning with the first.
     Query(Vec<Bytes>),
+    /// Begin a long query.
+    Detach(Bytes),
     Commit,
     CheckState,
     /// Commit, and begin a snapshot.
     Export,
     NextChunk,
-    /// Drop the state, for an import or because it is wrong.
+    MarkDiverged,
+    /// Drop the state, for an import.
     Clear,
     Import(Bytes),
     /// Commit what was imported, as the state after this entry.
@@ -41,8 +51,14 @@ pub(crate) enum Report {
     },
     /// The answer to the next query.
     Answered(Bytes),
+    /// The rest of the long query.
+    Detached(DetachedQuery),
+    /// The answer to the long query with this number. Its own thread reports this.
+    AnsweredLong(u64, Bytes),
     Committed,
     Exporting,
+    /// The snapshot cannot be completed. The state is intact.
+    ExportFailed(String),
     /// The next chunk of the snapshot; `None` after the last.
     Chunk(Option<(ChunkId, Bytes)>),
     /// The next chunk is not ready.
@@ -94,12 +110,19 @@ impl Worker {
                 }
             }
             Job::Query(queries) => {
+                let began = Instant::now();
                 for query in queries {
-                    if !report(Report::Answered(self.machine.query(&query)?)) {
+                    let answer = self.machine.query(&query)?;
+                    if !report(Report::Answered(answer)) || began.elapsed() >= QUERY_SLICE {
                         break;
                     }
                 }
             }
+            Job::Detach(query) => {
+                self.commit()?;
+                report(Report::Detached(self.machine.detach_query(&query)?));
+            }
+            Job::MarkDiverged => self.machine.mark_diverged(),
             Job::Commit => {
                 self.commit()?;
                 report(Report::Committed);
@@ -109,17 +132,18 @@ impl Worker {
                 self.export = None;
                 self.commit()?;
                 report(Report::Committed);
-                self.export = Some(self.machine.export()?);
-                report(Report::Exporting);
+                let export = self.machine.export().map(|chunks| self.export = Some(chunks));
+                report(export.map_or_else(Report::ExportFailed, |()| Report::Exporting));
             }
             Job::NextChunk => {
-                let chunk = self.export.as_mut().and_then(Iterator::next).transpose()?;
-                if chunk.is_none() {
+                let chunk = self.export.as_mut().and_then(Iterator::next).transpose();
+                if !matches!(chunk, Ok(Some(_))) {
                     self.export = None;
                 }
                 report(match chunk {
-                    Some(it) if it.is_empty() => Report::NoChunkYet,
-                    _ => Report::Chunk(chunk.map(|it| (ChunkId(blake3::hash(&it).into()), it))),
+                    Ok(Some(it)) if it.is_empty() => Report::NoChunkYet,
+                    Ok(it) => Report::Chunk(it.map(|it| (ChunkId(blake3::hash(&it).into()), it))),
+                    Err(reason) => Report::ExportFailed(reason),
                 });
             }
             Job::Clear => {

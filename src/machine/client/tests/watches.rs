@@ -53,7 +53,7 @@ fn a_skipped_command_is_no_change() {
     for (index, entry) in [(1, wire::open("diary")), (2, request)] {
         assert!(instance.apply(Index(index), &entry).is_ok());
     }
-    let outcome = instance.query(&page_from("diary", Cursor { index: 1, piece: 0 })).unwrap();
+    let outcome = instance.query(&page_from("diary", Cursor { index: 1, piece: 0 }));
     let Some(Outcome::Done { mut results, .. }) = Outcome::parse(&outcome) else { panic!() };
     let Some(Item::Value(page)) = results.next() else { panic!("no page") };
     let Ok(Page::Pieces { pieces, .. }) = decode(page) else { panic!("no pieces") };

@@ -20,6 +20,7 @@ use uuid::Uuid;
 
 use super::open::Opener;
 use super::{DiskMachine, DiskResult, OnDisk};
+use crate::tests::formats::assert_golden;
 use crate::value::{decode, encode};
 use crate::wire::{self, Item, Outcome};
 
@@ -216,16 +217,31 @@ fn foreign_and_truncated_snapshots_are_refused() {
     };
     let changed = |at: usize| {
         let mut head = chunks[0].to_vec();
-        head[at] += 2;
+        head[at] += 3;
         refusal(&[head.into()])
     };
     assert!(changed(4).contains("not written by a `DiskMachine`"));
-    assert!(changed(25).contains("has format 3"));
-    assert!(changed(27).contains("belongs to the state machine `lournal`"));
+    assert!(changed(25).contains("has format 4"));
+    assert!(changed(27).contains("belongs to the state machine `mournal`"));
     assert!(refusal(&[chunks[0].clone(), chunks[1].slice(..6)]).contains("ends in the middle"));
 }
 
 /// Directories and snapshots outlive the program: never change these files.
+#[test]
+fn format_3_and_the_hash_of_the_records_are_as_in_their_golden_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut machine = filled(directory.path(), &["a", "b"].map(str::to_owned));
+    machine.apply(Index(4), &wire::renumbered(1 << 40, &append(1, 3, "c"))).unwrap();
+    machine.begin_scan(Index(4)).unwrap();
+    assert_golden("records-hash.bin", &machine.continue_scan().unwrap().unwrap().to_le_bytes());
+    assert_golden("disk-snapshot-v3.bin", &exported(&*machine).concat());
+    let hash = machine.state_hash();
+    drop(machine);
+    let checkpoint = Journal::open(&directory.path().join("state")).unwrap().checkpoint.unwrap();
+    assert_golden("checkpoint-v3.bin", &checkpoint);
+    assert_eq!(open(directory.path()).state_hash(), hash);
+}
+
 #[test]
 fn format_1_is_read_and_written() {
     let (checkpoint, snapshot) = (include_bytes!("1.checkpoint"), include_bytes!("1.snapshot"));

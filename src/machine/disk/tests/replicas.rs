@@ -237,7 +237,8 @@ fn snapshots_go_from_thread_to_thread_and_are_repaired() {
 #[test]
 fn error_and_panic_end_the_server_without_a_commit() {
     let panic = "the journal panics; `journal` was applying entry 3, the command \"panic\"";
-    for (line, reason) in [("fail", "the disk is on fire"), ("panic", panic)] {
+    let error = "the disk is on fire; `journal` was applying entry 3, the command \"fail\"";
+    for (line, reason) in [("fail", error), ("panic", panic)] {
         real(async {
             let cluster = Cluster::new(1);
             let server = cluster.start(1);

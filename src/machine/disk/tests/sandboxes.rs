@@ -199,7 +199,7 @@ fn salvaged_cluster_builds_its_machines_again() {
 
 #[test]
 fn error_ends_the_server_and_is_no_reply() {
-    for method in ["open", "checkpoint", "apply", "query", "commit", "export"] {
+    for method in ["open", "checkpoint", "apply", "commit", "export"] {
         let test = async |cluster: &Cluster| {
             cluster.append(1, "first").await;
             cluster.order(Order::Stop, S1).await;
@@ -210,7 +210,6 @@ fn error_ends_the_server_and_is_no_reply() {
             FAULT.set(method);
             match method {
                 "apply" => assert!(cluster.client.propose("second".to_owned()).await.is_err()),
-                "query" => assert!(cluster.client.query(()).await.is_err()),
                 "commit" => cluster.append(1, "second").await,
                 "export" => cluster.order(Order::Snapshot, S1).await,
                 _ => {}

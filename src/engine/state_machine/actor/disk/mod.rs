@@ -6,6 +6,7 @@
 //! still sends all entries since its snapshot, and the driver advances `last_applied` past those
 //! that the state machine has already applied.
 
+mod queries;
 mod snapshots;
 
 use std::collections::VecDeque;
@@ -15,13 +16,13 @@ use std::time::Duration;
 use actix::prelude::{AsyncContext, Handler};
 use bytes::Bytes;
 use jangada_invariants::internal::{EntryDigest, Fact};
-use jangada_net::{CallError, Response};
-use jangada_raft::{Entry, Index, Payload, Refusal, RoleKind};
+use jangada_net::Response;
+use jangada_raft::{Entry, Index, Payload, RoleKind};
 use tokio::time::Instant;
 
-use super::{Base, Context, DIGEST_EVERY, Driver, MAX_ANSWER, StateMachineActor};
+use super::{Base, Context, DIGEST_EVERY, Driver, StateMachineActor};
 use crate::call::{Reply, answer};
-use crate::messages::{Applied, Apply, CheckState, Inspection, Query, SnapshotReply};
+use crate::messages::{Applied, Apply, CheckState, Inspection, SnapshotReply};
 use crate::record::RecorderExt;
 use crate::state_machine::disk::{
     Checkpoint, Job, MachineOpener, Report, Runner, Worker, fingerprint,
@@ -47,8 +48,10 @@ pub(super) struct OnDisk {
     #[cfg(target_family = "wasm")]
     _never: std::convert::Infallible,
     runner: Option<Runner>,
-    /// Whether the worker waits for a job.
+    /// Whether the worker waits for a job, and when it has begun the last one.
     is_idle: bool,
+    job_began: Instant,
+    has_failed: bool,
     /// The last entry that the state machine has applied.
     at: Index,
     /// The checkpoint that the state machine had when it was opened.
@@ -59,8 +62,7 @@ pub(super) struct OnDisk {
     unconfirmed: VecDeque<(Reply, Response)>,
     /// When the job that applies entries began, its size, and whether the server waits for it.
     batch: Option<(Instant, usize, bool)>,
-    /// The reply channels of the queries that the worker is running.
-    asking: VecDeque<Reply>,
+    queries: queries::Queries,
     /// Whether the injected delay before the next batch has elapsed.
     has_waited: bool,
     /// The bytes of the commands since the last commit.
@@ -103,16 +105,18 @@ impl OnDisk {
     #[cfg(not(target_family = "wasm"))]
     pub(super) fn new(base: Base, opener: Arc<dyn MachineOpener>) -> Self {
         Self {
+            queries: queries::Queries::new(base.machine.controls()),
             base,
             opener,
             runner: None,
             is_idle: false,
+            job_began: Instant::now(),
+            has_failed: false,
             at: Index(0),
             opened: Checkpoint::default(),
             applying: VecDeque::new(),
             unconfirmed: VecDeque::new(),
             batch: None,
-            asking: VecDeque::new(),
             has_waited: false,
             uncommitted_bytes: 0,
             has_commit_timer: false,
@@ -154,18 +158,18 @@ impl OnDisk {
         }
     }
 
-    /// Drops a state that differs from that of the majority, so that a restart builds it again.
-    pub(super) fn clear_if_diverged(&self) {
+    /// Marks a state that differs from that of the majority, so that a restart builds it again.
+    pub(super) fn mark_if_diverged(&self) {
         if let Some(runner @ Runner::Thread(_)) = &self.runner
             && self.base.shared.has_diverged()
         {
-            runner.run(Job::Clear);
+            runner.run(Job::MarkDiverged);
         }
     }
 
     /// Reports a fatal state machine error, which stops the server. No further job starts.
     fn fail_machine(&mut self, reason: String) {
-        self.is_idle = false;
+        (self.is_idle, self.has_failed) = (false, true);
         self.base.server.snapshots.do_send(SnapshotReply::Failed(reason));
     }
 
@@ -177,17 +181,8 @@ impl OnDisk {
             && let Some(job) = self.next_job(ctx)
             && let Some(runner) = self.runner.as_ref().filter(|_| self.is_idle)
         {
-            self.is_idle = false;
+            (self.is_idle, self.job_began) = (false, Instant::now());
             runner.run(job).into_iter().for_each(|report| self.on_report(report, ctx));
-        }
-    }
-
-    /// Queues a query for the worker.
-    pub(super) fn take_query(&mut self, query: Query, ctx: &mut Context) {
-        // Looking for a job goes through all waiting queries, which may be thousands.
-        let can_be_answered = query.index <= self.at;
-        if self.base.enqueue_query(query) && can_be_answered {
-            self.work(ctx);
         }
     }
 
@@ -304,21 +299,6 @@ impl OnDisk {
         held.map(|(index, _)| index)
     }
 
-    fn query_job(&mut self) -> Option<Job> {
-        // The gate may have stopped allowing stale reads since the server accepted these queries.
-        if self.base.shared.closed_gate().is_some_and(|gate| !gate.admits_stale_reads()) {
-            let busy = CallError::Refused(Refusal::Busy);
-            self.base.waiting.drain(..).for_each(|query| answer(query.reply, Err(busy)));
-        }
-        let (at, mut queries) = (self.at, Vec::new());
-        let ready = self.base.waiting.extract_if(.., |query| query.index <= at);
-        for query in ready.take(JOB_SIZE as usize) {
-            queries.push(query.query);
-            self.asking.push_back(query.reply);
-        }
-        (!queries.is_empty()).then_some(Job::Query(queries))
-    }
-
     fn on_report(&mut self, report: Report, ctx: &mut Context) {
         match report {
             Report::Opened(checkpoint, hash) => {
@@ -333,13 +313,9 @@ impl OnDisk {
                 }
             }
             Report::Applied { answer, request, hash } => self.on_applied(answer, request, hash),
-            Report::Answered(output) => {
-                let Some(reply) = self.asking.pop_front() else { return };
-                match output.len() > MAX_ANSWER {
-                    true => answer(reply, Err(CallError::Refused(Refusal::TooLarge))),
-                    false => answer(reply, Ok(Response { index: self.at, answer: output })),
-                }
-            }
+            Report::Answered(output) => self.queries.answer_next(output, self.at),
+            Report::Detached(query) => self.run_detached(query, ctx),
+            Report::AnsweredLong(number, output) => self.queries.answer_long(number, output),
             Report::Committed => {
                 self.uncommitted_bytes = 0;
                 if let Some(digest) = self.digest() {
@@ -348,6 +324,10 @@ impl OnDisk {
                 }
             }
             Report::Exporting => self.begin_export(),
+            // A node keeps serving from its log. Elsewhere, the failure is what a test looks for.
+            Report::ExportFailed(_) if self.base.shared.has_gate() => {
+                self.base.server.snapshots.do_send(SnapshotReply::Refused);
+            }
             Report::Chunk(chunk) => {
                 // The state check lets `jangada-node` record its type information before the
                 // snapshot completes.
@@ -360,12 +340,13 @@ impl OnDisk {
                 self.on_imported(index);
             }
             Report::Idle => {
-                self.is_idle = true;
+                self.is_idle = !self.has_failed;
+                self.requeue_unanswered();
                 self.finish_batch(ctx);
                 self.base.schedule_alarm(ctx);
                 self.base.release_polls();
             }
-            Report::Failed(reason) => self.fail_machine(reason),
+            Report::Failed(reason) | Report::ExportFailed(reason) => self.fail_machine(reason),
             Report::Panicked(message) => panic!("{message}"),
         }
     }

@@ -1,0 +1,46 @@
+//! A [`Scan`] hashes all records of a state machine on disk, in steps, so that two databases can be
+//! compared. Nodes of different releases compare the result, so the function must not change.
+
+use jangada_files::internal::checksum::mix;
+
+use super::{DiskMachine, DiskResult};
+use crate::fields::as_of;
+use crate::hash::StateHash;
+
+/// The cost of one step: about 16,000 values, or 512 KiB of strings.
+const STEP_COST: u64 = 1 << 14;
+
+/// Hashes the records as of a commit. Their order does not affect the result.
+pub(super) struct Scan {
+    hashes: Box<dyn Iterator<Item = DiskResult<StateHash>>>,
+    sum: u64,
+}
+
+impl Scan {
+    /// Begins to hash the records that `state` has committed, as they are stored in this version.
+    pub(super) fn begin<D: DiskMachine>(state: &D, version: u32) -> DiskResult<Self> {
+        let hash = move |record: DiskResult<D::Record>| {
+            record.map(|record| as_of(version, || StateHash::of(&record)))
+        };
+        Ok(Self { hashes: Box::new(state.export()?.map(hash)), sum: 0 })
+    }
+
+    /// Hashes further records. Returns the result after the last one.
+    pub(super) fn step(&mut self) -> DiskResult<Option<u64>> {
+        let mut cost = 0;
+        while cost < STEP_COST {
+            let Some(hash) = self.hashes.next().transpose()? else { return Ok(Some(self.sum)) };
+            self.sum = self.sum.wrapping_add(mix(hash.value(), 1));
+            cost += 1 + hash.cost();
+        }
+        Ok(None)
+    }
+
+    pub(super) fn finish(mut self) -> DiskResult<u64> {
+        loop {
+            if let Some(hash) = self.step()? {
+                return Ok(hash);
+            }
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! [`Records`] is what a node knows about its earlier states and binaries: from its directory, and
+//! from the evidence of other nodes.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::io::ErrorKind::{QuotaExceeded, StorageFull};
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use jangada_machine::AnyMachine;
+use jangada_machine::internal::{Collector, Controls, Shapes, describe_entry};
+use jangada_net::internal::lock;
+use jangada_raft::{Index, ServerId};
+
+use super::difference::{Difference, HashSource};
+use super::inquiry::Evidence;
+use super::journal::{Journal, Mark};
+use super::program::{Program, Types, fingerprint};
+use super::testimony::Testimony;
+use super::whole_hash::Marker;
+use super::{Proof, skip_file};
+
+/// All that outlasts a state which is replaced.
+pub(super) struct Records<M> {
+    pub(super) controls: Arc<Controls>,
+    pub(super) proof: Arc<Proof>,
+    pub(super) journal: Option<Journal>,
+    /// What the directory says, and the types that the cluster is known to have, which may be
+    /// newer.
+    pub(super) program: Option<Program>,
+    pub(super) types: Option<Types>,
+    /// Completes the shape of the command, if a part of it cannot be traced without a real one.
+    pub(super) commands: Collector,
+    /// The marks that the state has not reached yet.
+    pub(super) expected: BTreeMap<u64, Vec<(Mark, HashSource)>>,
+    /// The last command that was applied, or the entry at which the state was opened or restored.
+    pub(super) at: u64,
+    /// The last entry that was applied. It is kept only while the gate is closed.
+    pub(super) last_entry: Option<Bytes>,
+    /// The last entry after which the whole state was as expected.
+    pub(super) same_until: u64,
+    pub(super) is_importing: bool,
+    /// Whether the state is wrong, so that it must be neither committed nor recorded.
+    pub(super) is_diverged: bool,
+    /// Whether the directory comes from a salvage, after which `Context::index` has yet to jump.
+    pub(super) is_salvaged: bool,
+    pub(super) marker: Marker,
+    pub(super) machine: PhantomData<fn() -> M>,
+}
+
+impl<M: AnyMachine> Records<M> {
+    /// Reads the directory, and refuses a program whose types do not fit.
+    pub(super) fn load(controls: &Arc<Controls>, proof: &Arc<Proof>) -> Result<Self, String> {
+        let (folder, skip_file) = (proof.folder(), proof.data.join(skip_file::FILE));
+        controls.skips.add(&skip_file::read(&*proof.environment.files, &skip_file)?);
+        controls.skips.set_file(skip_file);
+        if !M::CHECKS_TYPES {
+            log::warn!(
+                "incompatible changes to the types of `{}` will not be detected: set its \
+                 `CHECKS_TYPES` to true (the default is false in a binary built with `panic = \
+                 \"abort\"`)",
+                M::NAME
+            );
+        }
+        if Shapes::of::<M>(M::VERSION) != Shapes::of::<M>(u32::MAX) {
+            return Err(format!(
+                "a `Since` or a `Before` in the state of `{}` names a version above the state \
+                 machine's `VERSION`, which is {}: increase `VERSION`, or correct the version of \
+                 the field",
+                M::NAME,
+                M::VERSION
+            ));
+        }
+        let program = Program::read(&folder)?;
+        let fingerprint = fingerprint::<M>(&proof.environment);
+        let is_same_program = fingerprint.is_some()
+            && program.as_ref().is_some_and(|it| it.fingerprint == fingerprint);
+        let types = program.as_ref().map(|it| it.types.clone());
+        let source = format!("in {}", proof.data.display());
+        let checked = types.iter().try_for_each(|types| types.check::<M>(&source));
+        checked.map_err(|why| format!("{why}. Nothing was changed"))?;
+        program.iter().for_each(|program| controls.skips.add(&program.skips));
+
+        let prepared = folder.ensure_dir().and_then(|()| Journal::finish_salvage(&folder));
+        prepared.iter().flatten().for_each(|last| controls.renumber_after(Index(*last)));
+        let (journal, marks) = match prepared.and_then(|_| Journal::open(&folder)) {
+            Ok((journal, marks)) => (Some(journal), marks),
+            // A node must start on a full disk.
+            Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => Default::default(),
+            Err(error) => return Err(format!("cannot use {}: {error}", folder.path().display())),
+        };
+        let last_whole = marks.values().rfind(|mark| mark.whole.is_some());
+        let own = Testimony {
+            version: M::VERSION,
+            in_force: types.as_ref().map_or(1, |it| it.in_force),
+            is_proven: false,
+            fingerprint: fingerprint.clone(),
+            marks: last_whole.into_iter().chain(marks.values().last()).copied().collect(),
+            types: types.clone(),
+            skips: controls.skips.all(),
+            scan: None,
+        };
+        let predecessor = program.as_ref().and_then(|it| it.predecessor_of(fingerprint.as_ref()));
+        proof.rollout.fingerprints.get_or_init(|| (fingerprint, predecessor));
+        if !is_same_program {
+            proof.rollout.begin();
+        }
+        lock(&proof.inquiry).begin(own, is_same_program);
+        let mut records = Self {
+            controls: controls.clone(),
+            proof: proof.clone(),
+            journal,
+            program,
+            types: None,
+            commands: controls.examples.in_commands::<M>(),
+            expected: BTreeMap::new(),
+            at: 0,
+            last_entry: None,
+            same_until: 0,
+            is_importing: false,
+            is_diverged: false,
+            is_salvaged: controls.is_renumbering(),
+            marker: Marker::new(),
+            machine: PhantomData,
+        };
+        let version = types.as_ref().map_or(1, |types| types.version);
+        records.expect(marks.into_values(), HashSource { node: None, version, is_same_program });
+        types.into_iter().for_each(|types| records.adopt(types, is_same_program));
+        Ok(records)
+    }
+
+    /// Takes what other nodes have said. Returns whether that is all.
+    pub(super) fn take_evidence(&mut self) -> Result<bool, String> {
+        let (evidence, has_enough) = lock(&self.proof.inquiry).take();
+        for (from, evidence) in evidence {
+            let old_release = HashSource { node: Some(from), version: 1, is_same_program: false };
+            match evidence {
+                Evidence::Hash(mark) => self.expect([mark], old_release),
+                Evidence::Testimony(testimony) => self.take_testimony(from, *testimony)?,
+            }
+        }
+        if has_enough {
+            lock(&self.proof.inquiry).release();
+        }
+        Ok(has_enough)
+    }
+
+    fn take_testimony(&mut self, from: ServerId, testimony: Testimony) -> Result<(), String> {
+        let is_same_program = testimony.is_proven
+            && testimony.fingerprint == fingerprint::<M>(&self.proof.environment);
+        let version = testimony.types.as_ref().map_or(1, |types| types.version);
+        if let Some(types) = testimony.types {
+            types.check::<M>(&format!("that {from} has"))?;
+            self.adopt(types, is_same_program);
+        }
+        self.controls.skips.add(&testimony.skips);
+        self.expect(testimony.marks, HashSource { node: Some(from), version, is_same_program });
+        Ok(())
+    }
+
+    fn expect(&mut self, marks: impl IntoIterator<Item = Mark>, hash_source: HashSource) {
+        for mark in marks {
+            self.expected.entry(mark.index).or_default().push((mark, hash_source));
+        }
+    }
+
+    /// Takes the types that the directory or another node has, which fit this program.
+    fn adopt(&mut self, types: Types, is_same_program: bool) {
+        let types = if is_same_program { types } else { types.for_a_successor() };
+        types.shapes.examples.iter().for_each(|example| _ = self.controls.examples.add(example));
+        self.commands = self.controls.examples.in_commands::<M>();
+        // The earliest program at the latest version in force has the fewest commands.
+        let rank = |it: &Types| (it.in_force, Reverse(it.fallback.version));
+        if self.types.as_ref().is_none_or(|own| rank(&types) > rank(own)) {
+            self.controls.succeed(types.fallback.version, &types.fallback.command);
+            self.types = Some(types);
+        }
+    }
+
+    /// Fails if the state can never get to this entry.
+    pub(super) fn check_reachable(&self, last: u64) -> Result<(), String> {
+        match lock(&self.proof.inquiry).end_of_log {
+            Some(end) if end.0 < last => Err(format!(
+                "entry {last} was acknowledged, but the log ends at entry {end}: it was replaced \
+                 by an older copy, or the cluster was bootstrapped again. If that is intended, \
+                 remove {} on every node",
+                self.proof.folder().path().display()
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn are_types_outdated(&self) -> bool {
+        let now = (self.controls.version(), self.controls.examples.count());
+        self.types.as_ref().is_none_or(|it| (it.in_force, it.shapes.examples.len()) != now)
+            || self.program.as_ref().is_some_and(|it| it.skips.len() != self.controls.skips.count())
+    }
+
+    pub(super) fn write_program(&mut self) {
+        let Self { controls, proof, .. } = self;
+        let mut types = Types::of::<M>(
+            controls.version(),
+            controls.examples.all(),
+            self.types.as_ref().map(|it| it.fallback.clone()),
+        );
+        // A program that cannot trace its types leaves the known ones for the next that can.
+        if let Some(known) =
+            self.types.take().filter(|it| !M::CHECKS_TYPES && it.in_force == types.in_force)
+        {
+            let examples = std::mem::replace(&mut types.shapes, known.shapes).examples;
+            types.shapes.examples = examples;
+        }
+        let (fingerprint, predecessor) =
+            proof.rollout.fingerprints.get().cloned().unwrap_or_default();
+        let same = self.program.as_ref().filter(|it| it.fingerprint == fingerprint);
+        let (proven_up_to, skips) =
+            (same.map_or(self.at, |it| it.proven_up_to), controls.skips.all());
+        let program =
+            Program { fingerprint, predecessor, proven_up_to, skips, types: types.clone() };
+        if self.program.as_ref() != Some(&program)
+            && let Err(error) = program.write(&proof.folder())
+        {
+            log::warn!("cannot write to {}: {error}", proof.folder().path().display());
+        }
+        (self.program, self.types) = (Some(program), Some(types));
+    }
+
+    pub(super) fn difference_from(&self, hash_source: HashSource) -> Difference {
+        Difference {
+            machine: M::NAME,
+            hash_source,
+            index: self.at,
+            commands: self.last_entry.as_ref().map(|entry| describe_entry::<M>(entry)),
+            first: self.same_until + 1,
+            has_skips: !self.controls.skips.all().is_empty(),
+            folder: self.proof.folder().path().to_owned(),
+        }
+    }
+}
