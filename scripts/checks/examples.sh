@@ -50,11 +50,22 @@ own_console() {
 
 check_examples() {
     local name tested=() sources=(examples/{*,*/main}.rs) to_name='s,^examples/\([^/.]*\).*,\1,'
-    for name in $(grep -lE '^#\[.*test' "${sources[@]}" | sed "$to_name"); do tested+=(--example "$name"); done
+    for name in $(grep -lE '^#\[.*test' "${sources[@]}" | sed "$to_name" | grep -vx sqlite); do
+        tested+=(--example "$name")
+    done
     cargo build --locked --examples && cargo_test "${tested[@]}" && own_console || return 1
-    # `queue` is a service, which the check `guide` runs.
-    for name in $(printf '%s\n' "${sources[@]}" | sed "$to_name" | grep -vx -e own_console -e queue); do
+    # `queue` and `sqlite` are services, which the check `guide` runs.
+    for name in $(printf '%s\n' "${sources[@]}" | sed "$to_name" | grep -vx -e own_console -e queue -e sqlite); do
         echo "'example $name' target/debug/examples/$name"
         echo "'example $name --real' target/debug/examples/$name --real"
     done | two_at_once
+}
+
+# Tests the module `sqlite` of jangada-node and its example, which no other check compiles.
+check_sqlite() {
+    local with_sqlite=(-p jangada -p jangada-node --features sqlite) failed=0
+    cargo_test "${with_sqlite[@]}" --example sqlite || failed=1
+    cargo_test "${with_sqlite[@]}" --lib sqlite:: || failed=1
+    cargo_test "${with_sqlite[@]}" --doc sqlite || failed=1
+    return "$failed"
 }

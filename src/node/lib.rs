@@ -46,7 +46,8 @@
 //! ```
 //!
 //! A process without a node gets the same client from [`connect`]. `examples/bank.rs` has three
-//! nodes, and a simulation of its state machine.
+//! nodes, and a simulation of its state machine. The feature `sqlite` adds a ready-made state
+//! machine for a SQLite database.
 //!
 //! A node is built on `jangada-host`, as `jangada serve` is, but has your state machine in place of
 //! the file store. It logs through the crate `log`, handles no signals, and never exits the
@@ -68,6 +69,8 @@ mod operator;
 mod proof;
 mod remote;
 mod settings;
+#[cfg(feature = "sqlite")]
+pub mod sqlite;
 #[cfg(test)]
 mod tests;
 mod versions;

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows docs/embedding.md and docs/versions.md in crates outside the checkout: run.py PROGRAM
+"""Follows docs/embedding.md, versions.md and sqlite.md in crates outside the checkout: run.py PROGRAM
 
 The crates depend on the last commit, by its URL. Needs Linux: the services have fixed ports, so they run in
 namespaces of their own. `run.py --build` only builds what they depend on, for a later run.
@@ -13,6 +13,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
 
+import database  # noqa: E402
 import service  # noqa: E402
 import upgrade  # noqa: E402
 from system import rerun_in_namespaces, shell  # noqa: E402
@@ -27,6 +28,7 @@ def main() -> None:
             if sys.argv[1] == "--build":
                 return
             upgrade.build_and_simulate(Path(outside))
+            database.build(Path(outside))
     folder = rerun_in_namespaces()
     os.environ["PATH"] = f"{Path(sys.argv[1]).resolve().parent}:{os.environ['PATH']}"
     shell("ip link set lo up")
@@ -34,6 +36,8 @@ def main() -> None:
     for commit in service.RELEASES:
         service.take_over_from_release(folder / commit, commit)
     upgrade.roll_out(folder / "queue")
+    database.operate(folder / "bank")
+    database.take_over_from_release(folder / "kv_file")
 
 
 if __name__ == "__main__":

@@ -1,0 +1,100 @@
+//! A [`Database`] is how an application sends SQL to its cluster.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::{Rows, Schema, SqlError, Sqlite, Statement};
+use crate::Client;
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Executes statements on a replicated SQLite database. It is `Clone + Send + Sync`, and retries
+/// across leader changes as its [`Client`] does, so each transaction takes effect once.
+pub struct Database<S: Schema> {
+    client: Client<Sqlite<S>>,
+    timeout: Duration,
+}
+
+/// Why a call of a [`Database`] has failed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The statement has failed, and its transaction has changed nothing.
+    #[error(transparent)]
+    Sql(#[from] SqlError),
+    /// The cluster has not responded. The error says whether the transaction may have been applied.
+    #[error(transparent)]
+    Cluster(#[from] crate::Error),
+    /// A row does not fit the type that it was to be [decoded](Rows::decode) to.
+    #[error("{0}")]
+    Decode(String),
+}
+
+impl<S: Schema> Database<S> {
+    /// Returns a database that uses the client of a node, or one from [`connect`](crate::connect).
+    /// Its calls have a timeout of 5 s.
+    #[expect(clippy::needless_pass_by_value, reason = "callers pass `node.client()`")]
+    pub fn new(client: Client<Sqlite<S>>) -> Self {
+        Self { client: client.with_timeout(DEFAULT_TIMEOUT), timeout: DEFAULT_TIMEOUT }
+    }
+
+    /// Returns a clone whose calls may take this long. A query is interrupted after that time.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { client: self.client.with_timeout(timeout), timeout }
+    }
+
+    /// Executes one statement as a [transaction](Self::transaction).
+    ///
+    /// # Errors
+    /// If the statement fails, or the cluster does not respond.
+    pub async fn execute(&self, statement: Statement) -> Result<Rows, Error> {
+        Ok(self.transaction([statement]).await?.pop().unwrap_or_default())
+    }
+
+    /// Executes statements atomically, and returns their results once a majority of the nodes has
+    /// fsynced them. Transactions are serializable, because they run one at a time.
+    ///
+    /// # Errors
+    /// If a statement fails, or the cluster does not respond.
+    pub fn transaction<I: IntoIterator<Item = Statement>>(
+        &self,
+        statements: I,
+    ) -> impl Future<Output = Result<Vec<Rows>, Error>> + Send + use<'_, S, I> {
+        let reply = self.client.propose(statements.into_iter().collect());
+        async { Ok(reply.await??) }
+    }
+
+    /// Runs a read-only statement, which sees every transaction that was acknowledged before this
+    /// call. A statement that takes more than a few milliseconds is started again as a
+    /// [long query](Client::long_query), so that transactions do not wait for it.
+    ///
+    /// # Errors
+    /// If the statement fails or writes, or the cluster does not respond.
+    pub async fn query(&self, statement: Statement) -> Result<Rows, Error> {
+        let began = tokio::time::Instant::now();
+        match self.client.query(statement.clone()).await? {
+            Err(error) if error.is_interrupt() => {
+                let left = self.timeout.saturating_sub(began.elapsed());
+                Ok(self
+                    .client
+                    .with_timeout(left)
+                    .long_query(statement.with_timeout(left))
+                    .await??)
+            }
+            answer => Ok(answer?),
+        }
+    }
+}
+
+impl<S: Schema> Clone for Database<S> {
+    fn clone(&self) -> Self {
+        self.with_timeout(self.timeout)
+    }
+}
+
+impl<S: Schema> fmt::Debug for Database<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Database").field(&S::NAME).finish()
+    }
+}

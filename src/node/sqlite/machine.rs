@@ -1,0 +1,283 @@
+//! [`SqliteMachine`] keeps one SQLite transaction open between two of the node's commits, and runs
+//! each command in a savepoint within it.
+//!
+//! Some errors make SQLite roll back the whole transaction, such as an interrupt or `OR ROLLBACK`.
+//! The machine therefore remembers the commands since its last commit, and runs them again.
+
+use std::cell::Cell;
+use std::fmt;
+use std::marker::PhantomData;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use jangada_files::internal::checksum::mix;
+use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
+use rusqlite::{Connection, OpenFlags, OptionalExtension};
+use tokio::time::Instant;
+
+use super::records::{self, Importer, Record};
+use super::session::{Budget, Session};
+use super::{Rows, Schema, SqlError, Sqlite, Statement};
+use crate::{Context, DiskMachine, DiskResult};
+
+const FILE: &str = "database.sqlite";
+/// The cache has 32 MiB, and an idle write-ahead log at most 64 MiB. Row 1 of `_jangada` has the
+/// checkpoint.
+const SETUP: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; \
+    PRAGMA foreign_keys = ON; PRAGMA cache_size = -32768; PRAGMA journal_size_limit = 67108864; \
+    CREATE TABLE IF NOT EXISTS _jangada (checkpoint BLOB); BEGIN";
+/// The most instructions of a transaction, which take a few seconds. It decides which commands
+/// fail, so it is part of the format.
+const WRITE_INSTRUCTIONS: u64 = 100_000_000;
+/// The most instructions of a query that commands wait for, which take a few milliseconds.
+const QUERY_INSTRUCTIONS: u64 = 200_000;
+/// How long a long query may take by default, and at most.
+const LONG_QUERY_TIMEOUTS: (Duration, Duration) =
+    (Duration::from_secs(60), Duration::from_secs(24 * 60 * 60));
+
+/// The [`DiskMachine`] behind [`Sqlite`].
+pub struct SqliteMachine<S> {
+    session: Session,
+    /// A database with the schema and no data. It answers the queries before the first command,
+    /// which creates the schema in the real one.
+    empty: Session,
+    file: PathBuf,
+    /// The number of migrations that were run.
+    version: u32,
+    /// The successful steps since the last commit. The node commits after 16 MiB of commands.
+    uncommitted: Vec<Step>,
+    importer: Option<Importer>,
+    /// The number of queries, which seeds their random numbers.
+    queries: Cell<u64>,
+    schema: PhantomData<fn() -> S>,
+}
+
+/// A change of the database, with the time and the seed that it sees.
+struct Step {
+    work: Work,
+    time: Duration,
+    seed: u64,
+}
+
+enum Work {
+    Transaction(Vec<Statement>),
+    Migration(u32),
+}
+
+type Reply = Result<Vec<Rows>, SqlError>;
+
+impl<S: Schema> SqliteMachine<S> {
+    fn run(&self, Step { work, time, seed }: &Step, budget: Budget) -> Reply {
+        self.session.set_sources(Some(*time), *seed);
+        match work {
+            Work::Transaction(statements) => self.session.write(statements, budget),
+            Work::Migration(version) => {
+                let sql = S::MIGRATIONS[*version as usize - 1];
+                self.session.migrate(sql, *version).map(|()| Vec::new())
+            }
+        }
+    }
+
+    /// Resets `last_insert_rowid()` and `changes()`, which a node that has restarted would not know.
+    fn forget_last_insert(&self) -> rusqlite::Result<()> {
+        self.session.own("REPLACE INTO _jangada (rowid) VALUES (0)")
+    }
+
+    /// Restores the open transaction if SQLite has rolled it back.
+    fn recover(&self) -> DiskResult {
+        if !self.session.db.is_autocommit() {
+            return Ok(());
+        }
+        self.session.own("BEGIN")?;
+        let redone = self.uncommitted.iter().try_for_each(|step| {
+            self.forget_last_insert()?;
+            Ok(self.run(step, Budget::Unlimited).map(drop)?)
+        });
+        // If this fails too, SQLite has already rolled back.
+        redone.inspect_err(|_| drop(self.session.own("ROLLBACK")))
+    }
+
+    /// Runs a step atomically.
+    fn attempt(&self, step: &Step, instructions: u64) -> DiskResult<Reply> {
+        self.recover()?;
+        self.forget_last_insert()?;
+        self.session.own("SAVEPOINT step")?;
+        let reply = self.run(step, Budget::Instructions(instructions));
+        match &reply {
+            Err(error) if !error.is_same_on_all_nodes() => return Err(error.clone().into()),
+            Err(_) if self.session.db.is_autocommit() => return self.recover().map(|()| reply),
+            Err(_) => self.session.own("ROLLBACK TO step")?,
+            Ok(_) => {}
+        }
+        self.session.own("RELEASE step")?;
+        Ok(reply)
+    }
+
+    fn perform(&mut self, work: Work, context: &Context<Sqlite<S>>) -> DiskResult<Reply> {
+        if self.importer.take().is_some() {
+            self.enforce_constraints(true)?;
+        }
+        let time = context.time();
+        let seed = [context.place() as u64, time.as_millis() as u64, self.version.into()];
+        let step = Step { work, time, seed: seed.into_iter().fold(context.index(), mix) };
+        // A cached statement counts its instructions from where its last run has ended, which
+        // differs between nodes. So only an attempt without the cache may decide against a step.
+        let mut reply = self.attempt(&step, WRITE_INSTRUCTIONS / 2)?;
+        if reply.as_ref().is_err_and(SqlError::is_interrupt) {
+            self.session.db.flush_prepared_statement_cache();
+            reply = self.attempt(&step, WRITE_INSTRUCTIONS)?;
+        }
+        match &mut reply {
+            Ok(_) => self.uncommitted.push(step),
+            Err(error) if error.is_interrupt() => {
+                error.message = format!(
+                    "the transaction needs more than {WRITE_INSTRUCTIONS} instructions: add an \
+                     index, split it, or make it a migration"
+                );
+            }
+            Err(_) => {}
+        }
+        Ok(reply)
+    }
+
+    /// Runs the migrations up to the active version. That includes those with which the cluster was
+    /// bootstrapped, for which `migrate` is not called.
+    fn catch_up(&mut self, context: &Context<Sqlite<S>>) -> DiskResult<Result<(), SqlError>> {
+        while self.version < context.version() {
+            if let Err(error) = self.perform(Work::Migration(self.version + 1), context)? {
+                return Ok(Err(error));
+            }
+            self.version += 1;
+        }
+        Ok(Ok(()))
+    }
+
+    /// An import switches the constraints off, because its rows come table by table, and a `CHECK`
+    /// may depend on the time.
+    fn enforce_constraints(&self, are_on: bool) -> rusqlite::Result<()> {
+        self.session.db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, are_on)?;
+        self.session.db.pragma_update(None, "ignore_check_constraints", !are_on)
+    }
+
+    /// Opens a connection with a read transaction, which sees the last commit and nothing later.
+    fn reader(&self) -> rusqlite::Result<Connection> {
+        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        let db = Connection::open_with_flags(&self.file, flags)?;
+        db.execute_batch("BEGIN")?;
+        db.query_one("SELECT count(*) FROM _jangada", [], |_| Ok(()))?;
+        Ok(db)
+    }
+
+    fn next_query_seed(&self) -> u64 {
+        self.queries.replace(self.queries.get() + 1)
+    }
+}
+
+/// Returns a database in memory with all migrations, so that a mistake in them shows at the start.
+fn with_schema<S: Schema>() -> DiskResult<Session> {
+    let session = Session::new(Connection::open_in_memory()?)?;
+    session.set_sources(Some(Duration::ZERO), 0);
+    for (version, sql) in (1..).zip(S::MIGRATIONS) {
+        session.migrate(sql, version).map_err(|error| {
+            format!("migration {version} fails even on an empty database, so fix its SQL: {error}")
+        })?;
+    }
+    Ok(session)
+}
+
+impl<S: Schema> DiskMachine for SqliteMachine<S> {
+    const NAME: &str = S::NAME;
+    const VERSION: u32 = S::MIGRATIONS.len() as u32;
+    const USES_TIME: bool = true;
+    const CHECKS_TYPES: bool = true;
+    type Command = Vec<Statement>;
+    type Reply = Reply;
+    type Query = Statement;
+    type Answer = Result<Rows, SqlError>;
+    type Record = Record;
+
+    fn open(directory: &Path) -> DiskResult<Self> {
+        let (empty, file) = (with_schema::<S>()?, directory.join(FILE));
+        let db = Connection::open(&file)?;
+        db.execute_batch(SETUP)?;
+        Ok(Self {
+            version: db.pragma_query_value(None, "user_version", |row| row.get(0))?,
+            session: Session::new(db)?,
+            empty,
+            file,
+            uncommitted: Vec::new(),
+            importer: None,
+            queries: Cell::new(0),
+            schema: PhantomData,
+        })
+    }
+
+    fn apply_with(
+        &mut self,
+        statements: Vec<Statement>,
+        context: &mut Context<Sqlite<S>>,
+    ) -> DiskResult<Reply> {
+        match self.catch_up(context)? {
+            Ok(()) => self.perform(Work::Transaction(statements), context),
+            Err(error) => Ok(Err(error)),
+        }
+    }
+
+    fn migrate(&mut self, context: &mut Context<Sqlite<S>>) -> DiskResult {
+        self.catch_up(context)?.unwrap_or_else(|error| context.refuse_migration(error));
+        Ok(())
+    }
+
+    fn query(&self, statement: Statement) -> DiskResult<Self::Answer> {
+        self.recover()?;
+        let session = if self.version == 0 { &self.empty } else { &self.session };
+        session.set_sources(None, self.next_query_seed());
+        Ok(session.read(&statement, Budget::Instructions(QUERY_INSTRUCTIONS)))
+    }
+
+    fn long_query(
+        &self,
+        statement: Statement,
+    ) -> DiskResult<impl FnOnce() -> DiskResult<Self::Answer> + Send + 'static> {
+        let session =
+            if self.version == 0 { with_schema::<S>()? } else { Session::new(self.reader()?)? };
+        session.set_sources(None, self.next_query_seed());
+        let (usual, longest) = LONG_QUERY_TIMEOUTS;
+        let deadline = Instant::now() + statement.timeout().unwrap_or(usual).min(longest);
+        Ok(move || Ok(session.read(&statement, Budget::Until(deadline))))
+    }
+
+    fn commit(&mut self, checkpoint: &[u8]) -> DiskResult {
+        self.recover()?;
+        let db = &self.session.db;
+        db.execute("REPLACE INTO _jangada (rowid, checkpoint) VALUES (1, ?)", [checkpoint])?;
+        db.execute_batch("COMMIT; BEGIN")?;
+        self.uncommitted.clear();
+        Ok(())
+    }
+
+    fn checkpoint(&self) -> DiskResult<Option<Vec<u8>>> {
+        let sql = "SELECT checkpoint FROM _jangada WHERE rowid = 1";
+        Ok(self.session.db.query_one(sql, [], |row| row.get(0)).optional()?)
+    }
+
+    fn export(&self) -> DiskResult<impl Iterator<Item = DiskResult<Record>> + 'static> {
+        Ok(records::export(self.reader()?))
+    }
+
+    fn import(&mut self, record: Record) -> DiskResult {
+        if self.importer.is_none() {
+            self.enforce_constraints(false)?;
+        }
+        if let Record::Version(version) = record {
+            self.version = version;
+        }
+        Ok(self.importer.get_or_insert_default().import(&self.session.db, record)?)
+    }
+}
+
+impl<S: Schema> fmt::Debug for SqliteMachine<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("SqliteMachine").field(&S::NAME).finish()
+    }
+}

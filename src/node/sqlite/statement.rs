@@ -1,0 +1,182 @@
+//! A client sends [`Statement`]s, and gets [`Rows`] or a [`SqlError`]. Logs and snapshots contain
+//! these types, so they can only gain variants.
+
+use std::time::Duration;
+
+use rusqlite::{ErrorCode, ffi};
+use serde::de::value::{self, MapDeserializer, SeqDeserializer};
+use serde::de::{DeserializeOwned, Deserializer, Visitor};
+use serde::{Deserialize, Serialize};
+
+use super::Error;
+use super::value::{Column, Value};
+
+/// One SQL statement with its parameters. [`sql`] creates it.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[must_use = "a statement does nothing until a `Database` is given it"]
+pub struct Statement {
+    pub(super) text: String,
+    pub(super) parameters: Vec<Value>,
+    options: Vec<StatementOption>,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+enum StatementOption {
+    MustChange(u64),
+    /// When a node interrupts the statement, if it is a long query.
+    Timeout(Duration),
+}
+
+/// Returns a statement. Write its parameters as `?` or `?1`, and [bind](Statement::bind) them in
+/// order.
+pub fn sql(text: impl Into<String>) -> Statement {
+    Statement { text: text.into(), parameters: Vec::new(), options: Vec::new() }
+}
+
+impl Statement {
+    /// Sets the next parameter.
+    pub fn bind(mut self, value: impl Into<Value>) -> Self {
+        self.parameters.push(value.into());
+        self
+    }
+
+    /// Fails the whole transaction unless this statement inserts, updates or deletes exactly this
+    /// many rows. With a `WHERE` clause, that makes the transaction conditional.
+    pub fn must_change(mut self, rows: u64) -> Self {
+        self.options.push(StatementOption::MustChange(rows));
+        self
+    }
+
+    pub(super) fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.options.push(StatementOption::Timeout(timeout));
+        self
+    }
+
+    pub(super) fn required_changes(&self) -> Option<u64> {
+        self.options.iter().find_map(|it| {
+            if let StatementOption::MustChange(rows) = it { Some(*rows) } else { None }
+        })
+    }
+
+    pub(super) fn timeout(&self) -> Option<Duration> {
+        self.options
+            .iter()
+            .find_map(|it| if let StatementOption::Timeout(time) = it { Some(*time) } else { None })
+    }
+}
+
+/// The result of a statement.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Rows {
+    /// The names of the columns.
+    pub columns: Vec<String>,
+    /// The rows of a `SELECT`, or of a `RETURNING` clause.
+    pub rows: Vec<Vec<Value>>,
+    /// How many rows the statement has inserted, updated or deleted.
+    pub changes: u64,
+    /// The rowid of the transaction's latest insert, or 0.
+    pub last_insert_rowid: i64,
+}
+
+impl Rows {
+    /// Converts each row to a struct, by the names of its columns, or to a tuple, by their order.
+    ///
+    /// # Errors
+    /// [`Error::Decode`] if a row does not fit the type.
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<Vec<T>, Error> {
+        let decode = |(number, values): (usize, &Vec<Value>)| {
+            T::deserialize(Row(&self.columns, values)).map_err(|error| {
+                let (columns, name) = (self.columns.join(", "), std::any::type_name::<T>());
+                Error::Decode(format!("row {number} ({columns}) is not a `{name}`: {error}"))
+            })
+        };
+        (1..).zip(&self.rows).map(decode).collect()
+    }
+}
+
+struct Row<'a>(&'a [String], &'a [Value]);
+
+impl<'de> Deserializer<'de> for Row<'de> {
+    type Error = value::Error;
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option
+        unit unit_struct newtype_struct tuple_struct map struct enum identifier ignored_any
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
+        let columns = self.0.iter().map(String::as_str).zip(self.1.iter().map(Column));
+        MapDeserializer::new(columns).deserialize_any(visitor)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
+        SeqDeserializer::new(self.1.iter().map(Column)).deserialize_any(visitor)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, it: V) -> Result<V::Value, Self::Error> {
+        self.deserialize_seq(it)
+    }
+}
+
+/// Why a statement has failed. Its transaction has changed nothing.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct SqlError {
+    /// SQLite's [extended result code](https://sqlite.org/rescode.html).
+    pub code: i32,
+    /// What has failed.
+    pub message: String,
+}
+
+impl SqlError {
+    /// Whether the data has violated a constraint, or [`Statement::must_change`].
+    pub fn is_constraint(&self) -> bool {
+        self.kind() == ErrorCode::ConstraintViolation
+    }
+
+    pub(super) fn new(code: i32, message: impl std::fmt::Display) -> Self {
+        Self { code, message: format!("{:.1000}", message.to_string()) }
+    }
+
+    pub(super) fn rejected(message: impl std::fmt::Display) -> Self {
+        Self::new(ffi::SQLITE_AUTH, message)
+    }
+
+    pub(super) fn is_interrupt(&self) -> bool {
+        self.kind() == ErrorCode::OperationInterrupted
+    }
+
+    /// Whether the statement and the data are the cause, and not this node's disk or memory.
+    pub(super) fn is_same_on_all_nodes(&self) -> bool {
+        use ffi::{SQLITE_AUTH, SQLITE_CONSTRAINT, SQLITE_ERROR, SQLITE_INTERRUPT};
+        use ffi::{SQLITE_MISMATCH, SQLITE_RANGE, SQLITE_TOOBIG};
+        let of_data = [SQLITE_CONSTRAINT, SQLITE_MISMATCH, SQLITE_TOOBIG, SQLITE_INTERRUPT];
+        [SQLITE_ERROR, SQLITE_AUTH, SQLITE_RANGE]
+            .iter()
+            .chain(&of_data)
+            .any(|it| *it == self.code & 0xff)
+    }
+
+    fn kind(&self) -> ErrorCode {
+        ffi::Error::new(self.code).code
+    }
+
+    pub(super) fn of(error: rusqlite::Error) -> Self {
+        match error {
+            rusqlite::Error::SqliteFailure(failure, _) => Self::new(failure.extended_code, error),
+            rusqlite::Error::SqlInputError { error, msg, .. } => {
+                Self::new(error.extended_code, msg)
+            }
+            rusqlite::Error::InvalidParameterCount(given, needed) => Self::new(
+                ffi::SQLITE_RANGE,
+                format!("the statement has {needed} parameters, but {given} are bound"),
+            ),
+            rusqlite::Error::MultipleStatement => Self::rejected(
+                "the text has several statements: give them to `transaction` one by one",
+            ),
+            other => Self::new(ffi::SQLITE_ERROR, other),
+        }
+    }
+}

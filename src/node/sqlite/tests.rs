@@ -1,0 +1,251 @@
+//! These tests drive the SQLite state machine directly, without a node. The example `sqlite` has the
+//! simulation, and the test of a whole cluster.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use tempfile::TempDir;
+
+use super::*;
+use crate::{Context, DiskMachine};
+
+/// 2027-01-15 08:00:00.250 UTC.
+const TIME: Duration = Duration::from_millis(1_800_000_000_250);
+
+struct Shop;
+
+impl Schema for Shop {
+    const NAME: &str = "shop";
+    const MIGRATIONS: &[&str] = &[
+        "CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT UNIQUE, size);
+         CREATE TABLE tags (item REFERENCES items ON DELETE CASCADE, tag)",
+        "CREATE TABLE new (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT UNIQUE, size NOT NULL);
+         INSERT INTO new SELECT * FROM items; DROP TABLE items; ALTER TABLE new RENAME TO items",
+    ];
+}
+
+struct Replica(SqliteMachine<Shop>, TempDir);
+
+impl Replica {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        Self(SqliteMachine::open(directory.path()).unwrap(), directory)
+    }
+
+    fn apply(&mut self, statements: Vec<Statement>) -> Result<Vec<Rows>, SqlError> {
+        self.0.apply_with(statements, &mut Context::for_test(1, TIME)).unwrap()
+    }
+
+    fn execute(&mut self, text: &str) -> Result<Vec<Rows>, SqlError> {
+        self.apply(text.split(";;").map(sql).collect())
+    }
+
+    fn select(&self, text: &str) -> Vec<Vec<Value>> {
+        self.0.query(sql(text)).unwrap().unwrap().rows
+    }
+
+    fn records(&mut self) -> Vec<String> {
+        self.0.commit(b"").unwrap();
+        self.0.export().unwrap().map(|it| format!("{:?}", it.unwrap())).collect()
+    }
+
+    fn restored(&mut self) -> Self {
+        let mut copy = Self::new();
+        self.0.commit(b"").unwrap();
+        self.0.export().unwrap().for_each(|it| copy.0.import(it.unwrap()).unwrap());
+        copy.0.commit(b"").unwrap();
+        copy
+    }
+}
+
+#[test]
+fn the_time_and_the_random_numbers_come_from_the_log() {
+    let mut replica = Replica::new();
+    for (expression, expected) in [
+        ("CURRENT_TIMESTAMP", Value::from("2027-01-15 08:00:00")),
+        ("CURRENT_DATE || CURRENT_TIME", "2027-01-1508:00:00".into()),
+        ("datetime('NOW', '+1 day')", "2027-01-16 08:00:00".into()),
+        ("date(CAST('now' AS BLOB))", "2027-01-15".into()),
+        ("unixepoch()", 1_800_000_000.into()),
+        ("unixepoch('subsec')", 1_800_000_000.25.into()),
+        ("strftime('%f')", "00.250".into()),
+        ("timediff('2027-01-16', 'now')", "+0000-00-00 15:59:59.750".into()),
+        ("date('2000-01-31', '+1 day')", "2000-02-01".into()),
+        ("random() = random()", 0.into()),
+        ("hex(randomblob(4)) || ' ' || random()", "F9AA4B1B 6889290100420468144".into()),
+    ] {
+        let rows = replica.execute(&format!("SELECT {expression}")).unwrap();
+        assert_eq!(rows[0].rows, [[expected]], "{expression}");
+    }
+}
+
+#[test]
+fn sql_that_could_differ_between_nodes_is_rejected_and_changes_nothing() {
+    let mut replica = Replica::new();
+    replica.execute("INSERT INTO items (name) VALUES ('oar')").unwrap();
+    let before = replica.records();
+    for (text, part) in [
+        ("COMMIT", "a transaction already"),
+        ("/*jangada*/RELEASE step", "begins with"),
+        ("PRAGMA foreign_keys = OFF", "not replicated"),
+        ("PRAGMA user_version = 7", "not replicated"),
+        ("SELECT * FROM pragma_page_count", "not replicated"),
+        ("ATTACH ':memory:' AS other", "not replicated"),
+        ("ANALYZE", "not replicated"),
+        ("VACUUM", "within a transaction"),
+        ("EXPLAIN SELECT 1", "in a query"),
+        ("CREATE VIRTUAL TABLE words USING fts5(text)", "virtual tables"),
+        ("CREATE TEMP TABLE scratch (a)", "temporary"),
+        ("CREATE TRIGGER temp.t AFTER INSERT ON items BEGIN SELECT 1; END", "temporary"),
+        ("DELETE FROM _JANGADA", "differs between nodes"),
+        ("SELECT total_changes()", "differs between nodes"),
+        ("SELECT datetime('now', 'localtime')", "time zone"),
+        ("CREATE INDEX by_day ON items (date(size))", "ordinary column"),
+        ("CREATE TABLE t (a, b AS (unixepoch()) STORED)", "ordinary column"),
+        ("CREATE TABLE t (a REFERENCES items deferrable initially deferred)", "deferred"),
+        ("INSERT INTO tags (rowid) VALUES (9223372036854775807)", "reserved"),
+        ("INSERT INTO tags VALUES (99, 'x')", "FOREIGN KEY"),
+        ("SELECT 1; SELECT 2", "several statements"),
+        ("SELECT ?", "1 parameters, but 0"),
+        ("SELEKT", "syntax error"),
+        ("SELECT zeroblob(5000000)", "more than 4 MiB"),
+        ("UPDATE items SET size = zeroblob(20000000)", "too big"),
+        ("SELECT randomblob(1000000000000)", "too big"),
+    ] {
+        let error = replica.execute(&format!("UPDATE items SET size = 1;;{text}")).unwrap_err();
+        assert!(error.message.contains(part), "{text}: {error}");
+    }
+    assert_eq!(replica.records(), before);
+    let error = replica.0.query(sql("DELETE FROM items")).unwrap().unwrap_err();
+    assert!(error.message.contains("cannot write"), "{error}");
+}
+
+#[test]
+fn a_statement_that_rolls_everything_back_keeps_the_earlier_commands() {
+    let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) \
+                   INSERT INTO tags (tag) SELECT max(i) FROM n";
+    let mut replica = Replica::new();
+    let tag = "INSERT INTO items (name) VALUES ('oar');;INSERT INTO tags VALUES (1, random()) RETURNING tag";
+    let tagged = replica.execute(tag).unwrap().remove(1).rows;
+    for (text, part) in [
+        ("INSERT OR ROLLBACK INTO items (name) VALUES ('oar')", "UNIQUE"),
+        (endless, "instructions"),
+    ] {
+        let error = replica.execute(&format!("DELETE FROM tags;;{text}")).unwrap_err();
+        assert!(error.message.contains(part), "{error}");
+        assert_eq!(replica.select("SELECT tag FROM tags"), tagged);
+    }
+}
+
+#[test]
+fn a_restored_database_has_the_same_records_and_the_same_future() {
+    let mut replica = Replica::new();
+    let objects = "CREATE TABLE \"odd \"\"name\" (rowid, key TEXT PRIMARY KEY, twice AS (rowid * 2));;
+        CREATE TABLE pairs (a, b COLLATE NOCASE, PRIMARY KEY (b DESC, a)) WITHOUT ROWID;;
+        CREATE TABLE recent (at CHECK (at = CURRENT_DATE));;
+        CREATE INDEX by_tag ON tags (tag, item);;
+        CREATE VIEW names AS SELECT name FROM items;;
+        CREATE TRIGGER tagged AFTER INSERT ON items BEGIN INSERT INTO tags (item) VALUES (new.id); END;;
+        INSERT INTO items (name, size) VALUES ('a', 0.1), ('b', x'00ff'), ('c', CAST(x'ff' AS TEXT)), ('d', 1);;
+        DELETE FROM items WHERE name IN ('a', 'd');;
+        INSERT INTO \"odd \"\"name\" (_rowid_, rowid, key) VALUES (7, 3, 'k');;
+        INSERT INTO pairs VALUES (1, 'x'), (2, 'X');;
+        INSERT INTO recent VALUES (CURRENT_DATE);;
+        ALTER TABLE tags ADD COLUMN weight NOT NULL DEFAULT 5 CHECK (weight > 0)";
+    replica.execute(objects).unwrap();
+    let mut copy = replica.restored();
+    assert_eq!(copy.records(), replica.records());
+    let future = "SELECT last_insert_rowid(), changes();;INSERT INTO items (name) VALUES ('e');;
+        SELECT rowid, * FROM tags;;SELECT _rowid_, twice FROM \"odd \"\"name\";;SELECT typeof(size) FROM items";
+    let results = copy.execute(future).unwrap();
+    assert_eq!(
+        (results[1].last_insert_rowid, &results[3].rows[0][..]),
+        (5, &[7.into(), 6.into()][..])
+    );
+    assert_eq!(Ok(results), replica.execute(future));
+    for violation in ["INSERT INTO tags (item) VALUES (99)", "INSERT INTO recent VALUES (0)"] {
+        assert!(copy.execute(violation).unwrap_err().is_constraint());
+    }
+}
+
+#[test]
+fn a_migration_is_atomic_and_may_replace_a_table() {
+    let mut replica = Replica::new();
+    assert!(replica.select("SELECT * FROM items").is_empty() && replica.records().is_empty());
+    replica
+        .execute("INSERT INTO items (name) VALUES ('oar');;INSERT INTO tags VALUES (1, 'x')")
+        .unwrap();
+    let before = replica.records();
+    replica.0.migrate(&mut Context::for_test(2, TIME)).unwrap();
+    assert_eq!(replica.records(), before);
+    replica.execute("UPDATE items SET size = 1").unwrap();
+    replica.0.migrate(&mut Context::for_test(2, TIME)).unwrap();
+    assert_eq!(
+        replica.select("SELECT user_version, tag FROM pragma_user_version, tags"),
+        [[2.into(), "x".into()]]
+    );
+}
+
+#[test]
+fn a_long_query_sees_only_the_commit_before_it_and_a_crash_loses_only_what_follows() {
+    let mut replica = Replica::new();
+    replica.execute("INSERT INTO items (name) VALUES ('oar')").unwrap();
+    replica.0.commit(b"first").unwrap();
+    let count = |limit| {
+        sql("WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i != ?) SELECT count(*) FROM n, items").bind(limit)
+    };
+    assert!(replica.0.query(count(100_000)).unwrap().unwrap_err().is_interrupt());
+    let long = replica.0.long_query(count(100_000)).unwrap();
+    let endless = replica.0.long_query(count(0).with_timeout(Duration::ZERO)).unwrap();
+    replica.execute("DELETE FROM items").unwrap();
+    replica.0.commit(b"second").unwrap();
+    assert_eq!(long().unwrap().unwrap().rows, [[100_000.into()]]);
+    assert!(endless().unwrap().unwrap_err().is_interrupt());
+
+    replica.execute("INSERT INTO items (name) VALUES ('sail')").unwrap();
+    drop(replica.0);
+    replica.0 = SqliteMachine::open(replica.1.path()).unwrap();
+    assert_eq!(replica.0.checkpoint().unwrap().unwrap(), b"second");
+    assert!(replica.select("SELECT * FROM items").is_empty());
+}
+
+/// Logs, snapshots and backups have these encodings. `JANGADA_BLESS=1` creates the file.
+#[test]
+fn format_1_is_as_in_its_golden_file() {
+    use jangada_machine::internal::specimen::encode;
+    let mut replica = Replica::new();
+    let insert =
+        sql("INSERT INTO items (name, size) VALUES (?, CAST(? AS TEXT)) RETURNING *, ?, ?, ?");
+    let insert = insert.bind("oar").bind(vec![0xff_u8]).bind(0.5).bind(None::<u8>).bind(-1);
+    let command = vec![insert.must_change(1).with_timeout(TIME)];
+    let replies = [(); 2].map(|()| replica.apply(command.clone()));
+    replica.0.commit(b"").unwrap();
+    let records: Vec<_> = replica.0.export().unwrap().map(Result::unwrap).collect();
+    let bytes = encode(&(command, replies, records)).unwrap();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/machine/sqlite-v1.bin");
+    if std::env::var_os("JANGADA_BLESS").is_some() && !std::fs::exists(path).unwrap() {
+        std::fs::write(path, &bytes).unwrap();
+    }
+    assert!(std::fs::read(path).unwrap() == bytes, "{}", bytes.escape_ascii());
+}
+
+#[test]
+fn rows_are_decoded_by_name_or_by_position() {
+    #[derive(PartialEq, Debug, Deserialize)]
+    struct Item {
+        is_sold: bool,
+        name: Option<String>,
+        photo: Vec<u8>,
+        price: f64,
+    }
+    let select = sql("SELECT ? AS name, ? AS photo, ? AS is_sold, 3 AS price");
+    let select = select.bind(None::<&str>).bind(vec![1_u8, 2]).bind(true);
+    let rows = Replica::new().apply(vec![select.clone()]).unwrap().remove(0);
+    assert_eq!(
+        rows.decode(),
+        Ok(vec![Item { is_sold: true, name: None, photo: vec![1, 2], price: 3.0 }])
+    );
+    assert_eq!(rows.decode(), Ok(vec![((), vec![1_u8, 2], 1, 3)]));
+    assert!(rows.decode::<(String,)>().unwrap_err().to_string().contains("row 1 (name, photo"));
+    assert!(Replica::new().apply(vec![select.must_change(1)]).unwrap_err().is_constraint());
+}

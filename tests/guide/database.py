@@ -1,0 +1,53 @@
+"""Follows docs/sqlite.md, and upgrades nodes of a `DiskMachine` from the last release."""
+
+import re
+import time
+from pathlib import Path
+
+from outside import IDS, ROOT, SOURCE, TARGET, Crate, Nodes, blocks_of, request
+from service import RELEASES, appending
+from system import shell
+
+PROGRAM, REQUESTS, RAISE, RESTORE = blocks_of("sqlite.md", ["rust", "sh", "sh", "sh"])
+EXAMPLE = (ROOT / "examples/sqlite.rs").read_text()
+ON_DISK = re.sub(r"(Client|Node::)<Store>", r"\1<jangada_node::OnDisk<StoreFile>>", SOURCE) + (
+    ROOT / "tests/guide/store_file.rs"
+).read_text()
+
+
+def build(outside: Path) -> None:
+    first = re.sub(r'\n *"CREATE UNIQUE INDEX.*', "", EXAMPLE)
+    assert first != EXAMPLE
+    programs = {"src/main.rs": PROGRAM, "src/bin/bank_1.rs": first, "src/bin/bank_2.rs": EXAMPLE}
+    crate = Crate(outside / "notes", programs | {"src/bin/kv_file.rs": ON_DISK})
+    crate.cargo("build", "--features", "jangada-node/sqlite,tokio/signal")
+    assert "set sail" in crate.run(TARGET / "debug/notes")
+    Crate(outside / "kv_file_released", {"src/main.rs": ON_DISK}, RELEASES[-1]).build_once()
+
+
+def operate(folder: Path) -> None:
+    nodes = Nodes(folder, "bank_1")
+    assert '"balance":130' in shell(REQUESTS)
+    assert request(8001, "/accounts/ada", "POST", "")[0] == 200
+    shell(f"cd {folder}\n{RESTORE}")
+    for number in IDS:
+        nodes.replace("bank_2", number)
+    assert "UNIQUE constraint failed" in shell(f"{RAISE.strip()} 2>&1 || true")
+    assert request(8002, "/totals") == (200, "[[3,300.0]]")
+    nodes.kill(*IDS)
+
+
+def take_over_from_release(folder: Path) -> None:
+    nodes = Nodes(folder, "kv_file_released")
+    with appending() as wait_for_more:
+        for number in (*IDS, IDS[0]):
+            wait_for_more()
+            nodes.replace("kv_file", number)
+        # The released binary must replay the entry at which the others compare their records, which
+        # the leader logs two seconds after a restart.
+        began = time.monotonic()
+        while time.monotonic() < began + 4:
+            wait_for_more()
+        nodes.replace("kv_file_released", IDS[0])
+        wait_for_more()
+    nodes.kill(*IDS)
