@@ -1,6 +1,7 @@
 //! The programs that measure jangada and other Raft libraries share this code, so that they differ
 //! only in the library: the arguments, the loop of clients, a log in memory, and the reports.
 
+pub mod inserts;
 mod log;
 mod report;
 mod studies;
