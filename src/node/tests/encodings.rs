@@ -64,10 +64,10 @@ types! {
     struct Even(u8);
 
     struct User { id: u8, #[serde(default, skip_serializing_if = "Option::is_none")] mail: Option<String> }
-    struct Mended { id: u8, mail: Option<String> }
+    struct Fixed { id: u8, mail: Option<String> }
     struct Tags { #[serde(default, skip_serializing_if = "Vec::is_empty")] tags: Vec<u8> }
     enum Deep { A, B(u8), C { even: Even, users: BTreeMap<u8, Option<Box<User>>> } }
-    struct Flat { #[serde(flatten)] user: Mended }
+    struct Flat { #[serde(flatten)] user: Fixed }
     #[serde(untagged)]
     enum Untagged { Number(u8), Text(String) }
     #[serde(tag = "kind")]
@@ -139,7 +139,7 @@ fn other_types_are_named_with_their_remedy() {
 
 /// Starts a node with a type that would be refused in a new cluster.
 fn existing<M: AnyMachine>(site: &Site) -> Node<M> {
-    sole::<List<Mended>>(site).stop_blocking().unwrap();
+    sole::<List<Fixed>>(site).stop_blocking().unwrap();
     fs::remove_dir_all(site.path("1/applied")).unwrap();
     sole(site)
 }
@@ -191,7 +191,7 @@ macro_rules! directory {
 }
 
 directory!(Users, User);
-directory!(MendedUsers, Mended);
+directory!(FixedUsers, Fixed);
 
 #[test]
 fn a_state_that_cannot_be_stored_keeps_serving_until_its_type_is_fixed() {
@@ -207,9 +207,9 @@ fn a_state_that_cannot_be_stored_keeps_serving_until_its_type_is_fixed() {
     assert_has(&why, &["change its type", "If the fixed binary is refused", "applied"]);
     patient(&node).propose(None).unwrap();
     node.stop_blocking().unwrap();
-    assert_has(&failure(&sole::<MendedUsers>(&site)), &["would change the past"]);
+    assert_has(&failure(&sole::<FixedUsers>(&site)), &["would change the past"]);
     fs::remove_dir_all(site.path("1/applied")).unwrap();
-    let node = sole::<MendedUsers>(&site);
+    let node = sole::<FixedUsers>(&site);
     assert_eq!(patient(&node).query(()).unwrap().len(), 3);
     wait(node.snapshot()).unwrap();
 }
