@@ -48,7 +48,7 @@ build_ahead() {
     local check
     set +e
     renice -n 19 -g 0
-    is_selected simulation whole museum lessons exercise mistakes solutions page && build_optimized
+    is_selected simulation whole museum lessons exercise mistakes later_mistakes solutions page && build_optimized
     is_selected page && scripts/need node && scripts/page --engine
     is_selected upgrade && scripts/need linux history && scripts/released
     is_selected packages && scripts/need linux history && install_last_commit

@@ -50,9 +50,14 @@ check_old_exercises() {
     test_program exercise released_folders
 }
 
-# Runs the exercise's whole check for each planted mistake.
+# Runs the exercise's whole check for each planted mistake of the first four stages.
 check_mistakes() {
-    build_optimized && JANGADA_THOROUGH=1 test_program exercise "${as_optimized[@]:?}" -- mistakes
+    build_optimized && JANGADA_THOROUGH=1 test_program exercise "${as_optimized[@]:?}" -- mistakes::
+}
+
+# Does the same for the stages `snapshots` and `kv`.
+check_later_mistakes() {
+    build_optimized && JANGADA_THOROUGH=1 test_program exercise "${as_optimized[@]:?}" -- mistakes_of_later_stages::
 }
 
 # Runs each solution of the exercise with 170 seeds in each of the six stages.
