@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::records::{self, Importer, Record};
 use super::session::{Budget, Session};
-use super::{Rows, Schema, SqlError, Sqlite, Statement};
+use super::{Rows, Schema, SqlError, Sqlite, Statement, count};
 use crate::{Context, DiskMachine, DiskResult};
 
 const FILE: &str = "database.sqlite";
@@ -29,8 +29,10 @@ const SETUP: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; \
 /// The most instructions of a transaction, which take a few seconds. It decides which commands
 /// fail, so it is part of the format.
 const WRITE_INSTRUCTIONS: u64 = 100_000_000;
-/// The most instructions of a query that commands wait for, which take a few milliseconds.
+/// The limits of a query that commands wait for. The instructions usually take a few milliseconds,
+/// and the time applies if they read large values or wait for the disk.
 const QUERY_INSTRUCTIONS: u64 = 200_000;
+const QUERY_TIME: Duration = Duration::from_millis(20);
 /// How long a long query may take by default, and at most.
 const LONG_QUERY_TIMEOUTS: (Duration, Duration) =
     (Duration::from_secs(60), Duration::from_secs(24 * 60 * 60));
@@ -91,7 +93,7 @@ impl<S: Schema> SqliteMachine<S> {
         self.session.own("BEGIN")?;
         let redone = self.uncommitted.iter().try_for_each(|step| {
             self.forget_last_insert()?;
-            Ok(self.run(step, Budget::Unlimited).map(drop)?)
+            Ok(self.run(step, Budget::default()).map(drop)?)
         });
         // If this fails too, SQLite has already rolled back.
         redone.inspect_err(|_| drop(self.session.own("ROLLBACK")))
@@ -102,7 +104,7 @@ impl<S: Schema> SqliteMachine<S> {
         self.recover()?;
         self.forget_last_insert()?;
         self.session.own("SAVEPOINT step")?;
-        let reply = self.run(step, Budget::Instructions(instructions));
+        let reply = self.run(step, Budget { instructions: Some(instructions), deadline: None });
         match &reply {
             Err(error) if !error.is_same_on_all_nodes() => return Err(error.clone().into()),
             Err(_) if self.session.db.is_autocommit() => return self.recover().map(|()| reply),
@@ -200,6 +202,7 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
         let (empty, file) = (with_schema::<S>()?, directory.join(FILE));
         let db = Connection::open(&file)?;
         db.execute_batch(SETUP)?;
+        count::install(&db)?;
         Ok(Self {
             version: db.pragma_query_value(None, "user_version", |row| row.get(0))?,
             session: Session::new(db)?,
@@ -232,7 +235,8 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
         self.recover()?;
         let session = if self.version == 0 { &self.empty } else { &self.session };
         session.set_sources(None, self.next_query_seed());
-        Ok(session.read(&statement, Budget::Instructions(QUERY_INSTRUCTIONS)))
+        let deadline = Some(Instant::now() + QUERY_TIME);
+        Ok(session.read(&statement, Budget { instructions: Some(QUERY_INSTRUCTIONS), deadline }))
     }
 
     fn long_query(
@@ -244,7 +248,8 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
         session.set_sources(None, self.next_query_seed());
         let (usual, longest) = LONG_QUERY_TIMEOUTS;
         let deadline = Instant::now() + statement.timeout().unwrap_or(usual).min(longest);
-        Ok(move || Ok(session.read(&statement, Budget::Until(deadline))))
+        let budget = Budget { instructions: None, deadline: Some(deadline) };
+        Ok(move || Ok(session.read(&statement, budget)))
     }
 
     fn commit(&mut self, checkpoint: &[u8]) -> DiskResult {

@@ -40,8 +40,10 @@
 //! | `session.rs` | a connection that runs untrusted SQL within limits |
 //! | `rules.rs` | which statements and schemas are rejected |
 //! | `functions.rs` | deterministic replacements for the clock and for random numbers |
+//! | `count.rs` | a `count(*)` that can be interrupted |
 //! | `records.rs` | the export and the import |
 
+mod count;
 mod database;
 mod functions;
 mod machine;

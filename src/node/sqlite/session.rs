@@ -31,12 +31,11 @@ pub(super) struct Session {
     supervision: Arc<Mutex<Option<Supervision>>>,
 }
 
-/// When SQL is interrupted.
-#[derive(Clone, Copy)]
-pub(super) enum Budget {
-    Instructions(u64),
-    Until(Instant),
-    Unlimited,
+/// When SQL is interrupted. The default is never.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Budget {
+    pub(super) instructions: Option<u64>,
+    pub(super) deadline: Option<Instant>,
 }
 
 /// What SQLite's callbacks know about the running SQL.
@@ -100,7 +99,7 @@ impl Session {
     pub(super) fn migrate(&self, sql: &str, version: u32) -> Result<(), SqlError> {
         self.db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, false).map_err(SqlError::of)?;
         let done =
-            self.supervised(Budget::Unlimited, || self.db.execute_batch(sql).map_err(SqlError::of));
+            self.supervised(Budget::default(), || self.db.execute_batch(sql).map_err(SqlError::of));
         self.db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, true).map_err(SqlError::of)?;
         done?;
         let violated =
@@ -193,13 +192,7 @@ impl Session {
 impl Budget {
     /// Returns whether nothing is left.
     fn spend_tick(&mut self) -> bool {
-        match self {
-            Self::Instructions(left) => {
-                *left = left.saturating_sub(INSTRUCTIONS_PER_TICK);
-                *left == 0
-            }
-            Self::Until(deadline) => Instant::now() >= *deadline,
-            Self::Unlimited => false,
-        }
+        self.instructions = self.instructions.map(|it| it.saturating_sub(INSTRUCTIONS_PER_TICK));
+        self.instructions == Some(0) || self.deadline.is_some_and(|it| Instant::now() >= it)
     }
 }

@@ -211,6 +211,21 @@ fn a_long_query_sees_only_the_commit_before_it_and_a_crash_loses_only_what_follo
 
 /// Logs, snapshots and backups have these encodings. `JANGADA_BLESS=1` creates the file.
 #[test]
+fn counting_a_large_table_is_left_to_a_long_query() {
+    let mut replica = Replica::new();
+    let fill = "WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 200000) \
+                INSERT INTO tags (tag) SELECT i FROM n";
+    let windows = "SELECT count(*) OVER (ROWS 1 PRECEDING) FROM (SELECT 1 FROM tags LIMIT 3)";
+    let count = sql("SELECT count(*) FROM tags");
+    assert_eq!(replica.select(&count.text), [[0.into()]]);
+    replica.execute(fill).unwrap();
+    replica.0.commit(b"").unwrap();
+    assert_eq!(replica.select(windows), [[1.into()], [2.into()], [2.into()]]);
+    assert!(replica.0.query(count.clone()).unwrap().unwrap_err().is_interrupt());
+    assert_eq!(replica.0.long_query(count).unwrap()().unwrap().unwrap().rows, [[200_000.into()]]);
+}
+
+#[test]
 fn format_1_is_as_in_its_golden_file() {
     use jangada_machine::internal::specimen::encode;
     let mut replica = Replica::new();

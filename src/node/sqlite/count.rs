@@ -1,0 +1,38 @@
+//! SQLite executes `SELECT count(*)` of a whole table as one instruction, which may read gigabytes
+//! and which no budget can interrupt. This replacement for `count(*)` takes instructions for each row.
+
+use rusqlite::functions::{Aggregate, Context, FunctionFlags, WindowAggregate};
+use rusqlite::{Connection, Result};
+
+struct Count;
+
+pub(super) fn install(db: &Connection) -> Result<()> {
+    let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
+    db.create_window_function("count", 0, flags, Count)
+}
+
+impl Aggregate<i64, i64> for Count {
+    fn init(&self, _: &mut Context<'_>) -> Result<i64> {
+        Ok(0)
+    }
+
+    fn step(&self, _: &mut Context<'_>, rows: &mut i64) -> Result<()> {
+        *rows += 1;
+        Ok(())
+    }
+
+    fn finalize(&self, _: &mut Context<'_>, rows: Option<i64>) -> Result<i64> {
+        Ok(rows.unwrap_or(0))
+    }
+}
+
+impl WindowAggregate<i64, i64> for Count {
+    fn value(&self, rows: Option<&mut i64>) -> Result<i64> {
+        Ok(rows.map_or(0, |rows| *rows))
+    }
+
+    fn inverse(&self, _: &mut Context<'_>, rows: &mut i64) -> Result<()> {
+        *rows -= 1;
+        Ok(())
+    }
+}
