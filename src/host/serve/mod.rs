@@ -144,6 +144,7 @@ impl Process {
             Some(s3) => to_listen_at(network, &s3.address).await?,
             None => Vec::new(),
         };
+        let (acceptor, http) = listen_for_http(network, &settings, HttpAddresses { api, s3 })?;
         let mut registry = Registry::with_prefix("jangada");
         let (name, own_founding) =
             (machine.name(), founding::of_directory(&environment, &directory)?);
@@ -161,7 +162,6 @@ impl Process {
             removed.start_with(seen.raft.configured_at, seen.raft.configuration.members());
         }
 
-        let (acceptor, http) = listen_for_http(network, &settings, HttpAddresses { api, s3 })?;
         let own_http = advertised_http(&settings, &credentials, http.api[0]);
         let mut of_peers = peers_config(network, &settings, &directory, &credentials);
         of_peers.advertise.http = Some(own_http.clone());
@@ -182,7 +182,12 @@ impl Process {
         };
         let inbound = gate.guard(inbound);
         let peers =
-            Peers::start_with(Some(name), of_peers, levels, own_founding.clone(), inbound).await?;
+            Peers::start_with(Some(name), of_peers, levels, own_founding.clone(), inbound).await;
+        if peers.is_err() {
+            // The state machine's thread must be done with the directory before that is unlocked.
+            server.end(DISK_RESERVE).await;
+        }
+        let peers = peers?;
         // A node writes down all addresses, because its program may name fewer at the next start.
         let configured =
             settings.peers.0.keys().copied().filter(|_| own_machine.is_none()).collect();

@@ -104,6 +104,84 @@ fn an_export_that_fails_stops_nothing_and_a_command_can_fix_the_data() {
 }
 
 #[test]
+fn an_import_that_fails_in_a_replay_needs_only_a_restart() {
+    let (source, site) = (site_with(&[7]), Site::new());
+    let (node, backup) = (sole::<Tables<0>>(&site), site.path("backup"));
+    wait(sole::<Tables<0>>(&source).export(&backup)).unwrap();
+    wait(node.import(&backup)).unwrap();
+    node.stop_blocking().unwrap();
+    fs::remove_dir_all(site.path("1/machine")).unwrap();
+    fs::write(site.path("1/fail-import"), "").unwrap();
+    assert_has(&refusal::<Tables<0>>(&site), &["cannot finish the import", "Fix the cause"]);
+    fs::remove_file(site.path("1/fail-import")).unwrap();
+    assert_serves(&sole::<Tables<0>>(&site), &[7]);
+}
+
+#[test]
+fn an_import_succeeds_once_every_member_runs_and_has_the_version_of_the_backup() {
+    let (source, mut trio) = (Site::new(), Trio::new());
+    let (newer, backup) = (sole::<Tables<0, 2>>(&source), source.path("backup"));
+    assert_serves(&newer, &[]);
+    wait(newer.export(&backup)).unwrap();
+    let old = [1, 2, 3].map(|id| trio.start::<Tables<0>>(id));
+    old.iter().for_each(|node| catch_up(node, &old[0]));
+    let why = wait(old[0].import(&backup)).unwrap_err().to_string();
+    assert_has(&why, &["upgrade every member first"]);
+    let new = old.map(|old| {
+        old.stop_blocking().unwrap();
+        let new = trio.start::<Tables<0, 2>>(old.id().0);
+        until(|| unready(&new).is_none());
+        new
+    });
+    new[2].stop_blocking().unwrap();
+    let why = wait(new[0].import(&backup)).unwrap_err().to_string();
+    assert_has(&why, &["S3 does not respond", "start or remove that member"]);
+    wait(new[0].remove_member(3)).unwrap();
+    wait(new[0].import(&backup)).unwrap();
+    assert_serves(&new[1], &[0]);
+}
+
+#[test]
+fn an_entry_of_a_later_binary_needs_that_binary() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Switch<C>(#[serde(skip)] std::marker::PhantomData<C>);
+    impl<C: Default + Serialize + serde::de::DeserializeOwned + Send + 'static> Machine for Switch<C> {
+        const NAME: &str = "switch";
+        type Command = C;
+        type Reply = ();
+        type Query = ();
+        type Answer = ();
+        fn apply(&mut self, _: C) {}
+        fn query(&self, (): ()) {}
+    }
+    let site = Site::new();
+    let later = sole::<Switch<u8>>(&site);
+    patient(&later).propose(2).unwrap();
+    later.stop_blocking().unwrap();
+    fs::remove_dir_all(site.path("1/applied")).unwrap();
+    assert_has(&refusal::<Switch<bool>>(&site), &["cannot read entry", "Start a binary that can"]);
+    patient(&sole::<Switch<u8>>(&site)).propose(3).unwrap();
+}
+
+#[test]
+fn a_builder_starts_once_it_has_all_that_its_errors_ask_for() {
+    type Fix<'a> = &'a dyn Fn(Builder<Bank>) -> Builder<Bank>;
+    let (site, listener) = (Site::new(), TcpListener::bind(ANY).unwrap());
+    let fixes: [(&str, Fix<'_>); 5] = [
+        ("add `.cluster(", &|it| it.cluster(site.name())),
+        ("add `.members(..)`", &|it| it.members([(1, ANY)]).listen("0.0.0.0:0")),
+        ("add `.insecure()`", &|it| it.insecure().listen(ANY).admin("0.0.0.0:0")),
+        ("keep the port on 127.0.0.1", &|it| it.admin(listener.local_addr().unwrap())),
+        ("any free one with port 0", &|it| it.admin(ANY)),
+    ];
+    let builder = fixes.iter().fold(Node::builder(1, site.path("1")), |builder, (advice, fix)| {
+        assert_has(&builder.clone().start_blocking().unwrap_err().to_string(), &[advice]);
+        fix(builder)
+    });
+    assert_eq!(client(&builder.start_blocking().unwrap()).propose(1), Ok(1));
+}
+
+#[test]
 fn a_corrupted_file_is_removed_or_corrected() {
     for (file, advice, removed) in [
         ("1/machine/state/rows", "If you remove that directory", "1/machine"),

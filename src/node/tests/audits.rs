@@ -59,6 +59,19 @@ fn a_corrupted_row_stops_its_node_which_keeps_the_database_and_builds_another() 
 }
 
 #[test]
+fn a_node_whose_snapshot_has_the_corrupted_row_copies_the_state_of_the_others() {
+    let (mut trio, nodes) = trio_with(Edit::AddNoiseOn(3));
+    assert_has(&failure(&nodes[2]), &["differ from those of S1, S2", "Restart"]);
+    let again = failure(&trio.start::<Tables<0>>(3));
+    assert_has(&again, &["If it fails again, run `jangada snapshot`", "empty data directory"]);
+    nodes[..2].iter().for_each(|node| _ = wait(node.snapshot()).unwrap());
+    fs::remove_dir_all(trio.0.path("3")).unwrap();
+    let new = trio.start::<Tables<0>>(3);
+    catch_up(&new, &nodes[0]);
+    assert_eq!(patient(&new).query_with((), Consistency::Stale), Ok(vec![0]));
+}
+
+#[test]
 fn an_upgraded_node_stops_if_a_new_command_gives_it_other_records() {
     let (mut trio, nodes) = trio_with(Edit::Add(100));
     nodes[2].stop_blocking().unwrap();

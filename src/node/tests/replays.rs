@@ -126,6 +126,8 @@ fn adding_a_member_fails_if_its_replay_differs() {
     });
     assert_has(&added.unwrap_err().to_string(), &["S2 is a member now, but does not serve"]);
     assert_has(&failure(&two), &["the binary of S1, which has version 1", "`jangada snapshot`"]);
+    let two = site.builder::<Jobs<1000>>(2).join([(1, one.address())]).listen(ANY);
+    assert_eq!(patient(&two.start_blocking().unwrap()).propose(1), Ok(true));
 }
 
 #[test]

@@ -24,6 +24,8 @@ pub(super) enum Edit {
     Add(u64),
     /// Adds another number on each node.
     AddNoise,
+    /// Adds 1 on this node, and 0 on the others.
+    AddNoiseOn(u64),
     AddIndex,
     Clear,
     Fail,
@@ -32,7 +34,7 @@ pub(super) enum Edit {
 impl<const FEE: u64, const V: u32> Table<FEE, V> {
     /// Fails if the node's data directory has a file with this name.
     fn check_disk(&self, name: &str) -> DiskResult {
-        if self.directory.join("../..").join(name).exists() {
+        if self.directory.ancestors().any(|it| it.join(name).exists()) {
             Err("I/O error".into())
         } else {
             Ok(())
@@ -61,6 +63,9 @@ impl<const FEE: u64, const V: u32> DiskMachine for Table<FEE, V> {
         match edit {
             Edit::Add(number) => self.rows.push(number - FEE),
             Edit::AddNoise => self.rows.push(NOISE.fetch_add(1, SeqCst)),
+            Edit::AddNoiseOn(id) => {
+                self.rows.push(self.directory.ends_with(format!("{id}/machine/state")).into());
+            }
             Edit::AddIndex => self.rows.push(context.index()),
             Edit::Clear => self.rows.clear(),
             Edit::Fail => return Err("no such column".into()),
@@ -97,6 +102,7 @@ impl<const FEE: u64, const V: u32> DiskMachine for Table<FEE, V> {
     }
 
     fn import(&mut self, row: u64) -> DiskResult {
+        self.check_disk("fail-import")?;
         self.rows.push(row);
         Ok(())
     }

@@ -343,8 +343,11 @@ where
 
 #[test]
 fn a_field_of_a_version_that_the_machine_lacks_is_refused() {
-    let refused = Site::new().alone::<Careless<1, Since<2, u8>>>().start_blocking().unwrap_err();
+    let site = Site::new();
+    let refused = site.alone::<Careless<1, Since<2, u8>>>().start_blocking().unwrap_err();
     assert_has(&refused.to_string(), &["names a version above the state machine's `VERSION`"]);
+    let node = site.alone::<Careless<2, Since<2, u8>>>().start_blocking().unwrap();
+    assert_eq!(patient(&node).propose(1), Ok(true));
 }
 
 #[test]
@@ -386,6 +389,7 @@ fn a_command_that_was_acknowledged_is_not_offered_for_skipping() {
     old.stop_blocking().unwrap();
     let why = failure(&site.alone::<Panicky>().start_blocking().unwrap());
     assert!(why.contains("may have acknowledged it") && !why.contains("skip"), "{why}");
+    assert_eq!(patient(&site.alone::<Jobs<1000>>().start_blocking().unwrap()).query(()), Ok(99));
 }
 
 /// Directories outlive the program, so `JANGADA_BLESS=1` creates these files, but never changes
