@@ -1,6 +1,9 @@
 //! The other crates of the workspace need these items of `jangada-storage`. They are not part of
 //! the public API, and may change in any release.
 
+use jangada_raft::{Entries, Index};
+
+use crate::Storage;
 #[cfg(feature = "disk")]
 pub use crate::directory::{
     Access, DataDirExt, DataPath, DirectoryLock, DiskJob, Metadata, NEWEST_FORMAT, Simulator,
@@ -15,3 +18,12 @@ pub use crate::salvage::SalvageError;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::segments::log_recovery;
 pub use crate::server_disk::{ServerDisk, ServerDiskError};
+
+/// Reads all entries after an index in batches of 4 MiB, because they may not fit into memory.
+pub fn read_in_batches(storage: &dyn Storage, mut after: Index) -> impl Iterator<Item = Entries> {
+    std::iter::from_fn(move || {
+        let entries = storage.read(after, Index(u64::MAX), 4 << 20);
+        after = Index(after.0 + entries.len() as u64);
+        (!entries.is_empty()).then_some(entries)
+    })
+}

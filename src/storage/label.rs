@@ -81,6 +81,12 @@ pub trait Label {
     /// # Errors
     /// If the name cannot be written.
     fn record(&self, machine: MachineName) -> Result<(), String>;
+
+    /// Whether snapshots may refer to payloads in the log. A custom state machine encodes its
+    /// snapshots anew.
+    fn shares_payloads(&self) -> bool {
+        self.machine().is_none_or(|it| it.is_reserved())
+    }
 }
 
 /// The methods of [`MachineMismatch`] that are for the other crates, and not for programs.

@@ -13,6 +13,7 @@ use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_raft::internal::{NodeBusyLinksExt, NodeInspectExt, PersistentStateExt};
 use jangada_raft::{Index, Node, Options, PersistentState, ServerId, Ticket};
+use jangada_storage::internal::read_in_batches;
 use jangada_storage::{Durable, Recovered, Storage};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -78,7 +79,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     let mut node = Node::new(id, launch.options, persistent, now, &mut || rng.next_u64());
     node.set_links_watched();
     if let Some(black_box) = &mut black_box {
-        black_box.begin(now, &node, &storage.read(base, Index(u64::MAX), u64::MAX));
+        black_box.begin(now, &node, read_in_batches(&*storage, base));
     }
     let ctx = Context::<Server>::new();
     let (shared, call_queue) = (SharedStatus::default(), CallQueue::new(ctx.address()));

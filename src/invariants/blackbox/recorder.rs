@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use easy_ext::ext;
 use jangada_raft::internal::{NodeBusyLinksExt, NodeInspectExt};
-use jangada_raft::{Effect, Entries, Index, Input, Node, RandomSource, Time};
+use jangada_raft::{Effect, Entries, Entry, Index, Input, Node, RandomSource, Time};
 use uuid::Uuid;
 
 use super::digest::digest;
@@ -213,8 +213,9 @@ pub impl BlackBox {
     }
 
     /// Starts the recording with this core, whose log has these entries.
-    fn begin(&mut self, now: Time, node: &Node, log: &Entries) {
-        let hashes = log.iter().map(|entry| PayloadDigest::of(&entry.payload).hash());
+    fn begin(&mut self, now: Time, node: &Node, log: impl Iterator<Item = Entries>) {
+        let hash = |entry: &Entry| PayloadDigest::of(&entry.payload).hash();
+        let hashes = log.flat_map(|batch| batch.iter().map(hash).collect::<Vec<_>>());
         self.hashes = Hashes::new(node.log_base().index, hashes);
         self.state = node.applied();
         self.checkpoint(now, node);

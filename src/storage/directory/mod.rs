@@ -49,6 +49,7 @@ use easy_ext::ext;
 use jangada_raft::{ChunkId, PersistentState, ServerId, Time};
 use uuid::Uuid;
 
+use super::label::Label;
 use super::salvage::Salvage;
 use super::segments::{Identity, Options, SegmentLog};
 use super::{DiskUsage, Reserve, Storage, StorageError, TornTail};
@@ -76,6 +77,7 @@ pub(crate) const FILE_OPTIONS: Options = Options {
     pack_bytes: 16 << 20,
     unreferenced_bytes: 1 << 30,
     cached_bytes: 2 << 20,
+    shares_payloads: true,
     list_length: 64,
     salt: 0,
 };
@@ -319,7 +321,8 @@ impl DataPath {
         let (metrics, wake) = (DiskMetrics::default(), Arc::default());
         let disk = FileDisk::open(&folder, lock, metrics.clone(), Arc::clone(&wake));
         let disk = disk.map_err(|error| failed(error.into()))?;
-        let mut log = SegmentLog::open(disk, identity, self.options).map_err(failed)?;
+        let options = Options { shares_payloads: label.shares_payloads(), ..self.options };
+        let mut log = SegmentLog::open(disk, identity, options).map_err(failed)?;
         log.label = Some(label);
         let (data, log) = (self.clone(), Rc::new(RefCell::new(log)));
         let presence = RefCell::new(Presence::of(self));

@@ -24,6 +24,7 @@ const SMALL: Options = Options {
     pack_bytes: 512,
     unreferenced_bytes: 1 << 20,
     cached_bytes: 0,
+    shares_payloads: true,
     list_length: 3,
     salt: 0,
 };

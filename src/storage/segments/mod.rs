@@ -84,6 +84,7 @@ use jangada_raft::{
 };
 
 use super::disk::{Change, Disk, Outcome};
+use super::internal::read_in_batches;
 use super::label::Label;
 use super::memory_log::MemoryLog;
 use super::server_disk::DiskUsage;
@@ -128,6 +129,9 @@ pub(crate) struct Options {
     /// The maximum number of bytes in entries that are kept in memory although they are committed
     /// and on the disk.
     pub(crate) cached_bytes: u64,
+    /// Whether snapshots may refer to large payloads in the log, as those of the file store do. Such
+    /// payloads stay in memory until the log is compacted.
+    pub(crate) shares_payloads: bool,
     /// How many IDs a list of chunks should have on average.
     pub(crate) list_length: usize,
     /// The salt of a log that is created. Clients that store content in the log must not be able to
@@ -229,6 +233,7 @@ impl Default for Options {
             pack_bytes: 256 << 10,
             unreferenced_bytes: 1 << 30,
             cached_bytes: 16 << 10,
+            shares_payloads: true,
             list_length: 3,
             salt: 0,
         }
@@ -291,7 +296,7 @@ impl<D: Disk> SegmentLog<D> {
         identity: Identity,
         options: Options,
     ) -> Result<Self, StorageError> {
-        let found = recovery::recover(&disk, &identity)?;
+        let found = recovery::recover(&disk, &identity, &options)?;
         Self::with_recovered(disk, identity, options, found)
     }
 
@@ -477,13 +482,15 @@ impl<D: Disk> Storage for SegmentLog<D> {
         if is_on(Bug::ForgetsRecovering) {
             recovering = false;
         }
-        let log = self.read(self.log.base.index, Index(u64::MAX), u64::MAX);
+        let mut log = Vec::with_capacity((self.log.last.index - self.log.base.index) as usize);
+        read_in_batches(self, self.log.base.index)
+            .for_each(|it| log.extend(it.iter().map(Entry::meta)));
         let persistent = PersistentState {
             current_term: term,
             voted_for,
             snapshot: self.snapshots.latest().meta.clone(),
             base: self.log.base,
-            log: log.iter().map(Entry::meta).collect(),
+            log,
             recovering,
         };
         Recovered { persistent, torn: self.torn }
@@ -509,7 +516,11 @@ impl<D: Disk> Storage for SegmentLog<D> {
         self.purpose.has_entries = true;
         self.log.truncate(first);
         let location = LogLocation { segment: self.segment.number, at, sequence: self.sequence };
-        self.payloads.append(first, &entries, location);
+        // A new directory gets its name only after it was opened.
+        if self.options.shares_payloads && self.label.as_ref().is_none_or(|it| it.shares_payloads())
+        {
+            self.payloads.append(first, &entries, location);
+        }
         self.extents.append(first, entries.len(), location, self.segment.at);
         self.log.append(first, entries);
         self.last_append_term = self.vote.term;

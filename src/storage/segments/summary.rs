@@ -128,7 +128,7 @@ impl LogSummary {
         // Recovery reads the files again. Keeping these would take twice the memory that a server
         // needs.
         drop(files);
-        let found = recover(disk, identity)?;
+        let found = recover(disk, identity, &Options::default())?;
         self.torn = found.torn;
         let Position { index: base, .. } = found.log.base;
         let last = found.log.last.index;

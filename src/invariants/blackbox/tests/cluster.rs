@@ -98,7 +98,7 @@ impl TestCluster {
         options.limits.kept_entries = 20;
         let mut node = Node::new(id, options, persistent, self.now, &mut draw);
         node.set_links_watched();
-        black_box.begin(self.now, &node, &behind.to_vec().into());
+        black_box.begin(self.now, &node, std::iter::once(behind.to_vec().into()));
         self.servers.insert(id, Server { node, black_box, log, vote, writes: 0 });
     }
 

@@ -104,6 +104,29 @@ fn reopened_directory_has_durable_writes() {
     assert_eq!(directory.storage().read(Index(0), Index(9), u64::MAX), entries(&["set", "sail"]));
 }
 
+/// A snapshot of the file store refers to large payloads in the log, so they stay in memory.
+#[test]
+fn only_the_file_store_keeps_large_payloads_in_memory() {
+    for (name, is_kept) in [("files", true), ("bank", false)] {
+        let ((_folder, path), large) = (made(), entries(&[&"x".repeat(3 << 20)]));
+        let payload = |entries: Entries| match &entries.last().unwrap().payload {
+            Payload::Command(bytes) => bytes.clone(),
+            other => panic!("{other:?}"),
+        };
+        let mut storage = open(&path).unwrap().storage();
+        storage.label().unwrap().record(name.parse().unwrap()).unwrap();
+        storage.append(Index(1), large);
+        flush(&mut *storage);
+        storage.evict_entries(Index(1));
+        let is_in_memory = |storage: Box<dyn Storage>| {
+            let [one, other] = [(); 2].map(|()| payload(storage.read(Index(0), Index(1), 0)));
+            one.as_ptr() == other.as_ptr()
+        };
+        assert_eq!(is_in_memory(storage), is_kept, "{name}");
+        assert_eq!(is_in_memory(open(&path).unwrap().storage()), is_kept, "{name}");
+    }
+}
+
 #[test]
 fn salvage_creates_single_member_cluster() {
     let (folder, path) = made();

@@ -287,7 +287,7 @@ pub(crate) fn single_copy_chunks(
     disk: &impl DiskFiles,
     identity: &Identity,
 ) -> Result<Vec<(FileId, Record)>, StorageError> {
-    let log = recover(disk, identity)?;
+    let log = recover(disk, identity, &Options::default())?;
     let packs = Packs::find(disk, identity, &Options::default(), &log)?;
     let named = reachable(&log.snapshot, &packs.lists);
     let mut records = BTreeMap::<ChunkId, Vec<(FileId, Record)>>::new();

@@ -39,7 +39,6 @@ use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_raft::{Entries, Index, Position, Term};
 
-use super::Identity;
 use super::compaction::SegmentFile;
 use super::extents::Extents;
 use super::payload::{ChunkInLog, SnapshotRecord, Vote, decode_entries};
@@ -48,6 +47,7 @@ use super::record::{
     self, Beginning, CrcSeed, HEADER_BYTES, Header, LINK_BYTES, ParsedHeader, PayloadReader,
     Record, RecordKind,
 };
+use super::{Identity, Options};
 use crate::disk::is_zeroed;
 use crate::memory_log::MemoryLog;
 use crate::{DiskError, DiskFiles, FileId, Snapshot, StorageError, TornTail};
@@ -225,24 +225,35 @@ impl LogFiles {
         identity: &Identity,
         needs_first: bool,
     ) -> Result<Self, StorageError> {
+        let (empty, unread) = Self::list(disk, identity, needs_first)?;
+        Ok(Self { files: unread.collect::<Result<_, _>>()?, ..empty })
+    }
+
+    /// Returns the log without any files, and an iterator that reads them.
+    fn list(
+        disk: &impl DiskFiles,
+        identity: &Identity,
+        needs_first: bool,
+    ) -> Result<(Self, impl Iterator<Item = Result<LogFile, StorageError>>), StorageError> {
         let Headers { mut numbers, sizes, beginning, salt } = Headers::read(disk, identity)?;
         let Some(first) = numbers.first() else { return Err(StorageError::NotFormatted) };
         let founding = Beginning { file: *first, sequence: 1, base: Position::default() };
         let beginning = beginning.unwrap_or(founding);
         let place = numbers.partition_point(|file| *file < beginning.file);
         let needed = numbers.split_off(place);
-        let load = |number| -> Result<LogFile, StorageError> {
+        let newest = sizes.keys().next_back().copied();
+        let load = move |number| -> Result<LogFile, StorageError> {
             let most = sizes.get(&number).copied().unwrap_or(HEADERLESS_BYTES);
             let bytes = disk.read_prefix(FileId::Log(number), most as usize)?;
             let crc_seed = CrcSeed::for_segment(identity, salt, number);
             Ok(LogFile { number, bytes, crc_seed })
         };
         if needed.first().is_some_and(|first| *first == beginning.file || !needs_first) {
-            let files = needed.into_iter().map(load).collect::<Result<_, _>>()?;
-            return Ok(Self { files, beginning, obsolete: numbers, salt });
+            let empty = Self { files: Vec::new(), beginning, obsolete: numbers, salt };
+            return Ok((empty, needed.into_iter().map(load)));
         }
         // The file is missing, or a header that states a later beginning is.
-        let newest = sizes.keys().next_back().copied().map(load).transpose()?;
+        let newest = newest.map(load).transpose()?;
         let link = newest.as_ref().and_then(LogFile::link);
         let (file, sequence) = link.unwrap_or((beginning.file, beginning.sequence));
         Err(StorageError::Damaged { file: FileId::Log(file), at: 0, sequence })
@@ -261,10 +272,22 @@ impl LogFiles {
     /// If a record cannot be decoded.
     pub(crate) fn walk(
         &self,
+        visit: impl FnMut(FileId, &Bytes, &Record) -> bool,
+    ) -> Result<LogEnd, StorageError> {
+        self.walk_from(self.start(), visit)
+    }
+
+    /// Returns the end of the log before any record is read.
+    fn start(&self) -> LogEnd {
+        let next = self.beginning.sequence;
+        LogEnd { place: 0, opened: false, bytes: 0, at: 0, next, synced: 0 }
+    }
+
+    fn walk_from(
+        &self,
+        mut end: LogEnd,
         mut visit: impl FnMut(FileId, &Bytes, &Record) -> bool,
     ) -> Result<LogEnd, StorageError> {
-        let next = self.beginning.sequence;
-        let mut end = LogEnd { place: 0, opened: false, bytes: 0, at: 0, next, synced: 0 };
         while let Some((record, mut reached)) = self.next(end) {
             let LogFile { number, bytes, .. } = &self.files[reached.place];
             if !visit(FileId::Log(*number), bytes, &record) {
@@ -454,15 +477,17 @@ impl Replay {
     }
 }
 
-/// Recovers a log.
+/// Recovers a log, file by file. Unless payloads are [shared](Options::shares_payloads), only its
+/// last entries stay in memory.
 ///
 /// # Errors
 /// If the log is damaged or missing, or belongs to another server.
 pub(super) fn recover(
     disk: &impl DiskFiles,
     identity: &Identity,
+    options: &Options,
 ) -> Result<RecoveredLog, StorageError> {
-    let files = LogFiles::read(disk, identity)?;
+    let (mut files, unread) = LogFiles::list(disk, identity, true)?;
     let mut state = Replay {
         vote: Vote { term: Term(0), voted_for: None, recovering: false },
         snapshot: None,
@@ -473,18 +498,28 @@ pub(super) fn recover(
         gap: false,
         written: 0,
     };
-    let mut segments: Vec<_> = files.files.iter().map(SegmentFile::of).collect();
-    let mut place = 0;
-    let mut end = files.walk(|file, bytes, record| {
-        let FileId::Log(number) = file else { return false };
-        if record.kind == RecordKind::Header {
-            place = segments.partition_point(|segment| segment.number < number);
-            segments[place].header = Some(record.sequence);
+    let (mut segments, mut place, mut end) = (Vec::new(), 0, files.start());
+    for file in unread {
+        let (file, passed) = (file?, end.place);
+        segments.push(SegmentFile::of(&file));
+        files.files.push(file);
+        end = files.walk_from(end, |file, bytes, record| {
+            let FileId::Log(number) = file else { return false };
+            if record.kind == RecordKind::Header {
+                place = segments.partition_point(|segment| segment.number < number);
+                segments[place].header = Some(record.sequence);
+            }
+            // A segment that an older version filled to its end has no space for a link.
+            segments[place].wants_link &= record.end + LINK_BYTES <= segments[place].bytes as usize;
+            state.visit(number, bytes, record)
+        })?;
+        // Nothing looks at the files before the end again.
+        files.files[passed..end.place].iter_mut().for_each(|file| file.bytes = Bytes::new());
+        if !options.shares_payloads {
+            state.payloads = PayloadIndex::default();
+            state.log.evict_entries(state.log.last.index, options.cached_bytes);
         }
-        // A segment that an older version filled to its end has no space for a link.
-        segments[place].wants_link &= record.end + LINK_BYTES <= segments[place].bytes as usize;
-        state.visit(number, bytes, record)
-    })?;
+    }
     let torn = files.check_tail(end)?;
     let Replay { vote, snapshot, in_log, log, extents, mut payloads, gap, written } = state;
     // Without a snapshot, the disk was never completely formatted, and nothing was written to it.

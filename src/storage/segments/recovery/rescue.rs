@@ -42,7 +42,7 @@ impl<D: Disk> SegmentLog<D> {
         identity: Identity,
         options: Options,
     ) -> Result<Self, StorageError> {
-        let found = match recover(&disk, &identity) {
+        let found = match recover(&disk, &identity, &options) {
             Err(error) if error.is_damaged_log() => {
                 rescue(&disk, &identity, options.segment_bytes)?
             }

@@ -7,8 +7,6 @@ use proptest::test_runner::{Config, RngSeed};
 use super::snapshots::save;
 use super::*;
 
-const OPTIONS: Options = Options { segment_bytes: 1024, ..SMALL };
-
 #[derive(Clone, Debug)]
 enum Step {
     /// Replaces this many of the last entries with entries of these lengths.
@@ -49,9 +47,13 @@ proptest! {
     })]
 
     #[test]
-    fn read_is_the_same_from_memory_and_disk(steps in prop::collection::vec(step(), 1..40)) {
+    fn read_is_the_same_from_memory_and_disk(
+        steps in prop::collection::vec(step(), 1..40),
+        shares_payloads: bool,
+    ) {
+        let options = Options { segment_bytes: 1024, shares_payloads, ..SMALL };
         let Log { disk, .. } = new_log();
-        let mut log = SegmentLog::open(disk, identity(), OPTIONS).unwrap();
+        let mut log = SegmentLog::open(disk, identity(), options).unwrap();
         let (mut term, mut committed) = (1, 0);
         let mut expected: Vec<Entry> = Vec::new();
         for step in steps {
@@ -77,7 +79,7 @@ proptest! {
                 }
                 Step::Reopen => {
                     let disk = log.disk.clone();
-                    log = SegmentLog::open(disk, identity(), OPTIONS).unwrap();
+                    log = SegmentLog::open(disk, identity(), options).unwrap();
                 }
             }
             log.flush(ms(0));
@@ -120,6 +122,24 @@ fn entries_of_a_message_take_one_disk_read() {
 #[test]
 fn large_entries_are_in_memory_anyway_and_are_not_read_back() {
     assert_eq!(disk_reads_for_entries_of(payload::MIN_UNCOPIED), 0);
+}
+
+#[test]
+fn without_shared_payloads_large_entries_leave_the_memory_and_a_restart_keeps_none() {
+    let Log { disk, .. } = new_log();
+    let (segment_bytes, backlog_bytes) = (1 << 20, 8 << 20);
+    let options = Options { segment_bytes, backlog_bytes, shares_payloads: false, ..SMALL };
+    let mut log = SegmentLog::open(disk, identity(), options).unwrap();
+    let large = entries(1, &[&"x".repeat(payload::MIN_UNCOPIED)]);
+    (1..=50).for_each(|index| _ = log.append(Index(index), large.clone()));
+    log.flush(ms(0));
+    log.evict_entries(Index(50));
+    let reopened = SegmentLog::open(log.disk.clone(), identity(), options).unwrap();
+    for log in [log, reopened] {
+        assert_eq!((log.log.bytes(), log.payloads.uncopied_bytes_from(Index(1))), (0, 0));
+        assert_eq!(log.load().persistent.log.len(), 50);
+        assert_eq!(log.read(Index(49), Index(50), u64::MAX), large);
+    }
 }
 
 #[test]

@@ -179,6 +179,7 @@ const SMALL: Options = Options {
     pack_bytes: 256,
     unreferenced_bytes: 1024,
     cached_bytes: 0,
+    shares_payloads: true,
     list_length: 3,
     salt: 0,
 };
