@@ -14,6 +14,7 @@ use jangada_engine::internal::MachineControls;
 use jangada_files::Timestamp;
 use jangada_net::internal::lock;
 use jangada_raft::Index;
+use tokio::time::Instant;
 
 use crate::backup;
 use crate::context::{Setting, index_at};
@@ -24,6 +25,9 @@ use crate::value::decode;
 use crate::wire::{self, Item, Message};
 
 const NANOS_PER_MILLISECOND: i64 = 1_000_000;
+/// A commit to disk counts as a stall only after this long. After a snapshot, a database may have to
+/// write back all that has changed during the export.
+const SLOW_COMMIT: Duration = Duration::from_secs(3);
 
 /// The controls of one server's state machine. They outlive each state that is restored into it.
 pub struct Controls {
@@ -42,6 +46,7 @@ pub struct Controls {
     /// Whether a node still runs the earlier program, even if that has the same version.
     has_elder: AtomicBool,
     is_pausing: AtomicBool,
+    commit_began: Mutex<Option<Instant>>,
     /// The first entry after a salvage, until `Context::index` has jumped; otherwise 0.
     renumbers_from: AtomicU64,
     /// Whether some answers do not survive their encoding, so that each must be checked.
@@ -68,6 +73,7 @@ impl Controls {
             earlier: Mutex::new(None),
             has_elder: AtomicBool::new(false),
             is_pausing: AtomicBool::new(false),
+            commit_began: Mutex::new(None),
             renumbers_from: AtomicU64::new(0),
             checks_answers: is_suspect::<M, M::Answer>(),
             skips: Skips::default(),
@@ -138,6 +144,11 @@ impl Controls {
         }
         let _reset = Reset(&self.is_pausing, self.is_pausing.swap(true, Relaxed));
         work()
+    }
+
+    /// Notes that a commit to disk begins or ends.
+    pub(crate) fn set_committing(&self, is_committing: bool) {
+        *lock(&self.commit_began) = is_committing.then(Instant::now);
     }
 
     /// Strikes from a request what some server may be unable to read. So all of them refuse the
@@ -219,6 +230,7 @@ impl MachineControls for Controls {
 
     fn is_pausing(&self) -> bool {
         self.is_pausing.load(Relaxed)
+            || lock(&self.commit_began).is_some_and(|began| began.elapsed() < SLOW_COMMIT)
     }
 
     fn is_long(&self, query: &[u8]) -> bool {

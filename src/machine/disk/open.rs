@@ -191,7 +191,9 @@ impl<D: DiskMachine> Open<D> {
         let (head, cluster, index) = (self.head(), self.cluster, index.0);
         let saved = SavedCheckpoint { head, cluster, index, fingerprint };
         let saved = format::encode(&saved, self.instance.setting());
+        self.instance.recipe.controls.set_committing(true);
         let committed = self.instance.state.commit(&saved);
+        self.instance.recipe.controls.set_committing(false);
         committed.map_err(failed::<D, _>("commit", self.directory.path())).map_err(|it| {
             format!("{it}. Fix the cause and restart the node, which applies the commands again")
         })
