@@ -65,8 +65,8 @@ enum Verdict {
     Disputed(Vec<ServerId>),
 }
 
-/// Judges the hash `own` by the `others`. A node does not yield to a later binary, whose nodes
-/// yield to it instead.
+/// Judges the hash `own` by the `others`. A node does not yield to nodes that all have a later
+/// binary, because they yield to it instead.
 fn judge(
     own: u64,
     others: &BTreeMap<ServerId, u64>,
@@ -82,8 +82,7 @@ fn judge(
         return Verdict::Refuted(elders);
     }
     let differing = those(&|id, hash| hash != own && is_known_binary(id));
-    let camps =
-        differing.iter().map(|it| those(&|id, hash| hash == others[it] && is_known_binary(id)));
+    let camps = differing.iter().map(|it| those(&|_, hash| hash == others[it]));
     match camps.max_by_key(Vec::len) {
         Some(camp) if camp.len() >= majority(voters) => Verdict::Outvoted(camp),
         Some(_) if those(&|_, hash| hash == own).len() + 1 < majority(voters) => {
@@ -203,5 +202,7 @@ mod tests {
         assert_eq!(verdict([2, 2], &[], false), Verdict::Agrees);
         assert_eq!(verdict([1, 2], &[3], true), Verdict::Refuted(vec![ServerId(3)]));
         assert_eq!(verdict([1, 2], &[2, 3], true), Verdict::Agrees);
+        let others = both().into_iter().zip([2, 2]).collect();
+        assert_eq!(judge(1, &others, 3, |_| false, |id| id.0 == 2), Verdict::Outvoted(both()));
     }
 }
