@@ -10,7 +10,7 @@ pub(crate) mod network;
 mod system;
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,6 +72,12 @@ pub trait FileSystem: Send + Sync {
 
     /// Returns the way to a data directory, or to a file in it.
     fn locate(&self, path: &Path) -> DataPath;
+
+    /// Returns the path that a library must open for this folder if it uses `std::fs`, as the
+    /// database of a state machine does.
+    fn native_path(&self, folder: &Path) -> PathBuf {
+        folder.to_owned()
+    }
 
     /// Creates a temporary file on the same disk as this path, which need not exist.
     fn temporary_file(&self, beside: &Path) -> io::Result<Box<dyn TemporaryFile>>;

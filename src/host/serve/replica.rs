@@ -100,7 +100,8 @@ pub(super) fn start_server(
         let usual = Settings::new(settings.id, &settings.data, None)?.snapshots;
         server.pace_snapshots(settings.snapshots == usual);
     }
-    server.host_machine(&directory.path().join("machine"), environment.threads.spawner());
+    let machine = environment.files.native_path(&directory.path().join("machine"));
+    server.host_machine(&machine, environment.threads.spawner());
     logging::log_events(server.events());
     counts.count_events(server.events());
     Ok(server)

@@ -56,6 +56,8 @@ struct State {
     locks: BTreeMap<PathBuf, Weak<()>>,
     /// The batch of its log that is on the way to the disk.
     batch: Option<DiskJob>,
+    /// The real folder for a state machine's database, which no fault touches.
+    database: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,6 +86,7 @@ impl Drive {
             process: 0,
             locks: BTreeMap::new(),
             batch: None,
+            database: None,
         })))
     }
 
@@ -100,6 +103,11 @@ impl Drive {
     /// Returns the files of a process, which can write until the next `kill` or `crash`.
     pub(crate) fn files(&self) -> Arc<dyn FileSystem> {
         Arc::new(Mount::new(self))
+    }
+
+    /// Makes a state machine keep its database in this real folder.
+    pub(crate) fn keep_database_in(&self, folder: &Path) {
+        self.state().database = Some(folder.to_owned());
     }
 
     /// Durably writes a file of the operator, which only its owner may read.

@@ -92,6 +92,10 @@ impl FileSystem for Mount {
         DataPath::on(mount.clone(), path).simulated(mount, self.drive.segment_bytes())
     }
 
+    fn native_path(&self, _: &Path) -> PathBuf {
+        self.drive.state().database.clone().unwrap_or_default()
+    }
+
     fn temporary_file(&self, _: &Path) -> io::Result<Box<dyn TemporaryFile>> {
         Ok(Box::new(io::Cursor::new(Vec::new())))
     }

@@ -3,10 +3,21 @@
 
 use std::collections::BTreeSet;
 
-use jangada_node::Machine;
+use jangada_node::{AnyMachine, Builder, Context, Machine};
 use serde::{Deserialize, Serialize};
 
 use crate::violation::{Check, ensure};
+
+/// A ledger in memory or on disk. A command is a value to append, and its reply is the position of
+/// that value and the [number](Context::index) of its entry.
+pub(super) trait AnyLedger:
+    AnyMachine<Command = u64, Reply = (usize, u64), Query = (), Answer = Vec<u64>>
+{
+    /// Applies the settings that only this kind of ledger has.
+    fn configure(builder: Builder<Self>, _id: u64) -> Builder<Self> {
+        builder
+    }
+}
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Ledger(Vec<u64>);
@@ -14,20 +25,24 @@ pub(super) struct Ledger(Vec<u64>);
 impl Machine for Ledger {
     const NAME: &str = "ledger";
 
-    /// A value to append.
     type Command = u64;
-    /// The position of that value.
-    type Reply = usize;
+    type Reply = (usize, u64);
     type Query = ();
     type Answer = Vec<u64>;
 
-    fn apply(&mut self, value: u64) -> usize {
+    fn apply_with(&mut self, value: u64, context: &mut Context<Self>) -> (usize, u64) {
         self.0.push(value);
-        self.0.len() - 1
+        (self.0.len() - 1, context.index())
     }
 
     fn query(&self, (): ()) -> Vec<u64> {
         self.0.clone()
+    }
+}
+
+impl AnyLedger for Ledger {
+    fn configure(builder: Builder<Self>, id: u64) -> Builder<Self> {
+        if id % 2 == 1 { builder.clone_for_snapshots() } else { builder }
     }
 }
 

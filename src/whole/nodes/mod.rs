@@ -1,7 +1,10 @@
-//! This activity runs a service that embeds jangada: nodes with a custom state machine, on a
-//! separate network. Its users append, read and watch while its operator restarts and replaces the
-//! programs and changes the members. At the end, the state is saved and restored.
+//! This activity runs a service that embeds jangada: nodes with a custom state machine, in memory or
+//! on disk, on a separate network. Its users append, read and watch while its operator restarts and
+//! replaces the programs and changes the members. At the end, the state is [saved and
+//! restored](backups), and a database is corrupted.
 
+mod backups;
+mod disk_ledger;
 mod ledger;
 mod program;
 
@@ -12,12 +15,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Request;
-use jangada_client::internal::api::{ARCHIVE, PointProgress};
-use jangada_node::{ChangeKind, Consistency, Node};
+use jangada_node::{ChangeKind, Consistency, Node, OnDisk};
 use tokio::time::{sleep, timeout};
 use tokio::try_join;
 
-use self::ledger::{Answers, Ledger};
+use self::disk_ledger::DiskLedger;
+use self::ledger::{Answers, AnyLedger, Ledger};
 use self::program::{Program, admin_address, peer_address};
 use crate::cluster::Cluster;
 use crate::drive::Drive;
@@ -30,29 +33,76 @@ use crate::violation::{Check, Violation, ensure};
 
 /// How long a user waits for an answer.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a node with a corrupted database may run after its start.
+const DETECTION_TIME: Duration = Duration::from_secs(30);
 
-struct Service<'a> {
+struct Service<'a, M: AnyLedger> {
     cluster: &'a Cluster,
     network: Network,
     /// The founders, and then one program that may join and leave.
-    programs: Vec<Program>,
+    programs: Vec<Program<M>>,
     answers: RefCell<Answers>,
     is_in_use: Cell<bool>,
 }
 
-pub(crate) async fn service(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let service = Service::start(cluster, rng).await?;
-    let [first, second] = [rng.fork(), rng.fork()].map(|rng| service.user(rng));
-    try_join!(biased; first, second, service.operator(rng))?;
-    let ledger = service.read_everywhere().await?;
-    service.save_and_restore(&ledger, rng).await?;
-    for program in &service.programs {
-        program.stop(Signal::Terminate).await?;
-    }
-    Ok(())
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Read {
+    Linearizable,
+    Long,
+    Stale,
 }
 
-impl<'a> Service<'a> {
+pub(crate) async fn service(cluster: &Cluster, rng: &mut Rng) -> Check {
+    if rng.chance(0.5) {
+        return Service::<Ledger>::run(cluster, rng).await?.stop().await;
+    }
+    let service = Service::<OnDisk<DiskLedger>>::run(cluster, rng).await?;
+    service.corrupt_a_database(rng).await?;
+    service.stop().await
+}
+
+impl Service<'_, OnDisk<DiskLedger>> {
+    /// Corrupts a row of one of three nodes. That node must stop, and the others must keep serving.
+    async fn corrupt_a_database(&self, rng: &mut Rng) -> Check {
+        if self.founders().len() < 3 || self.read_everywhere().await?.is_empty() {
+            return Ok(());
+        }
+        // A node does not yield to nodes with a later build, so all get the same one.
+        self.restart(self.founders(), rng).await?;
+        self.read_everywhere().await?;
+        let program = rng.pick(self.founders());
+        program.stop(Signal::Terminate).await?;
+        let corrupted = DiskLedger::corrupt(program.database.path());
+        corrupted.map_err(|it| Violation::new("acknowledged_change_is_made", it.to_string()))?;
+        program.start(self.cluster, &self.network, rng).await?;
+        let node = program.node().expect("invariant: it was just started");
+        let failure = timeout(DETECTION_TIME, node.failed()).await.map(|it| it.to_string());
+        let is_detected = failure.as_ref().is_ok_and(|it| it.contains("the records of `ledger`"));
+        ensure!(is_detected, "divergence_is_detected", "node {} ends with {failure:?}", program.id);
+        self.cluster.count("corrupted databases");
+        _ = program.stop(Signal::Kill).await;
+        self.read_everywhere().await.map(drop)
+    }
+}
+
+impl<'a, M: AnyLedger> Service<'a, M> {
+    /// Starts the service, uses and disturbs it, and restores it from a backup.
+    async fn run(cluster: &'a Cluster, rng: &mut Rng) -> Check<Self> {
+        let service = Self::start(cluster, rng).await?;
+        let [first, second] = [rng.fork(), rng.fork()].map(|rng| service.user(rng));
+        try_join!(biased; first, second, service.operator(rng))?;
+        let ledger = service.read_everywhere().await?;
+        service.save_and_restore(&ledger, rng).await?;
+        Ok(service)
+    }
+
+    async fn stop(&self) -> Check {
+        for program in &self.programs {
+            program.stop(Signal::Terminate).await?;
+        }
+        Ok(())
+    }
+
     async fn start(cluster: &'a Cluster, rng: &mut Rng) -> Check<Self> {
         let (founders, bucket) = (*rng.pick(&[1, 3, 3]), Arc::default());
         let service = Service {
@@ -70,11 +120,11 @@ impl<'a> Service<'a> {
         Ok(service)
     }
 
-    fn founders(&self) -> &[Program] {
+    fn founders(&self) -> &[Program<M>] {
         &self.programs[..self.programs.len() - 1]
     }
 
-    fn running_founder(&self, rng: &mut Rng) -> Rc<Node<Ledger>> {
+    fn running_founder(&self, rng: &mut Rng) -> Rc<Node<M>> {
         rng.pick(self.founders()).node().expect("invariant: the operator has restarted it")
     }
 
@@ -84,20 +134,21 @@ impl<'a> Service<'a> {
             let Some(node) = rng.pick(&self.programs).node() else { continue };
             match rng.below(10) {
                 0..6 => self.append(&node, rng.seed()).await?,
-                6..8 => self.read(&node, Consistency::Linearizable).await?,
-                8 => self.read(&node, Consistency::Stale).await?,
+                6 => self.read(&node, Read::Linearizable).await?,
+                7 => self.read(&node, Read::Long).await?,
+                8 => self.read(&node, Read::Stale).await?,
                 _ => timeout(rng.millis(0..1000), self.watch(&node)).await.unwrap_or(Ok(()))?,
             }
         }
         Ok(())
     }
 
-    async fn append(&self, node: &Node<Ledger>, value: u64) -> Check {
+    async fn append(&self, node: &Node<M>, value: u64) -> Check {
         let known = self.answers.borrow().length();
         let reply = node.client().with_timeout(PATIENCE).propose(value).await;
         self.cluster.note(format_args!("node {} appends {value}: {reply:?}", node.id()));
         match reply {
-            Ok(position) => {
+            Ok((position, _)) => {
                 ensure!(position >= known, "answer_matches_a_state", "{value} is before {known}");
                 self.cluster.count("commands of nodes");
                 self.answers.borrow_mut().seen.insert((position, value));
@@ -108,23 +159,30 @@ impl<'a> Service<'a> {
         Ok(())
     }
 
-    async fn read(&self, node: &Node<Ledger>, consistency: Consistency) -> Check {
+    async fn read(&self, node: &Node<M>, read: Read) -> Check {
         let (known, client) =
             (self.answers.borrow().length(), node.client().with_timeout(PATIENCE));
-        let Ok(ledger) = client.query_with((), consistency).await else { return Ok(()) };
-        let is_fresh = consistency == Consistency::Stale || ledger.len() >= known;
+        let answer = match read {
+            Read::Linearizable => client.query(()).await,
+            Read::Long => client.long_query(()).await,
+            Read::Stale => client.query_with((), Consistency::Stale).await,
+        };
+        let Ok(ledger) = answer else { return Ok(()) };
+        let is_fresh = read == Read::Stale || ledger.len() >= known;
         ensure!(is_fresh, "answer_matches_a_state", "{ledger:?} has fewer than {known} values");
         self.answers.borrow_mut().seen.extend(ledger.into_iter().enumerate());
         Ok(())
     }
 
     /// Reads the ledger, and follows its changes from there on.
-    async fn watch(&self, node: &Node<Ledger>) -> Check {
+    async fn watch(&self, node: &Node<M>) -> Check {
         let read = node.client().query_with_index((), Consistency::Stale).await;
         let Ok((ledger, index)) = read else { return Ok(()) };
         let (mut changes, mut next) = (node.client().watch(index + 1), ledger.len());
         while let Ok(change) = changes.recv().await {
-            let ChangeKind::Command { command, reply, .. } = change.kind else { continue };
+            let ChangeKind::Command { command, reply: (reply, _), .. } = change.kind else {
+                continue;
+            };
             ensure!(reply == next, "watch_misses_nothing", "position {reply} comes for {next}");
             self.answers.borrow_mut().seen.insert((reply, command));
             next += 1;
@@ -156,7 +214,7 @@ impl<'a> Service<'a> {
     }
 
     /// Ends these programs and starts them again, often as a new build, which has to prove itself.
-    async fn restart(&self, programs: &[Program], rng: &mut Rng) -> Check {
+    async fn restart(&self, programs: &[Program<M>], rng: &mut Rng) -> Check {
         let signal = *rng.pick(&[Signal::Terminate, Signal::Kill, Signal::PowerOff]);
         let build = format!("build {}", rng.below(2));
         for program in programs {
@@ -176,7 +234,7 @@ impl<'a> Service<'a> {
     }
 
     /// Adds the last program to the cluster, or removes it if it is a member.
-    async fn change_members(&self, at: &Node<Ledger>, rng: &mut Rng) -> Check {
+    async fn change_members(&self, at: &Node<M>, rng: &mut Rng) -> Check {
         let spare = &self.programs[self.founders().len()];
         let (id, joins) = (spare.id, spare.node().is_none());
         self.cluster.note(format_args!("node {id} {}", if joins { "joins" } else { "leaves" }));
@@ -205,57 +263,6 @@ impl<'a> Service<'a> {
         Ok(ledger)
     }
 
-    /// Takes a backup, changes the ledger, and restores the backup over it.
-    async fn save_and_restore(&self, saved: &[u64], rng: &mut Rng) -> Check {
-        let [from, to] = [(); 2].map(|()| self.running_founder(rng));
-        let is_archived = rng.chance(0.5);
-        let save = async || match is_archived {
-            true => self.archived(from.id().0).await,
-            false => self.ask(from.id().0, "GET", "/v1/machine/backup", Bytes::new()).await,
-        };
-        let (backup, later) = (eventually("tool_ends", save).await?, rng.seed());
-        let appended = to.client().propose(later).await;
-        appended.map_err(|error| Violation::new("heals", format!("a command fails: {error}")))?;
-        let target = "/v1/machine/restore?replace=true";
-        eventually("tool_ends", async || self.ask(to.id().0, "POST", target, backup.clone()).await)
-            .await?;
-        if rng.chance(0.5) {
-            self.restart(self.founders(), rng).await?;
-        }
-        let found = self.read_everywhere().await?;
-        // A command of unknown outcome may have been applied just before the backup.
-        let is_restored = found.starts_with(saved) && !found.contains(&later);
-        ensure!(is_restored, "backup_is_one_moment", "{saved:?} was restored as {found:?}");
-        Ok(())
-    }
-
-    /// Asks a node for a point, and returns that as a backup.
-    async fn archived(&self, id: u64) -> Result<Bytes, String> {
-        let answer = self.ask(id, "POST", ARCHIVE, Bytes::new()).await?;
-        if !serde_json::from_slice(&answer)
-            .is_ok_and(|it: PointProgress| it.ticket.or(it.status.error).is_none())
-        {
-            return Err(format!("there is no point: {answer:?}"));
-        }
-        let points = crate::archive::points_in(self.programs[0].bucket.clone())
-            .await
-            .map_err(|it| it.text)?;
-        let Some(last) = points.iter().next_back() else {
-            // A machine that has never been given a command gets no point, because it may be waiting
-            // for a restore.
-            let backup = self.ask(id, "GET", "/v1/machine/backup", Bytes::new()).await?;
-            let is_unused = String::from_utf8_lossy(&backup).contains(r#""unused":true"#);
-            return if is_unused { Ok(backup) } else { Err("the archive is empty".to_owned()) };
-        };
-        let mut backup = Vec::new();
-        let mut write = |bytes: &[u8]| {
-            backup.extend(bytes);
-            Ok(())
-        };
-        last.write_backup(&mut write).await.map_err(|it| it.to_string())?;
-        Ok(backup.into())
-    }
-
     /// Sends a request to the admin port of a node, and returns the body of a success.
     async fn ask(&self, id: u64, method: &str, target: &str, body: Bytes) -> Result<Bytes, String> {
         let request = Request::builder().method(method).uri(target);
@@ -276,21 +283,23 @@ mod tests {
     use crate::journal::Journal;
     use crate::setup::Setup;
 
-    #[test]
-    fn a_machine_gets_its_first_point_with_its_first_command() {
+    /// Runs a test with a cluster that has no servers.
+    pub(super) fn simulate(seed: u64, test: impl AsyncFnOnce(&Cluster, &mut Rng) -> Check) {
         let work = async {
-            let rng = &mut Rng::new(1);
+            let rng = &mut Rng::new(seed);
             let (setup, network) = (Setup::draw(rng), Network::new(rng.fork()));
-            let cluster = Cluster::new(setup, network, Rc::new(Journal::new(None)));
-            let service = Service::start(&cluster, rng).await?;
-            for expected in [0, 1] {
-                eventually("tool_ends", async || service.archived(1).await).await?;
-                let points = crate::archive::points_in(service.programs[0].bucket.clone()).await?;
-                assert_eq!(points.iter().count(), expected);
-                service.running_founder(rng).client().propose(7).await.unwrap();
-            }
-            Check::Ok(())
+            test(&Cluster::new(setup, network, Rc::new(Journal::new(None))), rng).await
         };
         run(ClockKind::Virtual, Box::pin(work)).unwrap().unwrap();
+    }
+
+    #[test]
+    fn a_ledger_on_disk_survives_its_operator_and_a_corrupted_row() {
+        simulate(1, async |cluster, rng| {
+            let service = Service::<OnDisk<DiskLedger>>::run(cluster, rng).await?;
+            service.corrupt_a_database(rng).await?;
+            assert_eq!(service.founders().iter().filter_map(Program::node).count(), 2);
+            service.stop().await
+        });
     }
 }

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use jangada_archive::internal::MemoryBucket;
 use jangada_node::internal::start_in;
 use jangada_node::{Builder, Node, NodeError};
+use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
-use super::ledger::Ledger;
+use super::ledger::AnyLedger;
 use crate::archive;
 use crate::cluster::Cluster;
 use crate::drive::Drive;
@@ -23,16 +24,18 @@ use crate::random::Rng;
 use crate::setup::{API_PORT, PEER_PORT, TOKENS, tokens};
 use crate::violation::{Check, Violation};
 
-pub(super) struct Program {
+pub(super) struct Program<M: AnyLedger> {
     pub(super) id: u64,
     pub(super) drive: Drive,
-    builder: Builder<Ledger>,
+    builder: Builder<M>,
     pub(super) bucket: Arc<MemoryBucket>,
-    process: RefCell<Option<Process>>,
+    process: RefCell<Option<Process<M>>>,
+    /// The folder of a ledger on disk.
+    pub(super) database: TempDir,
 }
 
-struct Process {
-    node: Rc<Node<Ledger>>,
+struct Process<M: AnyLedger> {
+    node: Rc<Node<M>>,
     interface: Interface,
     tasks: JoinHandle<()>,
 }
@@ -45,12 +48,14 @@ pub(super) fn admin_address(id: u64) -> SocketAddr {
     (ip_of(id), API_PORT).into()
 }
 
-impl Program {
+impl<M: AnyLedger> Program<M> {
     /// Installs the program for a cluster that the nodes from 1 to `founders` found.
     pub(super) fn new(id: u64, founders: u64, bucket: Arc<MemoryBucket>, rng: &mut Rng) -> Self {
         let drive = Drive::new(rng.fork(), CAPACITY);
         drive.write_text(TOKENS, &tokens());
         drive.write_text(archive::KEY_FILE, archive::KEY);
+        let database = tempfile::tempdir().expect("a simulation needs a temporary directory");
+        drive.keep_database_in(database.path());
         let builder = Node::builder(id, DATA)
             .cluster("ledger")
             .listen(peer_address(id))
@@ -62,13 +67,13 @@ impl Program {
             .setting("archive-interval", "1s")
             .snapshot_after(*rng.pick(&[8, 1000]), 1 << 20)
             .setting("snapshot-keep", 1);
-        let builder = if id % 2 == 1 { builder.clone_for_snapshots() } else { builder };
+        let builder = M::configure(builder, id);
         let others = (1..=founders).map(|id| (id, peer_address(id)));
         let builder = if id <= founders { builder.members(others) } else { builder.join(others) };
-        Self { id, drive, builder, bucket, process: RefCell::default() }
+        Self { id, drive, builder, bucket, process: RefCell::default(), database }
     }
 
-    pub(super) fn node(&self) -> Option<Rc<Node<Ledger>>> {
+    pub(super) fn node(&self) -> Option<Rc<Node<M>>> {
         self.process.borrow().as_ref().map(|it| it.node.clone())
     }
 

@@ -1,0 +1,108 @@
+//! The operator of the service saves its state as a backup or as a restore point, and restores it.
+
+use bytes::Bytes;
+use jangada_client::internal::api::{ARCHIVE, PointProgress};
+
+use super::Service;
+use super::ledger::AnyLedger;
+use crate::operator::eventually;
+use crate::random::Rng;
+use crate::violation::{Check, Violation, ensure};
+
+const RESTORE: &str = "/v1/machine/restore?replace=true";
+
+impl<M: AnyLedger> Service<'_, M> {
+    /// Takes a backup, changes the ledger, and restores the backup over it. In half of the runs, a
+    /// new cluster restores it first.
+    pub(super) async fn save_and_restore(&self, saved: &[u64], rng: &mut Rng) -> Check {
+        let [from, to] = [(); 2].map(|()| self.running_founder(rng));
+        let is_archived = rng.chance(0.5);
+        let save = async || match is_archived {
+            true => self.archived(from.id().0).await,
+            false => self.ask(from.id().0, "GET", "/v1/machine/backup", Bytes::new()).await,
+        };
+        let (backup, later) = (eventually("tool_ends", save).await?, rng.seed());
+        let appended = to.client().propose(later).await;
+        let (_, number) = appended.map_err(command_failed)?;
+        if rng.chance(0.5) {
+            self.restore_elsewhere(&backup, number, rng).await?;
+        }
+        eventually("tool_ends", async || {
+            self.ask(to.id().0, "POST", RESTORE, backup.clone()).await
+        })
+        .await?;
+        if rng.chance(0.5) {
+            self.restart(self.founders(), rng).await?;
+        }
+        let found = self.read_everywhere().await?;
+        // A command of unknown outcome may have been applied just before the backup.
+        let is_restored = found.starts_with(saved) && !found.contains(&later);
+        ensure!(is_restored, "backup_is_one_moment", "{saved:?} was restored as {found:?}");
+        Ok(())
+    }
+
+    /// Restores a backup into a new cluster, whose entries must get numbers above `last_number`.
+    async fn restore_elsewhere(&self, backup: &Bytes, last_number: u64, rng: &mut Rng) -> Check {
+        let other = Box::pin(Self::start(self.cluster, rng)).await?;
+        let restore = async || other.ask(1, "POST", RESTORE, backup.clone()).await;
+        eventually("tool_ends", restore).await?;
+        let appended = other.running_founder(rng).client().propose(rng.seed()).await;
+        let (_, number) = appended.map_err(command_failed)?;
+        let is_new = number > last_number;
+        ensure!(is_new, "numbers_are_unique", "entry {number} follows entry {last_number}");
+        other.stop().await
+    }
+
+    /// Asks a node for a point, and returns that as a backup.
+    async fn archived(&self, id: u64) -> Result<Bytes, String> {
+        let answer = self.ask(id, "POST", ARCHIVE, Bytes::new()).await?;
+        if !serde_json::from_slice(&answer)
+            .is_ok_and(|it: PointProgress| it.ticket.or(it.status.error).is_none())
+        {
+            return Err(format!("there is no point: {answer:?}"));
+        }
+        let points = crate::archive::points_in(self.programs[0].bucket.clone())
+            .await
+            .map_err(|it| it.text)?;
+        let Some(last) = points.iter().next_back() else {
+            // A machine that has never been given a command gets no point, because it may be waiting
+            // for a restore.
+            let backup = self.ask(id, "GET", "/v1/machine/backup", Bytes::new()).await?;
+            let is_unused = String::from_utf8_lossy(&backup).contains(r#""unused":true"#);
+            return if is_unused { Ok(backup) } else { Err("the archive is empty".to_owned()) };
+        };
+        let mut backup = Vec::new();
+        let mut write = |bytes: &[u8]| {
+            backup.extend(bytes);
+            Ok(())
+        };
+        last.write_backup(&mut write).await.map_err(|it| it.to_string())?;
+        Ok(backup.into())
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is an argument of `map_err`")]
+fn command_failed(error: jangada_node::Error) -> Violation {
+    Violation::new("heals", format!("a command fails: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::ledger::Ledger;
+    use super::super::tests::simulate;
+    use super::*;
+
+    #[test]
+    fn a_machine_gets_its_first_point_with_its_first_command() {
+        simulate(1, async |cluster, rng| {
+            let service = Service::<Ledger>::start(cluster, rng).await?;
+            for expected in [0, 1] {
+                eventually("tool_ends", async || service.archived(1).await).await?;
+                let points = crate::archive::points_in(service.programs[0].bucket.clone()).await?;
+                assert_eq!(points.iter().count(), expected);
+                service.running_founder(rng).client().propose(7).await.unwrap();
+            }
+            Ok(())
+        });
+    }
+}

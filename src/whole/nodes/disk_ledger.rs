@@ -1,0 +1,87 @@
+//! [`DiskLedger`] is the [ledger](super::ledger) as a `DiskMachine`, whose database is one real file.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use jangada_node::{Context, DiskMachine, DiskResult, OnDisk};
+use serde::{Deserialize, Serialize};
+
+use super::ledger::AnyLedger;
+
+const FILE: &str = "rows.json";
+
+pub(super) struct DiskLedger {
+    file: PathBuf,
+    rows: Vec<Row>,
+    committed: Stored,
+}
+
+/// A value, and the number of its entry. No query returns that, so only an audit can see it change.
+type Row = (u64, u64);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Stored {
+    rows: Vec<Row>,
+    checkpoint: Option<Vec<u8>>,
+}
+
+impl DiskLedger {
+    /// Changes the first row in the folder of a stopped node.
+    pub(super) fn corrupt(folder: &Path) -> DiskResult {
+        let Self { file, mut committed, .. } = Self::open(&folder.join("state"))?;
+        committed.rows.first_mut().ok_or("the database is empty")?.1 += 1;
+        Ok(fs::write(file, serde_json::to_vec(&committed)?)?)
+    }
+}
+
+impl DiskMachine for DiskLedger {
+    const NAME: &str = "ledger";
+
+    type Command = u64;
+    type Reply = (usize, u64);
+    type Query = ();
+    type Answer = Vec<u64>;
+    type Record = Row;
+
+    fn open(directory: &Path) -> DiskResult<Self> {
+        let file = directory.join(FILE);
+        let committed: Stored = match file.try_exists()? {
+            true => serde_json::from_slice(&fs::read(&file)?)?,
+            false => Stored::default(),
+        };
+        Ok(Self { file, rows: committed.rows.clone(), committed })
+    }
+
+    fn apply_with(
+        &mut self,
+        value: u64,
+        context: &mut Context<OnDisk<Self>>,
+    ) -> DiskResult<(usize, u64)> {
+        self.rows.push((value, context.index()));
+        Ok((self.rows.len() - 1, context.index()))
+    }
+
+    fn query(&self, (): ()) -> DiskResult<Vec<u64>> {
+        Ok(self.rows.iter().map(|(value, _)| *value).collect())
+    }
+
+    fn commit(&mut self, checkpoint: &[u8]) -> DiskResult {
+        self.committed = Stored { rows: self.rows.clone(), checkpoint: Some(checkpoint.to_vec()) };
+        Ok(fs::write(&self.file, serde_json::to_vec(&self.committed)?)?)
+    }
+
+    fn checkpoint(&self) -> DiskResult<Option<Vec<u8>>> {
+        Ok(self.committed.checkpoint.clone())
+    }
+
+    fn export(&self) -> DiskResult<impl Iterator<Item = DiskResult<Row>> + 'static> {
+        Ok(self.committed.rows.clone().into_iter().map(Ok))
+    }
+
+    fn import(&mut self, row: Row) -> DiskResult {
+        self.rows.push(row);
+        Ok(())
+    }
+}
+
+impl AnyLedger for OnDisk<DiskLedger> {}
