@@ -1,5 +1,5 @@
-//! Fills a database, and then has every node take a snapshot and adds a fourth node, while a client
-//! writes. Each node is a process, so that its peak memory can be measured.
+//! Fills a database, and kills and restarts a node. Then every node takes a snapshot and a fourth
+//! node joins, while a client writes. Each node is a process, so that its peak memory can be measured.
 
 use std::io::{BufRead, BufReader, Write, stdin};
 use std::path::Path;
@@ -13,7 +13,7 @@ use jangada_node::sqlite::{Database, Sqlite, sql};
 use jangada_peers::inserts::{INSERT, Table, text};
 use jangada_peers::{peak_bytes, print_json};
 use serde_json::json;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{Notes, builder};
 
@@ -29,6 +29,7 @@ pub(super) async fn node(folder: &str, earlier: &[String]) -> Result<(), String>
         let answer = match &*line.map_err(text)? {
             "snapshot" => node.snapshot().await,
             "term" => node.status().await.map(|status| status.term),
+            "applied" => node.status().await.map(|status| status.last_applied),
             "memory" => Ok(peak_bytes() >> 20),
             _ => node.add_member(node.id(), node.address()).await.map(|()| 0),
         };
@@ -70,15 +71,24 @@ pub(super) async fn run(mebibytes: &str) -> Result<(), String> {
         nodes.push(Process::start(folder.path(), &addresses)?);
         addresses.push(nodes[addresses.len()].read_line()?);
     }
-    let client = connect::<Sqlite<Notes>>(folder.path().display(), (1..).zip(&addresses));
-    let db = Database::new(client.await.map_err(text)?).with_timeout(Duration::from_secs(600));
-    db.execute(sql("SELECT 1")).await.map_err(text)?;
+    let db = open(folder.path(), &addresses).await?;
     let (first_term, began) = (nodes[0].ask("term")?, Instant::now());
     for batch in 0..mebibytes {
         let row = |row| sql(INSERT).bind(format!("{:-<1000}", batch * ROWS_PER_MIB + row));
         db.transaction((0..ROWS_PER_MIB).map(row)).await.map_err(text)?;
     }
     let (fill, filled_term) = (began.elapsed(), nodes[0].ask("term")?);
+
+    let (killed_peak, applied) = (nodes[2].ask("memory")?, nodes[2].ask("applied")?);
+    nodes.pop();
+    let began = Instant::now();
+    nodes.push(Process::start(folder.path(), &addresses[..2])?);
+    addresses[2] = nodes[2].read_line()?;
+    while nodes[2].ask("applied")? < applied {
+        sleep(Duration::from_millis(50)).await;
+    }
+    let (restart, db) = (began.elapsed(), open(folder.path(), &addresses).await?);
+    let calm_term = nodes[0].ask("term")?;
 
     let is_over = Arc::new(AtomicBool::new(false));
     let writer = tokio::spawn(longest_write(Notes(db), is_over.clone()));
@@ -91,17 +101,28 @@ pub(super) async fn run(mebibytes: &str) -> Result<(), String> {
     let join = began.elapsed();
     is_over.store(true, Relaxed);
     let longest = writer.await.map_err(text)??;
+    let peaks = nodes.iter_mut().map(|it| it.ask("memory")).chain([Ok(killed_peak)]);
+    let peaks = peaks.collect::<Result<Vec<_>, _>>()?;
     print_json(&json!({
         "mebibytes": mebibytes,
         "fill_seconds": fill.as_secs(),
         "elections_while_filling": filled_term - first_term,
+        "restart_seconds": restart.as_secs(),
         "snapshot_seconds": snapshots.as_secs() / 3,
         "join_seconds": join.as_secs(),
-        "elections": nodes[0].ask("term")? - filled_term,
+        "elections": nodes[0].ask("term")? - calm_term,
         "longest_write_ms": longest.as_millis(),
-        "peak_mebibytes": nodes.iter_mut().map(|it| it.ask("memory")).collect::<Result<Vec<_>, _>>()?,
+        "peak_mebibytes": peaks,
     }));
     Ok(())
+}
+
+/// Connects to the cluster, and waits until it accepts writes.
+async fn open(folder: &Path, addresses: &[String]) -> Result<Database<Notes>, String> {
+    let client = connect::<Sqlite<Notes>>(folder.display(), (1..).zip(addresses)).await;
+    let db = Database::new(client.map_err(text)?).with_timeout(Duration::from_secs(600));
+    db.execute(sql("SELECT 1")).await.map_err(text)?;
+    Ok(db)
 }
 
 async fn longest_write(table: Notes, is_over: Arc<AtomicBool>) -> Result<Duration, String> {
