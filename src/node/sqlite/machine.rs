@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::records::{self, Importer, Record};
 use super::session::{Budget, Session};
+use super::wal::Checkpointer;
 use super::{Rows, Schema, SqlError, Sqlite, Statement, count};
 use crate::{Context, DiskMachine, DiskResult};
 
@@ -25,7 +26,7 @@ const FILE: &str = "database.sqlite";
 /// checkpoint.
 const SETUP: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; \
     PRAGMA foreign_keys = ON; PRAGMA cache_size = -32768; PRAGMA journal_size_limit = 67108864; \
-    CREATE TABLE IF NOT EXISTS _jangada (checkpoint BLOB); BEGIN";
+    PRAGMA wal_autocheckpoint = 0; CREATE TABLE IF NOT EXISTS _jangada (checkpoint BLOB); BEGIN";
 /// The most instructions of a transaction, which take a few seconds. It decides which commands
 /// fail, so it is part of the format.
 const WRITE_INSTRUCTIONS: u64 = 100_000_000;
@@ -39,6 +40,7 @@ const LONG_QUERY_TIMEOUTS: (Duration, Duration) =
 
 /// The [`DiskMachine`] behind [`Sqlite`].
 pub struct SqliteMachine<S> {
+    checkpointer: Checkpointer,
     session: Session,
     /// A database with the schema and no data. It answers the queries before the first command,
     /// which creates the schema in the real one.
@@ -205,6 +207,7 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
         count::install(&db)?;
         Ok(Self {
             version: db.pragma_query_value(None, "user_version", |row| row.get(0))?,
+            checkpointer: Checkpointer::default(),
             session: Session::new(db)?,
             empty,
             file,
@@ -256,9 +259,10 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
         self.recover()?;
         let db = &self.session.db;
         db.execute("REPLACE INTO _jangada (rowid, checkpoint) VALUES (1, ?)", [checkpoint])?;
-        db.execute_batch("COMMIT; BEGIN")?;
+        db.execute_batch("COMMIT")?;
         self.uncommitted.clear();
-        Ok(())
+        self.checkpointer.after_commit(db, &self.file)?;
+        Ok(db.execute_batch("BEGIN")?)
     }
 
     fn checkpoint(&self) -> DiskResult<Option<Vec<u8>>> {

@@ -41,6 +41,7 @@
 //! | `rules.rs` | which statements and schemas are rejected |
 //! | `functions.rs` | deterministic replacements for the clock and for random numbers |
 //! | `count.rs` | a `count(*)` that can be interrupted |
+//! | `wal.rs` | checkpoints of the write-ahead log |
 //! | `records.rs` | the export and the import |
 
 mod count;
@@ -54,6 +55,7 @@ mod statement;
 #[cfg(test)]
 mod tests;
 mod value;
+mod wal;
 
 pub use database::{Database, Error};
 pub use machine::SqliteMachine;

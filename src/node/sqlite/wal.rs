@@ -1,0 +1,88 @@
+//! Checkpoints SQLite's write-ahead log (WAL), which copies its pages into the database file.
+//!
+//! No page can be copied while an earlier read transaction is open, so the WAL grows during a
+//! snapshot, an audit or a long query. Copying it afterwards may take seconds, for which commands must
+//! not wait. Such a backlog is left to another thread.
+
+use std::path::Path;
+use std::thread::{self, JoinHandle};
+
+use rusqlite::{Connection, Result};
+
+/// A checkpoint begins at this many pages, and runs in the background from that many: 4 and 32 MiB.
+const MIN_PAGES: i64 = 1000;
+const BACKGROUND_PAGES: i64 = 8000;
+
+#[derive(Default)]
+pub(super) struct Checkpointer {
+    /// The thread returns how many pages it has copied.
+    background: Option<JoinHandle<Result<i64>>>,
+}
+
+impl Checkpointer {
+    /// Checkpoints the database in `file` if that is due. `db` must have no open transaction.
+    pub(super) fn after_commit(&mut self, db: &Connection, file: &Path) -> Result<()> {
+        if self.background.as_ref().is_some_and(|it| !it.is_finished()) {
+            return Ok(());
+        }
+        let (copied, backlog) = (self.wait()?, checkpoint(db, "NOOP")?);
+        // If the thread does not gain on the commands, they must wait, or the WAL would never end.
+        if backlog >= BACKGROUND_PAGES && (copied == 0 || backlog < copied / 2) {
+            self.background = spawn(file);
+        }
+        if backlog >= MIN_PAGES && self.background.is_none() {
+            checkpoint(db, "PASSIVE")?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the background thread, if there is one, and returns how many pages it has copied.
+    fn wait(&mut self) -> Result<i64> {
+        self.background.take().and_then(|it| it.join().ok()).unwrap_or(Ok(0))
+    }
+}
+
+/// The directory may be moved or removed once the state machine is closed.
+impl Drop for Checkpointer {
+    fn drop(&mut self) {
+        let _ = self.wait();
+    }
+}
+
+/// The thread cannot make a simulation differ, because a checkpoint changes nothing that SQL can see.
+fn spawn(file: &Path) -> Option<JoinHandle<Result<i64>>> {
+    let db = Connection::open(file).ok()?;
+    let copy = move || Ok(checkpoint(&db, "NOOP")? - checkpoint(&db, "PASSIVE")?);
+    thread::Builder::new().name("jangada-wal".to_owned()).spawn(copy).ok()
+}
+
+/// Runs a checkpoint in this mode, and returns how many pages are left to copy.
+fn checkpoint(db: &Connection, mode: &str) -> Result<i64> {
+    let sql = format!("PRAGMA wal_checkpoint({mode})");
+    db.query_one(&sql, [], |row| Ok(row.get::<_, i64>(1)? - row.get::<_, i64>(2)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_backlog_of_a_reader_is_copied_in_the_background_and_a_small_one_at_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("database");
+        let [db, reader] = [(); 2].map(|()| Connection::open(&file).unwrap());
+        let setup = "PRAGMA journal_mode = WAL; PRAGMA wal_autocheckpoint = 0; CREATE TABLE t (b)";
+        db.execute_batch(setup).unwrap();
+        let mut checkpointer = Checkpointer::default();
+        let mut insert = |megabytes: i64| {
+            db.execute("INSERT INTO t VALUES (zeroblob(? << 20))", [megabytes]).unwrap();
+            checkpointer.after_commit(&db, &file).unwrap();
+            (checkpointer.wait().unwrap(), checkpoint(&db, "NOOP").unwrap())
+        };
+        assert_eq!(insert(5), (0, 0));
+        reader.execute_batch("BEGIN; SELECT count(*) FROM t WHERE b IS NULL").unwrap();
+        assert!(matches!(insert(40), (0, BACKGROUND_PAGES..)));
+        reader.execute_batch("COMMIT").unwrap();
+        assert!(matches!(insert(0), (BACKGROUND_PAGES.., 0)));
+    }
+}
