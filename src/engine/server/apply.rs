@@ -19,6 +19,8 @@ const APPLY_BYTES: u64 = 1 << 20;
 const APPLY_WINDOW: u64 = 1 << 14;
 /// The same limit in bytes. Entries may have to be read from disk, which delays heartbeats.
 const APPLY_WINDOW_BYTES: u64 = 4 << 20;
+/// If more committed bytes than this wait for the state machine, they are read from disk again.
+const CACHED_BACKLOG_BYTES: u64 = 32 << 20;
 /// A batch with fewer committed entries than this may be deferred until more are committed.
 const MIN_APPLY_BATCH: u64 = 16;
 
@@ -75,7 +77,9 @@ impl Server {
             let limit = APPLY_WINDOW_BYTES as usize + MAX_COMMAND;
             self.report_usage("unapplied bytes", unapplied as usize, limit);
         }
-        self.storage.evict_entries(self.applying);
+        let is_far_behind = self.applying < commit_index
+            && self.node.bytes_between(self.applying, commit_index) > CACHED_BACKLOG_BYTES;
+        self.storage.evict_entries(if is_far_behind { commit_index } else { self.applying });
     }
 }
 

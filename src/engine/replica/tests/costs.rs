@@ -1,9 +1,11 @@
-//! Tests that a server frees the space of deleted files, and that scrubbing costs no more than what
-//! the disk really stores.
+//! Tests that a server frees the space of deleted files, that scrubbing costs no more than what
+//! the disk really stores, and that a backlog of entries does not stay in memory.
 
 use jangada_files::{Attributes, Span};
+use tokio::sync::oneshot;
 
 use super::*;
+use crate::call::Call;
 use crate::{Client, EventKind};
 
 /// More than is worth two snapshots.
@@ -208,4 +210,29 @@ fn scrubber_keeps_its_period_with_many_small_chunks() {
         host.server.clock().sleep(2 * PERIOD).await;
         assert!(ids.iter().all(|id| storage.chunk(id).is_some()));
     });
+}
+
+#[test]
+fn a_large_backlog_of_a_stalled_state_machine_leaves_the_memory() {
+    for (commands, is_evicted) in [(2000, false), (4000, true)] {
+        with_hub(async |hub| {
+            let disk = Host::new(&hub, VOTERS[0], &VOTERS[..1], None).stop().await;
+            let server = start_with(&hub, VOTERS[0], &new_disk(&VOTERS[..1]), |it| {
+                it.machine = Rc::new(|| Box::new(Slow));
+                it.storage = disk.storage().unwrap();
+            });
+            server.clock().sleep(A_WHILE).await;
+            server.disturb(&Order::ApplyStall(server.id().into())).unwrap();
+            let commands: Vec<_> = (0..commands).map(|_| Bytes::from(vec![1; 10 << 10])).collect();
+            let call = |command: &Bytes| Call {
+                request: Request::Write(command.clone()),
+                reply: oneshot::channel().0.into(),
+            };
+            for batch in commands.chunks(100) {
+                server.handle().0.call_queue.push(batch.iter().map(call));
+                server.clock().sleep(Duration::from_millis(100)).await;
+            }
+            assert_eq!(commands[1000].is_unique(), is_evicted);
+        });
+    }
 }
