@@ -30,7 +30,8 @@ impl Checkpointer {
         if backlog >= BACKGROUND_PAGES && (copied == 0 || backlog < copied / 2) {
             self.background = spawn(file);
         }
-        if backlog >= MIN_PAGES && self.background.is_none() {
+        // The WAL starts over only once all of it is copied.
+        if (backlog >= MIN_PAGES || copied > 0) && self.background.is_none() {
             checkpoint(db, "PASSIVE")?;
         }
         Ok(())

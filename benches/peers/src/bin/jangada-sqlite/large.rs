@@ -77,7 +77,7 @@ pub(super) async fn run(mebibytes: &str) -> Result<(), String> {
         let row = |row| sql(INSERT).bind(format!("{:-<1000}", batch * ROWS_PER_MIB + row));
         db.transaction((0..ROWS_PER_MIB).map(row)).await.map_err(text)?;
     }
-    let (fill, filled_term) = (began.elapsed(), nodes[0].ask("term")?);
+    let fill = began.elapsed();
 
     let (killed_peak, applied) = (nodes[2].ask("memory")?, nodes[2].ask("applied")?);
     nodes.pop();
@@ -88,6 +88,8 @@ pub(super) async fn run(mebibytes: &str) -> Result<(), String> {
         sleep(Duration::from_millis(50)).await;
     }
     let (restart, db) = (began.elapsed(), open(folder.path(), &addresses).await?);
+    // The snapshots that the bulk load has caused must end before the next ones are measured.
+    nodes.iter_mut().try_for_each(|node| node.ask("snapshot").map(drop))?;
     let calm_term = nodes[0].ask("term")?;
 
     let is_over = Arc::new(AtomicBool::new(false));
@@ -106,7 +108,7 @@ pub(super) async fn run(mebibytes: &str) -> Result<(), String> {
     print_json(&json!({
         "mebibytes": mebibytes,
         "fill_seconds": fill.as_secs(),
-        "elections_while_filling": filled_term - first_term,
+        "elections_of_the_bulk_load": calm_term - first_term,
         "restart_seconds": restart.as_secs(),
         "snapshot_seconds": snapshots.as_secs() / 3,
         "join_seconds": join.as_secs(),
