@@ -112,7 +112,7 @@ impl MachineAdmin for Operator {
     fn versions(&self, server: &ReplicaHandle) -> oneshot::Receiver<MachineVersions> {
         let machine = self.machine;
         beside(server, async move |server| {
-            let Versions { in_force, members } = Versions::of(&server).await?;
+            let Versions { in_force, members, .. } = Versions::of(&server).await?;
             Some(MachineVersions::new(
                 machine,
                 in_force,

@@ -28,6 +28,8 @@ pub struct Versions {
     /// For each member, the [`VERSION`](crate::Machine::VERSION) of its binary; `None` if the
     /// member does not respond, or does not serve yet.
     pub members: BTreeMap<ServerId, Option<u32>>,
+    /// The members whose binary another member has replaced.
+    outdated: Vec<ServerId>,
 }
 
 impl Versions {
@@ -38,17 +40,22 @@ impl Versions {
             let handle = handle.clone();
             (id, spawn_local(async move { ask(&handle, id, Question::Version).await }))
         };
-        let mut versions = Self { in_force: 1, members: BTreeMap::new() };
+        let mut versions = Self { in_force: 1, members: BTreeMap::new(), outdated: Vec::new() };
+        let (mut binaries, mut replaced) = (Vec::new(), Vec::new());
         for (id, asking) in members.map(question).collect::<Vec<_>>() {
             let known = asking.await.ok()?.and_then(|answer| match answer {
                 Answer::Old(_) => Some(1),
                 Answer::Testimony(it) => {
                     versions.in_force = versions.in_force.max(it.in_force);
+                    binaries.extend(it.fingerprint.map(|binary| (id, binary)));
+                    replaced.extend(it.predecessor);
                     it.is_proven.then_some(it.version)
                 }
             });
             versions.members.insert(id, known);
         }
+        binaries.retain(|(_, binary)| replaced.contains(binary));
+        versions.outdated = binaries.into_iter().map(|(id, _)| id).collect();
         Some(versions)
     }
 
@@ -56,7 +63,9 @@ impl Versions {
     fn obstacles(&self, version: u32) -> Vec<String> {
         let obstacle = |(id, known): (&ServerId, &Option<u32>)| match known {
             None => Some(format!("{id} does not respond, or does not serve yet")),
-            Some(known) => (*known < version).then(|| format!("{id} runs version {known}")),
+            Some(known) if *known < version => Some(format!("{id} runs version {known}")),
+            // Its migration may be the one that the new binary has corrected.
+            Some(_) => self.outdated.contains(id).then(|| format!("{id} runs the previous binary")),
         };
         self.members.iter().filter_map(obstacle).collect()
     }

@@ -368,7 +368,7 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
         self.machine_mut().begin_scan(index)
     }
 
-    fn continue_scan(&self) -> Result<Option<u64>, String> {
+    fn continue_scan(&self) -> Option<Result<Option<u64>, String>> {
         self.machine().continue_scan()
     }
 

@@ -156,6 +156,12 @@ pub trait DiskMachine: Sized + 'static {
     /// Inserts an exported record. An import starts on a state machine that was opened in an empty
     /// directory, and passes the records in the order of the export.
     fn import(&mut self, record: Self::Record) -> DiskResult;
+
+    /// Returns a record in the form in which nodes compare it. Implement this if records that mean
+    /// the same can differ, as the JSON of a `HashMap` does: sort or blank out that part.
+    fn normalize(record: Self::Record) -> Self::Record {
+        record
+    }
 }
 
 /// Wraps a [`DiskMachine`] for use as a type parameter: `Node<OnDisk<Ledger>>`,

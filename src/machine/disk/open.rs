@@ -38,7 +38,7 @@ pub(super) struct Opener<D: DiskMachine>(pub(super) Recipe<OnDisk<D>>);
 
 struct Open<D: DiskMachine> {
     /// The fields are dropped in this order: the scan reads the state, which uses the directory.
-    scan: RefCell<Option<Scan>>,
+    scan: RefCell<Option<DiskResult<Scan>>>,
     instance: Instance<OnDisk<D>>,
     directory: Directory,
     cluster: Uuid,
@@ -87,6 +87,11 @@ fn failed<'a, D: DiskMachine, E: Into<Box<dyn Error + Send + Sync>>>(
     move |error| {
         format!("`{}` cannot {what} in {}: {}", D::NAME, place(path), with_causes(&*error.into()))
     }
+}
+
+/// Returns a result, or an error if there is none because of a panic.
+fn or_panic<T>(result: Option<DiskResult<T>>) -> DiskResult<T> {
+    result.unwrap_or_else(|| Err("it panics".into()))
 }
 
 /// Returns the checkpoint of a committed state, and the hash of its records.
@@ -210,7 +215,7 @@ impl<D: DiskMachine> Replaceable for Open<D> {
         let mut original = None;
         if recipe.rebuilds && directory.can_rebuild().map_err(unmovable())? {
             let scan = || scan_stored(&directory.state(), cluster, &recipe);
-            match catch_panics(true, scan).0.unwrap_or_else(|| Err("it panics".into())) {
+            match or_panic(catch_panics(true, scan).0) {
                 Ok(scanned) => original = Some(scanned),
                 Err(error) => log::warn!(
                     "{}; only its replies will be verified",
@@ -297,18 +302,18 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
 
     fn begin_scan(&mut self, _: Index) -> Result<(), String> {
         self.scan.take();
-        // An export that fails is reported by the next snapshot.
         let begin = || Scan::begin(&self.instance.state, self.instance.setting().version);
-        self.scan.replace(catch_panics(false, begin).0.and_then(Result::ok));
+        self.scan.replace(Some(or_panic(catch_panics(false, begin).0)));
         Ok(())
     }
 
-    fn continue_scan(&self) -> Result<Option<u64>, String> {
-        let mut scan = self.scan.take().ok_or("the export has failed, or was interrupted")?;
-        let step = catch_panics(false, || scan.step()).0.unwrap_or_else(|| Err("it panics".into()));
-        let hash = step.map_err(failed::<D, _>("export a record", self.directory.path()))?;
-        self.scan.replace(hash.is_none().then_some(scan));
-        Ok(hash)
+    fn continue_scan(&self) -> Option<Result<Option<u64>, String>> {
+        let step = self.scan.take()?.and_then(|mut scan| {
+            let hash = or_panic(catch_panics(false, || scan.step()).0)?;
+            self.scan.replace(hash.is_none().then_some(Ok(scan)));
+            Ok(hash)
+        });
+        Some(step.map_err(failed::<D, _>("export a record", self.directory.path())))
     }
 
     fn mark_diverged(&mut self) {

@@ -144,7 +144,6 @@ impl<'de> Deserializer<'de> for Sample<'_> {
 
     constant!(deserialize_char: visit_char('a'), deserialize_unit: visit_unit());
     constant!(deserialize_i128: visit_i128(1), deserialize_u128: visit_u128(1));
-    constant!(deserialize_f32: visit_f32(1.0), deserialize_f64: visit_f64(1.0));
     integers!(deserialize_i8, deserialize_i16, deserialize_i32, deserialize_i64);
     integers!(deserialize_u8, deserialize_u16, deserialize_u32, deserialize_u64);
     serde::forward_to_deserialize_any!(identifier ignored_any);
@@ -153,6 +152,14 @@ impl<'de> Deserializer<'de> for Sample<'_> {
         let Some(dice) = self.dice else { return self.deserialize_u8(visitor) };
         dice.self_describing.set(Some((self.owner, self.receiver)));
         Err(Error::custom("postcard is not self-describing"))
+    }
+
+    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.admit(visitor)?.visit_f32(self.choose(2, 1) as f32)
+    }
+
+    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.admit(visitor)?.visit_f64(self.choose(2, 1) as f64)
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

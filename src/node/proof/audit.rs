@@ -45,11 +45,14 @@ pub(super) struct Scan {
 #[derive(Default)]
 pub(super) struct Audit {
     pub(super) own: Mutex<Scan>,
+    /// Why the latest scan has failed, if it has.
+    pub(super) scan_error: Mutex<Option<String>>,
     /// The scans of the voters that have responded to the last poll.
     pub(super) others: Mutex<BTreeMap<ServerId, Scan>>,
     /// Why this node must stop.
     pub(super) failure: OnceLock<String>,
-    /// Why it is not ready: it differs from the leader, and no majority can decide.
+    /// Why it is not ready: it cannot read its records, or they differ from those of the leader and
+    /// no majority can decide.
     pub(super) warning: Mutex<Option<String>>,
 }
 
@@ -143,13 +146,29 @@ fn compare(
     leader: Option<ServerId>,
 ) {
     let Proof { audit, rollout, .. } = proof;
-    let Scan { index, hash: Some(own), .. } = *lock(&audit.own) else { return };
+    let Scan { index, hash: own, is_running: false } = *lock(&audit.own) else { return };
     let mut others = lock(&audit.others).clone();
     others.retain(|_, it| it.index == index);
     if others.is_empty() || others.values().any(|it| it.is_running) {
         return;
     }
-    let others = others.into_iter().filter_map(|(id, it)| Some((id, it.hash?))).collect();
+    let others: BTreeMap<_, _> =
+        others.into_iter().filter_map(|(id, it)| Some((id, it.hash?))).collect();
+    let warn = |warning: String| {
+        if lock(&audit.warning).replace(warning.clone()).as_ref() != Some(&warning) {
+            log::error!(server = handle.id().0; "{warning}");
+        }
+    };
+    let Some(own) = own else {
+        let error = lock(&audit.scan_error).clone().filter(|_| !others.is_empty());
+        return error.into_iter().for_each(|error| {
+            warn(format!(
+                "{error}. Other nodes can read all their records, so this database may be \
+                 corrupted. Stop the node, move `machine/` out of its data directory, and restart \
+                 it, so that it builds another"
+            ));
+        });
+    };
     let differ = |ids: &[ServerId]| {
         let ids = ServerId::comma_separated(ids);
         format!("after entry {index}, the records of `{machine}` differ from those of {ids}")
@@ -168,16 +187,20 @@ fn compare(
             differ(&camp)
         ),
         Verdict::Disputed(ids) if leader.is_some_and(|it| ids.contains(&it)) => {
-            let warning = format!(
-                "{}, and no majority agrees: `apply` or `migrate` may use a clock or a random \
-                 number. Fix that and run `jangada snapshot`. Then start each follower in turn \
-                 with an empty data directory, so that it copies the leader's state",
-                differ(&ids)
-            );
-            if lock(&audit.warning).replace(warning.clone()).as_ref() != Some(&warning) {
-                log::error!(server = handle.id().0; "{warning}");
-            }
-            return;
+            let advice = match others.len() + 1 < voters {
+                true => {
+                    "Do not remove any data. Start the voters that are down, so that a majority \
+                    can decide which node is right"
+                }
+                false => {
+                    "`apply` or `migrate` may use a clock or a random number, or the records \
+                    may need `DiskMachine::normalize`. Fix that, transfer the leadership to the \
+                    node whose data you trust, and run `jangada snapshot`. Then start each follower \
+                    in turn with an empty data directory, so that it copies the leader's state. \
+                    Keep the old directories until you have checked the result"
+                }
+            };
+            return warn(format!("{}, and no majority agrees. {advice}", differ(&ids)));
         }
         Verdict::Agrees | Verdict::Disputed(_) => return *lock(&audit.warning) = None,
     };

@@ -95,12 +95,10 @@ impl<M: AnyMachine> Checked<M> {
 
     /// Hashes some more records for the audit.
     fn scan(&self) {
-        let step = self.inner.continue_scan();
-        let own = &mut *lock(&self.records.proof.audit.own);
-        (own.is_running, own.hash) = (step == Ok(None), step.clone().ok().flatten());
-        if let Err(reason) = step {
-            log::warn!("cannot compare the records with those of other nodes: {reason}");
-        }
+        let (step, audit) = (self.inner.continue_scan(), &self.records.proof.audit);
+        *lock(&audit.scan_error) = step.clone().and_then(Result::err);
+        let own = &mut *lock(&audit.own);
+        (own.is_running, own.hash) = (step == Some(Ok(None)), step.and_then(Result::ok).flatten());
     }
 
     fn restored(&mut self, index: Index) -> Result<(), String> {
@@ -217,6 +215,7 @@ impl<M: AnyMachine> Checked<M> {
             in_force: controls.effective_version(),
             is_proven: true,
             fingerprint: program.as_ref().and_then(|it| it.fingerprint.clone()),
+            predecessor: program.as_ref().and_then(|it| it.predecessor.clone()),
             marks,
             types: types.as_ref().filter(|_| matches!(question, Question::State(_))).cloned(),
             skips: controls.skips.all(),
@@ -334,6 +333,12 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
     }
 
     fn import(&mut self, chunk: &Bytes) -> Result<(), String> {
-        self.inner.import(chunk)
+        self.inner.import(chunk).map_err(|why| match M::IS_ON_DISK {
+            true => format!(
+                "{why}. No data is lost. If this binary is new, roll back to the previous one. \
+                 Otherwise fix the cause, and restart the node"
+            ),
+            false => why,
+        })
     }
 }

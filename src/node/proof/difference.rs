@@ -28,8 +28,8 @@ pub(super) fn other_records(machine: &str, index: Index, folder: &Path) -> Strin
         "this binary would change the past of `{machine}` by replaying the log: after entry \
          {index}, its records are not those in this node's database. No data was changed, and no \
          request was served: roll back to the previous binary. {NEW_RULE}. If no rule has changed, \
-         `apply` or `migrate` uses a clock or a random number, or `import` loses data. To keep the \
-         database as it is and start without this check, remove {}",
+         `apply` or `migrate` uses a clock or a random number, `import` loses data, or the records need \
+         `DiskMachine::normalize`. To keep the database as it is and start without this check, remove {}",
         folder.display()
     )
 }

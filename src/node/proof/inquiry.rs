@@ -188,7 +188,17 @@ mod tests {
         let types = Some(Types::of::<Bank>(1, Vec::new(), None));
         let marks = vec![Mark { index, running: 0, whole: None }];
         let (fingerprint, skips, scan) = Default::default();
-        Testimony { version: 1, in_force: 1, is_proven, fingerprint, marks, types, skips, scan }
+        Testimony {
+            version: 1,
+            in_force: 1,
+            is_proven,
+            fingerprint,
+            predecessor: None,
+            marks,
+            types,
+            skips,
+            scan,
+        }
     }
 
     /// Returns the inquiry of S1, whose journal ends at entry 9.

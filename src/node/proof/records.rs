@@ -96,6 +96,7 @@ impl<M: AnyMachine> Records<M> {
             in_force: types.as_ref().map_or(1, |it| it.in_force),
             is_proven: false,
             fingerprint: fingerprint.clone(),
+            predecessor: None,
             marks: last_whole.into_iter().chain(marks.values().last()).copied().collect(),
             types: types.clone(),
             skips: controls.skips.all(),

@@ -38,7 +38,10 @@ pub(crate) struct Testimony {
     /// Whether the node has proven its replay. If not, the other fields are from its directory, as
     /// the last proven program has left it.
     pub(crate) is_proven: bool,
-    pub(super) fingerprint: Option<String>,
+    pub(crate) fingerprint: Option<String>,
+    /// The fingerprint of the binary that this one has replaced. Release 0.1.1 does not say.
+    #[serde(default)]
+    pub(crate) predecessor: Option<String>,
     pub(super) marks: Vec<Mark>,
     pub(super) types: Option<Types>,
     pub(super) skips: Vec<Skip>,

@@ -3,10 +3,14 @@
 use std::fmt;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::{Rows, Schema, SqlError, Sqlite, Statement};
 use crate::Client;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A query that a node has deferred is not sent again if less time than this is left.
+const LAST_RETRY: Duration = Duration::from_millis(250);
 
 /// Executes statements on a replicated SQLite database. It is `Clone + Send + Sync`, and retries
 /// across leader changes as its [`Client`] does, so each transaction takes effect once.
@@ -72,18 +76,16 @@ impl<S: Schema> Database<S> {
     /// # Errors
     /// If the statement fails or writes, or the cluster does not respond.
     pub async fn query(&self, statement: Statement) -> Result<Rows, Error> {
-        let began = tokio::time::Instant::now();
-        match self.client.query(statement.clone()).await? {
-            Err(error) if error.is_interrupt() => {
-                let left = self.timeout.saturating_sub(began.elapsed());
-                Ok(self
-                    .client
-                    .with_timeout(left)
-                    .long_query(statement.with_timeout(left))
-                    .await??)
-            }
-            answer => Ok(answer?),
+        let began = Instant::now();
+        let mut answer = self.client.query(statement.clone()).await?;
+        let mut is_due = answer.as_ref().is_err_and(SqlError::needs_long_query);
+        while is_due {
+            let left = self.timeout.saturating_sub(began.elapsed());
+            let client = self.client.with_timeout(left);
+            answer = client.long_query(statement.clone().with_timeout(left)).await?;
+            is_due = answer.as_ref().is_err_and(SqlError::is_busy) && left > LAST_RETRY;
         }
+        Ok(answer?)
     }
 }
 

@@ -29,6 +29,17 @@ const DATE_FUNCTIONS: [(&str, &str, usize); 10] = [
     ("current_timestamp", "datetime", 0),
 ];
 
+/// The functions that describe one node's connection or library. They are replaced by ones that
+/// fail, because the authorizer does not see a column's `DEFAULT`.
+const LOCAL_FUNCTIONS: [&str; 6] = [
+    "load_extension",
+    "sqlite_compileoption_get",
+    "sqlite_compileoption_used",
+    "sqlite_source_id",
+    "sqlite_version",
+    "total_changes",
+];
+
 /// What the functions of one connection take their results from.
 pub(super) struct Sources {
     /// The time of the entry. A query has none, and uses the node's clock.
@@ -50,6 +61,12 @@ pub(super) fn install(db: &Connection, are_pure: bool) -> Result<Arc<Mutex<Sourc
     db.create_scalar_function("random", 0, flags, random)?;
     let own = sources.clone();
     db.create_scalar_function("randomblob", 1, flags, move |call| lock(&own).blob(call.get(0)?))?;
+    for name in LOCAL_FUNCTIONS {
+        let why = format!("`{name}()` differs between nodes, and cannot be used");
+        let fail =
+            move |_: &Context<'_>| Err::<i64, _>(Error::UserFunctionError(why.clone().into()));
+        db.create_scalar_function(name, -1, flags, fail)?;
+    }
     let flags = if are_pure { flags | FunctionFlags::SQLITE_DETERMINISTIC } else { flags };
     for (name, original, place) in DATE_FUNCTIONS {
         let own = sources.clone();
@@ -87,13 +104,16 @@ impl Sources {
             let mut format = self.originals.prepare_cached(sql)?;
             now = format.query_one([time.as_millis() as i64], |row| row.get::<_, String>(0))?;
             let now = ValueRef::Text(now.as_bytes());
-            let given = arguments.get(place);
-            if arguments.len() == place
-                || given.is_some_and(|it| is(*it, "subsec") || is(*it, "subsecond"))
+            // As a time, 'subsec' means 'now', and is a modifier too.
+            let is_subsec = |it: ValueRef<'_>| is(it, "subsec") || is(it, "subsecond");
+            let has_modifiers = original != "timediff";
+            if has_modifiers
+                && arguments.get(place).map_or(arguments.len() == place, |it| is_subsec(*it))
             {
                 arguments.insert(place, now);
             }
-            arguments.iter_mut().skip(place).filter(|it| is(**it, "now")).for_each(|it| *it = now);
+            let is_now = |it: ValueRef<'_>| is(it, "now") || !has_modifiers && is_subsec(it);
+            arguments.iter_mut().skip(place).filter(|it| is_now(**it)).for_each(|it| *it = now);
         }
         let sql = format!("SELECT {original}({})", vec!["?"; arguments.len()].join(","));
         let arguments = params_from_iter(arguments.into_iter().map(ToSqlOutput::Borrowed));

@@ -8,14 +8,15 @@ use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use jangada_files::internal::checksum::mix;
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
-use rusqlite::{Connection, OpenFlags, OptionalExtension};
+use rusqlite::{Connection, OpenFlags, OptionalExtension, ffi};
 use tokio::time::Instant;
 
-use super::records::{self, Importer, Record};
+use super::records::{self, Importer, RESET_SEQUENCES, Record, SEQUENCES};
 use super::session::{Budget, Session};
 use super::wal::Checkpointer;
 use super::{Rows, Schema, SqlError, Sqlite, Statement, count};
@@ -26,14 +27,15 @@ const FILE: &str = "database.sqlite";
 /// checkpoint.
 const SETUP: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; \
     PRAGMA foreign_keys = ON; PRAGMA cache_size = -32768; PRAGMA journal_size_limit = 67108864; \
-    PRAGMA wal_autocheckpoint = 0; CREATE TABLE IF NOT EXISTS _jangada (checkpoint BLOB); BEGIN";
-/// The most instructions of a transaction, which take a few seconds. It decides which commands
+    PRAGMA wal_autocheckpoint = 0; CREATE TABLE IF NOT EXISTS _jangada (checkpoint BLOB)";
+/// The most instructions of a transaction, which usually take a few seconds. It decides which commands
 /// fail, so it is part of the format.
 const WRITE_INSTRUCTIONS: u64 = 100_000_000;
 /// The limits of a query that commands wait for. The instructions usually take a few milliseconds,
-/// and the time applies if they read large values or wait for the disk.
+/// and the time applies if they wait for the disk.
 const QUERY_INSTRUCTIONS: u64 = 200_000;
 const QUERY_TIME: Duration = Duration::from_millis(20);
+const QUERY_VALUE_BYTES: usize = 64 << 10;
 /// How long a long query may take by default, and at most.
 const LONG_QUERY_TIMEOUTS: (Duration, Duration) =
     (Duration::from_secs(60), Duration::from_secs(24 * 60 * 60));
@@ -53,6 +55,8 @@ pub struct SqliteMachine<S> {
     importer: Option<Importer>,
     /// The number of queries, which seeds their random numbers.
     queries: Cell<u64>,
+    /// Each long query has a clone while it runs.
+    readers: Arc<()>,
     schema: PhantomData<fn() -> S>,
 }
 
@@ -106,7 +110,8 @@ impl<S: Schema> SqliteMachine<S> {
         self.recover()?;
         self.forget_last_insert()?;
         self.session.own("SAVEPOINT step")?;
-        let reply = self.run(step, Budget { instructions: Some(instructions), deadline: None });
+        let reply =
+            self.run(step, Budget { instructions: Some(instructions), ..Budget::default() });
         match &reply {
             Err(error) if !error.is_same_on_all_nodes() => return Err(error.clone().into()),
             Err(_) if self.session.db.is_autocommit() => return self.recover().map(|()| reply),
@@ -177,6 +182,23 @@ impl<S: Schema> SqliteMachine<S> {
     }
 }
 
+/// Returns the error of a long query that must wait for another, after a pause before its retry.
+#[expect(clippy::disallowed_methods, reason = "the client's executor may have no timers")]
+fn defer() -> SqlError {
+    std::thread::sleep(Duration::from_millis(50));
+    let why = "the query must wait for another slow one, because the write-ahead log is large: \
+               retry it, or give it a longer timeout";
+    SqlError::new(ffi::SQLITE_BUSY, why)
+}
+
+/// Separates the errors of a query from those of this node, such as a corrupted file.
+fn answer(result: Result<Rows, SqlError>) -> DiskResult<Result<Rows, SqlError>> {
+    match result {
+        Err(error) if !error.is_same_on_all_nodes() => Err(error.into()),
+        result => Ok(result),
+    }
+}
+
 /// Returns a database in memory with all migrations, so that a mistake in them shows at the start.
 fn with_schema<S: Schema>() -> DiskResult<Session> {
     let session = Session::new(Connection::open_in_memory()?)?;
@@ -204,6 +226,11 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
         let (empty, file) = (with_schema::<S>()?, directory.join(FILE));
         let db = Connection::open(&file)?;
         db.execute_batch(SETUP)?;
+        // Otherwise only the nodes that once had an `AUTOINCREMENT` column would have this table.
+        if !db.table_exists(None, SEQUENCES)? {
+            db.execute_batch(RESET_SEQUENCES)?;
+        }
+        db.execute_batch("BEGIN")?;
         count::install(&db)?;
         Ok(Self {
             version: db.pragma_query_value(None, "user_version", |row| row.get(0))?,
@@ -214,6 +241,7 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
             uncommitted: Vec::new(),
             importer: None,
             queries: Cell::new(0),
+            readers: Arc::default(),
             schema: PhantomData,
         })
     }
@@ -238,21 +266,32 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
         self.recover()?;
         let session = if self.version == 0 { &self.empty } else { &self.session };
         session.set_sources(None, self.next_query_seed());
-        let deadline = Some(Instant::now() + QUERY_TIME);
-        Ok(session.read(&statement, Budget { instructions: Some(QUERY_INSTRUCTIONS), deadline }))
+        let budget = Budget {
+            instructions: Some(QUERY_INSTRUCTIONS),
+            deadline: Some(Instant::now() + QUERY_TIME),
+            value_bytes: Some(QUERY_VALUE_BYTES),
+        };
+        answer(session.read(&statement, budget))
     }
 
     fn long_query(
         &self,
         statement: Statement,
     ) -> DiskResult<impl FnOnce() -> DiskResult<Self::Answer> + Send + 'static> {
+        // Readers that overlap would keep the WAL from ever starting over.
+        let must_wait = self.checkpointer.is_behind() && Arc::strong_count(&self.readers) > 1;
         let session =
             if self.version == 0 { with_schema::<S>()? } else { Session::new(self.reader()?)? };
         session.set_sources(None, self.next_query_seed());
         let (usual, longest) = LONG_QUERY_TIMEOUTS;
-        let deadline = Instant::now() + statement.timeout().unwrap_or(usual).min(longest);
-        let budget = Budget { instructions: None, deadline: Some(deadline) };
-        Ok(move || Ok(session.read(&statement, budget)))
+        let deadline = Some(Instant::now() + statement.timeout().unwrap_or(usual).min(longest));
+        let admitted = (!must_wait).then(|| (session, self.readers.clone()));
+        Ok(move || match admitted {
+            Some((session, _reader)) => {
+                answer(session.read(&statement, Budget { deadline, ..Budget::default() }))
+            }
+            None => Ok(Err(defer())),
+        })
     }
 
     fn commit(&mut self, checkpoint: &[u8]) -> DiskResult {

@@ -18,8 +18,8 @@ use crate::DiskResult;
 /// The table that has the checkpoint. It is not exported.
 pub(super) const OWN_TABLE: &str = "_jangada";
 /// The table of `AUTOINCREMENT`, and the SQL that leaves an empty one.
-const SEQUENCES: &str = "sqlite_sequence";
-const RESET_SEQUENCES: &str = "CREATE TABLE _jangada_sequence (id INTEGER PRIMARY KEY \
+pub(super) const SEQUENCES: &str = "sqlite_sequence";
+pub(super) const RESET_SEQUENCES: &str = "CREATE TABLE _jangada_sequence (id INTEGER PRIMARY KEY \
     AUTOINCREMENT); DROP TABLE _jangada_sequence; DELETE FROM sqlite_sequence";
 
 /// A part of a database. It is stored, so it can only gain variants.
@@ -45,7 +45,7 @@ pub enum Stored {
 pub(super) struct Object {
     pub(super) name: String,
     pub(super) sql: String,
-    is_table: bool,
+    pub(super) is_table: bool,
 }
 
 /// Returns the application's objects, in an order in which they can be created.
@@ -61,7 +61,7 @@ pub(super) fn schema(db: &Connection) -> Result<Vec<Object>> {
     objects.query_map([OWN_TABLE, SEQUENCES], object)?.collect()
 }
 
-fn quoted(name: &str) -> String {
+pub(super) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
@@ -118,9 +118,7 @@ async fn walk(db: Connection, slot: Rc<Cell<Option<Record>>>) -> Result<()> {
         emit(Record::Version(version)).await;
     }
     let mut objects = schema(&db)?;
-    if db.table_exists(None, SEQUENCES)?
-        && db.prepare("SELECT 1 FROM sqlite_sequence")?.exists([])?
-    {
+    if db.prepare("SELECT 1 FROM sqlite_sequence")?.exists([])? {
         let (name, sql) = (SEQUENCES.to_owned(), RESET_SEQUENCES.to_owned());
         objects.push(Object { name, sql, is_table: true });
     }

@@ -4,7 +4,7 @@
 use rusqlite::hooks::AuthAction;
 use rusqlite::{Connection, Result};
 
-use super::records::{OWN_TABLE, schema};
+use super::records::{OWN_TABLE, Object, quoted, schema};
 use super::{SqlError, functions};
 
 /// The pragmas that only describe the schema or check the data. `ALTER TABLE` uses `quick_check`.
@@ -19,23 +19,23 @@ const PRAGMAS: [&str; 9] = [
     "table_info",
     "table_xinfo",
 ];
-/// The functions and the tables that describe one node's connection, library or file.
-const LOCAL_FUNCTIONS: [&str; 6] = [
-    "load_extension",
-    "sqlite_compileoption_get",
-    "sqlite_compileoption_used",
-    "sqlite_source_id",
-    "sqlite_version",
-    "total_changes",
-];
+/// The tables that describe one node's connection or file.
 const LOCAL_TABLES: [&str; 4] = [OWN_TABLE, "dbstat", "sqlite_dbpage", "sqlite_stmt"];
 const TEMPORARY: &str = "temporary objects are not replicated: use an ordinary table, or `WITH`";
 
-/// Returns whether an action of a statement changes the schema.
+/// What SQL does with the schema. A statement that changes it also reads it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Access {
+    Data,
+    ReadsSchema,
+    ChangesSchema,
+}
+
+/// Returns what an action of a statement does with the schema.
 ///
 /// # Errors
 /// Why the action is not allowed, and what to do instead.
-pub(super) fn authorize(action: AuthAction<'_>) -> Result<bool, String> {
+pub(super) fn authorize(action: AuthAction<'_>) -> Result<Access, String> {
     use AuthAction::*;
     let has = |names: &[&str], name: &str| names.iter().any(|it| it.eq_ignore_ascii_case(name));
     let why = match action {
@@ -51,8 +51,11 @@ pub(super) fn authorize(action: AuthAction<'_>) -> Result<bool, String> {
         {
             &format!("the table `{table_name}` differs between nodes, and cannot be used")
         }
-        Function { function_name } if has(&LOCAL_FUNCTIONS, function_name) => {
-            &format!("`{function_name}()` differs between nodes, and cannot be used")
+        // SQLite itself reads the rowid when a connection first uses a function like `json_each`.
+        Read { table_name, column_name }
+            if has(&["sqlite_master", "sqlite_schema"], table_name) && column_name != "ROWID" =>
+        {
+            return Ok(Access::ReadsSchema);
         }
         Read { .. }
         | Insert { .. }
@@ -61,19 +64,19 @@ pub(super) fn authorize(action: AuthAction<'_>) -> Result<bool, String> {
         | Function { .. }
         | Select
         | Recursive
-        | Reindex { .. }
-        | DropIndex { .. }
-        | DropTable { .. }
-        | DropTrigger { .. }
-        | DropView { .. } => return Ok(false),
+        | Reindex { .. } => return Ok(Access::Data),
         AlterTable { .. }
         | CreateIndex { .. }
         | CreateTable { .. }
         | CreateTrigger { .. }
-        | CreateView { .. } => return Ok(true),
-        Pragma { pragma_name, .. } if has(&PRAGMAS, pragma_name) => return Ok(false),
+        | CreateView { .. }
+        | DropIndex { .. }
+        | DropTable { .. }
+        | DropTrigger { .. }
+        | DropView { .. } => return Ok(Access::ChangesSchema),
+        Pragma { pragma_name, .. } if has(&PRAGMAS, pragma_name) => return Ok(Access::Data),
         Pragma { pragma_name, pragma_value: None } if has(&["user_version"], pragma_name) => {
-            return Ok(false);
+            return Ok(Access::Data);
         }
         Pragma { pragma_name, .. } => &format!(
             "`PRAGMA {pragma_name}` is not replicated: remove it. Foreign keys are always on"
@@ -98,8 +101,8 @@ pub(super) fn check_schema(db: &Connection) -> Result<Result<(), SqlError>> {
     }
     let empty = Connection::open_in_memory()?;
     functions::install(&empty, false)?;
-    for object in schema(db)? {
-        let (name, upper) = (object.name, object.sql.to_ascii_uppercase());
+    for Object { name, sql, is_table } in schema(db)? {
+        let upper = sql.to_ascii_uppercase();
         // Such a constraint would be checked when the node commits, which is long after the reply.
         if ["DEFERRABLE", "INITIALLY", "DEFERRED"].iter().all(|word| upper.contains(word)) {
             return Ok(Err(SqlError::rejected(format!(
@@ -107,16 +110,34 @@ pub(super) fn check_schema(db: &Connection) -> Result<Result<(), SqlError>> {
                  INITIALLY DEFERRED`, and insert the parent row first"
             ))));
         }
-        match empty.execute_batch(&object.sql).map_err(SqlError::of) {
-            Err(error) if error.is_same_on_all_nodes() => {
-                return Ok(Err(SqlError::rejected(format!(
-                    "`{name}` could not be restored from a snapshot: {error}. Instead of a date \
-                     function in an index or a generated column, use an ordinary column"
-                ))));
-            }
-            Err(error) => return Ok(Err(error)),
-            Ok(()) => {}
+        if upper.contains(&OWN_TABLE.to_ascii_uppercase()) {
+            let why =
+                format!("`{name}` contains `{OWN_TABLE}`, which is reserved: use another name");
+            return Ok(Err(SqlError::rejected(why)));
+        }
+        let instead =
+            "Instead of a date function in an index or a generated column, use an ordinary column";
+        let restored = empty.execute_batch(&sql).map_err(|error| (error, instead)).and_then(|()| {
+            let computed = if is_table { compute_virtual_columns(db, &name) } else { Ok(()) };
+            computed.map_err(|error| (error, "Fix the rows for which its generated column fails"))
+        });
+        if let Err((error, advice)) = restored {
+            return Ok(Err(match SqlError::of(error) {
+                error if error.is_same_on_all_nodes() => SqlError::rejected(format!(
+                    "`{name}` could not be restored from a snapshot: {error}. {advice}"
+                )),
+                error => error,
+            }));
         }
     }
     Ok(Ok(()))
+}
+
+/// An import computes these columns for every row, which `ALTER TABLE ADD COLUMN` does not.
+fn compute_virtual_columns(db: &Connection, table: &str) -> Result<()> {
+    let mut columns = db.prepare("SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 2")?;
+    columns.query_map([table], |row| row.get::<_, String>(0))?.try_for_each(|column| {
+        let sql = format!("SELECT count({}) FROM {} NOT INDEXED", quoted(&column?), quoted(table));
+        db.query_one(&sql, [], |_| Ok(()))
+    })
 }

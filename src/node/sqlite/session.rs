@@ -12,7 +12,8 @@ use rusqlite::{Connection, OptionalExtension, ffi, params_from_iter};
 use tokio::time::Instant;
 
 use super::functions::{self, Sources};
-use super::{Rows, SqlError, Statement, Value, rules};
+use super::rules::{self, Access};
+use super::{Rows, SqlError, Statement, Value};
 
 /// The most bytes of a value or a row.
 pub(super) const MAX_VALUE_BYTES: usize = 16 << 20;
@@ -31,17 +32,19 @@ pub(super) struct Session {
     supervision: Arc<Mutex<Option<Supervision>>>,
 }
 
-/// When SQL is interrupted. The default is never.
+/// The limits beyond which SQL fails. The default has none.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Budget {
     pub(super) instructions: Option<u64>,
     pub(super) deadline: Option<Instant>,
+    /// A lower limit for the bytes of a value, on which the time of one instruction depends.
+    pub(super) value_bytes: Option<usize>,
 }
 
 /// What SQLite's callbacks know about the running SQL.
 struct Supervision {
     budget: Budget,
-    changes_schema: bool,
+    access: Access,
     /// The rule that it has broken.
     rejection: Option<String>,
 }
@@ -54,7 +57,7 @@ impl Session {
         db.authorizer(Some(move |AuthContext { action, .. }: AuthContext<'_>| {
             let Some(it) = &mut *lock(&shared) else { return Authorization::Allow };
             match rules::authorize(action) {
-                Ok(changes_schema) => it.changes_schema |= changes_schema,
+                Ok(access) => it.access = it.access.max(access),
                 Err(why) => it.rejection = Some(why),
             }
             if it.rejection.is_some() { Authorization::Deny } else { Authorization::Allow }
@@ -86,7 +89,15 @@ impl Session {
     /// Runs statements in order, and stops at the first that fails. Nothing is rolled back.
     pub(super) fn write(&self, all: &[Statement], budget: Budget) -> Result<Vec<Rows>, SqlError> {
         let mut room = MAX_RESULT_BYTES;
-        self.supervised(budget, || all.iter().map(|it| self.run(it, true, &mut room)).collect())
+        self.supervised(budget, || {
+            let all =
+                all.iter().map(|it| self.run(it, true, &mut room)).collect::<Result<_, _>>()?;
+            let why = "the rows of `sqlite_schema` differ between nodes: read them in a query";
+            match lock(&self.supervision).as_ref().map(|it| it.access) {
+                Some(Access::ReadsSchema) => Err(SqlError::rejected(why)),
+                _ => Ok(all),
+            }
+        })
     }
 
     /// Runs a statement that must not write.
@@ -117,17 +128,21 @@ impl Session {
         work: impl FnOnce() -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
         *lock(&self.supervision) =
-            Some(Supervision { budget, changes_schema: false, rejection: None });
+            Some(Supervision { budget, access: Access::Data, rejection: None });
         // The limit applies only now, because the checkpoint may be larger.
         let limit =
             |bytes| self.db.set_limit(Limit::SQLITE_LIMIT_LENGTH, bytes).map_err(SqlError::of);
-        let done = limit(MAX_VALUE_BYTES as i32).and_then(|_| work());
+        let done = limit(budget.value_bytes.unwrap_or(MAX_VALUE_BYTES) as i32).and_then(|_| work());
         let supervision = lock(&self.supervision).take();
         limit(i32::MAX)?;
+        // The rules see a statement only when it is prepared, and the nodes' caches differ.
+        if supervision.as_ref().is_some_and(|it| it.access != Access::Data) {
+            self.db.flush_prepared_statement_cache();
+        }
         match (done, supervision) {
             (Err(error), _) if !error.is_same_on_all_nodes() => Err(error),
             (_, Some(Supervision { rejection: Some(why), .. })) => Err(SqlError::rejected(why)),
-            (Ok(done), Some(Supervision { changes_schema: true, .. })) => {
+            (Ok(done), Some(Supervision { access: Access::ChangesSchema, .. })) => {
                 rules::check_schema(&self.db).map_err(SqlError::of)?.map(|()| done)
             }
             (done, _) => done,

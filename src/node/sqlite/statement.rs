@@ -1,6 +1,7 @@
 //! A client sends [`Statement`]s, and gets [`Rows`] or a [`SqlError`]. Logs and snapshots contain
 //! these types, so they can only gain variants.
 
+use std::io;
 use std::time::Duration;
 
 use rusqlite::{ErrorCode, ffi};
@@ -148,6 +149,15 @@ impl SqlError {
         self.kind() == ErrorCode::OperationInterrupted
     }
 
+    /// Whether a query has exceeded the limits of a short one.
+    pub(super) fn needs_long_query(&self) -> bool {
+        self.is_interrupt() || self.kind() == ErrorCode::TooBig
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.kind() == ErrorCode::DatabaseBusy
+    }
+
     /// Whether the statement and the data are the cause, and not this node's disk or memory.
     pub(super) fn is_same_on_all_nodes(&self) -> bool {
         use ffi::{SQLITE_AUTH, SQLITE_CONSTRAINT, SQLITE_ERROR, SQLITE_INTERRUPT};
@@ -165,6 +175,17 @@ impl SqlError {
 
     pub(super) fn of(error: rusqlite::Error) -> Self {
         match error {
+            // That is the result of a text with only white space, comments and semicolons.
+            _ if error.sqlite_error_code() == Some(ErrorCode::ApiMisuse) => {
+                Self::rejected("the SQL is empty: leave it out")
+            }
+            // SQLite has one code for this and for a full disk, which also sets `errno`.
+            _ if error.sqlite_error_code() == Some(ErrorCode::DiskFull)
+                && io::Error::last_os_error().kind() != io::ErrorKind::StorageFull =>
+            {
+                let why = "`AUTOINCREMENT` has no number left: lower the table's `seq` in `sqlite_sequence`";
+                Self::new(ffi::SQLITE_CONSTRAINT_ROWID, why)
+            }
             rusqlite::Error::SqliteFailure(failure, _) => Self::new(failure.extended_code, error),
             rusqlite::Error::SqlInputError { error, msg, .. } => {
                 Self::new(error.extended_code, msg)

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use tempfile::TempDir;
 
 use super::*;
-use crate::{Context, DiskMachine};
+use crate::{Context, DiskMachine, DiskResult};
 
 /// 2027-01-15 08:00:00.250 UTC.
 const TIME: Duration = Duration::from_millis(1_800_000_000_250);
@@ -80,6 +80,14 @@ fn the_time_and_the_random_numbers_come_from_the_log() {
 }
 
 #[test]
+fn timediff_takes_both_times_from_the_log() {
+    let rows = Replica::new()
+        .execute("SELECT timediff('subsec', '2027-01-15'), timediff('now', 'subsec')");
+    let expected = ["+0000-00-00 08:00:00.250", "+0000-00-00 00:00:00.000"];
+    assert_eq!(rows.unwrap()[0].rows, [expected.map(Value::from)]);
+}
+
+#[test]
 fn sql_that_could_differ_between_nodes_is_rejected_and_changes_nothing() {
     let mut replica = Replica::new();
     replica.execute("INSERT INTO items (name) VALUES ('oar')").unwrap();
@@ -107,6 +115,12 @@ fn sql_that_could_differ_between_nodes_is_rejected_and_changes_nothing() {
         ("INSERT INTO tags VALUES (99, 'x')", "FOREIGN KEY"),
         ("SELECT 1; SELECT 2", "several statements"),
         ("SELECT ?", "1 parameters, but 0"),
+        ("", "is empty"),
+        ("; -- nothing", "is empty"),
+        ("CREATE TABLE t (a REFERENCES _jangada)", "reserved"),
+        ("CREATE TABLE _jangada_sequence (a)", "reserved"),
+        ("INSERT INTO tags (tag) SELECT name FROM sqlite_master", "in a query"),
+        ("CREATE TABLE t (a DEFAULT (sqlite_version()));;INSERT INTO t DEFAULT VALUES", "differs"),
         ("SELEKT", "syntax error"),
         ("SELECT zeroblob(5000000)", "more than 4 MiB"),
         ("UPDATE items SET size = zeroblob(20000000)", "too big"),
@@ -209,7 +223,6 @@ fn a_long_query_sees_only_the_commit_before_it_and_a_crash_loses_only_what_follo
     assert!(replica.select("SELECT * FROM items").is_empty());
 }
 
-/// Logs, snapshots and backups have these encodings. `JANGADA_BLESS=1` creates the file.
 #[test]
 fn counting_a_large_table_is_left_to_a_long_query() {
     let mut replica = Replica::new();
@@ -225,6 +238,69 @@ fn counting_a_large_table_is_left_to_a_long_query() {
     assert_eq!(replica.0.long_query(count).unwrap()().unwrap().unwrap().rows, [[200_000.into()]]);
 }
 
+#[test]
+fn a_large_value_is_left_to_a_long_query() {
+    let (mut replica, large) = (Replica::new(), sql("SELECT length(hex(zeroblob(100000)))"));
+    replica.execute("SELECT 1").unwrap();
+    replica.0.commit(b"").unwrap();
+    assert!(replica.0.query(large.clone()).unwrap().unwrap_err().needs_long_query());
+    assert_eq!(replica.0.long_query(large).unwrap()().unwrap().unwrap().rows, [[200_000.into()]]);
+}
+
+#[test]
+fn long_queries_do_not_overlap_while_the_wal_is_large() {
+    let mut replica = Replica::new();
+    let mut write_and_query = |megabytes| {
+        let insert = sql("INSERT INTO tags (tag) VALUES (zeroblob(1000000))");
+        replica.apply(vec![insert; megabytes]).unwrap();
+        replica.0.commit(b"").unwrap();
+        Box::new(replica.0.long_query(sql("SELECT 1")).unwrap())
+            as Box<dyn FnOnce() -> DiskResult<Result<Rows, SqlError>>>
+    };
+    let running = write_and_query(1);
+    assert!(write_and_query(1)().unwrap().is_ok());
+    assert!(write_and_query(70)().unwrap().unwrap_err().is_busy());
+    assert!(running().unwrap().is_ok());
+    assert!(write_and_query(1)().unwrap().is_ok());
+}
+
+#[test]
+fn a_query_does_not_change_how_a_write_is_judged() {
+    let mut replica = Replica::new();
+    replica.execute("SELECT * FROM json_each('[1]')").unwrap();
+    for text in ["CREATE INDEX by_day ON items (date(size))", "SELECT name FROM sqlite_schema"] {
+        replica.0.query(sql(text)).unwrap().ok();
+        assert!(replica.execute(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn a_generated_column_that_fails_for_an_old_row_is_rejected_until_the_row_is_fixed() {
+    let (mut replica, add) = (Replica::new(), "ALTER TABLE tags ADD kind AS (tag ->> '$.kind')");
+    replica.execute("INSERT INTO tags (tag) VALUES ('')").unwrap();
+    assert!(replica.execute(add).unwrap_err().message.contains("malformed JSON. Fix the rows"));
+    replica.execute(&format!("UPDATE tags SET tag = '{{}}';;{add}")).unwrap();
+    assert_eq!(replica.restored().records(), replica.records());
+}
+
+#[test]
+fn an_exhausted_autoincrement_fails_only_its_statement() {
+    let (mut replica, insert) = (Replica::new(), "INSERT INTO items (name) VALUES (NULL)");
+    replica.execute("INSERT INTO items (name) VALUES ('oar')").unwrap();
+    replica.execute("INSERT OR IGNORE INTO items VALUES (9223372036854775807, 'oar', 1)").unwrap();
+    assert!(replica.execute(insert).unwrap_err().message.contains("lower the table's `seq`"));
+    replica.execute("UPDATE sqlite_sequence SET seq = 1").unwrap();
+    assert_eq!(replica.execute(insert).unwrap()[0].last_insert_rowid, 2);
+}
+
+#[test]
+fn a_restored_database_has_the_table_of_sequences_even_if_it_is_empty() {
+    let mut replica = Replica::new();
+    replica.execute("DROP TABLE tags;;DROP TABLE items").unwrap();
+    replica.restored().execute("DELETE FROM sqlite_sequence").unwrap();
+}
+
+/// Logs, snapshots and backups have these encodings. `JANGADA_BLESS=1` creates the file.
 #[test]
 fn format_1_is_as_in_its_golden_file() {
     use jangada_machine::internal::specimen::encode;

@@ -12,11 +12,14 @@ use rusqlite::{Connection, Result};
 /// A checkpoint begins at this many pages, and runs in the background from that many: 4 and 32 MiB.
 const MIN_PAGES: i64 = 1000;
 const BACKGROUND_PAGES: i64 = 8000;
+/// A WAL of this many pages, 64 MiB, must start over as soon as possible.
+const LARGE_PAGES: i64 = 16_000;
 
 #[derive(Default)]
 pub(super) struct Checkpointer {
     /// The thread returns how many pages it has copied.
     background: Option<JoinHandle<Result<i64>>>,
+    is_behind: bool,
 }
 
 impl Checkpointer {
@@ -25,16 +28,22 @@ impl Checkpointer {
         if self.background.as_ref().is_some_and(|it| !it.is_finished()) {
             return Ok(());
         }
-        let (copied, backlog) = (self.wait()?, checkpoint(db, "NOOP")?);
+        let (copied, (pages, mut backlog)) = (self.wait()?, checkpoint(db, "NOOP")?);
         // If the thread does not gain on the commands, they must wait, or the WAL would never end.
         if backlog >= BACKGROUND_PAGES && (copied == 0 || backlog < copied / 2) {
             self.background = spawn(file);
         }
         // The WAL starts over only once all of it is copied.
-        if (backlog >= MIN_PAGES || copied > 0) && self.background.is_none() {
-            checkpoint(db, "PASSIVE")?;
+        if pages >= MIN_PAGES && self.background.is_none() {
+            backlog = checkpoint(db, "PASSIVE")?.1;
         }
+        self.is_behind = pages >= LARGE_PAGES && backlog > 0;
         Ok(())
+    }
+
+    /// Whether the WAL is large, and could not be copied at the last commit.
+    pub(super) fn is_behind(&self) -> bool {
+        self.is_behind
     }
 
     /// Waits for the background thread, if there is one, and returns how many pages it has copied.
@@ -53,14 +62,15 @@ impl Drop for Checkpointer {
 /// The thread cannot make a simulation differ, because a checkpoint changes nothing that SQL can see.
 fn spawn(file: &Path) -> Option<JoinHandle<Result<i64>>> {
     let db = Connection::open(file).ok()?;
-    let copy = move || Ok(checkpoint(&db, "NOOP")? - checkpoint(&db, "PASSIVE")?);
+    let copy = move || Ok(checkpoint(&db, "NOOP")?.1 - checkpoint(&db, "PASSIVE")?.1);
     thread::Builder::new().name("jangada-wal".to_owned()).spawn(copy).ok()
 }
 
-/// Runs a checkpoint in this mode, and returns how many pages are left to copy.
-fn checkpoint(db: &Connection, mode: &str) -> Result<i64> {
+/// Runs a checkpoint in this mode, and returns the pages of the WAL, and those left to copy.
+fn checkpoint(db: &Connection, mode: &str) -> Result<(i64, i64)> {
     let sql = format!("PRAGMA wal_checkpoint({mode})");
-    db.query_one(&sql, [], |row| Ok(row.get::<_, i64>(1)? - row.get::<_, i64>(2)?))
+    let (_, pages, copied): (bool, i64, i64) = db.query_one(&sql, [], |row| row.try_into())?;
+    Ok((pages, pages - copied))
 }
 
 #[cfg(test)]
@@ -78,7 +88,7 @@ mod tests {
         let mut insert = |megabytes: i64| {
             db.execute("INSERT INTO t VALUES (zeroblob(? << 20))", [megabytes]).unwrap();
             checkpointer.after_commit(&db, &file).unwrap();
-            (checkpointer.wait().unwrap(), checkpoint(&db, "NOOP").unwrap())
+            (checkpointer.wait().unwrap(), checkpoint(&db, "NOOP").unwrap().1)
         };
         assert_eq!(insert(5), (0, 0));
         reader.execute_batch("BEGIN; SELECT count(*) FROM t WHERE b IS NULL").unwrap();

@@ -118,6 +118,31 @@ fn an_import_that_fails_in_a_replay_needs_only_a_restart() {
 }
 
 #[test]
+fn a_snapshot_that_a_new_binary_cannot_import_needs_only_a_rollback() {
+    let site = site_with(&[7]);
+    let old = sole::<Tables<0>>(&site);
+    assert_serves(&old, &[7]);
+    wait(old.snapshot()).unwrap();
+    old.stop_blocking().unwrap();
+    fs::write(site.path("1/fail-import"), "").unwrap();
+    assert_has(&refusal::<Tables<0, 2>>(&site), &["cannot import a record", "roll back"]);
+    assert_serves(&sole::<Tables<0>>(&site), &[7, 0]);
+}
+
+#[test]
+fn a_version_is_raised_only_when_a_deploy_is_complete() {
+    let mut trio = Trio::new();
+    let old = [1, 2, 3].map(|id| trio.start::<Tables<0>>(id));
+    old.iter().for_each(|node| catch_up(node, &old[0]));
+    let [one, two, three] = old.map(|old| trio.replace::<_, Tables<0, 2>>(&old));
+    let [one, _two] = [one, two].map(|old| trio.replace::<_, Tables<1, 2>>(&old));
+    let why = wait(one.raise_version()).unwrap_err().to_string();
+    assert_has(&why, &["S3 runs the previous binary", "upgrade"]);
+    let _three = trio.replace::<_, Tables<1, 2>>(&three);
+    wait(one.raise_version()).unwrap();
+}
+
+#[test]
 fn an_import_succeeds_once_every_member_runs_and_has_the_version_of_the_backup() {
     let (source, mut trio) = (Site::new(), Trio::new());
     let (newer, backup) = (sole::<Tables<0, 2>>(&source), source.path("backup"));
@@ -127,12 +152,7 @@ fn an_import_succeeds_once_every_member_runs_and_has_the_version_of_the_backup()
     old.iter().for_each(|node| catch_up(node, &old[0]));
     let why = wait(old[0].import(&backup)).unwrap_err().to_string();
     assert_has(&why, &["upgrade every member first"]);
-    let new = old.map(|old| {
-        old.stop_blocking().unwrap();
-        let new = trio.start::<Tables<0, 2>>(old.id().0);
-        until(|| unready(&new).is_none());
-        new
-    });
+    let new = old.map(|old| trio.replace::<_, Tables<0, 2>>(&old));
     new[2].stop_blocking().unwrap();
     let why = wait(new[0].import(&backup)).unwrap_err().to_string();
     assert_has(&why, &["S3 does not respond", "start or remove that member"]);

@@ -24,6 +24,12 @@ fn a_new_binary_that_would_rebuild_other_records_is_refused() {
 }
 
 #[test]
+fn records_that_are_equal_once_normalized_do_not_differ() {
+    let site = site_with(&[IMMATERIAL + 100]);
+    assert_serves(&sole::<Tables<30>>(&site), &[IMMATERIAL + 70]);
+}
+
+#[test]
 fn a_database_is_deleted_only_if_its_replacement_is_equal() {
     let folders = |site: &Site| {
         let node = sole::<Tables<0, 2>>(site);
@@ -69,6 +75,33 @@ fn a_node_whose_snapshot_has_the_corrupted_row_copies_the_state_of_the_others() 
     let new = trio.start::<Tables<0>>(3);
     catch_up(&new, &nodes[0]);
     assert_eq!(patient(&new).query_with((), Consistency::Stale), Ok(vec![0]));
+}
+
+#[test]
+fn a_node_that_cannot_read_its_records_is_unready_until_it_builds_another_database() {
+    let (mut trio, nodes) = trio_with(Edit::Add(100));
+    nodes[2].stop_blocking().unwrap();
+    fs::write(trio.0.path("3/machine/fail-export"), "").unwrap();
+    let third = trio.start::<Tables<0>>(3);
+    until(|| unready(&third).is_some_and(|it| it.contains("move `machine/` out")));
+    third.stop_blocking().unwrap();
+    fs::rename(trio.0.path("3/machine"), trio.0.path("corrupted")).unwrap();
+    let third = trio.start::<Tables<0>>(3);
+    catch_up(&third, &nodes[0]);
+    assert_serves(&third, &[100]);
+}
+
+#[test]
+fn two_nodes_that_differ_wait_for_the_third_instead_of_trusting_the_leader() {
+    let (mut trio, nodes) = trio_with(Edit::Add(100));
+    wait(nodes[0].transfer_leadership(1)).unwrap();
+    nodes[2].stop_blocking().unwrap();
+    patient(&nodes[0]).propose(Edit::AddNoiseOn(1)).unwrap();
+    until(|| unready(&nodes[1]).is_some_and(|it| it.contains("Start the voters that are down")));
+    let third = trio.start::<Tables<0>>(3);
+    assert_has(&failure(&nodes[0]), &["differ from those of S2, S3"]);
+    catch_up(&nodes[1], &third);
+    assert_serves(&nodes[1], &[100, 0]);
 }
 
 #[test]

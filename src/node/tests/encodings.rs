@@ -66,6 +66,7 @@ types! {
     struct User { id: u8, #[serde(default, skip_serializing_if = "Option::is_none")] mail: Option<String> }
     struct Fixed { id: u8, mail: Option<String> }
     struct Tags { #[serde(default, skip_serializing_if = "Vec::is_empty")] tags: Vec<u8> }
+    struct Offer { #[serde(default, skip_serializing_if = "is_zero")] rebate: f64 }
     enum Deep { A, B(u8), C { even: Even, users: BTreeMap<u8, Option<Box<User>>> } }
     struct Flat { #[serde(flatten)] user: Fixed }
     #[serde(untagged)]
@@ -124,6 +125,7 @@ fn other_types_are_named_with_their_remedy() {
     refused! {
         User: "User", "`mail`", "remove its `skip_serializing_if`";
         Tags: "Tags", "`tags`";
+        Offer: "Offer", "`rebate`";
         Deep: "Deep", "`mail`";
         Flat: "Flat", "use plain structs";
         Untagged: "Untagged", "use plain structs";
@@ -254,4 +256,9 @@ fn an_inexact_snapshot_is_refused_while_the_log_is_whole() {
     let node = sole::<Total<30>>(&site);
     wait(node.snapshot()).unwrap();
     assert_eq!(patient(&node).query(()), Ok(0.1 + 0.2));
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_zero(number: &f64) -> bool {
+    *number == 0.0
 }

@@ -9,6 +9,8 @@ use super::*;
 pub(super) const UNMIGRATABLE: u64 = 1001;
 pub(super) const FATAL_TO_MIGRATE: u64 = 1002;
 pub(super) const UNEXPORTABLE: u64 = 1003;
+/// All rows from this one on count as equal.
+pub(super) const IMMATERIAL: u64 = 1 << 62;
 
 /// A list of numbers, in the file `rows`. Each `FEE` is another binary with another rule.
 pub(super) struct Table<const FEE: u64, const VERSION: u32 = 1> {
@@ -97,6 +99,7 @@ impl<const FEE: u64, const V: u32> DiskMachine for Table<FEE, V> {
     }
 
     fn export(&self) -> DiskResult<impl Iterator<Item = DiskResult<u64>> + 'static> {
+        self.check_disk("fail-export")?;
         let rows = self.committed.0.clone().into_iter();
         Ok(rows.map(|row| if row == UNEXPORTABLE { Err("invalid UTF-8".into()) } else { Ok(row) }))
     }
@@ -105,6 +108,10 @@ impl<const FEE: u64, const V: u32> DiskMachine for Table<FEE, V> {
         self.check_disk("fail-import")?;
         self.rows.push(row);
         Ok(())
+    }
+
+    fn normalize(row: u64) -> u64 {
+        row.min(IMMATERIAL)
     }
 }
 

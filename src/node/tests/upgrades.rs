@@ -39,6 +39,14 @@ impl Trio {
         self.try_start(id).unwrap()
     }
 
+    /// Stops a node, starts it with another program, and waits until it is ready.
+    pub(super) fn replace<O: AnyMachine, M: AnyMachine>(&mut self, old: &Node<O>) -> Node<M> {
+        old.stop_blocking().unwrap();
+        let new = self.start(old.id().0);
+        until(|| unready(&new).is_none());
+        new
+    }
+
     fn try_start<M: AnyMachine>(&mut self, id: u64) -> Result<Node<M>, NodeError> {
         self.1.insert(id, ANY.to_owned());
         let builder = self.0.builder(id).members(self.1.clone()).snapshot_after(self.2, 1 << 20);

@@ -75,9 +75,9 @@ pub trait OpenMachine {
     }
 
     /// Hashes records for a few milliseconds. Returns their hash after the last one. An error ends
-    /// only the scan.
-    fn continue_scan(&self) -> Result<Option<u64>, String> {
-        Err("no scan is in progress".to_owned())
+    /// only the scan. Returns `None` if there is no scan, because the state was replaced.
+    fn continue_scan(&self) -> Option<Result<Option<u64>, String>> {
+        None
     }
 
     /// Records that the state differs from that of the other servers, so that the next start sets

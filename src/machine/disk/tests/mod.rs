@@ -233,7 +233,8 @@ fn format_3_and_the_hash_of_the_records_are_as_in_their_golden_files() {
     let mut machine = filled(directory.path(), &["a", "b"].map(str::to_owned));
     machine.apply(Index(4), &wire::renumbered(1 << 40, &append(1, 3, "c"))).unwrap();
     machine.begin_scan(Index(4)).unwrap();
-    assert_golden("records-hash.bin", &machine.continue_scan().unwrap().unwrap().to_le_bytes());
+    let hash = machine.continue_scan().unwrap().unwrap().unwrap();
+    assert_golden("records-hash.bin", &hash.to_le_bytes());
     assert_golden("disk-snapshot-v3.bin", &exported(&*machine).concat());
     let hash = machine.state_hash();
     drop(machine);
