@@ -29,6 +29,18 @@ impl Schema for FirstBank {
     const MIGRATIONS: &[&str] = &[Bank::MIGRATIONS[0]];
 }
 
+/// Owners have several accounts here, so the second migration is refused in most runs.
+#[test]
+fn a_refused_migration_is_no_failure_of_a_simulation() {
+    let owners = ["ada", "bob"];
+    jangada_lab::Simulation::<Sqlite<Bank>>::new(move |rng| {
+        vec![open_account(rng.choose(&owners))]
+    })
+    .upgrade_from::<Sqlite<FirstBank>>()
+    .seeds(0..3)
+    .run();
+}
+
 /// What a process is told: its version, its ID, its cluster's directory, and the members.
 type Orders = (u32, u64, String, BTreeMap<u64, String>);
 

@@ -190,6 +190,12 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     #[doc(hidden)]
     fn check_stored_type() -> Result<(), String>;
 
+    /// Returns a hash of the migration to each version, if the state machine has them as text.
+    #[doc(hidden)]
+    fn migration_hashes() -> Vec<u64> {
+        Vec::new()
+    }
+
     /// Returns how a simulation makes and reads a state outside any server.
     #[doc(hidden)]
     fn handling() -> Handling<Self::State>;

@@ -183,10 +183,14 @@ impl<M: AnyMachine> Specimen<M> {
             }
             Input::Raise(version) => {
                 while context.version() < version {
+                    let before = context.setting;
                     (context.setting.version, *calls) = (context.version() + 1, *calls + 1);
                     context.refusal = None;
                     M::call_migrate(state, context, &Recipe::default())?;
-                    context.refusal.take().map_or(Ok(()), Err)?;
+                    if context.refusal.take().is_some() {
+                        context.setting = before;
+                        break;
+                    }
                 }
             }
         }

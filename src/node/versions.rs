@@ -30,6 +30,8 @@ pub struct Versions {
     pub members: BTreeMap<ServerId, Option<u32>>,
     /// The members whose binary another member has replaced.
     outdated: Vec<ServerId>,
+    /// The hashes of each member's migrations.
+    migrations: BTreeMap<ServerId, Vec<u64>>,
 }
 
 impl Versions {
@@ -40,7 +42,8 @@ impl Versions {
             let handle = handle.clone();
             (id, spawn_local(async move { ask(&handle, id, Question::Version).await }))
         };
-        let mut versions = Self { in_force: 1, members: BTreeMap::new(), outdated: Vec::new() };
+        let (known, outdated, migrations) = Default::default();
+        let mut versions = Self { in_force: 1, members: known, outdated, migrations };
         let (mut binaries, mut replaced) = (Vec::new(), Vec::new());
         for (id, asking) in members.map(question).collect::<Vec<_>>() {
             let known = asking.await.ok()?.and_then(|answer| match answer {
@@ -49,6 +52,7 @@ impl Versions {
                     versions.in_force = versions.in_force.max(it.in_force);
                     binaries.extend(it.fingerprint.map(|binary| (id, binary)));
                     replaced.extend(it.predecessor);
+                    versions.migrations.insert(id, it.migrations);
                     it.is_proven.then_some(it.version)
                 }
             });
@@ -67,7 +71,14 @@ impl Versions {
             // Its migration may be the one that the new binary has corrected.
             Some(_) => self.outdated.contains(id).then(|| format!("{id} runs the previous binary")),
         };
-        self.members.iter().filter_map(obstacle).collect()
+        let (first, expected) = self.migrations.iter().next().unzip();
+        let other_migration = |(id, own): (&ServerId, &Vec<u64>)| {
+            let place =
+                own.iter().zip(expected?).take(version as usize).position(|(a, b)| a != b)?;
+            Some(format!("{} and {id} have different texts of migration {}", first?, place + 1))
+        };
+        let others = self.migrations.iter().filter_map(other_migration);
+        self.members.iter().filter_map(obstacle).chain(others).collect()
     }
 }
 
@@ -96,7 +107,7 @@ pub(crate) async fn raise(
         let obstacles = if obstacles.is_empty() { "this node is not a member" } else { &obstacles };
         return Some(Err(Missed::Refused(format!(
             "the cluster stays at version {in_force} of `{machine}`: {obstacles}. Every member \
-             must run a binary of version {version}; upgrade, start or remove the members named \
+             must run the same binary of version {version}; upgrade, start or remove the members named \
              here"
         ))));
     }

@@ -168,6 +168,9 @@ fn upgrade_shows_the_versions_and_raises_at_any_node() {
     let one =
         builder::<1>(folder.path(), "n", 1).members(members.clone()).start_blocking().unwrap();
     members.insert(1, one.address().to_owned());
+    // Without a leader, no node serves.
+    let raise = format!("jangada upgrade --raise --endpoints {}", url(&one));
+    assert_fails(&raise, folder.path(), "nothing was raised");
     let two =
         builder::<1>(folder.path(), "n", 2).members(members.clone()).start_blocking().unwrap();
     write(&one, 1);
@@ -182,11 +185,7 @@ fn upgrade_shows_the_versions_and_raises_at_any_node() {
         &url(&one),
         "version 1 of `notes` is active, and cannot rise to 2 yet: S1 runs version 1",
     );
-    assert_fails(
-        &format!("jangada upgrade --raise --endpoints {}", url(&one)),
-        folder.path(),
-        "S1 runs version 1",
-    );
+    assert_fails(&raise, folder.path(), "S1 runs version 1");
 
     one.stop_blocking().unwrap();
     let one = start(1, &BTreeMap::from([(1, ANY.to_owned()), (2, two.address().to_owned())]));

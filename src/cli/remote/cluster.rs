@@ -361,10 +361,10 @@ impl Expected {
     ) -> Result<(), Failure> {
         let change = ChangeMembers { expected: self.expected, ..change };
         client.change_members(&change).await?;
-        let message = format!(
-            "started: {what}; `jangada member list` shows the progress. A new server must be \
-             running and caught up before it can vote"
-        );
+        let mut message = format!("started: {what}; `jangada member list` shows the progress");
+        if change.add.is_some() || change.voters.is_some() {
+            message += ". A new server must be running and caught up before it can vote";
+        }
         screen.show(&change, message)?;
         Ok(())
     }

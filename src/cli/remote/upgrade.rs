@@ -2,7 +2,7 @@
 //! cluster's level. For a custom state machine, it shows and raises the active version instead.
 
 use clap::{Args, value_parser};
-use jangada::client::{Client, ClusterLevel, MachineVersions, MemberLevel, MemberVersion};
+use jangada::client::{Client, ClusterLevel, Error, MachineVersions, MemberLevel, MemberVersion};
 use jangada::files::FeatureLevel;
 use jangada_client::internal::ClusterLevelExt;
 use serde_json::json;
@@ -62,6 +62,11 @@ impl Upgrade {
         let MachineVersions { machine, in_force, members, .. } = versions;
         let newest = members.iter().filter_map(|it| it.version).fold(*in_force, u32::max);
         if self.raise {
+            if self.to.is_none() && members.iter().all(|it| it.version.is_none()) {
+                let why = "no node reports the version of its binary, so nothing was raised. The \
+                    nodes may be starting or migrating: run the command again when they are ready";
+                return Err(Error::Unavailable(why.to_owned()).into());
+            }
             let version = self.to.unwrap_or(newest);
             client.raise_machine_version(version).await?;
             let version = version.max(*in_force);

@@ -162,6 +162,12 @@ pub trait DiskMachine: Sized + 'static {
     fn normalize(record: Self::Record) -> Self::Record {
         record
     }
+
+    /// Returns a hash of the migration to each version, so that nodes can detect an edited one.
+    #[doc(hidden)]
+    fn migration_hashes() -> Vec<u64> {
+        Vec::new()
+    }
 }
 
 /// Wraps a [`DiskMachine`] for use as a type parameter: `Node<OnDisk<Ledger>>`,
@@ -206,6 +212,10 @@ impl<D: DiskMachine> AnyMachine for OnDisk<D> {
 
     fn check_stored_type() -> Result<(), String> {
         check_type::<D::Record>()
+    }
+
+    fn migration_hashes() -> Vec<u64> {
+        D::migration_hashes()
     }
 
     fn handling() -> Handling<D> {

@@ -53,6 +53,9 @@ pub struct Shapes {
     /// The encoded values with which they were traced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub examples: Vec<Vec<u8>>,
+    /// The hashes of the migrations that have run, if the state machine has any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    migrations: Vec<u64>,
 }
 
 /// The shape of one type.
@@ -112,6 +115,7 @@ impl Shapes {
             query: Shape::within::<M, M::Query>(&examples),
             answer: Shape::within::<M, M::Answer>(&examples),
             examples,
+            migrations: M::migration_hashes().into_iter().take(version as usize).collect(),
         }
     }
 
@@ -134,6 +138,14 @@ impl Shapes {
 
     /// Checks that `M` reads the state that a program with these shapes has stored in this version.
     pub(crate) fn check_state_read_by<M: AnyMachine>(&self, version: u32) -> Result<(), String> {
+        let mut migrations = self.migrations.iter().zip(M::migration_hashes());
+        if let Some(place) = migrations.position(|(run, own)| *run != own) {
+            return Err(format!(
+                "migration {} is not the one that has run: restore its exact text, and append a \
+                 new migration for your change",
+                place + 1
+            ));
+        }
         let own = as_of(version, || M::stored_shape(&self.examples));
         let (checked, next) =
             (own.check_reads(&self.state, "the state"), version.saturating_add(1));

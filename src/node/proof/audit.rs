@@ -68,14 +68,14 @@ enum Verdict {
     Disputed(Vec<ServerId>),
 }
 
-/// Judges the hash `own` by the `others`. A node does not yield to nodes that all have a later
-/// binary, because they yield to it instead.
+/// Judges the hash `own` by the `others`. A node does not yield to nodes that have all replaced
+/// its binary, because they yield to it instead.
 fn judge(
     own: u64,
     others: &BTreeMap<ServerId, u64>,
     voters: usize,
     is_elder: impl Fn(ServerId) -> bool,
-    is_known_binary: impl Fn(ServerId) -> bool,
+    is_successor: impl Fn(ServerId) -> bool,
 ) -> Verdict {
     let those = |test: &dyn Fn(ServerId, u64) -> bool| -> Vec<_> {
         others.iter().filter(|(id, hash)| test(**id, **hash)).map(|(id, _)| *id).collect()
@@ -84,7 +84,7 @@ fn judge(
     if !elders.is_empty() && elders.iter().all(|id| others[id] != own) {
         return Verdict::Refuted(elders);
     }
-    let differing = those(&|id, hash| hash != own && is_known_binary(id));
+    let differing = those(&|id, hash| hash != own && !is_successor(id));
     let camps = differing.iter().map(|it| those(&|_, hash| hash == others[it]));
     match camps.max_by_key(Vec::len) {
         Some(camp) if camp.len() >= majority(voters) => Verdict::Outvoted(camp),
@@ -174,7 +174,7 @@ fn compare(
         format!("after entry {index}, the records of `{machine}` differ from those of {ids}")
     };
     let is_elder = |id| rollout.yields_to(id);
-    let failure = match judge(own, &others, voters, is_elder, |id| rollout.is_known_binary(id)) {
+    let failure = match judge(own, &others, voters, is_elder, |id| rollout.is_successor(id)) {
         Verdict::Refuted(elders) => format!(
             "{}, with the previous binary: this binary has changed a rule or its export without a \
              version. Roll back to the previous binary. {NEW_RULE}",
@@ -215,9 +215,9 @@ mod tests {
     #[test]
     fn a_node_yields_to_its_elders_and_to_a_majority_but_not_to_later_binaries() {
         let both = || vec![ServerId(2), ServerId(3)];
-        let verdict = |hashes: [u64; 2], elders: &[u64], is_known| {
+        let verdict = |hashes: [u64; 2], elders: &[u64], are_peers: bool| {
             let others = both().into_iter().zip(hashes).collect();
-            judge(1, &others, 3, |id| elders.contains(&id.0), |_| is_known)
+            judge(1, &others, 3, |id| elders.contains(&id.0), |_| !are_peers)
         };
         assert_eq!(verdict([1, 2], &[], true), Verdict::Agrees);
         assert_eq!(verdict([2, 2], &[], true), Verdict::Outvoted(both()));

@@ -5,7 +5,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use bytes::Bytes;
 use jangada_engine::internal::{
@@ -216,6 +216,7 @@ impl<M: AnyMachine> Checked<M> {
             is_proven: true,
             fingerprint: program.as_ref().and_then(|it| it.fingerprint.clone()),
             predecessor: program.as_ref().and_then(|it| it.predecessor.clone()),
+            migrations: M::migration_hashes(),
             marks,
             types: types.as_ref().filter(|_| matches!(question, Question::State(_))).cloned(),
             skips: controls.skips.all(),
@@ -246,7 +247,9 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
         let Records { controls, commands, expected, .. } = &mut self.records;
         controls.skips.set_applied_before(!expected.is_empty());
         commands.look_at_entry(entry);
+        self.records.proof.applying.store(index.0, Relaxed);
         let outcome = self.inner.apply(index, entry)?;
+        self.records.proof.applying.store(0, Relaxed);
         self.records.at = index.0;
         if M::IS_ON_DISK && *entry == wire::AUDIT && self.is_open() {
             self.inner.begin_scan(index)?;

@@ -194,6 +194,7 @@ mod tests {
             is_proven,
             fingerprint,
             predecessor: None,
+            migrations: Vec::new(),
             marks,
             types,
             skips,

@@ -54,8 +54,8 @@ mod testimony;
 mod whole_hash;
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -93,6 +93,9 @@ pub(crate) struct Proof {
     inquiry: Mutex<Inquiry>,
     rollout: Rollout,
     audit: Audit,
+    /// The entry that is being applied, or 0; and the last one that has taken too long.
+    applying: AtomicU64,
+    stalled: AtomicU64,
     /// How many snapshots have failed, and why the last one has.
     failed_snapshots: Mutex<(u64, String)>,
     /// Set when the directory has been read: to why the program is refused, if it is.
@@ -115,6 +118,8 @@ impl Proof {
             inquiry: Mutex::default(),
             rollout: Rollout::default(),
             audit: Audit::default(),
+            applying: AtomicU64::default(),
+            stalled: AtomicU64::default(),
             failed_snapshots: Mutex::default(),
             loaded: watch::Sender::default(),
         });
@@ -192,7 +197,15 @@ impl Gate for Proof {
     }
 
     fn warning(&self) -> Option<String> {
-        lock(&self.audit.warning).clone()
+        let index = self.applying.load(SeqCst);
+        let stall = (index > 0 && index == self.stalled.load(SeqCst)).then(|| {
+            format!(
+                "the state machine has been applying entry {index} for more than {:?}, so all \
+                 commands and queries wait. It may be a migration, a slow command or a stalled disk",
+                tasks::STALLED_AFTER
+            )
+        });
+        stall.or_else(|| lock(&self.audit.warning).clone())
     }
 
     fn applies_up_to(&self) -> Index {

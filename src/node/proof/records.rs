@@ -97,6 +97,7 @@ impl<M: AnyMachine> Records<M> {
             is_proven: false,
             fingerprint: fingerprint.clone(),
             predecessor: None,
+            migrations: M::migration_hashes(),
             marks: last_whole.into_iter().chain(marks.values().last()).copied().collect(),
             types: types.clone(),
             skips: controls.skips.all(),

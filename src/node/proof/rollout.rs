@@ -65,6 +65,8 @@ enum Relation {
     Same,
     /// It runs the program that this node has replaced.
     Predecessor,
+    /// It has replaced the program that this node runs.
+    Successor,
     /// It is of release 0.1.0 (2026-12-26), and cannot confirm anything.
     OldRelease,
     Other,
@@ -114,9 +116,9 @@ impl Rollout {
             || self.is(id, Relation::Predecessor) && self.elders() == Elders::InStep
     }
 
-    /// Whether a node runs this binary or the one that it has replaced.
-    pub(super) fn is_known_binary(&self, id: ServerId) -> bool {
-        self.is(id, Relation::Same) || self.is(id, Relation::Predecessor)
+    /// Whether a node has replaced the binary that this one runs.
+    pub(super) fn is_successor(&self, id: ServerId) -> bool {
+        self.is(id, Relation::Successor)
     }
 
     pub(super) fn is_uniform(&self) -> bool {
@@ -168,6 +170,7 @@ impl Rollout {
             Answer::Testimony(it) if predecessor.is_some() && it.fingerprint == predecessor => {
                 Relation::Predecessor
             }
+            Answer::Testimony(it) if own.is_some() && it.predecessor == own => Relation::Successor,
             Answer::Testimony(_) => Relation::Other,
         }
     }
@@ -201,7 +204,7 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
             let others = &mut *lock(&rollout.others);
             others.retain(|id, _| voters.contains(id));
             let differ =
-                others.values().any(|it| matches!(it, Relation::Predecessor | Relation::Other));
+                others.values().any(|it| !matches!(it, Relation::Same | Relation::OldRelease));
             let is_complete = !differ && others.len() + 1 >= voters.len();
             (rollout.is_uniform.swap(!differ, SeqCst) == differ, is_complete)
         };

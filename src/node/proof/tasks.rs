@@ -37,12 +37,15 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 /// How often the hash of the whole state is added if it is missing, and the journal is synced.
 const COMPLETE_EVERY: Duration = Duration::from_millis(100);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
+/// A node is not ready while one entry takes longer than this. It notices that within twice the time.
+pub(super) const STALLED_AFTER: Duration = Duration::from_secs(3);
 
 /// Starts the tasks of the proof, which end with the server's thread.
 pub(crate) fn start_proof_tasks<M: AnyMachine>(proof: Arc<Proof>, handle: &ReplicaHandle) {
     let own = handle.clone();
     handle.run_beside(move || {
         spawn_local(keep_durable(proof.clone()));
+        spawn_local(detect_stalls(proof.clone(), own.id()));
         spawn_local(follow_programs(proof.clone(), own.clone()));
         spawn_local(confirm_replies(proof.clone(), own.clone()));
         if M::IS_ON_DISK {
@@ -121,6 +124,17 @@ async fn keep_durable(proof: Arc<Proof>) {
             // A disk that fails here fails for the log, too, which stops the node.
             let sync = move || drop(Journal::sync(&folder));
             proof.environment.threads.run_blocking(Box::new(sync)).await;
+        }
+    }
+}
+
+async fn detect_stalls(proof: Arc<Proof>, id: ServerId) {
+    loop {
+        let index = proof.applying.load(SeqCst);
+        sleep(STALLED_AFTER).await;
+        let is_stalled = index > 0 && index == proof.applying.load(SeqCst);
+        if is_stalled && proof.stalled.swap(index, SeqCst) != index {
+            proof.warning().iter().for_each(|it| log::warn!(server = id.0; "{it}"));
         }
     }
 }

@@ -42,6 +42,9 @@ pub(crate) struct Testimony {
     /// The fingerprint of the binary that this one has replaced. Release 0.1.1 does not say.
     #[serde(default)]
     pub(crate) predecessor: Option<String>,
+    /// The hashes of all migrations of its binary.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) migrations: Vec<u64>,
     pub(super) marks: Vec<Mark>,
     pub(super) types: Option<Types>,
     pub(super) skips: Vec<Skip>,

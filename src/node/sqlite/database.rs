@@ -57,7 +57,8 @@ impl<S: Schema> Database<S> {
     }
 
     /// Executes statements atomically, and returns their results once a majority of the nodes has
-    /// fsynced them. Transactions are serializable, because they run one at a time.
+    /// fsynced them. Transactions are serializable, because they run one at a time. A large one is
+    /// first tried on one node, and fails if that takes more than half of the timeout.
     ///
     /// # Errors
     /// If a statement fails, or the cluster does not respond.
@@ -65,8 +66,30 @@ impl<S: Schema> Database<S> {
         &self,
         statements: I,
     ) -> impl Future<Output = Result<Vec<Rows>, Error>> + Send + use<'_, S, I> {
-        let reply = self.client.propose(statements.into_iter().collect());
-        async { Ok(reply.await??) }
+        let (statements, began): (Vec<_>, _) = (statements.into_iter().collect(), Instant::now());
+        let reply = self.client.propose(Statement::untried(&statements));
+        async move {
+            match reply.await? {
+                Err(error) if error.exceeds_budget() => {
+                    self.try_and_commit(statements, began).await
+                }
+                reply => Ok(reply?),
+            }
+        }
+    }
+
+    /// Runs a large transaction on one node first. Once it is in the log, no clock may interrupt it,
+    /// and a mistake in it could block every node or fill every disk.
+    async fn try_and_commit(
+        &self,
+        statements: Vec<Statement>,
+        began: Instant,
+    ) -> Result<Vec<Rows>, Error> {
+        let left = || self.timeout.saturating_sub(began.elapsed());
+        // The other half of the time is for the transaction itself.
+        let trial = Statement::trial_of(&statements).with_timeout(left() / 2);
+        self.client.with_timeout(left()).query(trial).await??;
+        Ok(self.client.with_timeout(left()).propose(statements).await??)
     }
 
     /// Runs a read-only statement, which sees every transaction that was acknowledged before this
@@ -78,7 +101,7 @@ impl<S: Schema> Database<S> {
     pub async fn query(&self, statement: Statement) -> Result<Rows, Error> {
         let began = Instant::now();
         let mut answer = self.client.query(statement.clone()).await?;
-        let mut is_due = answer.as_ref().is_err_and(SqlError::needs_long_query);
+        let mut is_due = answer.as_ref().is_err_and(SqlError::exceeds_budget);
         while is_due {
             let left = self.timeout.saturating_sub(began.elapsed());
             let client = self.client.with_timeout(left);

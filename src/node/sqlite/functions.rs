@@ -60,7 +60,9 @@ pub(super) fn install(db: &Connection, are_pure: bool) -> Result<Arc<Mutex<Sourc
     let random = move |_: &Context<'_>| Ok(lock(&own).draw().cast_signed().max(-i64::MAX));
     db.create_scalar_function("random", 0, flags, random)?;
     let own = sources.clone();
-    db.create_scalar_function("randomblob", 1, flags, move |call| lock(&own).blob(call.get(0)?))?;
+    db.create_scalar_function("randomblob", 1, flags, move |call| {
+        lock(&own).blob(call.get::<f64>(0)? as i64)
+    })?;
     for name in LOCAL_FUNCTIONS {
         let why = format!("`{name}()` differs between nodes, and cannot be used");
         let fail =

@@ -36,7 +36,7 @@
 //! |---|---|
 //! | `database.rs` | the client |
 //! | `statement.rs`, `value.rs` | what the client and the nodes send each other |
-//! | `machine.rs` | transactions, migrations and commits |
+//! | `machine/` | transactions, migrations, queries and commits |
 //! | `session.rs` | a connection that runs untrusted SQL within limits |
 //! | `rules.rs` | which statements and schemas are rejected |
 //! | `functions.rs` | deterministic replacements for the clock and for random numbers |

@@ -67,7 +67,7 @@ pub(super) fn quoted(name: &str) -> String {
 
 /// Returns the quoted columns that a record of this table has. The first is the rowid, unless the
 /// table has none, or its primary key is the rowid.
-fn columns_of(db: &Connection, table: &str) -> Result<Vec<String>> {
+pub(super) fn columns_of(db: &Connection, table: &str) -> Result<Vec<String>> {
     let mut all = db.prepare("SELECT name, hidden = 0 FROM pragma_table_xinfo(?) ORDER BY cid")?;
     let all: Vec<(String, bool)> =
         all.query_map([table], |row| row.try_into())?.collect::<Result<_>>()?;

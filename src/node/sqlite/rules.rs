@@ -4,7 +4,7 @@
 use rusqlite::hooks::AuthAction;
 use rusqlite::{Connection, Result};
 
-use super::records::{OWN_TABLE, Object, quoted, schema};
+use super::records::{OWN_TABLE, Object, columns_of, quoted, schema};
 use super::{SqlError, functions};
 
 /// The pragmas that only describe the schema or check the data. `ALTER TABLE` uses `quick_check`.
@@ -21,6 +21,8 @@ const PRAGMAS: [&str; 9] = [
 ];
 /// The tables that describe one node's connection or file.
 const LOCAL_TABLES: [&str; 4] = [OWN_TABLE, "dbstat", "sqlite_dbpage", "sqlite_stmt"];
+/// The most columns that SQLite can select, which an export must.
+const MAX_COLUMNS: usize = 2000;
 const TEMPORARY: &str = "temporary objects are not replicated: use an ordinary table, or `WITH`";
 
 /// What SQL does with the schema. A statement that changes it also reads it.
@@ -78,9 +80,12 @@ pub(super) fn authorize(action: AuthAction<'_>) -> Result<Access, String> {
         Pragma { pragma_name, pragma_value: None } if has(&["user_version"], pragma_name) => {
             return Ok(Access::Data);
         }
-        Pragma { pragma_name, .. } => &format!(
-            "`PRAGMA {pragma_name}` is not replicated: remove it. Foreign keys are always on"
-        ),
+        Pragma { pragma_name, .. } if has(&["foreign_keys"], pragma_name) => {
+            "`PRAGMA foreign_keys` is not replicated: remove it. Foreign keys are always on"
+        }
+        Pragma { pragma_name, .. } => {
+            &format!("`PRAGMA {pragma_name}` is not replicated, and may differ between nodes")
+        }
         Transaction { .. } | Savepoint { .. } => {
             "every call and every migration is a transaction already: remove `BEGIN`, `COMMIT`, \
              `ROLLBACK` and `SAVEPOINT`, and use `Database::transaction` for several statements"
@@ -113,6 +118,11 @@ pub(super) fn check_schema(db: &Connection) -> Result<Result<(), SqlError>> {
         if upper.contains(&OWN_TABLE.to_ascii_uppercase()) {
             let why =
                 format!("`{name}` contains `{OWN_TABLE}`, which is reserved: use another name");
+            return Ok(Err(SqlError::rejected(why)));
+        }
+        if is_table && columns_of(db, &name)?.len() > MAX_COLUMNS {
+            let why =
+                format!("`{name}` has more than {MAX_COLUMNS} columns with its rowid: split it");
             return Ok(Err(SqlError::rejected(why)));
         }
         let instead =

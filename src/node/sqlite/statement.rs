@@ -21,11 +21,15 @@ pub struct Statement {
     options: Vec<StatementOption>,
 }
 
-#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 enum StatementOption {
     MustChange(u64),
     /// When a node interrupts the statement, if it is a long query.
     Timeout(Duration),
+    /// The transaction that begins with this statement has had no trial, so it must be small.
+    Untried,
+    /// This query is a trial of these statements, with their parameters.
+    Trial(Vec<(String, Vec<Value>)>),
 }
 
 /// Returns a statement. Write its parameters as `?` or `?1`, and [bind](Statement::bind) them in
@@ -51,6 +55,33 @@ impl Statement {
     pub(super) fn with_timeout(mut self, timeout: Duration) -> Self {
         self.options.push(StatementOption::Timeout(timeout));
         self
+    }
+
+    /// Returns a copy of a transaction that fails unless it is small.
+    pub(super) fn untried(transaction: &[Self]) -> Vec<Self> {
+        let mut copy = transaction.to_vec();
+        copy.iter_mut().take(1).for_each(|it| it.options.push(StatementOption::Untried));
+        copy
+    }
+
+    pub(super) fn is_untried(&self) -> bool {
+        self.options.contains(&StatementOption::Untried)
+    }
+
+    /// Returns a query that runs a transaction on one node, and rolls it back.
+    pub(super) fn trial_of(transaction: &[Self]) -> Self {
+        let all = transaction.iter().map(|it| (it.text.clone(), it.parameters.clone()));
+        Self { options: vec![StatementOption::Trial(all.collect())], ..sql("") }
+    }
+
+    pub(super) fn trial(&self) -> Option<Vec<Self>> {
+        let StatementOption::Trial(all) = self.options.first()? else { return None };
+        Some(
+            all.iter()
+                .cloned()
+                .map(|(text, parameters)| Self { parameters, ..sql(text) })
+                .collect(),
+        )
     }
 
     pub(super) fn required_changes(&self) -> Option<u64> {
@@ -89,7 +120,7 @@ impl Rows {
         let decode = |(number, values): (usize, &Vec<Value>)| {
             T::deserialize(Row(&self.columns, values)).map_err(|error| {
                 let (columns, name) = (self.columns.join(", "), std::any::type_name::<T>());
-                Error::Decode(format!("row {number} ({columns}) is not a `{name}`: {error}"))
+                Error::Decode(format!("row {number} ({columns}) is not a `{name}`: {error}. Decode a row to a struct or a tuple, such as `(i64,)`"))
             })
         };
         (1..).zip(&self.rows).map(decode).collect()
@@ -149,8 +180,8 @@ impl SqlError {
         self.kind() == ErrorCode::OperationInterrupted
     }
 
-    /// Whether a query has exceeded the limits of a short one.
-    pub(super) fn needs_long_query(&self) -> bool {
+    /// Whether SQL has taken too long, or has used too large a value.
+    pub(super) fn exceeds_budget(&self) -> bool {
         self.is_interrupt() || self.kind() == ErrorCode::TooBig
     }
 

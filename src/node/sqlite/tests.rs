@@ -91,7 +91,7 @@ fn timediff_takes_both_times_from_the_log() {
 fn sql_that_could_differ_between_nodes_is_rejected_and_changes_nothing() {
     let mut replica = Replica::new();
     replica.execute("INSERT INTO items (name) VALUES ('oar')").unwrap();
-    let before = replica.records();
+    let (before, columns) = (replica.records(), Vec::from_iter((0..2000).map(|it| it.to_string())));
     for (text, part) in [
         ("COMMIT", "a transaction already"),
         ("/*jangada*/RELEASE step", "begins with"),
@@ -115,6 +115,7 @@ fn sql_that_could_differ_between_nodes_is_rejected_and_changes_nothing() {
         ("INSERT INTO tags VALUES (99, 'x')", "FOREIGN KEY"),
         ("SELECT 1; SELECT 2", "several statements"),
         ("SELECT ?", "1 parameters, but 0"),
+        (&format!("CREATE TABLE t (a{})", columns.join(", a")), "2000 columns"),
         ("", "is empty"),
         ("; -- nothing", "is empty"),
         ("CREATE TABLE t (a REFERENCES _jangada)", "reserved"),
@@ -243,7 +244,7 @@ fn a_large_value_is_left_to_a_long_query() {
     let (mut replica, large) = (Replica::new(), sql("SELECT length(hex(zeroblob(100000)))"));
     replica.execute("SELECT 1").unwrap();
     replica.0.commit(b"").unwrap();
-    assert!(replica.0.query(large.clone()).unwrap().unwrap_err().needs_long_query());
+    assert!(replica.0.query(large.clone()).unwrap().unwrap_err().exceeds_budget());
     assert_eq!(replica.0.long_query(large).unwrap()().unwrap().unwrap().rows, [[200_000.into()]]);
 }
 

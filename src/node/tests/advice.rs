@@ -91,6 +91,18 @@ fn a_refused_migration_stops_nothing_and_only_a_successful_one_closes_the_way_ba
 }
 
 #[test]
+fn a_node_is_unready_while_a_command_blocks_it() {
+    let site = site_with(&[7]);
+    let node = sole::<Tables<0>>(&site);
+    std::thread::scope(|scope| {
+        scope.spawn(|| patient(&node).propose(Edit::Block).unwrap());
+        until(|| unready(&node).is_some_and(|it| it.contains("has been applying entry")));
+        UNBLOCKED.set(()).unwrap();
+    });
+    until(|| unready(&node).is_none());
+}
+
+#[test]
 fn an_export_that_fails_stops_nothing_and_a_command_can_fix_the_data() {
     let site = site_with(&[UNEXPORTABLE]);
     let node = sole::<Tables<0>>(&site);

@@ -104,6 +104,18 @@ fn two_nodes_that_differ_wait_for_the_third_instead_of_trusting_the_leader() {
     assert_serves(&nodes[1], &[100, 0]);
 }
 
+/// A cluster with two processor architectures always has different binaries.
+#[test]
+fn nodes_with_unrelated_binaries_compare_their_records() {
+    let mut trio = Trio::new();
+    let nodes = [1, 2].map(|id| trio.start::<Tables<0>>(id));
+    let third = trio.start::<Tables<1>>(3);
+    catch_up(&third, &nodes[0]);
+    wait(nodes[0].transfer_leadership(1)).unwrap();
+    patient(&nodes[0]).propose(Edit::Add(100)).unwrap();
+    assert_has(&failure(&third), &["differ from those of S1, S2"]);
+}
+
 #[test]
 fn an_upgraded_node_stops_if_a_new_command_gives_it_other_records() {
     let (mut trio, nodes) = trio_with(Edit::Add(100));

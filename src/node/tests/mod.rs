@@ -13,6 +13,8 @@ mod panics;
 mod queries;
 mod replays;
 mod shapes;
+#[cfg(feature = "sqlite")]
+mod sqlite;
 mod table;
 mod upgrades;
 mod watches;

@@ -1,6 +1,7 @@
 //! [`Table`] is a `DiskMachine` whose replies say nothing, and that can fail in each of its methods.
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use super::*;
@@ -31,7 +32,11 @@ pub(super) enum Edit {
     AddIndex,
     Clear,
     Fail,
+    /// Blocks until [`UNBLOCKED`] is set.
+    Block,
 }
+
+pub(super) static UNBLOCKED: OnceLock<()> = OnceLock::new();
 
 impl<const FEE: u64, const V: u32> Table<FEE, V> {
     /// Fails if the node's data directory has a file with this name.
@@ -70,6 +75,7 @@ impl<const FEE: u64, const V: u32> DiskMachine for Table<FEE, V> {
             }
             Edit::AddIndex => self.rows.push(context.index()),
             Edit::Clear => self.rows.clear(),
+            Edit::Block => _ = UNBLOCKED.wait(),
             Edit::Fail => return Err("no such column".into()),
         }
         Ok(())

@@ -4,6 +4,8 @@
 //! Some errors make SQLite roll back the whole transaction, such as an interrupt or `OR ROLLBACK`.
 //! The machine therefore remembers the commands since its last commit, and runs them again.
 
+mod queries;
+
 use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
@@ -11,15 +13,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_files::internal::checksum::mix;
+use jangada_files::internal::checksum::{self, mix};
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
-use rusqlite::{Connection, OpenFlags, OptionalExtension, ffi};
-use tokio::time::Instant;
+use rusqlite::{Connection, OpenFlags, OptionalExtension};
 
 use super::records::{self, Importer, RESET_SEQUENCES, Record, SEQUENCES};
 use super::session::{Budget, Session};
 use super::wal::Checkpointer;
-use super::{Rows, Schema, SqlError, Sqlite, Statement, count};
+use super::{Rows, Schema, SqlError, Sqlite, Statement, Value, count};
 use crate::{Context, DiskMachine, DiskResult};
 
 const FILE: &str = "database.sqlite";
@@ -28,17 +29,13 @@ const FILE: &str = "database.sqlite";
 const SETUP: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; \
     PRAGMA foreign_keys = ON; PRAGMA cache_size = -32768; PRAGMA journal_size_limit = 67108864; \
     PRAGMA wal_autocheckpoint = 0; CREATE TABLE IF NOT EXISTS _jangada (checkpoint BLOB)";
-/// The most instructions of a transaction, which usually take a few seconds. It decides which commands
-/// fail, so it is part of the format.
+/// The most instructions of a transaction, which usually take a few seconds. It decides which
+/// commands fail, so it is part of the format, as are the two limits below.
 const WRITE_INSTRUCTIONS: u64 = 100_000_000;
-/// The limits of a query that commands wait for. The instructions usually take a few milliseconds,
-/// and the time applies if they wait for the disk.
-const QUERY_INSTRUCTIONS: u64 = 200_000;
-const QUERY_TIME: Duration = Duration::from_millis(20);
-const QUERY_VALUE_BYTES: usize = 64 << 10;
-/// How long a long query may take by default, and at most.
-const LONG_QUERY_TIMEOUTS: (Duration, Duration) =
-    (Duration::from_secs(60), Duration::from_secs(24 * 60 * 60));
+/// The limits of a query that commands wait for, and of a transaction without a trial. They usually
+/// take a few milliseconds.
+const SHORT_INSTRUCTIONS: u64 = 200_000;
+const SHORT_VALUE_BYTES: usize = 64 << 10;
 
 /// The [`DiskMachine`] behind [`Sqlite`].
 pub struct SqliteMachine<S> {
@@ -53,6 +50,8 @@ pub struct SqliteMachine<S> {
     /// The successful steps since the last commit. The node commits after 16 MiB of commands.
     uncommitted: Vec<Step>,
     importer: Option<Importer>,
+    /// The time of the last step, which a trial sees.
+    time: Duration,
     /// The number of queries, which seeds their random numbers.
     queries: Cell<u64>,
     /// Each long query has a clone while it runs.
@@ -72,6 +71,20 @@ enum Work {
     Migration(u32),
 }
 
+impl Work {
+    /// Returns the most instructions, and the most bytes of a value if that is less than usual.
+    fn limits(&self) -> (u64, Option<usize>) {
+        match self {
+            Self::Transaction(all) if all.first().is_some_and(Statement::is_untried) => {
+                let bound = |it: &Statement| it.parameters.iter().map(Value::encoded_bytes).sum();
+                let bound: usize = all.iter().map(bound).max().unwrap_or(0);
+                (SHORT_INSTRUCTIONS, Some(SHORT_VALUE_BYTES + bound))
+            }
+            _ => (WRITE_INSTRUCTIONS, None),
+        }
+    }
+}
+
 type Reply = Result<Vec<Rows>, SqlError>;
 
 impl<S: Schema> SqliteMachine<S> {
@@ -80,8 +93,8 @@ impl<S: Schema> SqliteMachine<S> {
         match work {
             Work::Transaction(statements) => self.session.write(statements, budget),
             Work::Migration(version) => {
-                let sql = S::MIGRATIONS[*version as usize - 1];
-                self.session.migrate(sql, *version).map(|()| Vec::new())
+                let sql = normalized(S::MIGRATIONS[*version as usize - 1]);
+                self.session.migrate(&sql, *version).map(|()| Vec::new())
             }
         }
     }
@@ -105,18 +118,19 @@ impl<S: Schema> SqliteMachine<S> {
         redone.inspect_err(|_| drop(self.session.own("ROLLBACK")))
     }
 
-    /// Runs a step atomically.
-    fn attempt(&self, step: &Step, instructions: u64) -> DiskResult<Reply> {
+    /// Runs a step atomically. Unless it `is_kept`, it is rolled back even if it succeeds.
+    fn attempt(&self, step: &Step, budget: Budget, is_kept: bool) -> DiskResult<Reply> {
         self.recover()?;
         self.forget_last_insert()?;
         self.session.own("SAVEPOINT step")?;
-        let reply =
-            self.run(step, Budget { instructions: Some(instructions), ..Budget::default() });
+        let reply = self.run(step, budget);
         match &reply {
-            Err(error) if !error.is_same_on_all_nodes() => return Err(error.clone().into()),
-            Err(_) if self.session.db.is_autocommit() => return self.recover().map(|()| reply),
-            Err(_) => self.session.own("ROLLBACK TO step")?,
-            Ok(_) => {}
+            Ok(_) if is_kept => {}
+            Err(error) if is_kept && !error.is_same_on_all_nodes() => {
+                return Err(error.clone().into());
+            }
+            _ if self.session.db.is_autocommit() => return self.recover().map(|()| reply),
+            _ => self.session.own("ROLLBACK TO step")?,
         }
         self.session.own("RELEASE step")?;
         Ok(reply)
@@ -127,20 +141,23 @@ impl<S: Schema> SqliteMachine<S> {
             self.enforce_constraints(true)?;
         }
         let time = context.time();
+        self.time = time;
         let seed = [context.place() as u64, time.as_millis() as u64, self.version.into()];
+        let (instructions, value_bytes) = work.limits();
+        let budget = |it| Budget { instructions: Some(it), deadline: None, value_bytes };
         let step = Step { work, time, seed: seed.into_iter().fold(context.index(), mix) };
         // A cached statement counts its instructions from where its last run has ended, which
         // differs between nodes. So only an attempt without the cache may decide against a step.
-        let mut reply = self.attempt(&step, WRITE_INSTRUCTIONS / 2)?;
+        let mut reply = self.attempt(&step, budget(instructions / 2), true)?;
         if reply.as_ref().is_err_and(SqlError::is_interrupt) {
             self.session.db.flush_prepared_statement_cache();
-            reply = self.attempt(&step, WRITE_INSTRUCTIONS)?;
+            reply = self.attempt(&step, budget(instructions), true)?;
         }
         match &mut reply {
             Ok(_) => self.uncommitted.push(step),
             Err(error) if error.is_interrupt() => {
                 error.message = format!(
-                    "the transaction needs more than {WRITE_INSTRUCTIONS} instructions: add an \
+                    "the transaction needs more than {instructions} instructions: add an \
                      index, split it, or make it a migration"
                 );
             }
@@ -176,27 +193,11 @@ impl<S: Schema> SqliteMachine<S> {
         db.query_one("SELECT count(*) FROM _jangada", [], |_| Ok(()))?;
         Ok(db)
     }
-
-    fn next_query_seed(&self) -> u64 {
-        self.queries.replace(self.queries.get() + 1)
-    }
 }
 
-/// Returns the error of a long query that must wait for another, after a pause before its retry.
-#[expect(clippy::disallowed_methods, reason = "the client's executor may have no timers")]
-fn defer() -> SqlError {
-    std::thread::sleep(Duration::from_millis(50));
-    let why = "the query must wait for another slow one, because the write-ahead log is large: \
-               retry it, or give it a longer timeout";
-    SqlError::new(ffi::SQLITE_BUSY, why)
-}
-
-/// Separates the errors of a query from those of this node, such as a corrupted file.
-fn answer(result: Result<Rows, SqlError>) -> DiskResult<Result<Rows, SqlError>> {
-    match result {
-        Err(error) if !error.is_same_on_all_nodes() => Err(error.into()),
-        result => Ok(result),
-    }
+/// Returns a migration as it is on every system, however its file was saved or checked out.
+fn normalized(sql: &str) -> String {
+    sql.trim_start_matches('\u{feff}').replace("\r\n", "\n").trim().to_owned()
 }
 
 /// Returns a database in memory with all migrations, so that a mistake in them shows at the start.
@@ -204,8 +205,11 @@ fn with_schema<S: Schema>() -> DiskResult<Session> {
     let session = Session::new(Connection::open_in_memory()?)?;
     session.set_sources(Some(Duration::ZERO), 0);
     for (version, sql) in (1..).zip(S::MIGRATIONS) {
-        session.migrate(sql, version).map_err(|error| {
-            format!("migration {version} fails even on an empty database, so fix its SQL: {error}")
+        session.migrate(&normalized(sql), version).map_err(|error| {
+            format!(
+                "migration {version} fails even on an empty database: {error}. Fix its SQL, or roll \
+                 back to the previous binary. A migration can use only what migrations have created"
+            )
         })?;
     }
     Ok(session)
@@ -240,6 +244,7 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
             file,
             uncommitted: Vec::new(),
             importer: None,
+            time: Duration::ZERO,
             queries: Cell::new(0),
             readers: Arc::default(),
             schema: PhantomData,
@@ -263,35 +268,14 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
     }
 
     fn query(&self, statement: Statement) -> DiskResult<Self::Answer> {
-        self.recover()?;
-        let session = if self.version == 0 { &self.empty } else { &self.session };
-        session.set_sources(None, self.next_query_seed());
-        let budget = Budget {
-            instructions: Some(QUERY_INSTRUCTIONS),
-            deadline: Some(Instant::now() + QUERY_TIME),
-            value_bytes: Some(QUERY_VALUE_BYTES),
-        };
-        answer(session.read(&statement, budget))
+        self.run_query(&statement)
     }
 
     fn long_query(
         &self,
         statement: Statement,
     ) -> DiskResult<impl FnOnce() -> DiskResult<Self::Answer> + Send + 'static> {
-        // Readers that overlap would keep the WAL from ever starting over.
-        let must_wait = self.checkpointer.is_behind() && Arc::strong_count(&self.readers) > 1;
-        let session =
-            if self.version == 0 { with_schema::<S>()? } else { Session::new(self.reader()?)? };
-        session.set_sources(None, self.next_query_seed());
-        let (usual, longest) = LONG_QUERY_TIMEOUTS;
-        let deadline = Some(Instant::now() + statement.timeout().unwrap_or(usual).min(longest));
-        let admitted = (!must_wait).then(|| (session, self.readers.clone()));
-        Ok(move || match admitted {
-            Some((session, _reader)) => {
-                answer(session.read(&statement, Budget { deadline, ..Budget::default() }))
-            }
-            None => Ok(Err(defer())),
-        })
+        self.begin_long_query(statement)
     }
 
     fn commit(&mut self, checkpoint: &[u8]) -> DiskResult {
@@ -321,6 +305,10 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
             self.version = version;
         }
         Ok(self.importer.get_or_insert_default().import(&self.session.db, record)?)
+    }
+
+    fn migration_hashes() -> Vec<u64> {
+        S::MIGRATIONS.iter().map(|sql| checksum::of(normalized(sql).as_bytes())).collect()
     }
 }
 
