@@ -44,6 +44,8 @@ const FORBIDDEN_WORDS: &[(&str, &[&str])] = &[
     ("daemon/durable", &[]),
     ("daemon/renewal", &[]),
     ("whole/operator/certificates", &["std::thread", "new_v4"]),
+    // A `DiskMachine` opens its database itself, which in the simulation is in a temporary folder.
+    ("whole/nodes/disk_ledger", &["std::thread", "new_v4"]),
     ("why", PURE),
     ("lab/diagram", PURE),
     ("lab/explore", PURE),

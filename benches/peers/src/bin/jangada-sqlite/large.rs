@@ -92,6 +92,8 @@ pub(super) async fn run(mebibytes: &str) -> Result<(), String> {
     nodes.iter_mut().try_for_each(|node| node.ask("snapshot").map(drop))?;
     let calm_term = nodes[0].ask("term")?;
 
+    // Without a new entry, a node would have no snapshot to take.
+    Notes(db.clone()).insert("first".to_owned()).await?;
     let is_over = Arc::new(AtomicBool::new(false));
     let writer = tokio::spawn(longest_write(Notes(db), is_over.clone()));
     let began = Instant::now();
