@@ -2,7 +2,7 @@
 //! makes up values of a type, encodes them, and reads them back.
 //!
 //! The values are pseudo-random, and the same in every run. They have empty and filled options and
-//! collections, because `skip_serializing_if` usually tests for those.
+//! collections, and the defaults of fields, because `skip_serializing_if` tests for those.
 
 use std::any::{TypeId, type_name};
 use std::collections::BTreeMap;
@@ -19,7 +19,8 @@ use crate::fields::as_of;
 use crate::machine::AnyMachine;
 use crate::value::{NOT_SELF_DESCRIBING, encode, encode_checked};
 
-/// How many values are attempted, and after how many refusals in a row a value is given up.
+/// How many values are attempted without defaults, and as many with them. After `MAX_REFUSALS` in a
+/// row, a value is given up.
 const ATTEMPTS: usize = 1000;
 const MAX_REFUSALS: usize = 200;
 
@@ -47,7 +48,11 @@ pub(crate) fn is_suspect<M: AnyMachine, T: Serialize + DeserializeOwned + 'stati
 /// Checks that made-up values of a type are read back unchanged.
 pub(crate) fn check_type<T: Serialize + DeserializeOwned>() -> Result<(), String> {
     let (dice, mut refusals) = (Dice::default(), 0);
-    for _ in 0..ATTEMPTS {
+    for number in 0..2 * ATTEMPTS {
+        if number == ATTEMPTS {
+            dice.omits_fields.set(true);
+            dice.begin_anew();
+        }
         let attempt = || {
             let value = Sample::rolled(&dice).give_to(PhantomData::<T>).ok()?;
             // A made-up value may break an invariant on which a hand-written `Serialize` relies.

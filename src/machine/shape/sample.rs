@@ -41,6 +41,8 @@ pub(super) struct Dice {
     rolls: RefCell<Vec<u64>>,
     used: Cell<usize>,
     count: Cell<u64>,
+    /// Whether some fields of structs are left out, so that they get their `#[serde(default)]`.
+    pub(super) omits_fields: Cell<bool>,
     /// A type that has asked for a self-describing format, after the struct or enum that has it.
     pub(super) self_describing: Cell<Option<(&'static str, &'static str)>>,
 }
@@ -119,7 +121,12 @@ impl<'a> Sample<'a> {
     }
 
     fn repeated<'de, V: Visitor<'de>>(self, left: usize, visitor: V) -> Result<V::Value, Error> {
-        self.admit(visitor)?.visit_seq(Repeated { sample: self.deeper()?, left })
+        self.admit(visitor)?.visit_seq(Repeated { sample: self.deeper()?, left, omits: false })
+    }
+
+    fn fields<'de, V: Visitor<'de>>(self, left: usize, visitor: V) -> Result<V::Value, Error> {
+        let omits = self.dice.is_some_and(|dice| dice.omits_fields.get());
+        self.admit(visitor)?.visit_seq(Repeated { sample: self.deeper()?, left, omits })
     }
 }
 
@@ -225,7 +232,8 @@ impl<'de> Deserializer<'de> for Sample<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.admit(visitor)?.visit_map(Repeated { sample: self.deeper()?, left: self.length() })
+        let visitor = self.admit(visitor)?;
+        visitor.visit_map(Repeated { sample: self.deeper()?, left: self.length(), omits: false })
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -234,7 +242,7 @@ impl<'de> Deserializer<'de> for Sample<'_> {
         fields: &[&str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        Self { owner, ..self }.repeated(fields.len(), visitor)
+        Self { owner, ..self }.fields(fields.len(), visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -256,6 +264,7 @@ impl<'de> Deserializer<'de> for Sample<'_> {
 struct Repeated<'a> {
     sample: Sample<'a>,
     left: usize,
+    omits: bool,
 }
 
 impl<'de> de::SeqAccess<'de> for Repeated<'_> {
@@ -267,6 +276,9 @@ impl<'de> de::SeqAccess<'de> for Repeated<'_> {
     ) -> Result<Option<T::Value>, Error> {
         let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
         self.left = left;
+        if self.omits && self.sample.choose(4, 1) == 0 {
+            return Ok(None);
+        }
         self.sample.give_to(seed).map(Some)
     }
 }
@@ -313,6 +325,6 @@ impl<'de> de::VariantAccess<'de> for Sample<'_> {
     }
 
     fn struct_variant<V: Visitor<'de>>(self, fields: &[&str], it: V) -> Result<V::Value, Error> {
-        self.repeated(fields.len(), it)
+        self.fields(fields.len(), it)
     }
 }

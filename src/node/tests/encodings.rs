@@ -67,6 +67,7 @@ types! {
     struct Fixed { id: u8, mail: Option<String> }
     struct Tags { #[serde(default, skip_serializing_if = "Vec::is_empty")] tags: Vec<u8> }
     struct Offer { #[serde(default, skip_serializing_if = "is_zero")] rebate: f64 }
+    struct Address { #[serde(default = "https", skip_serializing_if = "is_https")] port: u16, id: u8 }
     enum Deep { A, B(u8), C { even: Even, users: BTreeMap<u8, Option<Box<User>>> } }
     struct Flat { #[serde(flatten)] user: Fixed }
     #[serde(untagged)]
@@ -126,6 +127,7 @@ fn other_types_are_named_with_their_remedy() {
         User: "User", "`mail`", "remove its `skip_serializing_if`";
         Tags: "Tags", "`tags`";
         Offer: "Offer", "`rebate`";
+        Address: "Address", "`port`";
         Deep: "Deep", "`mail`";
         Flat: "Flat", "use plain structs";
         Untagged: "Untagged", "use plain structs";
@@ -259,6 +261,14 @@ fn an_inexact_snapshot_is_refused_while_the_log_is_whole() {
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn https() -> u16 {
+    443
+}
+
+fn is_https(port: &u16) -> bool {
+    *port == https()
+}
+
 fn is_zero(number: &f64) -> bool {
     *number == 0.0
 }
