@@ -9,6 +9,8 @@ use jangada_files::internal::checksum::{self, mix};
 use serde::ser::{self, Serializer};
 use serde::{Deserialize, Serialize};
 
+use crate::json_hash;
+
 /// How many values are hashed for each command, on average.
 const VALUES_PER_COMMAND: u64 = 8;
 /// How many bytes of a string cost as much as one value.
@@ -46,7 +48,17 @@ impl StateHash {
     pub(crate) fn with_skipped_field<T: Serialize + ?Sized>(
         value: &T,
     ) -> (Self, Option<&'static str>) {
-        let mut hasher = Hasher(Self::from(0), None);
+        Self::with(value, false)
+    }
+
+    /// Hashes a record of a database. The order of object members in JSON text is ignored, too.
+    pub(crate) fn of_record<T: Serialize>(record: &T) -> Self {
+        Self::with(record, true).0
+    }
+
+    #[inline]
+    fn with<T: Serialize + ?Sized>(value: &T, reads_json: bool) -> (Self, Option<&'static str>) {
+        let mut hasher = Hasher(Self::from(0), None, reads_json);
         // A value that fails to serialize does so on every server, but perhaps after different
         // elements, so the partial hash is discarded.
         (value.serialize(&mut hasher).map_or(Self::from(0), |()| hasher.0), hasher.1)
@@ -94,8 +106,8 @@ impl LastHash {
     }
 }
 
-/// The hash so far, and the last field that was skipped.
-struct Hasher(StateHash, Option<&'static str>);
+/// The hash so far, the last field that was skipped, and whether strings are read as JSON.
+struct Hasher(StateHash, Option<&'static str>, bool);
 
 /// A collection whose elements are hashed each by itself, and then added up.
 struct Unordered<'a> {
@@ -190,7 +202,8 @@ impl<'a> Serializer for &'a mut Hasher {
 
     fn serialize_bytes(self, bytes: &[u8]) -> Hashed {
         self.0.cost += bytes.len() as u64 / BYTES_PER_VALUE;
-        self.finish_with(checksum::of(bytes))
+        let json = if self.2 { json_hash::hash(bytes) } else { None };
+        self.finish_with(json.unwrap_or_else(|| checksum::of(bytes)))
     }
 
     fn serialize_none(self) -> Hashed {

@@ -62,6 +62,7 @@ mod hash;
 mod instance;
 #[doc(hidden)]
 pub mod internal;
+mod json_hash;
 mod machine;
 mod recipe;
 mod replicated;

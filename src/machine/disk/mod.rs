@@ -158,7 +158,8 @@ pub trait DiskMachine: Sized + 'static {
     fn import(&mut self, record: Self::Record) -> DiskResult;
 
     /// Returns a record in the form in which nodes compare it. Implement this if records that mean
-    /// the same can differ, as the JSON of a `HashMap` does: sort or blank out that part.
+    /// the same can differ, as an encoded `HashSet` does: sort or blank out that part. Nodes already
+    /// ignore the order of object members in JSON text.
     fn normalize(record: Self::Record) -> Self::Record {
         record
     }

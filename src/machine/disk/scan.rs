@@ -20,7 +20,7 @@ impl Scan {
     /// Begins to hash the records that `state` has committed, as they are stored in this version.
     pub(super) fn begin<D: DiskMachine>(state: &D, version: u32) -> DiskResult<Self> {
         let hash = move |record: DiskResult<D::Record>| {
-            record.map(|record| as_of(version, || StateHash::of(&D::normalize(record))))
+            record.map(|record| as_of(version, || StateHash::of_record(&D::normalize(record))))
         };
         Ok(Self { hashes: Box::new(state.export()?.map(hash)), sum: 0 })
     }

@@ -24,6 +24,13 @@ fn the_order_of_hash_maps_and_sets_does_not_count() {
 }
 
 #[test]
+fn the_order_of_json_members_counts_in_a_state_but_not_in_a_record() {
+    let (one, other) = ((7, r#"{"a":1,"b":2}"#), (7, r#"{"b":2,"a":1}"#));
+    assert_ne!(StateHash::of(&one), StateHash::of(&other));
+    assert_eq!(StateHash::of_record(&one), StateHash::of_record(&other));
+}
+
+#[test]
 fn replies_count_but_not_the_order_of_a_hash_set_in_them() {
     let after = |words: HashSet<u32>| {
         let mut table = SessionTable::default();
