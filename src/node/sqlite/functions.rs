@@ -13,6 +13,7 @@ use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::{ToSqlOutput, Value, ValueRef};
 use rusqlite::{Connection, Error, Result, params_from_iter};
 
+use super::math;
 use super::session::MAX_VALUE_BYTES;
 
 /// The date functions, each with the original that it calls, and the place of its time argument.
@@ -52,6 +53,7 @@ pub(super) struct Sources {
 /// Replaces the functions of a connection. Unless they `are_pure`, SQLite rejects the date functions
 /// in indexes and generated columns.
 pub(super) fn install(db: &Connection, are_pure: bool) -> Result<Arc<Mutex<Sources>>> {
+    math::install(db)?;
     let originals = Connection::open_in_memory()?;
     let sources = Arc::new(Mutex::new(Sources { time: None, random: (0, 0), originals }));
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;

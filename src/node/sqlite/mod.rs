@@ -48,6 +48,7 @@ mod count;
 mod database;
 mod functions;
 mod machine;
+mod math;
 mod records;
 mod rules;
 mod session;

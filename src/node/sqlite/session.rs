@@ -190,11 +190,18 @@ impl Session {
         // The names are read last, because a cached statement learns of a new schema when it runs.
         result.columns = prepared.column_names().into_iter().map(str::to_owned).collect();
         take(32 + result.columns.iter().map(|name| 5 + name.len()).sum::<usize>())?;
+        let has_changed = may_write && db.total_changes() != before;
+        if has_changed {
+            // SQLite counts no changes for a view, but `RETURNING` has a row for each.
+            result.changes = db.changes().max(result.rows.len() as u64);
+        }
         if may_write {
-            result.changes = if db.total_changes() == before { 0 } else { db.changes() };
             result.last_insert_rowid = db.last_insert_rowid();
         }
         match statement.required_changes() {
+            Some(_) if has_changed && result.changes == 0 => Err(SqlError::rejected(
+                "`must_change` can count the rows of a view only by their result: add `RETURNING 1`",
+            )),
             Some(rows) if rows != result.changes => Err(SqlError::new(
                 ffi::SQLITE_CONSTRAINT,
                 format!("`{text:.200}` must change {rows} rows, but changes {}", result.changes),

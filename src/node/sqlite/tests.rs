@@ -88,6 +88,77 @@ fn timediff_takes_both_times_from_the_log() {
 }
 
 #[test]
+fn math_functions_work_in_queries_and_in_the_schema() {
+    let mut replica = Replica::new();
+    replica.execute("CREATE TABLE t (a, b AS (sqrt(a)));; INSERT INTO t VALUES (9)").unwrap();
+    let mut replica = replica.restored();
+    replica.execute("CREATE INDEX i ON t (floor(a))").unwrap();
+    for (expression, expected) in [
+        ("b", Value::from(3.0)),
+        ("pow(' 2 ', 10) + mod(7.5, 2) + log(100) + log(2, 4)", 1029.5.into()),
+        ("degrees(acos(-1))", 180.0.into()),
+        ("ceil(1.5)", 2.0.into()),
+        ("floor('9007199254740993')", 9_007_199_254_740_993_i64.into()),
+        ("coalesce(sqrt(-1), ln(0), log(1, 2), exp('inf'), sin('1a'), cos(x'31'))", Value::Null),
+    ] {
+        assert_eq!(replica.select(&format!("SELECT {expression} FROM t")), [[expected]]);
+    }
+}
+
+#[test]
+fn must_change_counts_the_returned_rows_of_a_view() {
+    let mut replica = Replica::new();
+    let view = "CREATE VIEW names AS SELECT name FROM items;; \
+        CREATE TRIGGER t INSTEAD OF INSERT ON names BEGIN INSERT INTO items (name) VALUES (new.name); END";
+    replica.execute(view).unwrap();
+    let mut insert = |end, rows| {
+        replica
+            .apply(vec![sql(format!("INSERT INTO names VALUES ('oar') {end}")).must_change(rows)])
+    };
+    assert!(insert("", 0).unwrap_err().message.contains("add `RETURNING 1`"));
+    assert!(insert("RETURNING 1", 2).unwrap_err().is_constraint());
+    assert_eq!(insert("RETURNING 1", 1).unwrap()[0].changes, 1);
+}
+
+#[test]
+fn another_program_can_read_the_database_of_an_idle_node_but_not_write_to_it() {
+    let mut replica = Replica::new();
+    let other = rusqlite::Connection::open(replica.1.path().join("database.sqlite")).unwrap();
+    other.busy_timeout(Duration::ZERO).unwrap();
+    let edit = || other.execute_batch("CREATE TABLE mine (a)").unwrap_err().to_string();
+    assert_eq!(edit(), "database is locked");
+    replica.execute("SELECT 1").unwrap();
+    replica.0.commit(b"").unwrap();
+    assert_eq!(edit(), "database is locked");
+    assert_eq!(other.query_one("SELECT count(*) FROM items", [], |row| row.get(0)), Ok(0));
+}
+
+#[test]
+fn a_migration_adopts_a_table_that_a_statement_has_created() {
+    struct Tidy<const ADOPTS: bool>;
+    impl<const ADOPTS: bool> Schema for Tidy<ADOPTS> {
+        const NAME: &str = Shop::NAME;
+        const MIGRATIONS: &[&str] = &[
+            Shop::MIGRATIONS[0],
+            match ADOPTS {
+                true => "CREATE TABLE IF NOT EXISTS late (a); ALTER TABLE late ADD b DEFAULT 2",
+                false => "ALTER TABLE late ADD b DEFAULT 2",
+            },
+        ];
+    }
+    let mut replica = Replica::new();
+    replica.execute("CREATE TABLE late (a);; INSERT INTO late VALUES (1)").unwrap();
+    replica.0.commit(b"").unwrap();
+    drop(replica.0);
+    let refusal = SqliteMachine::<Tidy<false>>::open(replica.1.path()).unwrap_err();
+    assert!(refusal.to_string().contains("begin with its `CREATE TABLE IF NOT EXISTS`"));
+    let mut machine = SqliteMachine::<Tidy<true>>::open(replica.1.path()).unwrap();
+    machine.migrate(&mut Context::for_test(2, TIME)).unwrap();
+    let rows = machine.query(sql("SELECT * FROM late")).unwrap().unwrap().rows;
+    assert_eq!(rows, [[1.into(), 2.into()]]);
+}
+
+#[test]
 fn sql_that_could_differ_between_nodes_is_rejected_and_changes_nothing() {
     let mut replica = Replica::new();
     replica.execute("INSERT INTO items (name) VALUES ('oar')").unwrap();

@@ -29,6 +29,8 @@ const FILE: &str = "database.sqlite";
 const SETUP: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; \
     PRAGMA foreign_keys = ON; PRAGMA cache_size = -32768; PRAGMA journal_size_limit = 67108864; \
     PRAGMA wal_autocheckpoint = 0; CREATE TABLE IF NOT EXISTS _jangada (checkpoint BLOB)";
+/// An idle node holds the write lock too, so that other programs cannot edit its database.
+const BEGIN: &str = "BEGIN IMMEDIATE";
 /// The most instructions of a transaction, which usually take a few seconds. It decides which
 /// commands fail, so it is part of the format, as are the two limits below.
 const WRITE_INSTRUCTIONS: u64 = 100_000_000;
@@ -109,7 +111,7 @@ impl<S: Schema> SqliteMachine<S> {
         if !self.session.db.is_autocommit() {
             return Ok(());
         }
-        self.session.own("BEGIN")?;
+        self.session.own(BEGIN)?;
         let redone = self.uncommitted.iter().try_for_each(|step| {
             self.forget_last_insert()?;
             Ok(self.run(step, Budget::default()).map(drop)?)
@@ -208,7 +210,8 @@ fn with_schema<S: Schema>() -> DiskResult<Session> {
         session.migrate(&normalized(sql), version).map_err(|error| {
             format!(
                 "migration {version} fails even on an empty database: {error}. Fix its SQL, or roll \
-                 back to the previous binary. A migration can use only what migrations have created"
+                 back to the previous binary. To use a table that no migration has created, begin \
+                 with its `CREATE TABLE IF NOT EXISTS`"
             )
         })?;
     }
@@ -234,7 +237,7 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
         if !db.table_exists(None, SEQUENCES)? {
             db.execute_batch(RESET_SEQUENCES)?;
         }
-        db.execute_batch("BEGIN")?;
+        db.execute_batch(BEGIN)?;
         count::install(&db)?;
         Ok(Self {
             version: db.pragma_query_value(None, "user_version", |row| row.get(0))?,
@@ -285,7 +288,7 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
         db.execute_batch("COMMIT")?;
         self.uncommitted.clear();
         self.checkpointer.after_commit(db, &self.file)?;
-        Ok(db.execute_batch("BEGIN")?)
+        Ok(db.execute_batch(BEGIN)?)
     }
 
     fn checkpoint(&self) -> DiskResult<Option<Vec<u8>>> {
