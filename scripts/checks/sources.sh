@@ -92,16 +92,20 @@ as_separate=(--target-dir target/separate --config profile.dev.debug=false --con
 
 # Lints the benchmarks that have their own workspaces, and runs their unit tests, which need none of their features.
 check_benches() {
-    local failed=0 manifest features
+    local failed=0 manifest features sets
     needs clippy
     for manifest in benches/*/Cargo.toml; do
-        features=--all-features
-        # The crate `raft` is built with a bundled `protoc`, which it lacks for recent Macs.
-        if [[ $manifest == */peers/* ]] && ! part_needs "the other Raft libraries" linux; then
-            features="--no-default-features --features ours"
+        sets=(--all-features)
+        if [[ $manifest == */peers/* ]]; then
+            sets=("--features=ours,sqlite")
+            # The crate `raft` is built with a bundled `protoc`, which it lacks for recent Macs. hiqlite does not
+            # compile with the features of openraft that `theirs` turns on.
+            if part_needs "the other Raft libraries" linux; then sets+=(--features={theirs,hiqlite}); fi
         fi
-        # shellcheck disable=SC2086 # The options are single words.
-        clippy --manifest-path "$manifest" "${as_separate[@]}" --all-targets $features || failed=1
+        for features in "${sets[@]}"; do
+            clippy --manifest-path "$manifest" "${as_separate[@]}" --all-targets --no-default-features "$features" ||
+                failed=1
+        done
         cargo_test --manifest-path "$manifest" "${as_separate[@]}" --no-default-features || failed=1
     done
     return "$failed"

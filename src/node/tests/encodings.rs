@@ -260,15 +260,16 @@ fn an_inexact_snapshot_is_refused_while_the_log_is_whole() {
     assert_eq!(patient(&node).query(()), Ok(0.1 + 0.2));
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn https() -> u16 {
     443
 }
 
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_https(port: &u16) -> bool {
     *port == https()
 }
 
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_zero(number: &f64) -> bool {
     *number == 0.0
 }
