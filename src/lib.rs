@@ -72,7 +72,7 @@
 //! [`Transport`](net::Transport) of your own needs more: `tokio` 1.
 //!
 //! **Features.** All are optional and disabled by default. `museum` lets tests of the simulation
-//! switch on [known bugs](museum). `fuzzing` is for the package in `fuzz/`.
+//! switch on [known bugs](museum). `fuzzing` is for the package in `tests/fuzz/`.
 //!
 //! jangada is tested on Linux. It compiles for macOS, but is not tested there.
 //!

@@ -224,7 +224,7 @@ test_an_old_tool_or_a_failed_installation_is_a_skip() {
 }
 
 test_a_fault_of_the_repository_is_no_skip() {
-    mock bin/node && mock bin/npm '[ "$1" != ls ]'
+    mock bin/node && mock bin/npm '[ "$3" != ls ]'
     exits 1 scripts/check page
     echo 'check_format() { needs rustfnt; }' >scripts/checks/typo.sh
     exits 1 scripts/check format

@@ -118,7 +118,7 @@ check_page() {
     needs node_modules chromium firefox wasm
     build_optimized && scripts/page || return 1
     said=$(mktemp)
-    npm test --silent | tee "$said" || failed=1
+    npm --prefix src/web test --silent | tee "$said" || failed=1
     awk '$2 == "pass" { good = $3 } $2 == "fail" { print "test result: done. " good " passed; " $3 " failed" }' "$said"
     rm "$said"
     return "$failed"

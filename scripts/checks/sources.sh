@@ -15,7 +15,7 @@ check_format() {
     local manifest
     needs rustfmt
     cargo fmt --all --check -- src/exercise/solutions/rust/main.rs || return 1
-    for manifest in benches/*/Cargo.toml fuzz/Cargo.toml tests/exercise/tikv/Cargo.toml; do
+    for manifest in benches/*/Cargo.toml tests/fuzz/Cargo.toml tests/exercise/tikv/Cargo.toml; do
         cargo fmt --check --manifest-path "$manifest" || return 1
     done
 }
@@ -43,7 +43,7 @@ check_features() {
 # The benchmarks and the fuzz targets have their own lock files, which must follow the workspace's dependencies.
 lock_files_are_current() {
     local manifest
-    for manifest in benches/*/Cargo.toml fuzz/Cargo.toml; do
+    for manifest in benches/*/Cargo.toml tests/fuzz/Cargo.toml; do
         cargo metadata --locked --format-version 1 --manifest-path "$manifest" >/dev/null ||
             return 1
     done
@@ -76,8 +76,8 @@ check_scripts() {
 check_javascript() {
     local failed=0
     needs node_modules
-    as_test "lint" npm run --silent lint || failed=1
-    as_test "types" npm run --silent types || failed=1
+    as_test "lint" npm --prefix src/web run --silent lint || failed=1
+    as_test "types" npm --prefix src/web run --silent types || failed=1
     return "$failed"
 }
 
@@ -113,7 +113,7 @@ check_benches() {
 
 check_fuzz() {
     needs clippy cxx
-    clippy --manifest-path fuzz/Cargo.toml "${as_separate[@]}"
+    clippy --manifest-path tests/fuzz/Cargo.toml "${as_separate[@]}"
 }
 
 # Type-checks the code for macOS. That needs no compiled C code, so `true` stands in for the cross compiler.

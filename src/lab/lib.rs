@@ -6,7 +6,7 @@
 //! clock: when no task can run, it jumps to the next timer.
 //!
 //! In virtual time, the same seed gives the same trace, byte for byte. That requires one thread, no
-//! wall clock, no unordered map and no unseeded random number, which `clippy.toml` enforces.
+//! wall clock, no unordered map and no unseeded random number, which `.clippy.toml` enforces.
 //! Servers, clients and the network use separate random streams, so that one does not shift
 //! another.
 

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import axe from "axe-core";
+import { axe } from "./tools.js";
 import { ANY_ENGINE, CALM, address, visit, visitRun } from "./support.js";
 
 test("the keyboard alone crashes a server, moves in time, and chooses a tab", async (t) => {

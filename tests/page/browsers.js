@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { delimiter, join } from "node:path";
-import { chromium, firefox } from "playwright-core";
+import { chromium, firefox } from "./tools.js";
 
 /** Firefox is to call nobody. It looks up no names, which stops what has no switch. */
 const SILENT = {

@@ -1,4 +1,4 @@
-//! Parses arbitrary bytes as parts of a request, for `fuzz/` and for property tests.
+//! Parses arbitrary bytes as parts of a request, for `tests/fuzz/` and for property tests.
 
 use jangada_client::internal::api::{ChangeMembers, Names, NewLimits, Parts, etag};
 use jangada_files::FileName;

@@ -1,5 +1,5 @@
 //! Restores stores from arbitrary and from corrupted chunks, to check that no snapshot makes a
-//! server panic. The targets in `fuzz/` and the property tests both call it.
+//! server panic. The targets in `tests/fuzz/` and the property tests both call it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! This fuzz target replays arbitrary bytes as a recording. Both `fuzz/` and the property tests
+//! This fuzz target replays arbitrary bytes as a recording. Both `tests/fuzz/` and the property tests
 //! call it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -158,6 +158,11 @@ fn the_file_of_a_stranger_is_not_read() {
     });
 }
 
+#[test]
+fn an_empty_form_is_read_alike_however_it_arrives() {
+    crate::fuzzing::form(b"");
+}
+
 proptest! {
     #[test]
     fn a_form_is_read_alike_however_it_arrives(

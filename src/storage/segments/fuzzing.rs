@@ -1,4 +1,4 @@
-//! This fuzz target runs the recovery of the segment log on arbitrary bytes. Both `fuzz/` and the
+//! This fuzz target runs the recovery of the segment log on arbitrary bytes. Both `tests/fuzz/` and the
 //! property tests call it.
 
 use bytes::Bytes;

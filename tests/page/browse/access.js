@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import axe from "axe-core";
+import { axe } from "../tools.js";
 import { cluster, visit } from "./support.js";
 
 for (const [roles, ofFile, ofBuckets] of [

@@ -1,16 +1,16 @@
 // Joins the page and its engine in one file, with the lessons of a teacher. `scripts/page` runs it:
-// bundle-page.js MODULE.wasm OUT.html [--exam] [LESSON...]
+// bundle.js MODULE.wasm OUT.html [--exam] [LESSON...]
 
 import { createHash } from "node:crypto";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join, parse } from "node:path";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
-import { load } from "../src/web/page/engines/wasm.js";
-import { decodeText } from "../src/web/page/text.js";
+import { load } from "./page/engines/wasm.js";
+import { decodeText } from "./page/text.js";
 
 const [module, out, ...rest] = process.argv.slice(2);
-const folder = join(import.meta.dirname, "../src/web/page");
+const folder = join(import.meta.dirname, "page");
 
 const singleFileEngine = {
   name: "single-file-engine",

@@ -19,5 +19,5 @@ export default [
       "prefer-const": "error",
     },
   },
-  { files: ["tests/page/**", "scripts/**"], languageOptions: { globals: globals.node } },
+  { files: ["tests/page/**", "src/web/bundle.js"], languageOptions: { globals: globals.node } },
 ];
