@@ -23,68 +23,51 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(not(feature = "tcp"), allow(dead_code, reason = "only processes use some parts"))]
 
-mod background;
-mod call;
-mod caller;
-mod chronicle;
 mod client;
-mod clock;
-mod event;
 mod files;
-mod foreign;
 #[doc(hidden)]
 pub mod internal;
-mod machine;
 mod messages;
-mod metrics;
 mod network;
-mod order;
-mod panic;
-mod peer_transport;
-mod pending_calls;
-mod random;
-mod record;
+mod observe;
 #[cfg(feature = "tcp")]
 mod replica;
+mod runtime;
 mod sandbox;
 mod seam;
 mod server;
-mod shared_status;
-mod snapshot_transfer;
 mod state_machine;
-mod status;
 mod supervisor;
-mod trace;
-mod traffic;
-mod watch;
 
-pub use call::Proposer;
 #[cfg(feature = "tcp")]
-pub use client::Connection;
+pub use client::connection::Connection;
 pub use client::{NotDone, RequestError, StateMachineClient};
-pub use clock::{Clock, ClockSkew};
-pub use event::{Event, EventKind};
 pub use files::{Client, ClientError, ClientResponse, Holder, Lock, Loss, Source, Staged};
-pub use machine::{StateMachine, StateMachineFactory, StateRestorer, StateSnapshot};
 pub use messages::Observation;
-pub use metrics::MetricsSink;
+pub use messages::call::Proposer;
+pub use messages::order::{Meant, Order, OrderError, Servers};
+pub use messages::peer_transport::PeerTransport;
 pub use network::InFlight;
-pub use order::{Meant, Order, OrderError, Servers};
-pub use peer_transport::PeerTransport;
-pub use record::Recorder;
+pub use observe::event::{Event, EventKind};
+pub use observe::metrics::MetricsSink;
+pub use observe::record::Recorder;
+pub use observe::status::{ClusterStatus, Condition, LogLine, Membership, ServerStatus};
+pub use observe::trace::{ParseTraceError, TraceEvent, TraceKind};
+pub use observe::traffic::Traffic;
 #[cfg(feature = "tcp")]
 pub use replica::{ClusterView, DisturbError, Replica, ReplicaHandle, ReplicaOptions};
-pub use sandbox::{ClockKind, Sandbox, SandboxOptions, StartError, run};
+pub use runtime::clock::{Clock, ClockSkew};
+pub use runtime::start_error::StartError;
+pub use runtime::system::{ClockKind, run};
+pub use sandbox::{Sandbox, SandboxOptions};
+pub use seam::machine::{StateMachine, StateMachineFactory, StateRestorer, StateSnapshot};
 pub use server::{Server, SnapshotPolicy};
 pub use state_machine::StateMachineActor;
-pub use status::{ClusterStatus, Condition, LogLine, Membership, ServerStatus};
 pub use supervisor::Supervisor;
-pub use trace::{ParseTraceError, TraceEvent, TraceKind};
-pub use traffic::Traffic;
 
 pub use jangada_net::{CallError, Consistency, Response};
 
-pub use background::block_on;
+pub use runtime::background::block_on;
 
 /// Implements `Debug` for handles, so that programs can derive it for what holds them. The name is
 /// all that it shows.

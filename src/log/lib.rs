@@ -14,10 +14,13 @@ pub use pairs::{PairsInText, leave_pairs_to_the_logger, pairs_as_text};
 
 /// These modules have moved since a release, and keep the targets that they had in it.
 const MOVED: &[(&str, &str)] = &[
-    ("jangada_engine::files::identity", "jangada::actors::identity"),
     ("jangada_daemon::api::download", "jangada::http::content"),
     ("jangada_daemon::s3::foreign_keys", "jangada::daemon::foreign_keys"),
     ("jangada_daemon::s3::gateway", "jangada::http::s3::gateway"),
+    ("jangada_engine::files::identity", "jangada::actors::identity"),
+    ("jangada_engine::observe::record", "jangada::actors::record"),
+    ("jangada_engine::seam::disk::worker", "jangada::actors::state_machine::disk::worker"),
+    ("jangada_engine::state_machine::disk", "jangada::actors::state_machine::actor::disk"),
     ("jangada_host::environment::system::network", "jangada::http::server"),
     ("jangada_host::founding::level", "jangada::daemon::level"),
     ("jangada_host::members::address_book", "jangada::daemon::address_book"),

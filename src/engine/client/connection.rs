@@ -10,14 +10,14 @@ use jangada_net::internal::PeersExt;
 use jangada_net::{Delivery, Peers, PeersConfig, PeersError};
 use jangada_raft::{MachineName, ServerId};
 
-use super::{
+use crate::client::{
     BUSY_WITHIN, ClientTransport, NotDone, PortableTransport, Requester, StateMachineClient,
 };
-use crate::call::{Call, Proposer};
-use crate::clock::{Clock, ClockExt};
 use crate::files::Client;
-use crate::pending_calls::PendingCalls;
-use crate::random::{RngStream, seeded_rng};
+use crate::messages::call::{Call, Proposer};
+use crate::messages::pending_calls::PendingCalls;
+use crate::runtime::clock::{Clock, ClockExt};
+use crate::runtime::random::{RngStream, seeded_rng};
 
 /// Sends calls to servers over connections.
 struct RemoteTransport {

@@ -9,6 +9,7 @@ pub(crate) mod connection;
 mod slow_query;
 pub(crate) mod state_machine;
 mod transport;
+pub(crate) mod upload_window;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -24,16 +25,13 @@ use rand_chacha::ChaCha8Rng;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-#[cfg(feature = "tcp")]
-pub use connection::Connection;
+use crate::messages::call::Call;
+use crate::runtime::clock::Clock;
 pub use state_machine::StateMachineClient;
 pub(crate) use transport::ClientTransport;
 #[cfg(feature = "tcp")]
 pub(crate) use transport::PortableTransport;
-
-use super::call::Call;
-use super::clock::Clock;
-use super::files::{Permit, UploadWindow};
+use upload_window::{Permit, UploadWindow};
 
 /// Asks one server after the other until one answers. It does not know what requests mean.
 pub(crate) struct Requester {

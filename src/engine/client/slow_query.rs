@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{Attempts, LAST_ANSWER_TIME, Requester, Timeout};
 use crate::Consistency;
-use crate::call::Call;
-use crate::state_machine::progress::{Probe, Progress};
+use crate::messages::call::Call;
+use crate::messages::query_probe::{Probe, Progress};
 
 /// How long a server that is running the query may leave the probes unanswered.
 const PATIENCE_WHILE_RUNNING: Duration = Duration::from_secs(3);

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use jangada_raft::{MachineName, ServerId};
 
 use super::{NotDone, UploadWindow};
-use crate::call::Call;
-use crate::watch;
+use crate::messages::call::Call;
+use crate::runtime::watch;
 
 /// Builds a transport on the thread that will use it.
 pub(crate) type PortableTransport = Box<dyn FnOnce() -> Rc<dyn ClientTransport> + Send>;

@@ -19,11 +19,11 @@ use jangada_raft::{Entries, Payload, RoleKind};
 use uuid::Uuid;
 
 use super::locks::Renewals;
-use crate::call::Call;
-use crate::clock::Clock;
+use crate::messages::call::Call;
+use crate::messages::links::Links;
+use crate::runtime::clock::Clock;
+use crate::seam::shared_status::SharedStatus;
 use crate::seam::{Admission, ReserveClaim};
-use crate::server::Links;
-use crate::shared_status::SharedStatus;
 
 /// The [`Admission`] of a file server.
 pub(crate) struct FileAdmission {

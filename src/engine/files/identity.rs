@@ -24,8 +24,8 @@ use jangada_raft::{Entries, Index, MachineName, Payload};
 use jangada_storage::internal::{ChunkWalk, MachineMismatchExt, is_list};
 use jangada_storage::{MachineMismatch, Storage};
 
-use crate::machine::{StateMachine, restorable_snapshot};
-use crate::sandbox::StartError;
+use crate::runtime::start_error::StartError;
+use crate::seam::machine::{StateMachine, restorable_snapshot};
 
 /// How many bytes of a log are read at a time.
 const PIECE: u64 = 4 << 20;

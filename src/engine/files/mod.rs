@@ -14,8 +14,8 @@ mod admission;
 pub(crate) mod client;
 mod damage;
 mod expiry;
+pub(crate) mod hooks;
 mod identity;
-mod level;
 mod locks;
 mod store;
 mod upkeep;
@@ -25,11 +25,9 @@ pub use client::{
     Client, ClientError, ClientResponse, Holder, Lock, LockRequest, Loss, Renewal, Source, Staged,
     Tenure,
 };
-pub(crate) use client::{Permit, UploadWindow};
 pub use damage::{find_damage, recover_files};
 pub(crate) use identity::Evidence;
 pub use identity::claim_disk;
 #[cfg(feature = "tcp")]
 pub(crate) use identity::{check_disk_is_unnamed, name_of};
-pub(crate) use level::KnownLevel;
 pub(crate) use upkeep::FileUpkeep;

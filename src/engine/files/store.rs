@@ -11,7 +11,7 @@ use jangada_raft::{ChunkId, Index, MachineName, Time};
 use jangada_storage::ChunkReader;
 use jangada_storage::internal::list_id;
 
-use crate::machine::{StateMachine, StateRestorer, StateSnapshot};
+use crate::seam::machine::{StateMachine, StateRestorer, StateSnapshot};
 
 impl StateMachine for FileStore {
     fn name(&self) -> Option<&str> {

@@ -19,14 +19,14 @@ use jangada_raft::{Entry, Index, Payload, RoleKind, Term, Time};
 
 use super::expiry::Sweeper;
 use super::locks::{Countdown, Moment, Waiters, lock_events};
-use crate::call::Reply;
-use crate::clock::AgreedDate;
-use crate::machine::StateMachine;
+use crate::messages::call::Reply;
 use crate::messages::{Query, StateSummary};
-use crate::record::{Recorder, RecorderExt};
+use crate::observe::record::{Recorder, RecorderExt};
+use crate::runtime::clock::AgreedDate;
+use crate::seam::machine::StateMachine;
+use crate::seam::owner::Owner;
+use crate::seam::shared_status::SharedStatus;
 use crate::seam::{Treatment, Upkeep};
-use crate::shared_status::SharedStatus;
-use crate::state_machine::Owner;
 
 /// How often a leader looks for abandoned uploads in parts, while any upload is open.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);

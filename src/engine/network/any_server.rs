@@ -5,10 +5,10 @@ use actix::{Addr, Handler, MailboxError};
 use jangada_net::Attachment;
 use jangada_raft::{Message, ServerId};
 
-use crate::foreign::ForeignServer;
 use crate::messages::Rpc;
+use crate::seam::shared_status::SharedStatus;
+use crate::server::student::ForeignServer;
 use crate::server::{RunningServer, Server, deliver_rpc};
-use crate::shared_status::SharedStatus;
 
 /// A running server.
 #[derive(Clone)]

@@ -7,7 +7,7 @@ use jangada_net::LinkRule;
 use jangada_raft::ServerId;
 
 use super::Network;
-use crate::order::{
+use crate::messages::order::{
     LinkSet, MessageAction, MessageChoice, MessageFilter, Order, OrderError, Servers,
 };
 

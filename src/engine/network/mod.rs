@@ -30,17 +30,17 @@ use pipe::Pipe;
 pub use single_messages::InFlight;
 use single_messages::{Caught, Trap};
 
-use super::call::{Call, answer};
-use super::caller::try_quietly;
 use super::client::{BUSY_WITHIN, ClientTransport};
-use super::clock::Clock;
 use super::messages::{PeerAudit, PeerGone};
-use super::order::{OrderError, Servers, ServersExt};
-use super::peer_transport::PeerTransport;
-use super::record::Recorder;
-use super::server::Links;
-use super::traffic::Traffic;
 use crate::TraceKind;
+use crate::messages::call::{Call, answer};
+use crate::messages::links::Links;
+use crate::messages::order::{OrderError, Servers, ServersExt};
+use crate::messages::peer_transport::PeerTransport;
+use crate::observe::record::Recorder;
+use crate::observe::traffic::Traffic;
+use crate::runtime::clock::Clock;
+use crate::runtime::current_thread::try_quietly;
 
 /// A handle to the network of one sandbox.
 #[derive(Clone)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use jangada_net::handshake::Lane;
 use jangada_raft::Time;
 
-use crate::order::Rate;
+use crate::messages::order::Rate;
 
 /// The most messages that wait on one connection, as between processes.
 const MAX_WAITING: usize = 4096;

@@ -10,7 +10,7 @@ use jangada_raft::ServerId;
 
 use super::pipe::Pipe;
 use super::{Envelope, Inner, Network, PeerMessage};
-use crate::order::{Intervention, LinkSet, Rate};
+use crate::messages::order::{Intervention, LinkSet, Rate};
 
 impl Network {
     /// Limits the rate of links, or ends the limit; then what waits is sent at once.

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::{Envelope, Inner, Network, PeerMessage};
 use crate::TraceKind;
-use crate::order::{
+use crate::messages::order::{
     Intervention, MessageAction, MessageChoice, MessageFilter, OrderError, kind_of,
 };
 

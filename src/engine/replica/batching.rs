@@ -16,11 +16,11 @@ use jangada_raft::{MachineName, ServerId};
 use tokio::sync::mpsc::{self, UnboundedSender};
 
 use super::ReplicaHandle;
-use crate::call::{Call, Reply, ReplySender};
-use crate::caller::{has_actor_system, has_local_set};
+use crate::client::upload_window::UploadWindow;
 use crate::client::{BUSY_WITHIN, ClientTransport, NotDone, PortableTransport};
-use crate::files::UploadWindow;
-use crate::watch;
+use crate::messages::call::{Call, Reply, ReplySender};
+use crate::runtime::current_thread::{has_actor_system, has_local_set};
+use crate::runtime::watch;
 
 pub(super) struct BatchingTransport {
     handle: ReplicaHandle,

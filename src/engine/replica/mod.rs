@@ -8,9 +8,9 @@
 
 pub(crate) mod archive;
 mod batching;
-pub(crate) mod beside;
-mod disturb;
-pub(crate) mod room;
+mod faults;
+pub(crate) mod free_space;
+pub(crate) mod on_thread;
 
 use std::cell::Cell;
 use std::path::Path;
@@ -32,34 +32,38 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use batching::BatchingTransport;
-pub use disturb::DisturbError;
+pub use faults::DisturbError;
 
 use super::MetricsSink;
-use super::call::{Call, Proposer, Reply, answer};
-use super::caller::has_local_set;
 use super::client::{Requester, StateMachineClient};
-use super::clock::{Clock, ClockExt, LocalClock, WallClock};
-use super::event::EventKind;
-use super::files::{Client, UploadWindow, check_disk_is_unnamed, claim_disk, name_of};
-use super::machine::StateMachineFactory;
+use super::files::{Client, check_disk_is_unnamed, claim_disk, name_of};
 use super::messages::{
     AdminCall, AdminRequest, CheckState, End, Observation, Observe, PeerAudit, PeerGone, Synced,
     TakeSnapshot,
 };
 use super::network::{AnyServer, Network};
-use super::order::OrderError;
-use super::panic::install_panic_hook;
-use super::peer_transport::PeerTransport;
-use super::pending_calls::PendingCalls;
-use super::random::{RngStream, seeded_rng};
-use super::record::{Recorder, RecorderExt};
-use super::sandbox::StartError;
 use super::server::{
-    CallQueue, Launch, RunningServer, Server, SnapshotPace, SnapshotPolicy, deliver_rpc, launch,
+    Launch, RunningServer, Server, SnapshotPace, SnapshotPolicy, deliver_rpc, launch,
 };
-use super::state_machine::{Gate, MachineHome, Spawner, StateMachineActor, spawn_thread};
-use super::watch;
-use crate::replica::beside::ReplicaHandleBesideExt;
+use super::state_machine::StateMachineActor;
+use crate::client::upload_window::UploadWindow;
+use crate::messages::call::{Call, Proposer, Reply, answer};
+use crate::messages::call_queue::CallQueue;
+use crate::messages::order::OrderError;
+use crate::messages::peer_transport::PeerTransport;
+use crate::messages::pending_calls::PendingCalls;
+use crate::observe::event::EventKind;
+use crate::observe::record::{Recorder, RecorderExt};
+use crate::runtime::clock::{Clock, ClockExt, LocalClock, WallClock};
+use crate::runtime::current_thread::has_local_set;
+use crate::runtime::panic::install_panic_hook;
+use crate::runtime::random::{RngStream, seeded_rng};
+use crate::runtime::start_error::StartError;
+use crate::runtime::watch;
+use crate::seam::controls::Gate;
+use crate::seam::disk::{MachineHome, Spawner, spawn_thread};
+use crate::seam::machine::StateMachineFactory;
+use on_thread::ReplicaHandleBesideExt;
 
 /// What a [`Replica`] is started with.
 pub struct ReplicaOptions {

@@ -3,8 +3,6 @@
 //! look at the servers.
 
 mod options;
-mod runtime;
-mod virtual_time;
 mod wait;
 
 use std::cell::{Cell, RefCell};
@@ -20,29 +18,27 @@ use jangada_raft::internal::MAX_MEMBERS;
 use jangada_raft::{Index, ServerId};
 use jangada_storage::DiskKind;
 
-pub use options::{SandboxOptions, StartError};
-pub use runtime::{ClockKind, run};
-pub use virtual_time::VirtualTime;
-
-use super::call::Proposer;
-use super::caller::has_local_set;
 use super::client::{Requester, StateMachineClient};
-use super::clock::{Clock, ClockExt};
 use super::files::Client;
-use super::foreign::{LATENCY, has_foreign_servers};
-use super::machine::StateMachine;
 use super::messages::{End, Peek};
 use super::network::{InFlight, Network};
-use super::order::{Intervention, LinkSet, Meant, Order, OrderError, Rate, Servers};
-use super::panic::install_panic_hook;
-use super::random::{RngStream, seeded_rng};
-use super::record::{Recorder, RecorderExt};
-use super::status::{ClusterStatus, LogLine};
 use super::supervisor::{
     ExecuteOrder, GetLog, GetStates, GetStatus, Intervene, Probe, ServerOptions, Staging,
     Supervisor,
 };
-use super::traffic::Traffic;
+use crate::messages::call::Proposer;
+use crate::messages::order::{Intervention, LinkSet, Meant, Order, OrderError, Rate, Servers};
+use crate::observe::record::{Recorder, RecorderExt};
+use crate::observe::status::{ClusterStatus, LogLine};
+use crate::observe::traffic::Traffic;
+use crate::runtime::clock::{Clock, ClockExt};
+use crate::runtime::current_thread::has_local_set;
+use crate::runtime::panic::install_panic_hook;
+use crate::runtime::random::{RngStream, seeded_rng};
+use crate::runtime::start_error::StartError;
+use crate::seam::machine::StateMachine;
+use crate::server::student::{LATENCY, has_foreign_servers};
+pub use options::SandboxOptions;
 
 /// A cluster in one process, with its supervisor. When it is dropped, its servers end.
 #[must_use = "the servers end when this is dropped"]

@@ -5,11 +5,9 @@ use std::io::Write;
 use std::rc::Rc;
 
 use jangada_files::{FeatureLevel, FileStore};
-use jangada_raft::TimingError;
-use jangada_raft::internal::MAX_MEMBERS;
 use jangada_storage::DiskKind;
 
-use crate::machine::{StateMachine, StateMachineFactory};
+use crate::seam::machine::{StateMachine, StateMachineFactory};
 use crate::server::SnapshotPolicy;
 
 /// What a [`Sandbox`](super::Sandbox) is started with.
@@ -67,35 +65,4 @@ impl SandboxOptions {
         self.machine = Rc::new(move || Box::new(machine()));
         self
     }
-}
-
-/// Why a [`Sandbox`](super::Sandbox) or a [`Replica`](crate::Replica) was not started.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum StartError {
-    /// The timings are inconsistent.
-    #[error(transparent)]
-    Timing(#[from] TimingError),
-    /// A sandbox cannot have this many servers.
-    #[error("a sandbox can have 1 to {most} servers, not {0}", most = MAX_MEMBERS)]
-    Servers(u64),
-    /// The calling thread cannot run actors. Tokio tells that only by a panic, so a program that is
-    /// built with `panic = "abort"` ends instead.
-    #[error(
-        "servers are actors, which an ordinary tokio task cannot run: start them inside \
-         `LocalSet::run_until`, or inside `actors::run` on a thread of its own"
-    )]
-    NoLocalSet,
-    /// The state machine has an invalid [name](crate::StateMachine::name).
-    #[error("{name:?} is not valid: {why}")]
-    #[non_exhaustive]
-    MachineName {
-        /// The name.
-        name: String,
-        /// What is wrong with it.
-        why: jangada_raft::InvalidMachineName,
-    },
-    /// The disk belongs to another state machine.
-    #[error(transparent)]
-    Machine(#[from] jangada_storage::MachineMismatch),
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jangada_raft::{Index, ServerId};
 
 use super::Sandbox;
-use crate::status::ClusterStatus;
+use crate::observe::status::ClusterStatus;
 
 impl Sandbox {
     /// Waits until a server leads. Returns `None` if that takes longer than `timeout`.

@@ -1,17 +1,15 @@
 //! The hooks that the `Server` calls before commands enter its log. The file store implements them.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_raft::{Entries, Index, MachineName, RoleKind};
 use jangada_storage::Storage;
 
-use crate::call::Call;
-use crate::clock::Timestamp;
 use crate::files::Evidence;
-use crate::server::Links;
-use crate::state_machine::MachineControls;
+use crate::messages::call::Call;
+use crate::messages::links::Links;
+use crate::runtime::clock::Timestamp;
 
 /// Makes the decisions of a server that depend on what a command means. By default, every command
 /// is proposed at once and as it is.
@@ -68,18 +66,4 @@ pub(crate) enum ReserveClaim {
     Session,
     /// It only checks that the cluster accepts writes. Probes get a small share, too.
     Probe,
-}
-
-/// The admission of a machine that asks for nothing.
-pub(super) struct Plain;
-
-impl Admission for Plain {}
-
-/// The admission of a typed machine of `jangada-machine`, which rewrites its commands itself.
-pub(super) struct Typed(pub(super) Arc<dyn MachineControls>);
-
-impl Admission for Typed {
-    fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
-        self.0.rewrite(command, date)
-    }
 }

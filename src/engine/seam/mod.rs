@@ -13,42 +13,21 @@
 //! [`Seam::choose`] picks the implementations when a server is launched. A test in
 //! `tests/architecture` fails if one of the actors accesses the file store in another way.
 
-mod admission;
+pub(crate) mod admission;
+pub(crate) mod controls;
+pub(crate) mod disk;
+pub(crate) mod feature_level;
+pub(crate) mod machine;
+pub(crate) mod owner;
+pub(crate) mod shared_status;
 mod upkeep;
 
 pub(crate) use admission::{Admission, ReserveClaim};
-use admission::{Plain, Typed};
 pub(crate) use upkeep::{Treatment, Upkeep};
-
-use crate::files::{FileAdmission, FileUpkeep};
-use crate::machine::StateMachine;
-use crate::record::Recorder;
-use crate::shared_status::SharedStatus;
-use crate::state_machine::Owner;
 
 /// What the two actors of one server do for its kind of state machine.
 pub(crate) struct Seam {
     pub(crate) admission: Box<dyn Admission>,
     /// `None` for a machine that needs no upkeep, so that applying an entry costs it no call.
     pub(crate) upkeep: Option<Box<dyn Upkeep>>,
-}
-
-impl Seam {
-    /// Chooses the implementations for the empty machine with which a server starts.
-    pub(crate) fn choose(
-        machine: &dyn StateMachine,
-        server: &Owner,
-        shared: &SharedStatus,
-        recorder: &Recorder,
-    ) -> Self {
-        if let Some(store) = machine.file_store() {
-            let admission = FileAdmission::new(server.cluster, server.clock, shared.clone());
-            let upkeep = FileUpkeep::new(store, server.clone(), shared.clone(), recorder.clone());
-            return Self { admission: Box::new(admission), upkeep: Some(Box::new(upkeep)) };
-        }
-        match machine.controls() {
-            Some(controls) => Self { admission: Box::new(Typed(controls)), upkeep: None },
-            None => Self { admission: Box::new(Plain), upkeep: None },
-        }
-    }
 }

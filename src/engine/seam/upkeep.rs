@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use jangada_raft::{Entry, Index, Time};
 
-use crate::call::Reply;
-use crate::machine::StateMachine;
+use super::machine::StateMachine;
+use crate::messages::call::Reply;
 use crate::messages::{Query, StateSummary};
 
 /// Does the work for a machine in memory that cannot be part of its replicated state, because it

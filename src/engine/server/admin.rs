@@ -7,8 +7,8 @@ use jangada_raft::{HandoverRefusal, Input, RoleKind};
 use tokio::sync::oneshot;
 
 use super::{InputData, Server};
+use crate::messages::order::OrderError;
 use crate::messages::{AdminCall, AdminRequest};
-use crate::order::OrderError;
 
 type Reply = oneshot::Sender<Result<(), OrderError>>;
 

@@ -12,9 +12,9 @@ use jangada_raft::internal::NodeInspectExt;
 use jangada_raft::{Entries, Entry, Index, Input, Payload, Refusal, RoleKind, Ticket};
 
 use super::{InputData, Server};
-use crate::call::{Call, Reply, answer};
+use crate::messages::call::{Call, Reply, answer};
 use crate::messages::{CallsQueued, Query};
-use crate::record::RecorderExt;
+use crate::observe::record::RecorderExt;
 
 /// The maximum number of calls taken in one turn, so that Raft messages are not delayed.
 const MAX_CALLS_PER_TURN: usize = 4096;

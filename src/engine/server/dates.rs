@@ -13,7 +13,7 @@ use jangada_museum::internal::is_on;
 use jangada_raft::{Configuration, RoleKind, ServerId, Time};
 
 use super::Server;
-use crate::clock::{AgreedDate, Timestamp};
+use crate::runtime::clock::{AgreedDate, Timestamp};
 
 /// How often a server broadcasts its date, and the leader recomputes the agreed date.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -24,7 +24,7 @@ use jangada_raft::{Entries, Index, Refusal, RoleKind, ServerId, Time};
 use jangada_storage::Reserve;
 
 use super::Server;
-use crate::call::{Call, Reply};
+use crate::messages::call::{Call, Reply};
 use crate::messages::{CallsQueued, WouldRemove};
 use crate::seam::ReserveClaim;
 

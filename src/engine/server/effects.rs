@@ -17,10 +17,10 @@ use smallvec::SmallVec;
 
 use super::{InputData, Server};
 use crate::TraceKind;
-use crate::call::answer;
-use crate::event::EventKind;
-use crate::order::OrderError;
-use crate::record::RecorderExt;
+use crate::messages::call::answer;
+use crate::messages::order::OrderError;
+use crate::observe::event::EventKind;
+use crate::observe::record::RecorderExt;
 
 impl Server {
     pub(super) fn perform(&mut self, effect: Effect, now: Time, data: &mut InputData<'_>) {

@@ -20,16 +20,19 @@ use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
 
 use super::{
-    AdminCalls, Auditor, CallQueue, DiskSpace, Links, OwnRoom, Reclaim, Repairs, Scratch, Scrub,
-    Server, SnapshotPolicy, Snapshots,
+    AdminCalls, Auditor, DiskSpace, OwnRoom, Reclaim, Repairs, Scratch, Scrub, Server,
+    SnapshotPolicy, Snapshots,
 };
-use crate::clock::{Clock, LocalClock};
-use crate::event::EventKind;
-use crate::machine::StateMachine;
-use crate::record::{Recorder, RecorderExt};
+use crate::messages::call_queue::CallQueue;
+use crate::messages::links::Links;
+use crate::observe::event::EventKind;
+use crate::observe::record::{Recorder, RecorderExt};
+use crate::runtime::clock::{Clock, LocalClock};
 use crate::seam::Seam;
-use crate::shared_status::SharedStatus;
-use crate::state_machine::{Owner, StateMachineActor};
+use crate::seam::machine::StateMachine;
+use crate::seam::owner::Owner;
+use crate::seam::shared_status::SharedStatus;
+use crate::state_machine::StateMachineActor;
 
 /// The parameters for starting a server.
 pub(crate) struct Launch {

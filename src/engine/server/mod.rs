@@ -20,22 +20,21 @@
 
 mod admin;
 mod apply;
-mod audit;
-mod call_queue;
 mod calls;
 mod dates;
 mod disk_space;
 mod effects;
+mod free_space;
 mod launch;
-mod links;
 mod nameless_peers;
 mod orders;
 mod peers;
 mod reclaim;
 mod repair;
-mod room;
 mod scrub;
 mod snapshots;
+mod state_hashes;
+pub(crate) mod student;
 mod timer;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -55,35 +54,34 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinHandle;
 
+use super::messages::{End, Synced};
+use super::seam::Admission;
+use super::state_machine::StateMachineActor;
+use crate::messages::call::{Call, Reply};
+use crate::messages::call_queue::CallQueue;
+use crate::messages::links::Links;
+use crate::observe::event::EventKind;
+use crate::observe::record::{PanicGuard, Recorder, RecorderExt};
+use crate::runtime::clock::{Clock, LocalClock};
+use crate::seam::shared_status::SharedStatus;
 use admin::AdminCalls;
-use audit::Auditor;
-pub(crate) use call_queue::CallQueue;
 use calls::Proposals;
 use disk_space::DiskSpace;
+use free_space::OwnRoom;
+#[cfg(feature = "tcp")]
+pub(crate) use free_space::too_full;
 pub(crate) use launch::{Launch, RunningServer, launch};
-pub(crate) use links::Links;
 pub(crate) use peers::deliver_rpc;
 use reclaim::Reclaim;
 use repair::Repairs;
-use room::OwnRoom;
-#[cfg(feature = "tcp")]
-pub(crate) use room::too_full;
 use scrub::Scrub;
 pub(crate) use snapshots::SnapshotPace;
 pub use snapshots::SnapshotPolicy;
 use snapshots::Snapshots;
 #[cfg(feature = "tcp")]
 pub(crate) use snapshots::lend;
+use state_hashes::Auditor;
 pub(crate) use timer::tick_at;
-
-use super::call::{Call, Reply};
-use super::clock::{Clock, LocalClock};
-use super::event::EventKind;
-use super::messages::{End, Synced};
-use super::record::{PanicGuard, Recorder, RecorderExt};
-use super::seam::Admission;
-use super::shared_status::SharedStatus;
-use super::state_machine::StateMachineActor;
 
 /// The actor that runs one server: its Raft node, its log and its clients' requests.
 ///
@@ -114,7 +112,7 @@ pub struct Server {
     /// Makes the decisions that depend on what a command means.
     admission: Box<dyn Admission>,
     /// Non-blocking access to a typed state machine (one built with `jangada-machine`).
-    controls: Option<Arc<dyn crate::state_machine::MachineControls>>,
+    controls: Option<Arc<dyn crate::seam::controls::MachineControls>>,
     call_queue: Arc<CallQueue>,
     /// The reply channels of writes that have not been sent to the state machine yet, by ascending
     /// index. These and the unapplied writes count towards the limit on pending writes.

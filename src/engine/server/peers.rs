@@ -11,7 +11,7 @@ use jangada_raft::{
 
 use super::{InputData, Server};
 use crate::messages::{PeerGone, Rpc, TakeOver};
-use crate::record::RecorderExt;
+use crate::observe::record::RecorderExt;
 
 /// A candidate asks for this server's vote (section 5.2).
 impl Handler<Rpc<RequestVote>> for Server {

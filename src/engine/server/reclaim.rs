@@ -12,7 +12,7 @@ use jangada_raft::{ChunkId, Index, Time};
 
 use super::Server;
 use crate::messages::SnapshotRequest;
-use crate::shared_status::MIN_REMOVED_BYTES;
+use crate::seam::shared_status::MIN_REMOVED_BYTES;
 
 /// The delay between a deletion and reclaiming its space. During it, further deletions are batched,
 /// a busy server takes snapshots anyway, and the data remains readable as an old version.

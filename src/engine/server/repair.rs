@@ -25,10 +25,10 @@ use jangada_net::Audit;
 use jangada_raft::{ChunkId, Input, RoleKind, ServerId, SnapshotPart, Time};
 use jangada_storage::internal::{is_list, list_id};
 
+use super::snapshots::download::BUSY_PATIENCE;
 use super::{InputData, Server};
-use crate::event::EventKind;
-use crate::record::RecorderExt;
-use crate::snapshot_transfer::BUSY_PATIENCE;
+use crate::observe::event::EventKind;
+use crate::observe::record::RecorderExt;
 
 /// How long to wait for a response before asking the next server.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);

@@ -18,11 +18,12 @@ use jangada_storage::internal::ServerDisk;
 use jangada_storage::{DiskKind, Identity, StorageError};
 use uuid::Uuid;
 
-use super::{Launch, Links, Server, SnapshotPolicy, launch};
-use crate::clock::{Clock, ClockExt, LocalClock};
+use super::{Launch, Server, SnapshotPolicy, launch};
+use crate::messages::links::Links;
 use crate::messages::{AdminCall, Campaign, End, Observe, Rpc, SetTiming, TakeSnapshot, Wake};
-use crate::random::{RngStream, seeded_rng};
-use crate::record::{Recorder, RecorderExt};
+use crate::observe::record::{Recorder, RecorderExt};
+use crate::runtime::clock::{Clock, ClockExt, LocalClock};
+use crate::runtime::random::{RngStream, seeded_rng};
 use crate::{ClockKind, run};
 
 const S1: ServerId = ServerId(1);

@@ -8,8 +8,8 @@ use rand::Rng;
 use tokio::task::JoinHandle;
 
 use super::{InputData, Server};
-use crate::clock::Clock;
 use crate::messages::{BacksLease, ByHand, Tick};
+use crate::runtime::clock::Clock;
 
 impl Handler<Tick> for Server {
     type Result = ();

@@ -3,9 +3,9 @@
 use actix::prelude::{Addr, Context, Handler, Message as ActixMessage};
 
 use super::Supervisor;
-use crate::foreign::{CallService, ForeignServer, Request};
+use crate::messages::order::{OrderError, Servers, ServiceCall};
 use crate::network::AnyServer;
-use crate::order::{OrderError, Servers, ServiceCall};
+use crate::server::student::{CallService, ForeignServer, Request};
 
 /// Asks whether the command with this number is done. If it is not, the supervisor sends it to the
 /// leader, and responds with what is missing.

@@ -11,11 +11,11 @@ use jangada_storage::internal::{DiskFaultExt, ServerDiskError};
 use super::Supervisor;
 use super::hosts::Host;
 use crate::TraceKind;
-use crate::clock::LocalClock;
+use crate::messages::order::{OrderError, Servers};
 use crate::messages::{SetApplyDelay, Wake};
 use crate::network::AnyServer;
-use crate::order::{OrderError, Servers};
-use crate::record::RecorderExt;
+use crate::observe::record::RecorderExt;
+use crate::runtime::clock::LocalClock;
 
 impl Supervisor {
     pub(super) fn pause(&self, servers: &Servers) -> Result<(), OrderError> {

@@ -11,17 +11,17 @@ use jangada_storage::{Identity, StorageError};
 use uuid::Uuid;
 
 use super::Supervisor;
-use crate::clock::LocalClock;
-use crate::event::EventKind;
-use crate::foreign::{ForeignServer, SharedCore, new_core};
 use crate::messages::End;
+use crate::messages::order::{Order, OrderError, Servers};
 use crate::network::AnyServer;
-use crate::order::{Order, OrderError, Servers};
-use crate::random::{RngStream, seeded_rng};
-use crate::record::RecorderExt;
+use crate::observe::event::EventKind;
+use crate::observe::record::RecorderExt;
+use crate::observe::status::Condition;
+use crate::runtime::clock::LocalClock;
+use crate::runtime::random::{RngStream, seeded_rng};
+use crate::seam::disk::{MachineHome, SandboxHome};
+use crate::server::student::{ForeignServer, SharedCore, new_core};
 use crate::server::{Launch, launch};
-use crate::state_machine::{MachineHome, SandboxHome};
-use crate::status::Condition;
 
 /// The simulated host of a server: everything that survives when the server stops.
 pub(super) struct Host {

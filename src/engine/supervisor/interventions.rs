@@ -10,12 +10,12 @@ use jangada_museum::Bug;
 use jangada_raft::{RoleKind, ServerId};
 
 use super::Supervisor;
-use crate::clock::LocalClock;
-use crate::foreign::has_foreign_servers;
+use crate::messages::order::{Intervention, Meant, OrderError, Servers, TimerAction};
 use crate::messages::{BacksLease, ByHand};
 use crate::network::InFlight;
-use crate::order::{Intervention, Meant, OrderError, Servers, TimerAction};
-use crate::sandbox::VirtualTime;
+use crate::runtime::clock::LocalClock;
+use crate::runtime::virtual_time::VirtualTime;
+use crate::server::student::has_foreign_servers;
 use crate::{Recorder, StateMachine, TraceKind};
 
 /// Creates the state machine that a server starts with.

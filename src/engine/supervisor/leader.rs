@@ -5,8 +5,8 @@ use jangada_raft::{Change, ChangeRequest, ServerId};
 use tokio::sync::oneshot;
 
 use super::Supervisor;
+use crate::messages::order::{Order, OrderError};
 use crate::messages::{AdminCall, AdminRequest};
-use crate::order::{Order, OrderError};
 
 /// Receives the leader's response to an [`AdminRequest`].
 type Answer = oneshot::Receiver<Result<(), OrderError>>;

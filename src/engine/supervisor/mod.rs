@@ -31,16 +31,16 @@ use hosts::Host;
 pub(crate) use interventions::{Intervene, Staging};
 pub(crate) use reports::{GetLog, GetStates, GetStatus};
 
-use super::clock::Clock;
-use super::event::EventKind;
-use super::foreign::check_kind_of_servers;
-use super::machine::{StateMachineFactory, restorable_snapshot};
 use super::messages::{Campaign, End, SetTiming, TakeSnapshot};
 use super::network::Network;
-use super::order::{Meant, MeantExt, Order, OrderError, OrderExt, Servers};
-use super::record::{Recorder, RecorderExt};
 use super::server::SnapshotPolicy;
-use super::status::Condition;
+use crate::messages::order::{Meant, MeantExt, Order, OrderError, OrderExt, Servers};
+use crate::observe::event::EventKind;
+use crate::observe::record::{Recorder, RecorderExt};
+use crate::observe::status::Condition;
+use crate::runtime::clock::Clock;
+use crate::seam::machine::{StateMachineFactory, restorable_snapshot};
+use crate::server::student::check_kind_of_servers;
 
 /// The actor that creates the [`Server`](crate::Server)s of a sandbox, and executes each [`Order`]:
 /// it slows, pauses, isolates, crashes and restarts them.

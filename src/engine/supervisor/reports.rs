@@ -7,10 +7,10 @@ use jangada_raft::{Entry, Index, Payload, ServerId};
 
 use super::Supervisor;
 use super::hosts::Host;
+use crate::messages::order::OrderError;
 use crate::messages::{Inspect, Observe};
 use crate::network::AnyServer;
-use crate::order::OrderError;
-use crate::status::{
+use crate::observe::status::{
     ClusterStatus, ClusterStatusExt, Condition, LogLine, ServerStatus, ServerStatusExt,
 };
 

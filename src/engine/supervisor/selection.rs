@@ -4,8 +4,8 @@
 use jangada_raft::ServerId;
 
 use super::Supervisor;
+use crate::messages::order::{OrderError, Servers, ServersExt};
 use crate::network::AnyServer;
-use crate::order::{OrderError, Servers, ServersExt};
 
 impl Supervisor {
     /// Resolves `servers` to running ones. A named server that is down is an error; `all` skips it.

@@ -9,8 +9,8 @@ use easy_ext::ext;
 use jangada_files::internal::RefusalExt;
 use jangada_files::{Answer, Query, Refusal};
 use jangada_net::{Consistency, Request};
-use jangada_raft::Refusal::DiskFull;
 
+use super::session::is_disk_full;
 use super::{Client, ClientError, ClientResponse};
 use crate::client::NotDone;
 use crate::files::client::session::ClientSessionExt;
@@ -88,8 +88,4 @@ pub impl Client {
     async fn recall(&self) -> Option<Result<ClientResponse, ClientError>> {
         self.recall_by(Query::RecallKey(self.key?)).await
     }
-}
-
-pub(super) fn is_disk_full(reason: &NotDone) -> bool {
-    matches!(reason, NotDone::Refused { refusal: DiskFull, .. })
 }

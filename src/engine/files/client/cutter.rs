@@ -12,7 +12,19 @@ use jangada_files::CHUNK_BYTES;
 use jangada_files::internal::LARGE_CHUNK_BYTES;
 use tokio::time::Instant;
 
-use super::Source;
+/// Provides the content to load, chunk by chunk.
+pub trait Source {
+    /// Returns the next bytes, at most [`CHUNK_BYTES`]; `None` at the end.
+    fn next(&mut self) -> impl Future<Output = io::Result<Option<Bytes>>>;
+}
+
+/// Splits the bytes into chunks.
+impl Source for Bytes {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        let length = self.len().min(CHUNK_BYTES);
+        Ok((length > 0).then(|| self.split_to(length)))
+    }
+}
 
 /// The spare room before gathered bytes, in which the header of any command for a chunk fits.
 const HEADER_ROOM: usize = 128;

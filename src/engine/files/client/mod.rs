@@ -23,7 +23,6 @@ pub(crate) mod staged;
 mod tasks;
 mod tenure;
 mod upload;
-mod upload_window;
 pub(crate) mod write;
 
 use std::cell::{Cell, OnceCell};
@@ -40,7 +39,11 @@ use jangada_raft::{Index, MachineName, ServerId};
 use rand::Rng;
 use uuid::Uuid;
 
+use crate::client::upload_window::Permit;
+use crate::client::{Attempts, NotDone, Outcome, RequestError, Requester};
+use crate::files::client::session::ClientSessionExt;
 pub use acquire::LockRequest;
+pub use cutter::Source;
 pub use guard::Lock;
 pub use holders::Holder;
 use session::Serials;
@@ -48,11 +51,6 @@ pub use staged::Staged;
 use tasks::Twin;
 pub use tenure::{Loss, Renewal, Tenure};
 use upload::Abandoned;
-pub(crate) use upload_window::{Permit, UploadWindow};
-pub use write::Source;
-
-use crate::client::{Attempts, NotDone, Outcome, RequestError, Requester};
-use crate::files::client::session::ClientSessionExt;
 
 /// Returns what a response holds, which must be the answer that its command or query has.
 macro_rules! answer {

@@ -10,10 +10,10 @@ use jangada_files::internal::RefusalExt;
 use jangada_files::{Answer, Command, IdempotencyKey, Query, Refusal};
 use jangada_net::Request;
 use jangada_net::internal::lock;
+use jangada_raft::Refusal::DiskFull;
 use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
-use super::answers::is_disk_full;
 use super::cutter::Chunk;
 use super::{Client, ClientError, ClientResponse, decode};
 use crate::client::{ATTEMPT_TIMEOUT, NotDone};
@@ -249,4 +249,8 @@ impl Drop for Serial<'_> {
             open.remove(place);
         }
     }
+}
+
+pub(super) fn is_disk_full(reason: &NotDone) -> bool {
+    matches!(reason, NotDone::Refused { refusal: DiskFull, .. })
 }

@@ -15,9 +15,9 @@ use rand_chacha::ChaCha8Rng;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::{Client, Shared};
-use crate::background::Background;
-use crate::caller::{has_actor_system, has_local_set, has_own_clock};
 use crate::client::Requester;
+use crate::runtime::background::Background;
+use crate::runtime::current_thread::{has_actor_system, has_local_set, has_own_clock};
 
 /// Takes work to a twin: one job for each lock or upload. The twin ends when this is dropped, and
 /// its work is done.

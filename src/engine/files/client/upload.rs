@@ -13,8 +13,7 @@ use jangada_raft::{Refusal, Time};
 use tokio::task::{JoinHandle, LocalSet};
 use uuid::Uuid;
 
-use super::cutter::{Chunk, Cutter};
-use super::write::Source;
+use super::cutter::{Chunk, Cutter, Source};
 use super::{Client, ClientError, ClientExt, ClientResponse, Shared, Staged};
 use crate::client::NotDone;
 use crate::files::client::session::{ClientSessionExt, Data};

@@ -8,23 +8,9 @@ use easy_ext::ext;
 use jangada_files::{Answer, CHUNK_BYTES, Command, Query};
 use uuid::Uuid;
 
-use super::cutter::{Chunk, Cutter};
+use super::cutter::{Chunk, Cutter, Source};
 use super::{Client, ClientError, ClientExt, ClientResponse, Staged};
 use crate::files::client::staged::ClientStagedExt;
-
-/// Provides the content to load, chunk by chunk.
-pub trait Source {
-    /// Returns the next bytes, at most [`CHUNK_BYTES`]; `None` at the end.
-    fn next(&mut self) -> impl Future<Output = io::Result<Option<Bytes>>>;
-}
-
-/// Splits the bytes into chunks.
-impl Source for Bytes {
-    async fn next(&mut self) -> io::Result<Option<Bytes>> {
-        let length = self.len().min(CHUNK_BYTES);
-        Ok((length > 0).then(|| self.split_to(length)))
-    }
-}
 
 impl Client {
     /// Loads `size` bytes as a new file, which appears all at once or not at all. If there are more

@@ -13,7 +13,7 @@ use jangada_raft::{ChunkId, Index, Payload, Position, SnapshotMeta, Time};
 use jangada_storage::internal::{ChunkWalk, is_list, listed};
 use jangada_storage::{ChunkReader, ChunkWrite, Snapshot, Storage, StorageError};
 
-use crate::machine::{StateMachine, restorable_snapshot};
+use crate::seam::machine::{StateMachine, restorable_snapshot};
 
 /// Reads the chunks of a disk, and counts the lost ones as stored: a content that has one is then
 /// restored with its name.

@@ -10,8 +10,8 @@ use jangada_files::internal::renews;
 use jangada_net::Request;
 use jangada_raft::{RoleKind, Time};
 
-use crate::call::Call;
-use crate::clock::Clock;
+use crate::messages::call::Call;
+use crate::runtime::clock::Clock;
 
 /// The time between two proposals that consist of renewals alone.
 const INTERVAL: Duration = Duration::from_millis(50);

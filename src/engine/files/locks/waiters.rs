@@ -13,7 +13,7 @@ use jangada_files::{Answer, MAX_WAITERS, Refusal};
 use jangada_net::Response;
 use jangada_raft::{Index, Time};
 
-use crate::call::{Reply, answer};
+use crate::messages::call::{Reply, answer};
 
 /// The longest time for which an answer is held back. The client then asks again, with its place;
 /// one that has vanished does not.

@@ -5,7 +5,7 @@ use jangada_files::{Attributes, Span};
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::call::Call;
+use crate::messages::call::Call;
 use crate::{Client, EventKind};
 
 /// More than is worth two snapshots.
@@ -23,7 +23,8 @@ impl Host {
     fn new(hub: &Arc<Hub>, id: ServerId, voters: &[ServerId], scrub: Option<Duration>) -> Self {
         let identity = Identity { cluster: Uuid::from_u128(7), server: id };
         let founding = PersistentState::founding(Configuration::new(voters.iter().copied()));
-        let rng = crate::random::seeded_rng(1, &crate::random::RngStream::Client(0));
+        let rng =
+            crate::runtime::random::seeded_rng(1, &crate::runtime::random::RngStream::Client(0));
         Self::start(hub, id, ServerDisk::new(DiskKind::Simulated, identity, founding, rng), scrub)
     }
 

@@ -24,9 +24,9 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::*;
-use crate::call::Call;
 use crate::files::client::ClientExt;
 use crate::messages::SnapshotRequest;
+use crate::messages::call::Call;
 use crate::{
     ClientError, ClockKind, DisturbError, NotDone, Order, Servers, Source, StateMachine,
     StateRestorer, StateSnapshot, run,
@@ -467,7 +467,8 @@ fn scrubbing_finds_damage_to_every_list() {
     with_hub(async |hub| {
         let identity = Identity { cluster: Uuid::from_u128(7), server: VOTERS[0] };
         let founding = PersistentState::founding(Configuration::new(VOTERS));
-        let rng = crate::random::seeded_rng(1, &crate::random::RngStream::Client(0));
+        let rng =
+            crate::runtime::random::seeded_rng(1, &crate::runtime::random::RngStream::Client(0));
         let mut disk = ServerDisk::new(DiskKind::Simulated, identity, founding, rng);
         let at_level_3 = |it: &mut ReplicaOptions| {
             it.machine =

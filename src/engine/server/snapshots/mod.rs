@@ -15,6 +15,7 @@
 //! disk and lacks more than 8 MiB. During the transfer, the leader takes no new snapshot until its
 //! log reaches four times the usual size.
 
+pub(super) mod download;
 #[cfg(feature = "tcp")]
 pub(crate) mod lend;
 mod policy;
@@ -38,7 +39,7 @@ use replacement::Replacement;
 
 use super::{InputData, Server};
 use crate::messages::SnapshotReply;
-use crate::snapshot_transfer::SnapshotDownload;
+use download::SnapshotDownload;
 
 /// The pause after a snapshot that the state machine could not complete.
 const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(30);

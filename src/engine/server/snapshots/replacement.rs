@@ -24,11 +24,11 @@ use bytes::Bytes;
 use jangada_net::Audit;
 use jangada_raft::{ChunkId, Index, Position, ServerId, SnapshotPart, Time};
 
+use super::download::{BUSY_PATIENCE, SnapshotDownload, encode_page};
 use super::{FetchState, Snapshots};
 use crate::messages::SnapshotRequest;
 use crate::server::Server;
 use crate::server::repair::RETRY_AFTER;
-use crate::snapshot_transfer::{BUSY_PATIENCE, SnapshotDownload, encode_page};
 
 /// How long to wait for the next part of a snapshot before asking another server for its own.
 const PART_TIMEOUT: Duration = Duration::from_secs(3);

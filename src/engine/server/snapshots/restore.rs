@@ -8,9 +8,9 @@ use jangada_invariants::internal::Fact;
 use jangada_raft::{ChunkId, Index, SnapshotMeta};
 use jangada_storage::Snapshot;
 
-use crate::event::EventKind;
 use crate::messages::SnapshotRequest;
-use crate::record::RecorderExt;
+use crate::observe::event::EventKind;
+use crate::observe::record::RecorderExt;
 use crate::server::Server;
 
 impl Server {

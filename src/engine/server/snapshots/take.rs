@@ -10,9 +10,9 @@ use jangada_storage::Snapshot;
 use jangada_storage::internal::{is_list, listed};
 
 use super::{BuildState, FULL_PEER_INTERVAL, IDLE_AFTER, MAX_UNSYNCED, SaveState, Snapshots};
-use crate::event::EventKind;
 use crate::messages::SnapshotRequest;
-use crate::record::RecorderExt;
+use crate::observe::event::EventKind;
+use crate::observe::record::RecorderExt;
 use crate::server::{InputData, Server, SnapshotPolicy};
 
 impl Server {

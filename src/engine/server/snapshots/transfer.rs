@@ -5,9 +5,9 @@ use jangada_net::Attachment;
 use jangada_raft::{Input, InstallSnapshot, SnapshotPart, Time};
 use jangada_storage::Snapshot;
 
+use super::download::encode_page;
 use super::{MAX_UNSYNCED, may_contain};
 use crate::server::{InputData, Server};
-use crate::snapshot_transfer::encode_page;
 
 impl Server {
     /// Asks for missing parts while the disk keeps up. When there are none, tells the node, or

@@ -1,162 +1,428 @@
-//! This module is the interface to a state machine that may block, such as one that keeps its state
-//! on disk. The [`StateMachineActor`](super::StateMachineActor) decides what the state machine does
-//! next, and has a worker do it: on a thread of its own, or at once in a sandbox.
+//! Drives a state machine that keeps its state on disk. Entries and queries wait in the actor's
+//! bounded queues, and a worker runs one job at a time.
 //!
-//! The log and its snapshot still contain the whole state. The state machine's directory can
-//! therefore lag behind or be lost, and is committed only periodically.
+//! After a restart, the state machine may be ahead of the server's commit index, and even of its
+//! log. Everything it has applied was committed, so it can serve queries immediately. The server
+//! still sends all entries since its snapshot, and the driver advances `last_applied` past those
+//! that the state machine has already applied.
 
-mod home;
-mod resources;
-mod worker;
+mod queries;
+mod snapshots;
 
-use std::path::Path;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actix::prelude::{AsyncContext, Handler};
 use bytes::Bytes;
-use jangada_raft::{Entry, Index, Payload};
-use uuid::Uuid;
+use jangada_invariants::internal::{EntryDigest, Fact};
+use jangada_net::Response;
+use jangada_raft::{Entry, Index, Payload, RoleKind};
+use tokio::time::Instant;
 
-use super::Gate;
-pub(crate) use home::{MachineHome, Runner, SandboxHome};
-pub use resources::{Spawner, TemporaryFile, spawn_thread};
-pub(crate) use worker::{Job, Report, Worker};
+use super::{Base, Context, DIGEST_EVERY, Driver, StateMachineActor};
+use crate::messages::call::{Reply, answer};
+use crate::messages::{Applied, Apply, CheckState, Inspection, SnapshotReply};
+use crate::observe::record::RecorderExt;
+use crate::seam::disk::{Checkpoint, Job, MachineOpener, Report, Runner, Worker, fingerprint};
 
-/// Opens a machine on the thread that is going to use it. Errors, here and in [`OpenMachine`], are
-/// the reasons for which a server ends.
-pub trait MachineOpener: Send + Sync {
-    /// Opens the machine of a server of `cluster`, or creates an empty one.
-    fn open(&self, directory: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String>;
+/// The maximum number of entries or queries in one job. Jobs end at indexes that are multiples of
+/// this. A sandbox commits the state there, so that its monitor can compare the servers.
+const JOB_SIZE: u64 = DIGEST_EVERY;
+/// The state machine commits to disk this long after applying an entry, or after this many bytes of
+/// commands. This bounds the work that is repeated after a crash.
+const COMMIT_AFTER: (Duration, u64) = (Duration::from_secs(1), 16 << 20);
 
-    /// Creates a directory for a server of a sandbox, which is removed when it is dropped.
-    fn temporary_directory(&self) -> Result<Box<dyn AsRef<Path>>, String>;
+/// The maximum number of responses awaiting confirmation. Beyond it, the oldest is dropped, and its
+/// client retries.
+const MAX_UNCONFIRMED: usize = 4096;
 
-    /// Returns what keeps the server from serving until its machine is fit to, if anything does.
-    fn gate(&self) -> Option<Arc<dyn Gate>> {
-        None
+/// The driver of an on-disk state machine.
+pub(super) struct OnDisk {
+    pub(super) base: Base,
+    opener: Arc<dyn MachineOpener>,
+    /// The WebAssembly build has no on-disk state machines. This field lets the compiler omit their
+    /// code.
+    #[cfg(target_family = "wasm")]
+    _never: std::convert::Infallible,
+    runner: Option<Runner>,
+    /// Whether the worker waits for a job, and when it has begun the last one.
+    is_idle: bool,
+    job_began: Instant,
+    has_failed: bool,
+    /// The last entry that the state machine has applied.
+    at: Index,
+    /// The checkpoint that the state machine had when it was opened.
+    opened: Checkpoint,
+    /// The entries that the worker is applying, with their clients' reply channels.
+    applying: VecDeque<(Entry, Option<Reply>)>,
+    /// Replies that wait until other servers have confirmed them, by ascending index.
+    unconfirmed: VecDeque<(Reply, Response)>,
+    /// When the job that applies entries began, its size, and whether the server waits for it.
+    batch: Option<(Instant, usize, bool)>,
+    queries: queries::Queries,
+    /// Whether the injected delay before the next batch has elapsed.
+    has_waited: bool,
+    /// The bytes of the commands since the last commit.
+    uncommitted_bytes: u64,
+    has_commit_timer: bool,
+    is_commit_due: bool,
+    is_check_due: bool,
+    /// The round-robin position among entries, queries and snapshot chunks.
+    turn: usize,
+    snapshots: snapshots::Snapshots,
+}
+
+/// Handles a report from the worker thread.
+impl Handler<Report> for StateMachineActor {
+    type Result = ();
+
+    fn handle(&mut self, report: Report, ctx: &mut Context) {
+        if let Driver::OnDisk(disk) = &mut self.driver
+            && !disk.base.shared.has_ended()
+        {
+            disk.on_report(report, ctx);
+            disk.work(ctx);
+        }
     }
 }
 
-/// A machine on disk. It is dropped after any error but that of an export.
-pub trait OpenMachine {
-    /// Returns what was committed last.
-    fn checkpoint(&self) -> Checkpoint;
+impl Handler<CheckState> for StateMachineActor {
+    type Result = ();
 
-    /// Applies a committed command, like [`StateMachine::apply`](crate::StateMachine::apply).
-    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Bytes, String>;
-
-    /// Returns the session and the serial number of the request that the last `apply` carried out,
-    /// like [`StateMachine::last_executed`](crate::StateMachine::last_executed).
-    fn last_executed(&self) -> Option<(u64, u64)>;
-
-    /// Returns a hash that takes no time, and differs between servers that have answered
-    /// differently.
-    fn state_hash(&self) -> u64;
-
-    /// Returns a hash of the whole state as it is now, if it can have one. That may take long.
-    fn whole_hash(&self) -> Option<u64> {
-        None
+    fn handle(&mut self, _: CheckState, ctx: &mut Context) {
+        if let Driver::OnDisk(disk) = &mut self.driver {
+            disk.send_confirmed();
+            disk.is_check_due = true;
+            disk.work(ctx);
+        }
     }
-
-    /// Checks whether its state, which is that after this entry, is right. This is called between
-    /// two jobs, when `request_state_check` asks for it.
-    fn check_state(&mut self, _applied: Index) -> Result<(), String> {
-        Ok(())
-    }
-
-    /// Compares the state, which is that after this entry, with the one that it is to replace.
-    fn compare_rebuild(&mut self, _applied: Index) -> Result<Rebuild, String> {
-        Ok(Rebuild::Done)
-    }
-
-    /// Commits the state, which is that after this entry, and begins to hash its records.
-    fn begin_scan(&mut self, _applied: Index) -> Result<(), String> {
-        Ok(())
-    }
-
-    /// Hashes records for a few milliseconds. Returns their hash after the last one. An error ends
-    /// only the scan. Returns `None` if there is no scan, because the state was replaced.
-    fn continue_scan(&self) -> Option<Result<Option<u64>, String>> {
-        None
-    }
-
-    /// Records that the state differs from that of the other servers, so that the next start sets
-    /// it aside and builds another.
-    fn mark_diverged(&mut self) {}
-
-    /// Whether what it has applied may be made durable.
-    fn may_commit(&self) -> bool {
-        true
-    }
-
-    /// Is called before it is dropped, unless it has failed.
-    fn close(&mut self) {}
-
-    /// Returns the hash as a digest. The whole state can be read only after a commit, and one for
-    /// the sake of a look would change the run of a sandbox.
-    fn digest(&self) -> [u8; 32] {
-        blake3::hash(&self.state_hash().to_le_bytes()).into()
-    }
-
-    /// Answers a query, like [`StateMachine::query`](crate::StateMachine::query).
-    fn query(&self, query: &Bytes) -> Result<Bytes, String>;
-
-    /// Begins a [long query](super::MachineControls::is_long), which another thread completes.
-    fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String>;
-
-    /// Makes what was applied or imported durable, in one step with the checkpoint.
-    fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String>;
-
-    /// Returns the state, which has just been committed, unaffected by whatever follows.
-    fn export(&self) -> Result<ExportedChunks, String>;
-
-    /// Replaces the machine by an empty one.
-    fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String>;
-
-    /// Adds the next chunk of an export to a machine that was empty. Until the next commit, the
-    /// machine is empty when it is opened again.
-    fn import(&mut self, chunk: &Bytes) -> Result<(), String>;
 }
 
-/// Returns the answer to a query, without using the machine.
-pub type DetachedQuery = Box<dyn FnOnce() -> Bytes + Send>;
-
-/// How a state that is rebuilt from the log compares with the one that it is to replace.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Rebuild {
-    /// They are equal, or there is nothing to compare.
-    Done,
-    /// They can be compared after this entry.
-    Awaits(Index),
-    /// They differ after this entry.
-    Differs(Index),
-}
-
-/// The chunks of a snapshot, of at most 1 MiB each. An empty one says that another thread is still
-/// at work: the reader lets the machine go on, and asks again after [`EXPORT_PAUSE`].
-pub type ExportedChunks = Box<dyn Iterator<Item = Result<Bytes, String>>>;
-
-/// How long the reader of [`ExportedChunks`] waits after an empty chunk.
-pub const EXPORT_PAUSE: Duration = Duration::from_millis(10);
-
-/// How much of the log a machine has applied.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Checkpoint {
-    /// The last entry.
-    pub index: Index,
-    /// A hash of that entry, to recognise the log; `None` if the state came from a snapshot.
-    pub fingerprint: Option<u64>,
-}
-
-/// Returns the [fingerprint](Checkpoint::fingerprint) of an entry. It is stored, and so never
-/// changes.
-pub(crate) fn fingerprint(entry: &Entry) -> u64 {
-    let mut hasher = blake3::Hasher::new();
-    hasher.update(&entry.term.0.to_le_bytes());
-    if let Payload::Command(command) = &entry.payload {
-        hasher.update(command);
+impl OnDisk {
+    #[cfg(not(target_family = "wasm"))]
+    pub(super) fn new(base: Base, opener: Arc<dyn MachineOpener>) -> Self {
+        Self {
+            queries: queries::Queries::new(base.machine.controls()),
+            base,
+            opener,
+            runner: None,
+            is_idle: false,
+            job_began: Instant::now(),
+            has_failed: false,
+            at: Index(0),
+            opened: Checkpoint::default(),
+            applying: VecDeque::new(),
+            unconfirmed: VecDeque::new(),
+            batch: None,
+            has_waited: false,
+            uncommitted_bytes: 0,
+            has_commit_timer: false,
+            is_commit_due: false,
+            is_check_due: false,
+            turn: 0,
+            snapshots: snapshots::Snapshots::default(),
+        }
     }
-    let mut hash = [0; 8];
-    hasher.finalize_xof().fill(&mut hash);
-    u64::from_le_bytes(hash)
+
+    /// Runs `work` on this driver after `delay`.
+    fn run_later(
+        ctx: &mut Context,
+        delay: Duration,
+        work: impl FnOnce(&mut Self, &mut Context) + 'static,
+    ) {
+        ctx.run_later(delay, |actor, ctx| {
+            if let Driver::OnDisk(disk) = &mut actor.driver {
+                work(disk, ctx);
+            }
+        });
+    }
+
+    /// Opens the state machine in its directory, and starts its worker.
+    pub(super) fn open(&mut self, ctx: &mut Context) {
+        let (opener, cluster) = (Arc::clone(&self.opener), self.base.server.cluster);
+        let opened = match self.base.shared.machine_home() {
+            Some(home) => home.open(opener, cluster, ctx.address().recipient()),
+            None => {
+                Err("no directory is configured for it: call `Replica::keep_machine_in`".to_owned())
+            }
+        };
+        match opened {
+            Ok((runner, reports)) => {
+                self.runner = Some(runner);
+                reports.into_iter().for_each(|report| self.on_report(report, ctx));
+            }
+            Err(reason) => self.fail_machine(reason),
+        }
+    }
+
+    /// Marks a state that differs from that of the majority, so that a restart builds it again.
+    pub(super) fn mark_if_diverged(&self) {
+        if let Some(runner @ Runner::Thread(_)) = &self.runner
+            && self.base.shared.has_diverged()
+        {
+            runner.run(Job::MarkDiverged);
+        }
+    }
+
+    /// Reports a fatal state machine error, which stops the server. No further job starts.
+    fn fail_machine(&mut self, reason: String) {
+        (self.is_idle, self.has_failed) = (false, true);
+        self.base.server.snapshots.do_send(SnapshotReply::Failed(reason));
+    }
+
+    /// Gives the worker its next job, if it is idle and there is one.
+    pub(super) fn work(&mut self, ctx: &mut Context) {
+        while self.is_idle
+            && !self.base.shared.is_paused()
+            && !self.base.shared.has_ended()
+            && let Some(job) = self.next_job(ctx)
+            && let Some(runner) = self.runner.as_ref().filter(|_| self.is_idle)
+        {
+            (self.is_idle, self.job_began) = (false, Instant::now());
+            runner.run(job).into_iter().for_each(|report| self.on_report(report, ctx));
+        }
+    }
+
+    fn next_job(&mut self, ctx: &mut Context) -> Option<Job> {
+        let job = self.restore_job();
+        if self.snapshots.is_restoring() {
+            // The gate is blocking the restore, and only a state check can change that.
+            let checks = self.snapshots.is_held() && std::mem::take(&mut self.is_check_due);
+            return if checks { Some(Job::CheckState) } else { job };
+        }
+        self.pass_applied();
+        if std::mem::take(&mut self.is_commit_due) {
+            return Some(Job::Commit);
+        }
+        if std::mem::take(&mut self.is_check_due) {
+            return Some(Job::CheckState);
+        }
+        (0..3).find_map(|_| {
+            self.turn = (self.turn + 1) % 3;
+            match self.turn {
+                0 => self.apply_job(ctx),
+                1 => self.query_job(),
+                _ => self.export_job(),
+            }
+        })
+    }
+
+    /// Takes the entries up to `last` out of the first batch in the queue, if it has any.
+    fn take_entries(&mut self, last: Index) -> Option<Apply> {
+        let rest = self.base.queue.front_mut().filter(|batch| batch.first <= last)?;
+        let (first, all) = (rest.first, rest.entries.len());
+        let count = (last.next() - first) as usize;
+        if count >= all {
+            return self.base.queue.pop_front();
+        }
+        let entries = rest.entries.slice(0, count);
+        (rest.first, rest.entries) = (last.next(), rest.entries.slice(count, all));
+        let awaited = rest.replies.partition_point(|(index, _)| *index <= last);
+        Some(Apply {
+            first,
+            entries,
+            replies: rest.replies.drain(..awaited).collect(),
+            report: false,
+        })
+    }
+
+    /// Skips the entries that the state machine has already applied, and checks that they match the
+    /// log.
+    fn pass_applied(&mut self) {
+        while let Some(Apply { first, entries, report, .. }) = self.take_entries(self.at) {
+            let Some(last) = entries.last() else { continue };
+            let (index, opened) = (Index(first.0 + entries.len() as u64 - 1), self.opened);
+            let differs = index == opened.index
+                && opened.fingerprint.is_some_and(|it| it != fingerprint(last));
+            // A leader has all committed entries before it appends any. So an entry from its
+            // current term cannot have been applied before the restart.
+            let is_new = index <= opened.index
+                && self.base.shared.role() == Some((RoleKind::Leader, last.term));
+            if differs || is_new {
+                return self.fail_machine(format!(
+                    "it has applied another log than this server's, up to entry {}. Remove \
+                     the state machine's directory (`machine/` in a node's data directory) and \
+                     restart, to rebuild the state from the log",
+                    opened.index
+                ));
+            }
+            self.reach(index);
+            if report {
+                self.base.server.applied.do_send(Applied);
+            }
+        }
+    }
+
+    /// Advances `last_applied` to an entry that the state machine has already applied.
+    fn reach(&mut self, index: Index) {
+        self.base.shared.set_applied(index);
+        if index == self.at && self.base.recorder.has_monitor() {
+            let (server, digest) = (self.base.server.id, self.digest());
+            self.base.recorder.report(&Fact::Restored { server, index, digest });
+        }
+    }
+
+    fn apply_job(&mut self, ctx: &mut Context) -> Option<Job> {
+        let delay =
+            self.base.apply_delay.filter(|_| !self.base.busy && !self.base.queue.is_empty())?;
+        if !delay.is_zero() && !std::mem::take(&mut self.has_waited) {
+            self.base.busy = true;
+            Self::run_later(ctx, delay, |this, ctx| {
+                (this.base.busy, this.has_waited) = (false, true);
+                this.work(ctx);
+            });
+            return None;
+        }
+        let last = Index(self.at.next().0.next_multiple_of(JOB_SIZE));
+        let last = self.first_held_back().map_or(last, |held| last.min(held.previous()));
+        let Apply { first, entries, replies, report } = self.take_entries(last)?;
+        let mut replies = replies.into_iter().peekable();
+        for (index, entry) in (first.0..).map(Index).zip(entries.iter()) {
+            let reply = replies.next_if(|(awaited, _)| *awaited == index);
+            self.applying.push_back((entry.clone(), reply.map(|(_, reply)| reply)));
+        }
+        self.batch = Some((Instant::now(), entries.len(), report));
+        Some(Job::Apply(entries))
+    }
+
+    /// Returns the first command of the next batch that the gate does not let the state machine
+    /// apply yet.
+    fn first_held_back(&self) -> Option<Index> {
+        let (limit, batch) =
+            (self.base.shared.closed_gate()?.applies_up_to(), self.base.queue.front()?);
+        let mut entries = (batch.first.0..).map(Index).zip(batch.entries.iter());
+        let held =
+            entries.find(|(at, it)| *at > limit && matches!(it.payload, Payload::Command(_)));
+        held.map(|(index, _)| index)
+    }
+
+    fn on_report(&mut self, report: Report, ctx: &mut Context) {
+        match report {
+            Report::Opened(checkpoint, hash) => {
+                self.base.shared.record_state_hash(checkpoint.index, hash);
+                (self.opened, self.at) = (checkpoint, checkpoint.index);
+                if checkpoint.index > Index(0) {
+                    log::info!(
+                        "{}: opened the state machine, which has applied up to entry {}",
+                        self.base.server.id,
+                        self.at
+                    );
+                }
+            }
+            Report::Applied { answer, request, hash } => self.on_applied(answer, request, hash),
+            Report::Answered(output) => self.queries.answer_next(output, self.at),
+            Report::Detached(query) => self.run_detached(query, ctx),
+            Report::AnsweredLong(number, output) => self.queries.answer_long(number, output),
+            Report::Committed => {
+                self.uncommitted_bytes = 0;
+                if let Some(digest) = self.digest() {
+                    let (server, index) = (self.base.server.id, self.at);
+                    self.base.recorder.report(&Fact::Digest { server, index, digest });
+                }
+            }
+            Report::Exporting => self.begin_export(),
+            // A node keeps serving from its log. Elsewhere, the failure is what a test looks for.
+            Report::ExportFailed(_) if self.base.shared.has_gate() => {
+                self.base.server.snapshots.do_send(SnapshotReply::Refused);
+            }
+            Report::Chunk(chunk) => {
+                // The state check lets `jangada-node` record its type information before the
+                // snapshot completes.
+                self.is_check_due |= self.base.shared.has_gate();
+                self.send_chunk(chunk);
+            }
+            Report::NoChunkYet => self.ask_again_later(ctx),
+            Report::Imported(index, hash) => {
+                self.base.shared.record_state_hash(index, hash);
+                self.on_imported(index);
+            }
+            Report::Idle => {
+                self.is_idle = !self.has_failed;
+                self.requeue_unanswered();
+                self.finish_batch(ctx);
+                self.base.schedule_alarm(ctx);
+                self.base.release_polls();
+            }
+            Report::Failed(reason) | Report::ExportFailed(reason) => self.fail_machine(reason),
+            Report::Panicked(message) => panic!("{message}"),
+        }
+    }
+
+    fn on_applied(&mut self, output: Bytes, request: Option<(u64, u64)>, hash: u64) {
+        let Some((entry, reply)) = self.applying.pop_front() else { return };
+        let (server, index) = (self.base.server.id, self.at.next());
+        self.at = index;
+        self.uncommitted_bytes += entry.bytes();
+        // The server may have started restoring a snapshot since this job began.
+        if !self.snapshots.is_restoring() {
+            self.base.shared.set_applied(index);
+        }
+        self.base.shared.record_state_hash(index, hash);
+        if let Payload::Command(command) = &entry.payload
+            && matches!(self.base.shared.role(), Some((RoleKind::Leader, _)))
+            && self.base.recorder.records_commands()
+        {
+            self.base.record_command(index, self.base.machine.describe(command), &output);
+        }
+        if self.base.recorder.has_monitor() {
+            let (entry, answer) = (EntryDigest::of(&entry), &output);
+            self.base.recorder.report(&Fact::Applied { server, index, entry, answer, request });
+        }
+        if let Some(reply) = reply {
+            if self.unconfirmed.len() == MAX_UNCONFIRMED {
+                self.unconfirmed.pop_front();
+            }
+            self.unconfirmed.push_back((reply, Response { index, answer: output }));
+            self.send_confirmed();
+        }
+    }
+
+    /// Sends the replies that the gate does not hold back.
+    fn send_confirmed(&mut self) {
+        let confirmed = self.base.shared.confirmed();
+        let count = self.unconfirmed.partition_point(|(_, it)| it.index <= confirmed);
+        for (reply, response) in self.unconfirmed.drain(..count) {
+            self.base
+                .recorder
+                .report(&Fact::Answered { server: self.base.server.id, index: response.index });
+            answer(reply, Ok(response));
+        }
+    }
+
+    /// After an apply job, requests more entries and schedules a commit to disk.
+    fn finish_batch(&mut self, ctx: &mut Context) {
+        let Some((began, count, report)) = self.batch.take() else { return };
+        if let Some(metrics) = self.base.recorder.metrics() {
+            metrics.record_applied(count, began.elapsed());
+        }
+        if report {
+            self.base.server.applied.do_send(Applied);
+        }
+        let is_inline = matches!(self.runner, Some(Runner::Inline(_)));
+        self.is_commit_due |= self.uncommitted_bytes >= COMMIT_AFTER.1
+            || is_inline && self.at.0.is_multiple_of(JOB_SIZE);
+        if !std::mem::replace(&mut self.has_commit_timer, true) {
+            Self::run_later(ctx, COMMIT_AFTER.0, |this, ctx| {
+                (this.has_commit_timer, this.is_commit_due) = (false, true);
+                this.work(ctx);
+            });
+        }
+    }
+
+    /// Returns the digest of the whole state for a monitor, if all of it is committed.
+    fn digest(&self) -> Option<[u8; 32]> {
+        let runner = self.runner.as_ref().filter(|_| self.base.recorder.has_monitor())?;
+        runner.look(Worker::export_digest)?
+    }
+
+    pub(super) fn inspect(&self) -> Inspection {
+        let seen = self.runner.as_ref().and_then(|it| it.look(Worker::inspect));
+        seen.unwrap_or(Inspection { applied: Index(0), digest: [0; 32] })
+    }
+
+    pub(super) fn peek(&self, query: &Bytes) -> (Index, Bytes) {
+        let seen = self.runner.as_ref().and_then(|it| it.look(|worker| worker.peek(query)));
+        seen.unwrap_or_default()
+    }
 }

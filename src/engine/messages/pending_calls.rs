@@ -1,0 +1,61 @@
+//! Matches the responses that arrive from other processes with the calls that wait for them. Each
+//! call is sent with a number, and its response carries the same number.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use jangada_net::internal::lock;
+use jangada_net::{CallError, Response};
+use jangada_raft::{Refusal, ServerId};
+
+use crate::messages::call::{Call, Reply, answer};
+use crate::messages::peer_transport::PeerTransport;
+
+/// The calls of this process that other servers have not answered yet, by number.
+#[derive(Debug)]
+pub(crate) struct PendingCalls {
+    calls: Mutex<BTreeMap<u64, Reply>>,
+    next: AtomicU64,
+}
+
+/// Most calls that may wait.
+const MAX_PENDING_CALLS: usize = 1 << 17;
+
+impl PendingCalls {
+    /// Creates an empty table, whose calls are numbered from `first`.
+    pub(crate) fn new(first: u64) -> Self {
+        Self { calls: Mutex::default(), next: AtomicU64::new(first) }
+    }
+
+    pub(crate) fn send(&self, transport: &dyn PeerTransport, to: ServerId, call: Call) {
+        let Call { request, reply } = call;
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        let mut calls = lock(&self.calls);
+        if calls.len() >= MAX_PENDING_CALLS {
+            drop(calls);
+            return answer(reply, Err(CallError::Refused(Refusal::Busy)));
+        }
+        // Inserted first, because the answer may come at once.
+        calls.insert(number, reply);
+        drop(calls);
+        if let Err(error) = transport.call(to, number, request) {
+            self.complete(number, Err(error));
+        }
+    }
+
+    /// Passes on the outcome of a call. If nobody waits for this number, it belongs to an earlier
+    /// incarnation, and is ignored.
+    pub(crate) fn complete(&self, number: u64, result: Result<Response, CallError>) {
+        let waiting = lock(&self.calls).remove(&number);
+        if let Some(reply) = waiting {
+            answer(reply, result);
+        }
+    }
+
+    /// Returns how many calls are waiting.
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
+        lock(&self.calls).len()
+    }
+}

@@ -1,0 +1,457 @@
+//! The [`Recorder`] is where all actors report what they do. It keeps the latest events, calls
+//! those who watch them, writes the trace of the run, and passes every fact to the monitor that
+//! checks Raft's invariants.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::io::Write;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use easy_ext::ext;
+use jangada_files::FileStore;
+use jangada_invariants::internal::{Fact, LockFact, Monitor};
+use jangada_invariants::{Property, Violation};
+use jangada_raft::{Entries, Index, Message, RequestVoteReply, RoleKind, ServerId, Time};
+
+use super::chronicle::Chronicle;
+use crate::runtime::clock::Clock;
+use crate::runtime::panic::last_panic_message;
+use crate::server::student::has_foreign_servers;
+use crate::{Event, EventKind, MetricsSink, TraceEvent, TraceKind};
+
+/// Keeps the latest events, calls the watchers, writes the trace and informs the monitor.
+#[derive(Clone)]
+pub struct Recorder {
+    record: Rc<RefCell<Record>>,
+    monitor: Option<Rc<RefCell<Monitor>>>,
+    metrics: Option<Rc<dyn MetricsSink>>,
+}
+
+type Watcher<T> = Box<dyn FnMut(&T)>;
+type CommandWatcher = Box<dyn FnMut(Index, &Bytes, &[u8], &FileStore)>;
+type EntryWatcher = Box<dyn FnMut(Index, &Entries)>;
+type FactWatcher = Box<dyn FnMut(Time, &Fact<'_>)>;
+
+struct Record {
+    clock: Clock,
+    events: VecDeque<Event>,
+    watchers: Vec<Watcher<Event>>,
+    trace: Option<Box<dyn Write>>,
+    trace_watchers: Vec<Watcher<TraceEvent>>,
+    fact_watcher: Option<FactWatcher>,
+    command_watcher: Option<CommandWatcher>,
+    entry_watcher: Option<EntryWatcher>,
+    /// Whether applied commands are recorded, and votes.
+    commands: bool,
+    /// The latest votes and refusals.
+    votes: VecDeque<TraceEvent>,
+    /// The first violation of each property, oldest first.
+    violations: Vec<(Time, Violation)>,
+    chronicle: Chronicle,
+    /// The latest lines of debug output of foreign servers.
+    output: VecDeque<(Time, ServerId, String)>,
+}
+
+/// Held by an actor. If a panic ends the actor, this records it; nobody else would notice.
+pub(crate) struct PanicGuard {
+    server: ServerId,
+    recorder: Recorder,
+}
+
+/// Most events that are kept, and most votes; beyond it, older ones are dropped.
+const MAX_EVENTS: usize = 10_000;
+/// Most lines of debug output that are kept, and most characters of each.
+const MAX_OUTPUT_LINES: usize = 200;
+const MAX_OUTPUT_WIDTH: usize = 500;
+
+impl Recorder {
+    /// Returns the recorder with a sink for metrics.
+    pub(crate) fn with_metrics(self, metrics: Option<Rc<dyn MetricsSink>>) -> Self {
+        Self { metrics, ..self }
+    }
+
+    pub(crate) fn metrics(&self) -> Option<&dyn MetricsSink> {
+        self.metrics.as_deref()
+    }
+
+    /// Returns the latest `count` events, oldest first.
+    pub fn latest(&self, count: usize) -> Vec<Event> {
+        let record = self.record.borrow();
+        let skip = record.events.len().saturating_sub(count);
+        record.events.iter().skip(skip).cloned().collect()
+    }
+
+    /// Calls `watcher` with every event from now on.
+    ///
+    /// # Panics
+    /// When an event is recorded, if the watcher itself uses the recorder or the sandbox: neither
+    /// can answer before the watcher returns. It may spawn a task that does.
+    pub fn watch(&self, watcher: impl FnMut(&Event) + 'static) {
+        self.record.borrow_mut().watchers.push(Box::new(watcher));
+    }
+
+    /// Calls `watcher` with every line of the trace from now on, whether or not it is written.
+    ///
+    /// # Panics
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Self::watch).
+    pub fn watch_trace(&self, watcher: impl FnMut(&TraceEvent) + 'static) {
+        self.record.borrow_mut().trace_watchers.push(Box::new(watcher));
+    }
+
+    pub(crate) fn report_command(&self, at: Index, command: &Bytes, answer: &[u8], to: &FileStore) {
+        if let Some(watcher) = &mut self.record.borrow_mut().command_watcher {
+            watcher(at, command, answer, to);
+        }
+    }
+
+    pub(crate) fn report_committed(&self, first: Index, entries: &Entries) {
+        if let Some(watcher) = &mut self.record.borrow_mut().entry_watcher {
+            watcher(first, entries);
+        }
+    }
+
+    /// Records the answer to a candidate, if applied commands are recorded. Granted pre-votes are
+    /// left out: without a quorum there is no end of them, and they explain nothing.
+    pub(crate) fn record_vote(&self, from: ServerId, to: ServerId, reply: &RequestVoteReply) {
+        let record = &mut *self.record.borrow_mut();
+        if !record.commands || (reply.pre_vote && reply.vote.is_ok()) {
+            return;
+        }
+        if record.votes.len() == MAX_EVENTS {
+            record.votes.pop_front();
+        }
+        // A message has a number in a trace. No other line refers to this one.
+        let sent = TraceKind::Sent { from, to, number: 0, message: Message::from(*reply) };
+        record.votes.push_back(TraceEvent::new(record.clock.now(), sent));
+    }
+
+    pub(crate) fn record_output(&self, server: ServerId, text: &str) {
+        let Record { output, clock, .. } = &mut *self.record.borrow_mut();
+        for line in text.lines() {
+            output.push_back((clock.now(), server, line.chars().take(MAX_OUTPUT_WIDTH).collect()));
+        }
+        output.drain(..output.len().saturating_sub(MAX_OUTPUT_LINES));
+    }
+
+    /// Records a violation that the monitor cannot see.
+    pub(crate) fn record_violation(&self, violation: Violation) {
+        self.record.borrow_mut().add_violation(violation);
+    }
+
+    pub(crate) fn has_monitor(&self) -> bool {
+        self.monitor.is_some()
+    }
+
+    /// Reports the rate of a server's clock to the monitor, which allows for it in times to live.
+    pub(crate) fn report_clock_rate(&self, server: ServerId, rate: f64) {
+        self.report_lock(&LockFact::ClockRate { server, rate });
+    }
+
+    /// Reports to the monitor that a server's clock has jumped forward.
+    pub(crate) fn report_clock_jump(&self, by: Duration) {
+        self.report_lock(&LockFact::ClockJump { by });
+    }
+
+    /// Reports to the monitor how much a server uses of something that is limited.
+    pub(crate) fn report_usage(
+        &self,
+        server: ServerId,
+        what: &'static str,
+        count: usize,
+        limit: usize,
+    ) {
+        let (count, limit) = (count as u64, limit as u64);
+        self.report(&Fact::ResourceUsage { server, what, count, limit });
+    }
+
+    /// Not inlined, so that without a monitor the caller does no work for the fact.
+    #[inline(never)]
+    fn report_to_monitor(&self, fact: &Fact<'_>) {
+        if let Record { fact_watcher: Some(watcher), clock, .. } = &mut *self.record.borrow_mut() {
+            watcher(clock.now(), fact);
+        }
+        self.record.borrow_mut().chronicle.observe(fact);
+        if let Some(monitor) = &self.monitor
+            && let Err(violation) = monitor.borrow_mut().observe(fact)
+        {
+            let record = &mut *self.record.borrow_mut();
+            // The monitor drops a fact that it rejects. A student must not be blamed for what
+            // follows from that, but two leaders of a term are real.
+            let is_sequel = has_foreign_servers()
+                && violation.property != Property::ElectionSafety
+                && record.violations.iter().any(|(_, it)| it.property != Property::Figure2);
+            if !is_sequel {
+                record.add_violation(violation);
+            }
+        }
+    }
+
+    /// Returns a guard for an actor, which records its panic as a violation.
+    pub(crate) fn panic_guard(&self, server: ServerId) -> PanicGuard {
+        PanicGuard { server, recorder: self.clone() }
+    }
+
+    pub(crate) fn records_commands(&self) -> bool {
+        self.record.borrow().commands
+    }
+
+    /// Adds a line to the trace, if there is one.
+    #[inline]
+    pub(crate) fn trace(&self, line: impl FnOnce() -> TraceKind) {
+        let record = &mut *self.record.borrow_mut();
+        // Reading the clock takes longer than everything else here.
+        if record.has_trace() {
+            let now = record.clock.now();
+            record.trace(&TraceEvent::new(now, line()));
+        }
+    }
+}
+
+/// The methods of [`Recorder`] that are for the other crates, and not for programs.
+#[ext(RecorderExt)]
+pub impl Recorder {
+    /// Creates a recorder that has no events and no watchers yet.
+    fn new(
+        clock: Clock,
+        commands: bool,
+        trace: Option<Box<dyn Write>>,
+        monitor: Option<Monitor>,
+    ) -> Self {
+        let record = Record {
+            clock,
+            events: VecDeque::new(),
+            watchers: Vec::new(),
+            trace,
+            trace_watchers: Vec::new(),
+            fact_watcher: None,
+            command_watcher: None,
+            entry_watcher: None,
+            commands,
+            votes: VecDeque::new(),
+            violations: Vec::new(),
+            chronicle: Chronicle::default(),
+            output: VecDeque::new(),
+        };
+        Self {
+            record: Rc::new(RefCell::new(record)),
+            monitor: monitor.map(|monitor| Rc::new(RefCell::new(monitor))),
+            metrics: None,
+        }
+    }
+
+    /// Calls `watcher` with everything that the monitor is told from now on, in place of an earlier
+    /// one.
+    ///
+    /// # Panics
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Recorder::watch).
+    fn watch_facts(&self, watcher: impl FnMut(Time, &Fact<'_>) + 'static) {
+        self.record.borrow_mut().fact_watcher = Some(Box::new(watcher));
+    }
+
+    /// Calls `watcher` with every command that a monitored server applies from now on, its answer,
+    /// and the store after it, in place of an earlier one.
+    ///
+    /// # Panics
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Recorder::watch).
+    fn watch_commands(&self, watcher: impl FnMut(Index, &Bytes, &[u8], &FileStore) + 'static) {
+        self.record.borrow_mut().command_watcher = Some(Box::new(watcher));
+    }
+
+    /// Calls `watcher` with the committed entries that any server hands to its state machine from
+    /// now on, and the index of the first, in place of an earlier one.
+    ///
+    /// # Panics
+    /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Recorder::watch).
+    fn watch_committed(&self, watcher: impl FnMut(Index, &Entries) + 'static) {
+        self.record.borrow_mut().entry_watcher = Some(Box::new(watcher));
+    }
+
+    /// Returns the clock that times the events.
+    fn clock(&self) -> Clock {
+        self.record.borrow().clock
+    }
+
+    /// Records that an event happens now.
+    fn record(&self, kind: EventKind) {
+        let lost = kind.server_with_loss().filter(|_| self.has_monitor());
+        let lost = lost.map(|server| (server, kind.to_string()));
+        self.record.borrow_mut().add(kind);
+        if let Some((server, how)) = lost {
+            self.report(&Fact::Lost { server, how: &how });
+        }
+    }
+
+    /// Returns the latest lines that foreign servers have printed, oldest first.
+    fn output(&self) -> Vec<(Time, ServerId, String)> {
+        self.record.borrow().output.iter().cloned().collect()
+    }
+
+    /// Returns the latest votes and refusals, oldest first.
+    fn votes(&self) -> Vec<TraceEvent> {
+        self.record.borrow().votes.iter().cloned().collect()
+    }
+
+    /// Reports a fact to the monitor, if there is one.
+    #[inline]
+    fn report(&self, fact: &Fact<'_>) {
+        if self.monitor.is_some() {
+            self.report_to_monitor(fact);
+        }
+    }
+
+    /// Reports a fact about locks to the monitor, if there is one.
+    fn report_lock(&self, fact: &LockFact<'_>) {
+        if let Some(monitor) = &self.monitor
+            && let Err(violation) = monitor.borrow_mut().observe_lock(self.clock().now(), fact)
+        {
+            self.record.borrow_mut().add_violation(violation);
+        }
+    }
+
+    /// Returns the first violation of an invariant.
+    fn violation(&self) -> Option<Violation> {
+        self.record.borrow().violations.first().map(|(_, violation)| violation.clone())
+    }
+
+    /// Returns the first violation of each property, oldest first. The later ones may follow from
+    /// the first.
+    fn violations(&self) -> Vec<Violation> {
+        self.timed_violations().into_iter().map(|(_, violation)| violation).collect()
+    }
+
+    /// Returns the [violations](Self::violations), with the time of each.
+    fn timed_violations(&self) -> Vec<(Time, Violation)> {
+        self.record.borrow().violations.clone()
+    }
+
+    /// Looks at what has become of entries and elections; `None` without a monitor.
+    fn chronicle<T>(&self, look: impl FnOnce(&Chronicle) -> T) -> Option<T> {
+        self.has_monitor().then(|| look(&self.record.borrow().chronicle))
+    }
+}
+
+impl Record {
+    fn add(&mut self, kind: EventKind) {
+        let event = Event { at: self.clock.now(), kind };
+        if self.has_trace() {
+            self.trace(&TraceEvent::from(&event));
+        }
+        for watcher in &mut self.watchers {
+            watcher(&event);
+        }
+        if self.events.len() == MAX_EVENTS {
+            // Without a quorum, servers ask for pre-votes for as long as that lasts, and a busy
+            // server takes snapshots all day. Each of these events replaces the previous one like
+            // it. For any other event, a command is dropped, because clients send those all day,
+            // too. Otherwise they would evict the events that show how an outage began, and who
+            // leads.
+            let same = match event.kind {
+                EventKind::Became { role: RoleKind::PreCandidate, .. } => {
+                    self.events.iter().rposition(|it| it.kind == event.kind)
+                }
+                EventKind::Snapshotted { server: own, .. } => self.events.iter().rposition(
+                    |it| matches!(it.kind, EventKind::Snapshotted { server, .. } if server == own),
+                ),
+                _ => None,
+            };
+            let command = |it: &Event| matches!(it.kind, EventKind::Applied { .. });
+            let dropped = same.or_else(|| self.events.iter().position(command));
+            self.events.remove(dropped.unwrap_or(0));
+        }
+        self.events.push_back(event);
+    }
+
+    fn add_violation(&mut self, violation: Violation) {
+        if self.violations.iter().any(|(_, known)| known.property == violation.property) {
+            return;
+        }
+        self.violations.push((self.clock.now(), violation.clone()));
+        if self.violations.len() == 1 {
+            self.add(EventKind::Violated(violation));
+        }
+    }
+
+    fn has_trace(&self) -> bool {
+        self.trace.is_some() || !self.trace_watchers.is_empty()
+    }
+
+    fn trace(&mut self, event: &TraceEvent) {
+        for watcher in &mut self.trace_watchers {
+            watcher(event);
+        }
+        if let Some(trace) = &mut self.trace
+            && let Err(error) = writeln!(trace, "{event}")
+        {
+            log::error!("cannot write the trace, so it will be incomplete: {error}");
+            self.trace = None;
+        }
+    }
+}
+
+impl Drop for PanicGuard {
+    fn drop(&mut self) {
+        // A panic in the middle of recording cannot be recorded.
+        if std::thread::panicking()
+            && let Ok(mut record) = self.recorder.record.try_borrow_mut()
+        {
+            let text = format!("{} panicked: {}", self.server, last_panic_message());
+            record.add_violation(Violation { property: Property::Assertion, text });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jangada_raft::{Position, RoleChangeReason, Term};
+    use jangada_storage::StorageError;
+
+    use super::*;
+    use crate::runtime::clock::ClockExt;
+
+    #[test]
+    fn loss_without_a_fault_of_the_disk_is_a_violation() {
+        let server = ServerId(1);
+        let monitor = Monitor::new([server]);
+        let recorder = Recorder::new(Clock::start(), false, None, Some(monitor));
+        let error = StorageError::Backlog { bytes: 2, limit: 1 };
+        recorder.record(EventKind::Failed { server, error });
+        assert_eq!(recorder.violation(), None);
+        recorder.record(EventKind::Diverged { server, index: Index(7) });
+        let violation = recorder.violation().expect("a violation");
+        assert_eq!(violation.property, Property::StableStorage);
+    }
+
+    /// Somebody may ask hours later why there is no leader.
+    #[test]
+    fn repeated_events_do_not_evict_older_ones() {
+        let server = ServerId(3);
+        let stands = |why| {
+            let (role, term) = (RoleKind::PreCandidate, Term(1));
+            EventKind::Became { server, role, term, leader: None, why }
+        };
+        let takes_snapshot = |index| {
+            let last_included = Position::new(Term(1), Index(index));
+            EventKind::Snapshotted { server, last_included }
+        };
+        let stands_again = |_: u64| stands(RoleChangeReason::ElectionTimeout);
+        let applies = |index| {
+            let command = "append notes.txt +1 B".to_owned();
+            EventKind::Applied { server, index: Index(index), command }
+        };
+        let events: [&dyn Fn(u64) -> EventKind; 3] = [&stands_again, &takes_snapshot, &applies];
+        for repeated in events {
+            let recorder = Recorder::new(Clock::start(), false, None, None);
+            recorder.record(stands(RoleChangeReason::LeaderEnded));
+            (1..=2 * MAX_EVENTS as u64).for_each(|index| recorder.record(repeated(index)));
+            let events = recorder.latest(usize::MAX);
+            let oldest = &stands(RoleChangeReason::LeaderEnded);
+            assert_eq!((events.len(), &events[0].kind), (MAX_EVENTS, oldest));
+            // Nor do they evict the latest command.
+            recorder.record(applies(0));
+            recorder.record(repeated(1));
+            assert_eq!(recorder.latest(2)[0].kind, applies(0));
+        }
+    }
+}

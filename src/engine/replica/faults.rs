@@ -1,0 +1,104 @@
+//! This module injects faults into a server that has its own process. It carries out those orders
+//! of a sandbox that affect links, timings and the state machine.
+//!
+//! A link's rule applies where messages are sent, so an order only changes the links from this
+//! server. To cut two servers off from each other, give the order to both.
+
+use jangada_raft::ServerId;
+
+use super::{ClusterView, Replica, ReplicaExt};
+use crate::messages::order::{Order, OrderError, OrderExt, Servers, ServersExt};
+use crate::messages::{Campaign, SetApplyDelay, SetTiming};
+use crate::observe::event::EventKind;
+use crate::observe::record::RecorderExt;
+
+/// Why a fault was not injected. Nothing was changed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DisturbError {
+    /// The order does not apply to a server in its own process.
+    #[error(
+        "a server process takes only commands about links (`partition`, `cut`, `delay`, `loss`, \
+         `duplicate`, `reorder`, `speed`, `heal`), timings (`election-timeout`, `heartbeat`), its \
+         state machine (`apply`) and elections (`timeout`); for other faults, act on the process \
+         itself: kill it, suspend it, or fill its disk"
+    )]
+    NotSupported,
+    /// Leases rely on all servers having the same election timeouts.
+    #[error(
+        "`election-timeout` cannot be changed while leases are on: a leader that does not know of \
+         the change yet could serve stale reads from its lease. Start all servers without `leases` \
+         to change it"
+    )]
+    Leases,
+    /// The order is for the leader, and none is known.
+    #[error("this server knows no leader at the moment; retry after the election")]
+    NoLeader,
+    /// The order is invalid, in a sandbox as well.
+    #[error(transparent)]
+    Order(#[from] OrderError),
+}
+
+impl Replica {
+    /// Carries out what an order says about this server and the links from it.
+    ///
+    /// # Errors
+    /// If the order does not apply here, or cannot be carried out.
+    pub fn disturb(&self, order: &Order) -> Result<(), DisturbError> {
+        match order {
+            Order::Partition(_)
+            | Order::Cut { .. }
+            | Order::Delay { .. }
+            | Order::Loss { .. }
+            | Order::Duplicate { .. }
+            | Order::Reorder { .. }
+            | Order::Heal
+            | Order::HealLinks { .. } => {
+                self.network.change_links(order, &[self.id()], |servers| self.meant(servers))?;
+            }
+            // Every server delays what it sends to a slow one.
+            Order::Speed { servers, latency } => {
+                for id in self.meant(servers)? {
+                    self.network.add_remote(id);
+                    self.network.set_latency(id, *latency);
+                }
+            }
+            Order::Timeout(servers) => {
+                let meant = self.meant(servers)?;
+                if meant.contains(&self.id()) {
+                    self.network.check_eligible(&meant)?;
+                    self.running.address.do_send(Campaign);
+                }
+            }
+            Order::ElectionTimeout { .. } if self.leases => return Err(DisturbError::Leases),
+            Order::ElectionTimeout { .. } | Order::Heartbeat(_) => {
+                let timing = order.change_timing(self.timing())?;
+                self.timing.set(timing);
+                self.running.address.do_send(SetTiming(timing));
+            }
+            Order::ApplyLatency { servers, latency } => {
+                if self.meant(servers)?.contains(&self.id()) {
+                    self.running.machine.do_send(SetApplyDelay(Some(*latency)));
+                }
+            }
+            Order::ApplyStall(servers) => {
+                if self.meant(servers)?.contains(&self.id()) {
+                    self.running.machine.do_send(SetApplyDelay(None));
+                }
+            }
+            _ => return Err(DisturbError::NotSupported),
+        }
+        self.recorder.record(EventKind::OrderIssued(order.clone()));
+        Ok(())
+    }
+
+    /// Resolves a selection of servers, as far as this one knows them.
+    fn meant(&self, servers: &Servers) -> Result<Vec<ServerId>, DisturbError> {
+        let ClusterView { leader, members } = self.handle.cluster_view();
+        match servers {
+            // It may not know all of them.
+            Servers::Only(ids) => Ok(ids.clone()),
+            word => word.resolve(members, leader, |_| true).map_err(|_| DisturbError::NoLeader),
+        }
+    }
+}

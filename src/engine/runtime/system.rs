@@ -1,0 +1,75 @@
+//! Starts the actor system in which servers run. Its clock is either real, or virtual for runs that
+//! must be fast and repeatable.
+
+use std::cell::Cell;
+use std::io;
+use std::sync::Arc;
+
+use super::virtual_time::{Main, VirtualTime, block_on_with_bug, erase};
+use crate::runtime::current_thread::check_outside_runtime;
+
+/// The clock that drives a sandbox.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ClockKind {
+    /// Real time.
+    Real,
+    /// Virtual time, which jumps to the next timer as soon as nothing is left to do. It holds for
+    /// your own tasks, and the tokio timers in them, too. Nothing may come from outside: from no
+    /// other thread, and no socket.
+    Virtual,
+}
+
+/// Runs `main` to completion on this thread, in an actor system of its own.
+///
+/// # Errors
+/// If the runtime cannot be created, as within another, such as that of `#[tokio::main]`. Call it
+/// in `spawn_blocking` there, or on a thread of its own.
+pub fn run<T>(kind: ClockKind, main: impl Future<Output = T>) -> io::Result<T> {
+    let mut output = None;
+    run_erased(kind, erase(main, &mut output))?;
+    Ok(output.expect("invariant: the future has completed"))
+}
+
+fn run_erased(kind: ClockKind, main: Main<'_>) -> io::Result<()> {
+    if kind == ClockKind::Virtual {
+        return VirtualTime::start().map(|time| time.block_on(main));
+    }
+    check_outside_runtime()?;
+    let runtime = Arc::new(tokio::runtime::Builder::new_current_thread().enable_all().build()?);
+    let system = actix_rt::System::with_tokio_rt(|| Arc::clone(&runtime));
+    block_on_with_bug(&system, &Cell::new(None), main);
+    drop(system);
+    // Dropping the runtime would wait for name lookups: half a minute if no name server answers.
+    if let Some(runtime) = Arc::into_inner(runtime) {
+        runtime.shutdown_background();
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+    use std::time::Duration;
+
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    /// While no name server answers, servers look up names all the time, and have to stop in time.
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "name lookups run like this")]
+    fn run_does_not_wait_for_name_lookups() {
+        let (answer, answered) = channel();
+        run(ClockKind::Real, async {
+            let (begin, begun) = oneshot::channel();
+            tokio::task::spawn_blocking(move || {
+                begin.send(()).unwrap();
+                // Only a `run` that waits for this takes so long.
+                answered.recv_timeout(Duration::from_secs(10))
+            });
+            begun.await.unwrap();
+        })
+        .unwrap();
+        assert!(answer.send(()).is_ok(), "the lookup is over");
+    }
+}

@@ -1,0 +1,281 @@
+//! A replicated state machine implements these traits: [`StateMachine`] applies commands and serves
+//! queries, and [`StateSnapshot`] and [`StateRestorer`] save and rebuild its state.
+//!
+//! Commands, queries and responses are plain bytes here. The file store implements these traits in
+//! `files/store.rs`, and the crate `jangada-machine` builds typed state machines on them.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use jangada_files::FileStore;
+use jangada_raft::{ChunkId, Index, Time};
+use jangada_storage::{ChunkReader, MAX_CHUNK_BYTES};
+
+use super::controls::MachineControls;
+use super::disk::MachineOpener;
+
+/// The replicated state: a deterministic function of the commands applied to it. The same commands
+/// must lead every server to the same state and the same answers, so nothing may depend on what
+/// differs between servers, such as clocks, random numbers or the order of a hash map.
+///
+/// ```
+/// use bytes::Bytes;
+/// use jangada_engine::{ClockKind, Sandbox, SandboxOptions, StateMachine, run};
+/// use jangada_raft::Index;
+///
+/// #[derive(Default)]
+/// struct Count(u64);
+///
+/// impl StateMachine for Count {
+///     fn apply(&mut self, _: Index, _: &Bytes) -> Bytes {
+///         self.0 += 1;
+///         self.0.to_string().into()
+///     }
+///
+///     fn query(&self, _: &Bytes) -> Bytes {
+///         self.0.to_string().into()
+///     }
+///
+///     fn digest(&self) -> [u8; 32] {
+///         blake3::hash(&self.0.to_le_bytes()).into()
+///     }
+/// }
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// run(ClockKind::Virtual, async {
+///     let sandbox = Sandbox::start(SandboxOptions::default().with_state_machine(Count::default))?;
+///     let client = sandbox.state_machine_client();
+///     assert_eq!(client.propose("any command".into()).await?.answer, "1");
+///     Ok(())
+/// })?
+/// # }
+/// ```
+///
+/// `examples/own_machine.rs` has one with snapshots, which applies a command once however often it
+/// is proposed. Recognising duplicates is up to the state machine; the file store does it with
+/// sessions.
+///
+/// **It shares a thread with its server.** Commands are applied for up to 20 ms at a time, during
+/// which no heartbeat is sent, so a command should take microseconds, and so should a query. While
+/// those of a batch do, the time is checked only after every 32nd, and after each that reads a
+/// chunk. A command that takes longer can be [prepared](Self::prepare).
+///
+/// **A panic ends the server.** If a command causes it, that is every server, and each again when
+/// it has started. A query is repeated by its client, at one server after the other. A sandbox
+/// reports a panic as a [`violation`](crate::Sandbox::violation), a server in its own process as an
+/// [`EventKind::Violated`](crate::EventKind::Violated).
+///
+/// **If the servers' states differ**, a test in a sandbox finds it by their answers, and by the
+/// digests that [`wait_for_agreement`](crate::Sandbox::wait_for_agreement) compares. In a cluster
+/// of processes, only a [`state_hash`](Self::state_hash) shows it.
+pub trait StateMachine: 'static {
+    /// Returns its [name](jangada_raft::MachineName), by which data directories, servers and
+    /// clients of other machines are refused. Without one, it is kept apart from the file store and
+    /// from named machines, but not from other unnamed ones.
+    fn name(&self) -> Option<&str> {
+        None
+    }
+
+    /// Applies the command at `index` of the log, and returns the answer. Invalid commands are
+    /// answered, too. If an answer has more than 6 MiB, a client in another process may learn only
+    /// that the outcome is unknown.
+    fn apply(&mut self, index: Index, command: &Bytes) -> Bytes;
+
+    /// Does part of the work that would make the next command, at `index`, slow to apply, and
+    /// returns whether there is more. It is called repeatedly, with time for other work in between.
+    /// A call may take a few milliseconds, and must have no visible effect.
+    fn prepare(&mut self, _index: Index, _command: &Bytes) -> bool {
+        false
+    }
+
+    /// Like [`apply`](Self::apply), for when nobody needs the answer: on every server but the one
+    /// that the client has called.
+    fn apply_without_reply(&mut self, index: Index, command: &Bytes) {
+        self.apply(index, command);
+    }
+
+    /// Answers a query from the current state. An answer of more than 6 MiB is refused as [too
+    /// large](jangada_raft::Refusal::TooLarge).
+    fn query(&self, query: &Bytes) -> Bytes;
+
+    /// Returns a digest of the state, which is equal exactly if the state is. Sandboxes compare
+    /// their servers by it.
+    fn digest(&self) -> [u8; 32];
+
+    /// Returns the session and the serial number of the request that the last `apply` carried out;
+    /// `None` if it answered from the session table, refused, or has no sessions.
+    fn last_executed(&self) -> Option<(u64, u64)> {
+        None
+    }
+
+    /// Returns a hash of the state that is kept up to date by every command, if there is one.
+    /// Servers compare their hashes, and one that differs from the majority is taken out of
+    /// service.
+    fn state_hash(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns how many files the state has, and their bytes, for the metrics. When the bytes have
+    /// become much fewer, the server takes snapshots to free their space.
+    fn size(&self) -> (u64, u64) {
+        (0, 0)
+    }
+
+    /// Describes a command in a few words, for people. By default, that is its size.
+    fn describe(&self, command: &Bytes) -> String {
+        format!("a command of {} B", command.len())
+    }
+
+    /// Whether an answer of [`apply`](Self::apply) is a refusal. This is shown to people.
+    fn is_refusal(&self, _answer: &Bytes) -> bool {
+        false
+    }
+
+    /// Returns a function that recognises the commands that free disk space, or are needed before
+    /// one that does. When disks are full, only these are accepted.
+    fn makes_room(&self) -> fn(&Bytes) -> bool {
+        |_| false
+    }
+
+    /// Returns what its server consults beside it. A server asks once, before any restore.
+    #[doc(hidden)]
+    fn controls(&self) -> Option<Arc<dyn MachineControls>> {
+        None
+    }
+
+    /// Called for an entry that is not a command, in place of [`apply`](Self::apply).
+    fn skip(&mut self, _index: Index) {}
+
+    /// Returns the current state, unaffected by later commands. Must be cheap, however large the
+    /// state is. Without this and [`restore`](Self::restore), logs are never compacted.
+    fn snapshot(&self) -> Option<Box<dyn StateSnapshot>> {
+        None
+    }
+
+    /// Like [`snapshot`](Self::snapshot), for a storage that knows lists of chunks. They should
+    /// have this many IDs on average.
+    #[doc(hidden)]
+    fn snapshot_with_lists(&self, _length: usize) -> Option<Box<dyn StateSnapshot>> {
+        self.snapshot()
+    }
+
+    /// Frees part of a state that has been replaced, and returns whether there is more.
+    #[doc(hidden)]
+    fn dismantle(&mut self) -> bool {
+        false
+    }
+
+    /// Does part of the work that follows when a snapshot is durable, such as dropping from memory
+    /// what can be read from its chunks, and returns whether there is more. It is called
+    /// repeatedly, as [`prepare`](Self::prepare) is, and completed before the next snapshot is
+    /// taken.
+    fn release(&mut self) -> bool {
+        false
+    }
+
+    /// Starts to restore a state from a snapshot. This state does not change.
+    fn restore(&self) -> Option<Box<dyn StateRestorer>> {
+        None
+    }
+
+    /// Sets where to read the chunks of durable snapshots: of the latest one that was taken or
+    /// restored, and of the one before. Called once: a state machine that this one
+    /// [restores](Self::restore) must use the same reader. If a chunk cannot be read, this state
+    /// machine is discarded, and another one is restored once the server has the chunk again.
+    fn set_chunk_reader(&mut self, _chunks: Box<dyn ChunkReader>) {}
+
+    /// Tells that no snapshot contains what was removed up to `index` any more, so that a history
+    /// can forget it, too.
+    fn prune_removed(&mut self, _index: Index) {}
+
+    /// Returns the chunks that must be kept until the next call, even if no snapshot contains them:
+    /// those of deleted data that is still being read. It is called for each snapshot, and every
+    /// ten seconds while there are any.
+    fn chunks_in_use(&mut self, _now: Time) -> BTreeSet<ChunkId> {
+        BTreeSet::new()
+    }
+
+    /// Returns the file store, if this is one. Its server then expires its locks.
+    #[doc(hidden)]
+    fn file_store(&self) -> Option<&FileStore> {
+        None
+    }
+
+    /// Returns how to open the machine, if it keeps its state on disk. A server then uses this
+    /// value only for what needs no state, such as describing a command.
+    #[doc(hidden)]
+    fn opener(&self) -> Option<Arc<dyn MachineOpener>> {
+        None
+    }
+}
+
+/// Builds an empty state machine for a server that is starting.
+pub type StateMachineFactory = Rc<dyn Fn() -> Box<dyn StateMachine>>;
+
+/// An immutable state, as a sequence of chunks. [`Bytes`] implement it, for a state that is small
+/// enough to be serialized at once.
+pub trait StateSnapshot {
+    /// Does part of the work that would make the next chunk slow, and returns whether there is
+    /// more. It is called before each chunk, repeatedly, with time for other work in between.
+    fn prepare(&mut self) -> bool {
+        false
+    }
+
+    /// Returns the next chunk: the blake3 hash of its bytes, and the bytes, at most 1 MiB; `None`
+    /// after the last chunk. Equal states must have equal chunks, and similar states should have
+    /// many in common: a chunk that exists already is neither stored nor sent again. A chunk that
+    /// the previous snapshot contains may come without its bytes.
+    ///
+    /// If the hash is wrong, no other server accepts the chunk, and no real disk returns it; if the
+    /// chunk is much larger, it fits into no message. With debug assertions, both panic.
+    fn next_chunk(&mut self) -> Option<(ChunkId, Option<Bytes>)>;
+
+    /// Called when the snapshot is durable, with all chunks that were returned.
+    fn mark_durable(self: Box<Self>) {}
+}
+
+/// Splits the bytes into chunks, from the front.
+impl StateSnapshot for Bytes {
+    fn next_chunk(&mut self) -> Option<(ChunkId, Option<Bytes>)> {
+        let length = self.len().min(MAX_CHUNK_BYTES);
+        let chunk = (length > 0).then(|| self.split_to(length))?;
+        Some((ChunkId(blake3::hash(&chunk).into()), Some(chunk)))
+    }
+}
+
+/// Rebuilds a state from the chunks of a snapshot.
+pub trait StateRestorer {
+    /// Adds the next chunk without its bytes, if they are not needed now and can be read from the
+    /// [chunk reader](StateMachine::set_chunk_reader) later. Returns whether it was added;
+    /// otherwise the chunk is passed to [`feed`](Self::feed). By default, no chunk is skipped.
+    ///
+    /// # Errors
+    /// Why it cannot be the next chunk.
+    fn skip(&mut self, _id: ChunkId) -> Result<bool, String> {
+        Ok(false)
+    }
+
+    /// Takes the next chunk, in order. Its bytes have this hash.
+    ///
+    /// # Errors
+    /// If it cannot be the next chunk, with the reason.
+    fn feed(&mut self, id: ChunkId, chunk: &Bytes) -> Result<(), String>;
+
+    /// Returns the state machine as of the entry at `index`.
+    ///
+    /// # Errors
+    /// If these were not all the chunks of one snapshot, with the reason.
+    fn finish(self: Box<Self>, index: Index) -> Result<Box<dyn StateMachine>, String>;
+}
+
+/// Takes a snapshot of a state machine, if it can be restored from one. Otherwise no server could
+/// start again once its log is compacted.
+pub(crate) fn restorable_snapshot(
+    machine: &dyn StateMachine,
+    list_length: Option<usize>,
+) -> Option<Box<dyn StateSnapshot>> {
+    machine.restore()?;
+    list_length.map_or_else(|| machine.snapshot(), |length| machine.snapshot_with_lists(length))
+}

@@ -1,0 +1,41 @@
+//! An [`Owner`] is how a state machine actor and its upkeep reach their server.
+
+use std::sync::Arc;
+
+use actix::prelude::Recipient;
+use bytes::Bytes;
+use jangada_net::Request;
+use jangada_raft::{ServerId, Time};
+use tokio::sync::oneshot;
+use uuid::Uuid;
+
+use crate::messages::call::Call;
+use crate::messages::call_queue::CallQueue;
+use crate::messages::{Applied, End, SnapshotReply};
+use crate::runtime::clock::{Clock, LocalClock};
+
+/// The server that owns a state machine: its address for each message type, and its clocks.
+#[derive(Clone)]
+pub(crate) struct Owner {
+    pub(crate) id: ServerId,
+    pub(crate) cluster: Uuid,
+    pub(crate) applied: Recipient<Applied>,
+    pub(crate) snapshots: Recipient<SnapshotReply>,
+    pub(crate) end: Recipient<End>,
+    pub(crate) calls: Arc<CallQueue>,
+    pub(crate) clock: Clock,
+    pub(crate) local: LocalClock,
+}
+
+impl Owner {
+    /// Returns the time on the server's own clock.
+    pub(crate) fn local_time(&self) -> Time {
+        self.local.at(self.clock.now())
+    }
+
+    /// Asks the server to propose a command, and discards the response.
+    pub(crate) fn propose(&self, command: Bytes) {
+        let reply = oneshot::channel().0.into();
+        self.calls.push([Call { request: Request::Write(command), reply }]);
+    }
+}

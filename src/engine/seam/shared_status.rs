@@ -1,0 +1,327 @@
+//! Part of a server's status can be read without sending it a message: its role, how far it has
+//! applied the log, and whether it is paused or has ended.
+//!
+//! The server, its state machine actor and the supervisor all run on one thread, so plain cells
+//! suffice.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use jangada_raft::{Index, RoleKind, ServerId, Term};
+
+use super::controls::Gate;
+use super::disk::MachineHome;
+use super::feature_level::KnownLevel;
+use crate::messages::StateSummary;
+use crate::runtime::clock::AgreedDate;
+use crate::server::SnapshotPace;
+
+/// The status that a server, its state machine and the supervisor share, so that a crash or a pause
+/// takes effect at once, whatever is in the mailboxes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SharedStatus(Rc<StatusCells>);
+
+#[derive(Debug, Default)]
+struct StatusCells {
+    ended: Cell<bool>,
+    diverged: Cell<bool>,
+    paused: Cell<bool>,
+    timer_held: Cell<bool>,
+    role: Cell<Option<(RoleKind, Term)>>,
+    applied: Cell<Index>,
+    states: RefCell<StateHashes>,
+    removals: Cell<Removals>,
+    feature_level: KnownLevel,
+    agreed_date: Cell<Option<AgreedDate>>,
+    /// The term of the last applied entry, and the buckets in which things expire by their dates.
+    expiring: RefCell<(Term, BTreeSet<String>)>,
+    machine_home: OnceCell<MachineHome>,
+    gate: OnceCell<Arc<dyn Gate>>,
+    snapshot_pace: Cell<SnapshotPace>,
+    /// The states of which the last two snapshots were begun.
+    snapshot_summaries: Cell<[Option<StateSummary>; 2]>,
+}
+
+/// How much was removed from the state.
+#[derive(Clone, Copy, Debug, Default)]
+struct Removals {
+    /// The size of the state.
+    state_bytes: u64,
+    /// How many bytes the state has freed by its own count, if it keeps one.
+    freed: u64,
+    /// How many bytes were removed after the entry at `last`.
+    bytes: u64,
+    last: Index,
+    /// How many were removed up to that entry, since the server started.
+    total: u64,
+}
+
+/// The hashes of the state after each of the latest entries, [`MAX_STATE_HASHES`] at most.
+#[derive(Debug, Default)]
+struct StateHashes {
+    /// The entry of the latest hash. Those before it belong to the entries before, without gaps.
+    last: Index,
+    hashes: VecDeque<u64>,
+}
+
+/// How many hashes a server keeps. The one that is compared is a heartbeat old, and the vote takes
+/// two more round trips, in which a busy cluster applies thousands of entries.
+const MAX_STATE_HASHES: usize = 1 << 16;
+/// How many of them it sends to the leader if they differ.
+const MAX_SENT_HASHES: usize = MAX_STATE_HASHES / 8;
+/// How many bytes must be removed from the state before it is worth freeing their disk space: as
+/// many as the files there have.
+pub(crate) const MIN_REMOVED_BYTES: u64 = 16 << 20;
+
+impl SharedStatus {
+    /// Whether the server has ended, and must not do anything any more.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.0.ended.get()
+    }
+
+    /// Marks the server as ended.
+    pub(crate) fn end(&self) {
+        self.0.ended.set(true);
+    }
+
+    /// Whether the server has ended because its state differs from that of a majority.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.0.diverged.get()
+    }
+
+    pub(crate) fn set_diverged(&self) {
+        self.0.diverged.set(true);
+    }
+
+    /// Where the state machine keeps its state, if it keeps it on disk.
+    pub(crate) fn machine_home(&self) -> Option<&MachineHome> {
+        self.0.machine_home.get()
+    }
+
+    /// Sets where the machine keeps its state, unless that is set already.
+    pub(crate) fn set_machine_home(&self, home: MachineHome) {
+        self.0.machine_home.get_or_init(|| home);
+    }
+
+    /// The gate of the state machine, if it has one, and that is not open yet.
+    #[inline]
+    pub(crate) fn closed_gate(&self) -> Option<&dyn Gate> {
+        self.0.gate.get().map(|gate| &**gate).filter(|gate| !gate.is_open())
+    }
+
+    /// Whether the server has a gate, open or closed: it is a node, whose program may change.
+    pub(crate) fn has_gate(&self) -> bool {
+        self.0.gate.get().is_some()
+    }
+
+    /// Whether this server is wrong if its state differs from that of this leader, whatever others
+    /// have.
+    pub(crate) fn yields_to(&self, leader: ServerId) -> bool {
+        self.0.gate.get().is_some_and(|gate| gate.yields_to(leader))
+    }
+
+    /// The last entry whose reply may be sent.
+    pub(crate) fn confirmed(&self) -> Index {
+        self.0.gate.get().map_or(Index(u64::MAX), |gate| gate.confirmed())
+    }
+
+    pub(crate) fn set_gate(&self, gate: Arc<dyn Gate>) {
+        self.0.gate.get_or_init(|| gate);
+    }
+
+    pub(crate) fn snapshot_pace(&self) -> SnapshotPace {
+        self.0.snapshot_pace.get()
+    }
+
+    pub(crate) fn set_snapshot_pace(&self, pace: SnapshotPace) {
+        self.0.snapshot_pace.set(pace);
+    }
+
+    /// Returns the feature level of a file server, which the two halves of its seam share.
+    pub(crate) fn feature_level(&self) -> &KnownLevel {
+        &self.0.feature_level
+    }
+
+    /// Returns the date on which the voters agree, if this server leads and needs it.
+    pub(crate) fn agreed_date(&self) -> Option<AgreedDate> {
+        self.0.agreed_date.get()
+    }
+
+    pub(crate) fn set_agreed_date(&self, date: Option<AgreedDate>) {
+        self.0.agreed_date.set(date);
+    }
+
+    /// Whether a change may expire by its date, given a test of whether it `concerns` some buckets.
+    /// A new leader may not have applied all rules yet.
+    pub(crate) fn may_expire(&self, concerns: impl Fn(&BTreeSet<String>) -> bool) -> bool {
+        let (known_in, buckets) = &*self.0.expiring.borrow();
+        self.role().is_none_or(|(_, term)| term != *known_in) || concerns(buckets)
+    }
+
+    pub(crate) fn set_expiring(&self, term: Term, buckets: BTreeSet<String>) {
+        self.0.expiring.replace((term, buckets));
+    }
+
+    pub(crate) fn note_snapshot_of(&self, state: Option<StateSummary>) {
+        self.0.snapshot_summaries.update(|[_, last]| [last, state]);
+    }
+
+    pub(crate) fn summary_of_snapshot(&self, index: Index) -> Option<StateSummary> {
+        self.0.snapshot_summaries.get().into_iter().flatten().find(|it| it.index == index)
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.0.paused.get()
+    }
+
+    pub(crate) fn set_paused(&self, paused: bool) {
+        self.0.paused.set(paused);
+    }
+
+    /// Whether the server has an election timer, and an order keeps it from running out.
+    pub(crate) fn is_timer_held(&self) -> bool {
+        self.0.timer_held.get() && !matches!(self.role(), Some((RoleKind::Leader, _)))
+    }
+
+    pub(crate) fn set_timer_held(&self, held: bool) {
+        self.0.timer_held.set(held);
+    }
+
+    /// Returns the server's role and term, as last reported.
+    pub(crate) fn role(&self) -> Option<(RoleKind, Term)> {
+        self.0.role.get()
+    }
+
+    pub(crate) fn set_role(&self, role: RoleKind, term: Term) {
+        self.0.role.set(Some((role, term)));
+    }
+
+    /// Returns `last_applied` of the server's state machine.
+    pub(crate) fn applied(&self) -> Index {
+        self.0.applied.get()
+    }
+
+    pub(crate) fn set_applied(&self, index: Index) {
+        self.0.applied.set(index);
+    }
+
+    /// Records the size of the state after the last entry that was applied, and how many bytes it
+    /// has `freed` so far, if it counts them. The size alone does not show a file that replaces
+    /// another.
+    pub(crate) fn record_state_size(&self, bytes: u64, freed: Option<u64>) {
+        let mut removals = self.0.removals.get();
+        let counted = freed.map_or(0, |freed| freed.wrapping_sub(removals.freed));
+        let shrunk = removals.state_bytes.saturating_sub(bytes);
+        removals.bytes = removals.bytes.saturating_add(counted.max(shrunk));
+        (removals.state_bytes, removals.freed) = (bytes, freed.unwrap_or(0));
+        self.0.removals.set(removals);
+        self.conclude_removal(MIN_REMOVED_BYTES);
+    }
+
+    /// Counts the last applied entry as a [removal](Self::last_removal), if at least this many
+    /// bytes were removed since the one before.
+    pub(crate) fn conclude_removal(&self, bytes: u64) {
+        if self.0.removals.get().bytes >= bytes {
+            self.record_removal(self.applied());
+        }
+    }
+
+    /// Returns how many bytes were removed up to the [last removal](Self::last_removal).
+    pub(crate) fn removed_bytes(&self) -> u64 {
+        self.0.removals.get().total
+    }
+
+    /// Records that the state was restored, and counts its freed bytes from zero again.
+    pub(crate) fn restart_freed_bytes(&self) {
+        self.0.removals.update(|removals| Removals { freed: 0, ..removals });
+    }
+
+    /// Records that much may have been removed up to this entry.
+    pub(crate) fn record_removal(&self, last: Index) {
+        self.0.removals.update(|removals| {
+            let total = removals.total.saturating_add(removals.bytes);
+            Removals { bytes: 0, last, total, ..removals }
+        });
+    }
+
+    /// Returns the last entry with which much was removed from the state. Snapshots that cover it
+    /// take less disk space than those before.
+    pub(crate) fn last_removal(&self) -> Index {
+        self.0.removals.get().last
+    }
+
+    /// Records the hash of the state after the entry at `index`.
+    pub(crate) fn record_state_hash(&self, index: Index, hash: u64) {
+        let StateHashes { last, hashes } = &mut *self.0.states.borrow_mut();
+        if index != last.next() {
+            hashes.clear();
+        } else if hashes.len() == MAX_STATE_HASHES {
+            hashes.pop_front();
+        }
+        hashes.push_back(hash);
+        *last = index;
+    }
+
+    /// Returns the hash of the state after that entry, if it is still kept.
+    pub(crate) fn state_hash_at(&self, index: Index) -> Option<u64> {
+        let StateHashes { last, hashes } = &*self.0.states.borrow();
+        let back = last.0.checked_sub(index.0)? as usize;
+        hashes.get(hashes.len().checked_sub(back + 1)?).copied()
+    }
+
+    /// Returns the latest hash, and its entry.
+    pub(crate) fn latest_state_hash(&self) -> Option<(Index, u64)> {
+        let states = self.0.states.borrow();
+        states.hashes.back().map(|hash| (states.last, *hash))
+    }
+
+    /// Returns the hashes that end with that entry, [`MAX_SENT_HASHES`] at most, and the entry of
+    /// the first.
+    pub(crate) fn state_hashes_up_to(&self, index: Index) -> (Index, Arc<[u64]>) {
+        let entries = (0..=index.0).rev().take(MAX_SENT_HASHES);
+        let mut hashes: Vec<_> = entries.map_while(|at| self.state_hash_at(Index(at))).collect();
+        hashes.reverse();
+        (Index(index.0 + 1 - hashes.len() as u64), hashes.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_removals_add_up() {
+        let shared = SharedStatus::default();
+        let mut found = Vec::new();
+        for (index, mebibytes) in (1..).zip([100, 90, 95, 90, 88, 120, 80, 70]) {
+            shared.set_applied(Index(index));
+            shared.record_state_size(mebibytes << 20, None);
+            found.push(shared.last_removal().0);
+        }
+        assert_eq!(found, [0, 0, 0, 0, 5, 5, 7, 7]);
+    }
+
+    #[test]
+    fn keeps_latest_state_hashes_without_gaps() {
+        let shared = SharedStatus::default();
+        assert_eq!((shared.latest_state_hash(), shared.state_hash_at(Index(0))), (None, None));
+        let count = MAX_STATE_HASHES as u64 + 10;
+        (1..=count).for_each(|index| shared.record_state_hash(Index(index), 2 * index));
+        assert_eq!(shared.latest_state_hash(), Some((Index(count), 2 * count)));
+        let known: Vec<_> =
+            [9, 10, 11, count, count + 1].map(Index).map(|at| shared.state_hash_at(at)).into();
+        assert_eq!(known, [None, None, Some(22), Some(2 * count), None]);
+        assert_eq!(shared.state_hashes_up_to(Index(12)), (Index(11), [22, 24].into()));
+        let (first, sent) = shared.state_hashes_up_to(Index(count));
+        assert_eq!((sent.len(), sent[0]), (MAX_SENT_HASHES, 2 * first.0));
+        assert_eq!(sent.last(), Some(&(2 * count)));
+        // A snapshot was restored meanwhile.
+        shared.record_state_hash(Index(count + 5), 7);
+        assert_eq!(
+            (shared.state_hash_at(Index(count)), shared.state_hashes_up_to(Index(count + 5))),
+            (None, (Index(count + 5), [7].into()))
+        );
+    }
+}

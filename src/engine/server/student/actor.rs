@@ -1,0 +1,267 @@
+//! The actor for a server that runs a third-party Raft core. The actor runs the server's timer, and
+//! passes each message to the core.
+
+use actix::prelude::{Actor, ActorContext, Context, Handler, MessageResult};
+use jangada_invariants::internal::Fact;
+use jangada_invariants::{Property, Violation};
+use jangada_net::Attachment;
+use jangada_raft::{Configuration, Message, RoleKind, ServerId, Time, Timing};
+use jangada_storage::Storage;
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+use tokio::task::JoinHandle;
+
+use super::reports::Reporter;
+use super::{ForeignInput, SharedCore};
+use crate::messages::links::Links;
+use crate::messages::order::ServiceCall;
+use crate::messages::{
+    BacksLease, ByHand, Campaign, End, Observe, Rpc, SetTiming, TakeSnapshot, Tick, Wake,
+};
+use crate::network::{AnyServer, Network};
+use crate::observe::event::EventKind;
+use crate::observe::record::{PanicGuard, Recorder, RecorderExt};
+use crate::seam::shared_status::SharedStatus;
+use crate::server::tick_at;
+
+pub(crate) struct ForeignServer {
+    id: ServerId,
+    core: SharedCore,
+    network: Network,
+    recorder: Recorder,
+    reporter: Reporter,
+    shared: SharedStatus,
+    timing: Timing,
+    /// The number of applied entries after which the server takes a snapshot.
+    snapshot_interval: u64,
+    rng: ChaCha8Rng,
+    /// When the next heartbeat of a leader is due, or the election timeout of any other server.
+    deadline: Time,
+    timer: Option<JoinHandle<()>>,
+    _panic_guard: PanicGuard,
+}
+
+/// A client's command. Nobody waits for an answer.
+#[derive(actix::Message)]
+#[rtype(result = "()")]
+pub(crate) struct Request(pub(crate) String);
+
+/// A client's call of the key-value service, with its number.
+#[derive(actix::Message)]
+#[rtype(result = "()")]
+pub(crate) struct CallService(pub(crate) u64, pub(crate) ServiceCall);
+
+impl ForeignServer {
+    /// Starts a server. It is not attached to the network yet.
+    pub(crate) fn launch(
+        id: ServerId,
+        core: SharedCore,
+        storage: Box<dyn Storage>,
+        network: Network,
+        recorder: Recorder,
+        (timing, snapshot_interval): (Timing, u64),
+        rng: ChaCha8Rng,
+    ) -> AnyServer {
+        let (shared, members) = (SharedStatus::default(), Configuration::new(network.servers()));
+        let server = Self {
+            id,
+            core,
+            network,
+            reporter: Reporter::new(id, members, storage, recorder.clone()),
+            _panic_guard: recorder.panic_guard(id),
+            recorder,
+            shared: shared.clone(),
+            timing,
+            snapshot_interval,
+            rng,
+            deadline: Time::default(),
+            timer: None,
+        };
+        AnyServer::Foreign(server.start(), shared)
+    }
+
+    fn leads(&self) -> bool {
+        matches!(self.shared.role(), Some((RoleKind::Leader, _)))
+    }
+
+    fn step(&mut self, input: ForeignInput<'_>, ctx: &mut Context<Self>) {
+        if self.shared.has_ended() {
+            return;
+        }
+        let (server, has_led, mut printed) = (self.id, self.leads(), String::new());
+        let step = self.core.borrow_mut().step(self.recorder.clock().now(), input, &mut printed);
+        self.recorder.record_output(server, &printed);
+        let step = match step {
+            Ok(step) => step,
+            Err(why) => return self.fail(why, ctx),
+        };
+        self.shared.set_role(step.state.role, step.state.term);
+        step.violations.into_iter().for_each(|it| self.recorder.record_violation(it));
+        let applied_before = self.reporter.applied_since_snapshot();
+        self.reporter.update(input, step.state, step.log, !step.sent.is_empty());
+        for (to, message, encoded) in step.sent {
+            if step.has_standard_messages {
+                self.recorder.report(&Fact::Sent { server, to, message });
+            }
+            // To the network, the data of a snapshot is any bytes.
+            self.network.send(server, to, message, Attachment::SnapshotData(encoded));
+        }
+        let is_timer =
+            matches!(input, ForeignInput::Start | ForeignInput::Timeout | ForeignInput::Heartbeat);
+        if is_timer || has_led != self.leads() || (step.resets_timer && !has_led) {
+            self.restart_timer(ctx);
+        }
+        let applied = self.reporter.applied_since_snapshot();
+        if applied > applied_before
+            && applied >= self.snapshot_interval
+            && !matches!(input, ForeignInput::Snapshot)
+            && self.core.borrow().takes_snapshots()
+        {
+            self.step(ForeignInput::Snapshot, ctx);
+        }
+    }
+
+    fn fail(&self, text: String, ctx: &mut Context<Self>) {
+        self.recorder.record_violation(Violation { property: Property::Assertion, text });
+        self.network.detach(self.id);
+        self.recorder.report(&Fact::Ended { server: self.id });
+        self.recorder.record(EventKind::Ended { server: self.id, orderly: false });
+        ctx.terminate();
+    }
+
+    fn restart_timer(&mut self, ctx: &mut Context<Self>) {
+        let Timing { election_timeout_min, election_timeout_max, heartbeat } = self.timing;
+        let time = match self.leads() {
+            true => heartbeat,
+            false => self.rng.random_range(election_timeout_min..=election_timeout_max),
+        };
+        self.deadline = self.recorder.clock().now() + time;
+        self.set_timer(ctx);
+    }
+
+    fn set_timer(&mut self, ctx: &mut Context<Self>) {
+        let task = tick_at(self.recorder.clock(), self.deadline, ctx);
+        if let Some(earlier) = self.timer.replace(task) {
+            earlier.abort();
+        }
+    }
+}
+
+impl Handler<Tick> for ForeignServer {
+    type Result = ();
+
+    fn handle(&mut self, _: Tick, ctx: &mut Context<Self>) {
+        if self.shared.is_paused() || self.recorder.clock().now() < self.deadline {
+            return;
+        }
+        match (self.leads(), self.shared.is_timer_held()) {
+            (true, _) => self.step(ForeignInput::Heartbeat, ctx),
+            (false, true) => self.restart_timer(ctx),
+            (false, false) => self.step(ForeignInput::Timeout, ctx),
+        }
+    }
+}
+
+impl Actor for ForeignServer {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.recorder.record(EventKind::Started(self.id));
+        self.step(ForeignInput::Start, ctx);
+    }
+}
+
+impl Handler<Rpc<Message>> for ForeignServer {
+    type Result = ();
+
+    fn handle(&mut self, rpc: Rpc<Message>, ctx: &mut Context<Self>) {
+        if let Attachment::SnapshotData(encoded) = &rpc.attachment {
+            self.step(ForeignInput::Message(rpc.from, encoded), ctx);
+        }
+    }
+}
+
+impl Handler<Request> for ForeignServer {
+    type Result = ();
+
+    fn handle(&mut self, Request(command): Request, ctx: &mut Context<Self>) {
+        self.step(ForeignInput::Command(&command), ctx);
+    }
+}
+
+impl Handler<CallService> for ForeignServer {
+    type Result = ();
+
+    fn handle(&mut self, CallService(number, call): CallService, ctx: &mut Context<Self>) {
+        self.step(ForeignInput::Call(number, &call), ctx);
+    }
+}
+
+impl Handler<TakeSnapshot> for ForeignServer {
+    type Result = ();
+
+    fn handle(&mut self, _: TakeSnapshot, ctx: &mut Context<Self>) {
+        self.step(ForeignInput::Snapshot, ctx);
+    }
+}
+
+impl Handler<Campaign> for ForeignServer {
+    type Result = ();
+
+    fn handle(&mut self, _: Campaign, ctx: &mut Context<Self>) {
+        self.handle(ByHand::ExpireTimer, ctx);
+    }
+}
+
+impl Handler<ByHand> for ForeignServer {
+    type Result = ();
+
+    fn handle(&mut self, change: ByHand, ctx: &mut Context<Self>) {
+        match change {
+            ByHand::RestartTimer if !self.leads() => self.restart_timer(ctx),
+            ByHand::ExpireTimer if !self.leads() => self.step(ForeignInput::Timeout, ctx),
+            _ => {}
+        }
+    }
+}
+
+impl Handler<BacksLease> for ForeignServer {
+    type Result = bool;
+
+    fn handle(&mut self, _: BacksLease, _: &mut Context<Self>) -> bool {
+        false
+    }
+}
+
+impl Handler<SetTiming> for ForeignServer {
+    type Result = ();
+
+    fn handle(&mut self, SetTiming(timing): SetTiming, ctx: &mut Context<Self>) {
+        self.timing = timing;
+        self.restart_timer(ctx);
+    }
+}
+
+impl Handler<Wake> for ForeignServer {
+    type Result = ();
+
+    fn handle(&mut self, _: Wake, ctx: &mut Context<Self>) {
+        self.set_timer(ctx);
+    }
+}
+
+impl Handler<Observe> for ForeignServer {
+    type Result = MessageResult<Observe>;
+
+    fn handle(&mut self, _: Observe, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(self.reporter.observe(self.deadline))
+    }
+}
+
+impl Handler<End> for ForeignServer {
+    type Result = ();
+
+    fn handle(&mut self, _: End, ctx: &mut Context<Self>) {
+        ctx.terminate();
+    }
+}

@@ -1,0 +1,161 @@
+//! A third-party Raft core exposes only its state. This module compares consecutive states, and
+//! reports the differences to the monitor and the trace, as jangada's servers do with their
+//! effects.
+
+use jangada_invariants::internal::{DiskState, EntryDigest, Fact};
+use jangada_raft::{
+    Configuration, Entry, Index, Position, RoleChangeReason, RoleKind, ServerId, Status, Term, Time,
+};
+use jangada_storage::Storage;
+
+use super::{ForeignInput, ForeignState};
+use crate::TraceKind;
+use crate::messages::Observation;
+use crate::observe::event::EventKind;
+use crate::observe::record::{Recorder, RecorderExt};
+
+pub(super) struct Reporter {
+    server: ServerId,
+    members: Configuration,
+    /// Has a copy of the vote and the log, which the supervisor shows. The core never reads it.
+    storage: Box<dyn Storage>,
+    recorder: Recorder,
+    state: ForeignState,
+    log: Vec<EntryDigest>,
+    last_write: u64,
+}
+
+impl Reporter {
+    pub(super) fn new(
+        server: ServerId,
+        members: Configuration,
+        storage: Box<dyn Storage>,
+        recorder: Recorder,
+    ) -> Self {
+        let (term, voted_for, commit_index, applied, snapshot, leader, peers) = Default::default();
+        let role = RoleKind::Follower;
+        let state =
+            ForeignState { role, term, voted_for, commit_index, applied, snapshot, leader, peers };
+        Self { server, members, storage, recorder, state, log: Vec::new(), last_write: 0 }
+    }
+
+    /// Takes the state after a step. It must be durable if the server `sends` anything, which shows
+    /// at its next start.
+    pub(super) fn update(
+        &mut self,
+        input: ForeignInput<'_>,
+        state: ForeignState,
+        log: Option<Vec<Entry>>,
+        sends: bool,
+    ) {
+        let old = std::mem::replace(&mut self.state, state);
+        if let ForeignInput::Start = input {
+            self.start(log.unwrap_or_default());
+        } else {
+            self.vote_and_role(&old, input);
+            log.into_iter().for_each(|log| self.replace_log(log));
+        }
+        self.storage.sync(self.recorder.clock().now());
+        let (server, index) = (self.server, self.state.commit_index);
+        if sends {
+            self.recorder.report(&Fact::Durable { server, write: self.last_write });
+        }
+        if index != old.commit_index {
+            self.recorder.report(&Fact::Committed { server, index });
+            self.recorder.trace(|| TraceKind::Committed { server, index });
+        }
+        let applied = (1..=self.state.applied.0).map(Index).zip(&self.log);
+        for (index, &entry) in applied.skip(old.applied.0 as usize) {
+            self.recorder.report(&Fact::Applied {
+                server,
+                index,
+                entry,
+                answer: &[],
+                request: None,
+            });
+        }
+    }
+
+    fn start(&mut self, log: Vec<Entry>) {
+        let ForeignState { term, voted_for, .. } = self.state;
+        self.log = log.iter().map(EntryDigest::of).collect();
+        self.storage.save_vote(term, voted_for);
+        self.storage.append(Index(1), log.into());
+        let disk = DiskState {
+            term,
+            voted_for,
+            snapshot: Index(0),
+            configuration: (Index(0), &self.members),
+            base: Position::default(),
+            log: &self.log,
+            recovering: false,
+        };
+        self.recorder.report(&Fact::Started { server: self.server, disk });
+    }
+
+    fn vote_and_role(&mut self, old: &ForeignState, input: ForeignInput<'_>) {
+        let (server, &ForeignState { role, term, voted_for, leader, .. }) =
+            (self.server, &self.state);
+        if (term, voted_for) != (old.term, old.voted_for) {
+            self.last_write = self.storage.save_vote(term, voted_for).0;
+            self.recorder.report(&Fact::WroteVote {
+                server,
+                write: self.last_write,
+                term,
+                voted_for,
+            });
+        }
+        if (role, term, leader) != (old.role, old.term, old.leader) {
+            let why = match (role, leader, input) {
+                (RoleKind::Leader, ..) => RoleChangeReason::VotesWon,
+                (_, Some(_), _) => RoleChangeReason::HeardLeader,
+                (.., ForeignInput::Message(from, _)) => RoleChangeReason::HigherTerm(from),
+                _ => RoleChangeReason::ElectionTimeout,
+            };
+            self.recorder.report(&Fact::Became { server, role, term });
+            self.recorder.record(EventKind::Became { server, role, term, leader, why });
+        }
+    }
+
+    fn replace_log(&mut self, mut log: Vec<Entry>) {
+        let new: Vec<_> = log.iter().map(EntryDigest::of).collect();
+        if new == self.log {
+            return;
+        }
+        let kept = self.log.iter().zip(&new).take_while(|(old, new)| old == new).count();
+        let (server, first) = (self.server, Index(kept as u64 + 1));
+        let write = self.storage.append(first, log.split_off(kept).into()).0;
+        self.recorder.report(&Fact::WroteEntries { server, write, first, entries: &new[kept..] });
+        (self.log, self.last_write) = (new, write);
+    }
+
+    /// Returns how many entries the server has applied since its snapshot.
+    pub(super) fn applied_since_snapshot(&self) -> u64 {
+        self.state.applied.0.saturating_sub(self.state.snapshot.0)
+    }
+
+    pub(super) fn observe(&self, deadline: Time) -> Observation {
+        let ForeignState { role, term, voted_for, commit_index, applied, leader, .. } = self.state;
+        let last = Index(self.log.len() as u64);
+        let raft = Status {
+            id: self.server,
+            role,
+            term,
+            voted_for,
+            leader,
+            last_log: Position::new(self.log.last().map_or(Term(0), |it| it.term), last),
+            log_base: self.state.snapshot,
+            snapshot: self.state.snapshot,
+            configuration: self.members.clone(),
+            configured_at: Index(0),
+            recovering: false,
+            hands_over_to: None,
+            no_commit_before: None,
+            durable_index: last,
+            commit_index,
+            deadline,
+            peers: self.state.peers.clone(),
+        };
+        Observation { raft, applied, catching_up: false }
+    }
+}

@@ -1,0 +1,61 @@
+//! Implements alarms, with which a state machine asks to be woken at a given time. When an alarm is
+//! due, the leader proposes a log entry for it. No timer runs while no alarm is set.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::prelude::{AsyncContext, SpawnHandle};
+use jangada_raft::RoleKind;
+
+use super::{Base, Context};
+use crate::runtime::clock::Timestamp;
+use crate::seam::controls::MachineControls;
+
+/// The wall clock is read at least this often, because it can be adjusted at any time.
+const MAX_WAIT: Duration = Duration::from_secs(1);
+/// While an alarm is overdue, a leader proposes its entry again after this time, and any other
+/// server checks whether it has become the leader.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+pub(super) struct Alarm {
+    controls: Option<Arc<dyn MachineControls>>,
+    /// The timer, and the alarm that it is for.
+    timer: Option<(Timestamp, SpawnHandle)>,
+}
+
+impl Alarm {
+    pub(super) fn new(controls: Option<Arc<dyn MachineControls>>) -> Self {
+        Self { controls, timer: None }
+    }
+}
+
+impl Base {
+    /// Sets the timer if the alarm has changed, and proposes its entry if it is due.
+    pub(super) fn schedule_alarm(&mut self, ctx: &mut Context) {
+        let Some((alarm, entry)) = self.alarm.controls.as_ref().and_then(|it| it.alarm()) else {
+            return;
+        };
+        if self.alarm.timer.is_some_and(|(timed, _)| timed == alarm) || self.shared.has_ended() {
+            return;
+        }
+        let left =
+            alarm.nanos().saturating_sub(self.server.local.date(self.server.clock.now()).nanos());
+        let leads = matches!(self.shared.role(), Some((RoleKind::Leader, _)));
+        let wait = match u64::try_from(left) {
+            Ok(left @ 1..) => Duration::from_nanos(left).min(MAX_WAIT),
+            _ => {
+                if leads && !self.shared.is_paused() {
+                    self.server.propose(entry);
+                }
+                RETRY_AFTER
+            }
+        };
+        let timer = ctx.run_later(wait, |actor, ctx| {
+            actor.base().alarm.timer = None;
+            actor.base().schedule_alarm(ctx);
+        });
+        if let Some((_, earlier)) = self.alarm.timer.replace((alarm, timer)) {
+            ctx.cancel_future(earlier);
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Runs the queries of an on-disk state machine. Ordinary queries take turns with the entries on
+//! the worker's thread, and each long query gets a thread of its own.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::prelude::AsyncContext;
+use bytes::Bytes;
+use jangada_net::{CallError, Response};
+use jangada_raft::{Index, Refusal};
+
+use super::{Context, JOB_SIZE, OnDisk};
+use crate::messages::Query;
+use crate::messages::call::{Reply, answer};
+use crate::messages::query_probe::{Probe, Progress};
+use crate::seam::controls::MachineControls;
+use crate::seam::disk::{DetachedQuery, Job, MachineHome, Report};
+use crate::state_machine::MAX_ANSWER;
+
+/// The most long queries that run at a time. Further ones wait.
+const MAX_LONG_QUERIES: usize = 4;
+/// A job that has taken this long blocks the worker, so waiting queries are better off elsewhere.
+const BLOCKED_AFTER: Duration = Duration::from_millis(250);
+const BUSY: Result<Response, CallError> = Err(CallError::Refused(Refusal::Busy));
+
+/// The queries that have left the actor's queue.
+pub(super) struct Queries {
+    controls: Option<Arc<dyn MachineControls>>,
+    /// The unanswered queries of the worker's job. One that was withdrawn has no reply channel.
+    in_job: VecDeque<(Bytes, Index, Option<Reply>)>,
+    /// The long queries that are running, each with the index of the state that it reads.
+    long: BTreeMap<u64, Query>,
+    next_number: u64,
+}
+
+impl Queries {
+    pub(super) fn new(controls: Option<Arc<dyn MachineControls>>) -> Self {
+        Self { controls, in_job: VecDeque::new(), long: BTreeMap::new(), next_number: 0 }
+    }
+
+    fn is_long(&self, query: &Query) -> bool {
+        self.controls.as_ref().is_some_and(|it| it.is_long(&query.query))
+    }
+
+    /// Whether a query can start once the worker is idle, which has applied the entry `at`.
+    fn is_ready(&self, query: &Query, at: Index) -> bool {
+        query.index <= at && (self.long.len() < MAX_LONG_QUERIES || !self.is_long(query))
+    }
+
+    pub(super) fn answer_next(&mut self, output: Bytes, index: Index) {
+        if let Some((.., Some(reply))) = self.in_job.pop_front() {
+            respond(reply, output, index);
+        }
+    }
+
+    pub(super) fn answer_long(&mut self, number: u64, output: Bytes) {
+        if let Some(Query { reply, index, .. }) = self.long.remove(&number) {
+            respond(reply, output, index);
+        }
+    }
+}
+
+fn respond(reply: Reply, output: Bytes, index: Index) {
+    match output.len() > MAX_ANSWER {
+        true => answer(reply, Err(CallError::Refused(Refusal::TooLarge))),
+        false => answer(reply, Ok(Response { index, answer: output })),
+    }
+}
+
+impl OnDisk {
+    /// Queues a query for the worker.
+    pub(crate) fn take_query(&mut self, query: Query, ctx: &mut Context) {
+        if let Some(probe) = Probe::parse(&query.query) {
+            let progress = self.progress_of(&probe).encode();
+            return answer(query.reply, Ok(Response { index: self.at, answer: progress }));
+        }
+        // Looking for a job goes through all waiting queries, which may be thousands.
+        let can_be_answered = query.index <= self.at;
+        if self.base.enqueue_query(query) && can_be_answered {
+            self.work(ctx);
+        }
+    }
+
+    /// Returns the progress of a query. If it cannot start soon, it is refused, so that it does not
+    /// run both here and at the server that its client asks next.
+    fn progress_of(&mut self, probe: &Probe<'_>) -> Progress {
+        let Self { queries, base, at, .. } = self;
+        let running = queries.in_job.front().map(|(query, ..)| query).into_iter();
+        if running.chain(queries.long.values().map(|it| &it.query)).any(|it| probe.is_for(it)) {
+            return Progress::Running;
+        }
+        let is_blocked = !self.is_idle && self.job_began.elapsed() >= BLOCKED_AFTER;
+        let is_stuck =
+            |it: &mut Query| probe.is_for(&it.query) && (is_blocked || !queries.is_ready(it, *at));
+        base.waiting.extract_if(.., is_stuck).for_each(|it| answer(it.reply, BUSY));
+        let mut is_queued = base.waiting.iter().any(|it| probe.is_for(&it.query));
+        for (.., reply) in queries.in_job.iter_mut().filter(|(it, ..)| probe.is_for(it)) {
+            reply.take_if(|_| is_blocked).into_iter().for_each(|reply| answer(reply, BUSY));
+            is_queued |= reply.is_some();
+        }
+        if is_queued { Progress::Queued } else { Progress::Absent }
+    }
+
+    /// Returns a job with the next long query, or with the ordinary queries before it.
+    pub(super) fn query_job(&mut self) -> Option<Job> {
+        let Self { queries, base, at, .. } = self;
+        // The gate may have stopped allowing stale reads since the server accepted these queries.
+        if base.shared.closed_gate().is_some_and(|gate| !gate.admits_stale_reads()) {
+            base.waiting.drain(..).for_each(|query| answer(query.reply, BUSY));
+        }
+        let is_long = queries.is_long(base.waiting.iter().find(|it| queries.is_ready(it, *at))?);
+        let fits = |it: &mut Query| it.index <= *at && queries.is_long(it) == is_long;
+        let taken = base.waiting.extract_if(.., fits);
+        let taken = taken.take(if is_long { 1 } else { JOB_SIZE as usize });
+        queries.in_job = taken.map(|it| (it.query, it.index, Some(it.reply))).collect();
+        let mut all = queries.in_job.iter().map(|(query, ..)| query.clone());
+        if is_long { all.next().map(Job::Detach) } else { Some(Job::Query(all.collect())) }
+    }
+
+    /// Puts the queries that the last job has not reached back at the front of the queue.
+    pub(super) fn requeue_unanswered(&mut self) {
+        let left = self.queries.in_job.drain(..);
+        let left =
+            left.filter_map(|(query, index, reply)| Some(Query { query, index, reply: reply? }));
+        self.base.waiting.splice(..0, left);
+    }
+
+    /// Completes the long query of the current job on a new thread, or at once without threads.
+    pub(super) fn run_detached(&mut self, work: DetachedQuery, ctx: &Context) {
+        let Some((query, _, Some(reply))) = self.queries.in_job.pop_front() else { return };
+        let Some(spawn) = self.base.shared.machine_home().and_then(MachineHome::spawner) else {
+            return respond(reply, work(), self.at);
+        };
+        let (number, actor) = (self.queries.next_number, ctx.address().recipient());
+        self.queries.next_number += 1;
+        let run = move || actor.do_send(Report::AnsweredLong(number, work()));
+        match spawn("jangada-query", Box::new(run)) {
+            Ok(()) => _ = self.queries.long.insert(number, Query { query, index: self.at, reply }),
+            Err(_) => answer(reply, BUSY),
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Exports an on-disk state machine to a snapshot, and imports a snapshot into it. One chunk is in
+//! flight at a time.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use jangada_raft::{ChunkId, Index};
+
+use super::{Context, OnDisk};
+use crate::messages::{SnapshotReply, SnapshotRequest};
+use crate::seam::disk::{EXPORT_PAUSE, Job};
+
+/// The server's snapshot requests that the worker has not completed yet.
+#[derive(Default)]
+pub(super) struct Snapshots {
+    /// A snapshot is to begin once this entry is applied.
+    take_after: Option<Index>,
+    wants_chunk: bool,
+    /// Whether the state machine has just reported that the next chunk is not ready.
+    is_paused: bool,
+    restore: Option<Restore>,
+}
+
+/// The progress of a restore from a snapshot.
+enum Restore {
+    /// The server has not yet said which snapshot to restore.
+    Awaited,
+    Requested(Index, Arc<[ChunkId]>),
+    Importing {
+        index: Index,
+        chunks: Arc<[ChunkId]>,
+        /// The position of the requested chunk. `job` is set once that chunk arrives.
+        next: usize,
+        job: Option<Job>,
+    },
+    Finishing,
+}
+
+impl Snapshots {
+    pub(super) fn is_restoring(&self) -> bool {
+        self.restore.is_some()
+    }
+
+    /// Whether a restore was requested but has not started.
+    pub(super) fn is_held(&self) -> bool {
+        matches!(self.restore, Some(Restore::Requested(..)))
+    }
+}
+
+impl OnDisk {
+    pub(crate) fn on_snapshot_request(&mut self, request: SnapshotRequest, ctx: &mut Context) {
+        let snapshots = &mut self.snapshots;
+        match request {
+            SnapshotRequest::Take(_) if snapshots.is_restoring() => {}
+            SnapshotRequest::Take(_) => {
+                let last =
+                    self.base.queue.back().map(|it| it.first.0 + it.entries.len() as u64 - 1);
+                // Any outstanding chunk request belongs to an aborted snapshot.
+                (snapshots.take_after, snapshots.wants_chunk) =
+                    (Some(Index(last.unwrap_or(0))), false);
+            }
+            SnapshotRequest::Next => snapshots.wants_chunk = true,
+            SnapshotRequest::Saved { .. } | SnapshotRequest::ChunksInUse(_) => {}
+            SnapshotRequest::Restore(index, chunks) => {
+                self.stop_for(Restore::Requested(index, chunks));
+            }
+            SnapshotRequest::Feed(chunk) => {
+                // The chunk may have been requested for an earlier restore.
+                if let Some(Restore::Importing { index, chunks, next, job }) =
+                    &mut snapshots.restore
+                    && chunks.get(*next) == chunk.as_ref().map(|(id, _)| id)
+                {
+                    *job = Some(chunk.map_or(Job::FinishImport(*index), |it| Job::Import(it.1)));
+                }
+            }
+            SnapshotRequest::Discard(chunk) => {
+                self.stop_for(Restore::Awaited);
+                self.base.server.snapshots.do_send(SnapshotReply::Lost(chunk));
+            }
+        }
+        self.work(ctx);
+    }
+
+    /// Drops the queued work before a restore. The server resends the entries after the snapshot.
+    fn stop_for(&mut self, restore: Restore) {
+        self.base.queue.clear();
+        self.snapshots = Snapshots { restore: Some(restore), ..Snapshots::default() };
+    }
+
+    /// Returns the next step of an import. The import is skipped if the state machine has already
+    /// applied all entries that the snapshot covers.
+    pub(super) fn restore_job(&mut self) -> Option<Job> {
+        let restore = self.snapshots.restore.as_mut()?;
+        let is_held =
+            self.base.shared.closed_gate().is_some_and(|it| it.applies_up_to() == Index(0));
+        match restore {
+            Restore::Awaited | Restore::Finishing => None,
+            &mut Restore::Requested(index, _) if index <= self.at => {
+                self.finish_restore(index);
+                None
+            }
+            Restore::Requested(..) if is_held => None,
+            Restore::Requested(index, chunks) => {
+                let (index, chunks) = (*index, Arc::clone(chunks));
+                let wanted = SnapshotReply::WantsChunk(index, chunks.first().copied());
+                self.base.server.snapshots.do_send(wanted);
+                *restore = Restore::Importing { index, chunks, next: 0, job: None };
+                self.at = Index(0);
+                Some(Job::Clear)
+            }
+            Restore::Importing { index, chunks, next, job } => {
+                let job = job.take()?;
+                if *next == chunks.len() {
+                    *restore = Restore::Finishing;
+                } else {
+                    *next += 1;
+                    let wanted = SnapshotReply::WantsChunk(*index, chunks.get(*next).copied());
+                    self.base.server.snapshots.do_send(wanted);
+                }
+                Some(job)
+            }
+        }
+    }
+
+    pub(super) fn on_imported(&mut self, index: Index) {
+        (self.at, self.uncommitted_bytes) = (index, 0);
+        if matches!(self.snapshots.restore, Some(Restore::Finishing)) {
+            self.finish_restore(index);
+        }
+    }
+
+    fn finish_restore(&mut self, index: Index) {
+        self.snapshots.restore = None;
+        self.reach(index);
+        self.base.server.snapshots.do_send(SnapshotReply::Restored(index));
+    }
+
+    /// Returns the next step of an export. An export starts once the server knows that the state
+    /// machine's last entry is committed. Until then, no chunks of an earlier export are returned.
+    pub(super) fn export_job(&mut self) -> Option<Job> {
+        let (snapshots, at) = (&mut self.snapshots, self.at);
+        let Some(after) = snapshots.take_after else {
+            let is_due = !snapshots.is_paused && std::mem::take(&mut snapshots.wants_chunk);
+            return is_due.then_some(Job::NextChunk);
+        };
+        if self.base.shared.applied() < at.max(after) {
+            return None;
+        }
+        snapshots.take_after = None;
+        if at == Index(0) {
+            // The state machine has nothing to export yet, so the server will abort this snapshot.
+            self.begin_export();
+            return None;
+        }
+        Some(Job::Export)
+    }
+
+    pub(super) fn begin_export(&self) {
+        let began = SnapshotReply::Began { index: Some(self.at), in_use: BTreeSet::new() };
+        self.base.server.snapshots.do_send(began);
+    }
+
+    /// Repeats the request for a chunk after a pause, unless the snapshot has been aborted.
+    pub(super) fn ask_again_later(&mut self, ctx: &mut Context) {
+        let snapshots = &mut self.snapshots;
+        if snapshots.take_after.is_none() && !snapshots.is_restoring() {
+            (snapshots.wants_chunk, snapshots.is_paused) = (true, true);
+            Self::run_later(ctx, EXPORT_PAUSE, |this, ctx| {
+                this.snapshots.is_paused = false;
+                this.work(ctx);
+            });
+        }
+    }
+
+    pub(super) fn send_chunk(&self, chunk: Option<(ChunkId, Bytes)>) {
+        let is_complete = chunk.is_none();
+        let chunks = chunk.map(|(id, bytes)| (id, Some(bytes))).into_iter().collect();
+        self.base.server.snapshots.do_send(SnapshotReply::Chunks { chunks, is_complete });
+    }
+}

@@ -1,0 +1,229 @@
+//! Applies committed entries to an in-memory state machine in log order, and responds to the
+//! waiting clients.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_invariants::internal::{EntryDigest, Fact};
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+use jangada_net::Response;
+use jangada_raft::{Entry, Index, Payload, RoleKind};
+
+use super::{Context, InMemory, TIME_SLICE, YIELD_DELAY};
+use crate::messages::call::answer;
+use crate::messages::{Applied, Apply};
+use crate::observe::record::RecorderExt;
+use crate::seam::Treatment;
+use crate::state_machine::DIGEST_EVERY;
+
+/// Commands are quick if they take no longer than this on average. Reading the clock after each one
+/// would add significant overhead.
+const QUICK_COMMAND: Duration = Duration::from_micros(10);
+/// How many quick commands are applied between two clock readings, unless one reads the disk.
+const QUICK_COMMANDS_PER_LOOK: usize = 32;
+
+impl InMemory {
+    /// Returns how long the next batch takes; `None` while nothing may be applied.
+    fn current_apply_delay(&self) -> Option<Duration> {
+        let blocked = self.restoring.is_some()
+            || self.base.shared.is_paused()
+            || self.base.shared.has_ended();
+        self.base.apply_delay.filter(|_| !blocked)
+    }
+
+    /// Applies the batches in the queue, each after the configured delay.
+    pub(crate) fn apply_queued(&mut self, ctx: &mut Context) {
+        while !self.base.busy
+            && !self.base.queue.is_empty()
+            && let Some(apply_delay) = self.current_apply_delay()
+        {
+            if apply_delay.is_zero() {
+                self.apply_next(ctx);
+                continue;
+            }
+            self.base.busy = true;
+            Self::run_later(ctx, apply_delay, |this, ctx| {
+                this.base.busy = false;
+                if this.current_apply_delay().is_some() {
+                    this.apply_next(ctx);
+                }
+                this.apply_queued(ctx);
+            });
+        }
+    }
+
+    fn apply_next(&mut self, ctx: &mut Context) {
+        if let Some(batch) = self.base.queue.pop_front() {
+            self.apply(batch, ctx);
+        }
+    }
+
+    /// Prepares a command, for one time slice at most. Returns whether it can be applied now.
+    fn prepare(&mut self, index: Index, command: &Bytes) -> bool {
+        if !self.base.machine.prepare(index, command) {
+            return true;
+        }
+        let began = self.work_time();
+        while self.base.machine.prepare(index, command) {
+            if self.work_time() - began >= TIME_SLICE {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Applies a batch until a command is not prepared yet or the time slice ends, since commands
+    /// may read from a slow disk. The remaining entries return to the front of the queue.
+    fn apply(&mut self, batch: Apply, ctx: &mut Context) {
+        let began = self.work_time();
+        let leads = matches!(self.base.shared.role(), Some((RoleKind::Leader, _)));
+        let record_event = leads && self.base.recorder.records_commands();
+        let monitored = self.base.recorder.has_monitor();
+        let mut replies = batch.replies.into_iter().peekable();
+        let (count, slowed_down) = (batch.entries.len(), self.is_slowed_down());
+        let (mut done, mut next_look) = (0, 1);
+        for (index, entry) in (batch.first.0..).map(Index).zip(batch.entries.iter()) {
+            if let Payload::Command(command) = &entry.payload
+                && !self.prepare(index, command)
+            {
+                break;
+            }
+            let reply = replies.next_if(|(awaited, _)| *awaited == index);
+            let needs_answer = reply.is_some() || monitored || record_event;
+            let output = self.apply_entry(index, &entry.payload, record_event, needs_answer);
+            if self.report_lost_chunk() {
+                return;
+            }
+            if let Some(upkeep) = &mut self.upkeep {
+                upkeep.note_applied(&*self.base.machine, index, entry, &output);
+            }
+            if monitored {
+                self.report_applied(index, entry, &output);
+            }
+            self.base.shared.set_applied(index);
+            if let Some(hash) = self.base.machine.state_hash() {
+                self.base.shared.record_state_hash(index, hash);
+            }
+            if let Some((_, reply)) = reply {
+                self.base.recorder.report(&Fact::Answered { server: self.base.server.id, index });
+                answer(reply, Ok(Response { index, answer: output }));
+            }
+            done += 1;
+            if slowed_down || done < count && (done == next_look || self.has_read.take()) {
+                let took = self.work_time() - began;
+                if took >= TIME_SLICE {
+                    break;
+                }
+                let quick = took <= QUICK_COMMAND * done as u32;
+                next_look = done + if quick { QUICK_COMMANDS_PER_LOOK } else { 1 };
+            }
+        }
+        let took = self.work_time() - began;
+        if let Some(metrics) = self.base.recorder.metrics() {
+            metrics.record_applied(done, took);
+        }
+        self.report_size();
+        self.run_upkeep(ctx);
+        self.base.schedule_alarm(ctx);
+        self.base.release_polls();
+        self.answer_waiting(ctx);
+        if done < count {
+            let first = Index(batch.first.0 + done as u64);
+            let entries = batch.entries.slice(done, count);
+            let (replies, report) = (replies.collect(), batch.report);
+            self.base.queue.push_front(Apply { first, entries, replies, report });
+        } else if batch.report {
+            self.base.server.applied.do_send(Applied);
+        }
+        // Add up the time across batches, because the next one often arrives before connections and
+        // timers can run. Very short batches are not counted: even dozens cause no noticeable
+        // delay, whereas a pause would delay clients.
+        if took >= YIELD_DELAY {
+            self.apply_time += took;
+        }
+        if self.apply_time >= TIME_SLICE {
+            (self.apply_time, self.base.busy) = (Duration::ZERO, true);
+            Self::run_later(ctx, YIELD_DELAY, |this, ctx| {
+                this.base.busy = false;
+                this.apply_queued(ctx);
+            });
+        }
+    }
+
+    /// Applies an entry, and records an event for a command if `record_event`. Returns the
+    /// response, which may be empty if `needs_answer` is false.
+    fn apply_entry(
+        &mut self,
+        index: Index,
+        payload: &Payload,
+        mut record_event: bool,
+        needs_answer: bool,
+    ) -> Bytes {
+        let Payload::Command(command) = payload else {
+            self.base.machine.skip(index);
+            return Bytes::new();
+        };
+        if let Some(upkeep) = &self.upkeep {
+            match upkeep.treatment_of(command) {
+                Treatment::Apply => {}
+                Treatment::ApplyQuietly => record_event = false,
+                Treatment::ApplyInstead(other) => return self.base.machine.apply(index, &other),
+                Treatment::Skip => {
+                    self.base.machine.skip(index);
+                    return Bytes::new();
+                }
+            }
+        }
+        if is_on(Bug::AppliesByLocalRoom) && command.len() as u64 > 4096 / self.base.server.id.0 {
+            return Bytes::new();
+        }
+        if !needs_answer {
+            self.base.machine.apply_without_reply(index, command);
+            return Bytes::new();
+        }
+        // Describe the command before applying it. Afterwards, it would look like a duplicate.
+        let description = record_event.then(|| self.base.machine.describe(command));
+        let answer = self.base.machine.apply(index, command);
+        // A failed read is not a refusal: the command will be applied again.
+        if let Some(command) = description.filter(|_| self.lost.get().is_none()) {
+            self.base.record_command(index, command, &answer);
+        }
+        answer
+    }
+
+    pub(super) fn report_size(&self) {
+        let (items, bytes) = self.base.machine.size();
+        let freed =
+            self.upkeep.as_ref().and_then(|upkeep| upkeep.publish_state(&*self.base.machine));
+        self.base.shared.record_state_size(bytes, freed);
+        if let Some(metrics) = self.base.recorder.metrics() {
+            metrics.record_size(items, bytes);
+        }
+    }
+
+    fn report_applied(&self, index: Index, entry: &Entry, answer: &Bytes) {
+        let server = self.base.server.id;
+        let request = match entry.payload {
+            Payload::NoOp | Payload::Configuration(_) => None,
+            Payload::Command(_) => self.base.machine.last_executed(),
+        };
+        let entry = EntryDigest::of(entry);
+        self.base.recorder.report(&Fact::Applied { server, index, entry, answer, request });
+        if let Some(digest) = self.digest(index) {
+            self.base.recorder.report(&Fact::Digest { server, index, digest });
+        }
+    }
+
+    /// Returns the value that the monitor compares between servers at `index`. Every `DIGEST_EVERY`
+    /// entries, this is the expensive full digest. Otherwise it is the state hash, which may also
+    /// cover client sessions.
+    pub(super) fn digest(&self, index: Index) -> Option<[u8; 32]> {
+        if index.0.is_multiple_of(DIGEST_EVERY) {
+            return Some(self.base.machine.digest());
+        }
+        let mut digest = [0; 32];
+        digest[..8].copy_from_slice(&self.base.machine.state_hash()?.to_le_bytes());
+        Some(digest)
+    }
+}

@@ -1,0 +1,182 @@
+//! Drives a state machine that keeps its state in memory, on the thread of its server.
+//!
+//! While the state machine works, the server can send no heartbeat. So entries, queries and
+//! snapshots are all handled in time slices, with a short pause after each.
+
+mod apply;
+mod chunk_reader;
+mod queries;
+mod snapshots;
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::prelude::{AsyncContext, SpawnHandle};
+use jangada_raft::{ChunkId, Index, Time};
+use jangada_storage::internal::ChunkWalk;
+use jangada_storage::{ChunkReader, Storage};
+use tokio::time::Instant;
+
+use chunk_reader::TrackingChunkReader;
+
+use super::{Base, Context, Driver};
+use crate::messages::SnapshotReply;
+use crate::seam::Upkeep;
+use crate::seam::machine::{StateRestorer, StateSnapshot};
+
+/// The longest that the state machine works on entries, queries or snapshots before it yields to
+/// other tasks. This is far less than the shortest election timeout.
+const TIME_SLICE: Duration = Duration::from_millis(20);
+/// How long the state machine pauses after a time slice.
+const YIELD_DELAY: Duration = Duration::from_millis(1);
+/// With an injected delay, this many calls of `work_time` count as one time slice.
+const MEASURED_PER_SLICE: u32 = 8;
+
+/// The driver of an in-memory state machine.
+pub(super) struct InMemory {
+    pub(super) base: Base,
+    upkeep: Option<Box<dyn Upkeep>>,
+    /// The time of the next periodic maintenance (`Upkeep`) by the true clock, and its timer.
+    upkeep_timer: Option<(Time, SpawnHandle)>,
+    /// How long queries have taken since they last paused for other work.
+    query_time: Duration,
+    /// Whether queries are pausing for other work.
+    queries_paused: bool,
+    /// How long batches have taken since they last paused for other work.
+    apply_time: Duration,
+    /// The snapshot that is being taken, until it is durable.
+    snapshot: Option<Box<dyn StateSnapshot>>,
+    /// How long its chunks have taken since they last paused for other work.
+    snapshot_time: Duration,
+    /// Whether releasing the last snapshot has paused, with more to do.
+    releasing: bool,
+    /// When a snapshot was requested, until the previous one is released.
+    snapshot_requested: Option<Time>,
+    /// A chunk that could not be read, until the server is told.
+    lost: Rc<Cell<Option<ChunkId>>>,
+    /// The applied index when a chunk was last lost. Later queries never see an older state.
+    lost_at: Index,
+    /// The snapshot that is replacing the state, and its last entry. Nothing is applied until it is
+    /// restored.
+    restoring: Option<(Index, Option<Box<dyn StateRestorer>>)>,
+    /// The chunk of that snapshot that is to be fed or skipped next, and those after it.
+    next_chunk: Option<ChunkId>,
+    later_chunks: ChunkWalk,
+    /// If the storage supports chunk lists: the length of a list, and a reader for them.
+    lists: Option<(usize, Box<dyn ChunkReader>)>,
+    /// When restoring last paused for other work.
+    last_yield: Instant,
+    /// Whether the state machine has read from the disk since the clock was last read.
+    has_read: Rc<Cell<bool>>,
+    /// The number of `work_time` calls made with an injected delay.
+    measured: u32,
+}
+
+impl InMemory {
+    pub(super) fn new(
+        mut base: Base,
+        upkeep: Option<Box<dyn Upkeep>>,
+        storage: &dyn Storage,
+    ) -> Self {
+        let (lost, has_read) = (Rc::<Cell<_>>::default(), Rc::<Cell<_>>::default());
+        if let Some(chunks) = storage.chunks() {
+            let (lost, has_read) = (Rc::clone(&lost), Rc::clone(&has_read));
+            base.machine.set_chunk_reader(Box::new(TrackingChunkReader { chunks, lost, has_read }));
+        }
+        Self {
+            base,
+            upkeep,
+            upkeep_timer: None,
+            query_time: Duration::ZERO,
+            queries_paused: false,
+            apply_time: Duration::ZERO,
+            snapshot: None,
+            snapshot_time: Duration::ZERO,
+            releasing: false,
+            snapshot_requested: None,
+            lost,
+            lost_at: Index(0),
+            restoring: None,
+            next_chunk: None,
+            later_chunks: ChunkWalk::default(),
+            lists: storage.list_length().zip(storage.chunks()),
+            last_yield: Instant::now(),
+            has_read,
+            measured: 0,
+        }
+    }
+
+    /// Resumes the work that was queued while the server was paused.
+    pub(super) fn resume(&mut self, ctx: &mut Context) {
+        self.answer_waiting(ctx);
+        self.apply_queued(ctx);
+        self.run_upkeep(ctx);
+    }
+
+    /// Runs the maintenance that is due, and schedules the next run unless an earlier one is
+    /// pending.
+    fn run_upkeep(&mut self, ctx: &mut Context) {
+        let Some(upkeep) = &mut self.upkeep else { return };
+        if self.base.shared.is_paused() || self.base.shared.has_ended() {
+            return;
+        }
+        let Some(due) = upkeep.run_due(&*self.base.machine) else { return };
+        if let Some((armed, timer)) = self.upkeep_timer {
+            if armed <= due {
+                return;
+            }
+            ctx.cancel_future(timer);
+        }
+        let timer = Self::run_later(ctx, due.since(self.base.server.clock.now()), |this, ctx| {
+            this.upkeep_timer = None;
+            this.run_upkeep(ctx);
+        });
+        self.upkeep_timer = Some((due, timer));
+    }
+
+    /// Runs `work` on this driver after `delay`.
+    fn run_later(
+        ctx: &mut Context,
+        delay: Duration,
+        work: impl FnOnce(&mut Self, &mut Context) + 'static,
+    ) -> SpawnHandle {
+        ctx.run_later(delay, |actor, ctx| {
+            if let Driver::InMemory(memory) = &mut actor.driver {
+                work(memory, ctx);
+            }
+        })
+    }
+
+    /// Returns the time used to measure time slices. In virtual time, work takes no time and would
+    /// never yield. So with an injected delay, this clock also advances as it is read.
+    fn work_time(&mut self) -> Instant {
+        self.measured += u32::from(self.is_slowed_down());
+        match self.measured / MEASURED_PER_SLICE {
+            0 => Instant::now(),
+            slices => Instant::now() + TIME_SLICE * slices,
+        }
+    }
+
+    fn is_slowed_down(&self) -> bool {
+        self.base.apply_delay.is_some_and(|delay| !delay.is_zero())
+    }
+
+    /// Returns whether a chunk of the state could not be read. The entry that needed it may be half
+    /// applied, so the state is of no use until the server has got the chunk from a peer and
+    /// restored the state.
+    fn report_lost_chunk(&mut self) -> bool {
+        let Some(chunk) = self.lost.get() else { return false };
+        self.discard_state(chunk);
+        true
+    }
+
+    #[cold]
+    fn discard_state(&mut self, lost: ChunkId) {
+        self.lost.set(None);
+        self.lost_at = self.lost_at.max(self.base.shared.applied());
+        self.restoring = Some((Index(0), None));
+        self.base.queue.clear();
+        self.base.server.snapshots.do_send(SnapshotReply::Lost(lost));
+    }
+}

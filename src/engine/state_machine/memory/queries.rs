@@ -1,0 +1,103 @@
+//! Runs queries on an in-memory state machine. Each query comes with the index that the state must
+//! have reached for the read to be consistent, and waits until that entry is applied.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+use jangada_net::{CallError, Response};
+use jangada_raft::{Index, Refusal};
+
+use super::{Context, InMemory, TIME_SLICE, YIELD_DELAY};
+use crate::messages::call::answer;
+use crate::messages::{Inspection, Query};
+use crate::state_machine::MAX_ANSWER;
+
+impl InMemory {
+    /// Runs a query now if the state is recent enough, and otherwise queues it.
+    pub(crate) fn take_query(&mut self, mut query: Query, ctx: &mut Context) {
+        query.index = query.index.max(self.lost_at);
+        let mut applied = query.index <= self.base.shared.applied();
+        if is_on(Bug::ReadsUnappliedState) {
+            applied = true;
+        }
+        let blocked =
+            self.restoring.is_some() || self.queries_paused || self.base.shared.is_paused();
+        if applied && !blocked {
+            self.answer_query(query, ctx);
+            self.report_lost_chunk();
+        } else {
+            self.base.enqueue_query(query);
+        }
+    }
+
+    /// Runs a query immediately, bypassing the queue. Returns the applied index and the response.
+    pub(crate) fn peek(&self, query: &Bytes) -> (Index, Bytes) {
+        (self.base.shared.applied(), self.base.machine.query(query))
+    }
+
+    pub(crate) fn inspect(&self) -> Inspection {
+        Inspection { applied: self.base.shared.applied(), digest: self.base.machine.digest() }
+    }
+
+    pub(crate) fn would_remove(&self, command: &Bytes) -> bool {
+        self.upkeep.as_ref().is_some_and(|upkeep| upkeep.would_remove(&*self.base.machine, command))
+    }
+
+    pub(super) fn answer_waiting(&mut self, ctx: &mut Context) {
+        let applied = self.base.shared.applied();
+        if self.restoring.is_some() || self.queries_paused {
+            return;
+        }
+        let ready: Vec<_> =
+            self.base.waiting.extract_if(.., |query| query.index <= applied).collect();
+        for query in ready {
+            self.answer_query(query, ctx);
+        }
+        self.report_lost_chunk();
+    }
+
+    /// Runs a query and responds. If the query needs a lost chunk, it and all later queries wait
+    /// until the state is restored. Queries also wait while they are yielding to other work.
+    fn answer_query(&mut self, query: Query, ctx: &mut Context) {
+        if self.lost.get().is_none() && !self.queries_paused {
+            let began = self.work_time();
+            let output = self.base.machine.query(&query.query);
+            let took = self.work_time() - began;
+            self.query_time += took;
+            if self.query_time >= TIME_SLICE {
+                self.pause_queries(ctx);
+            }
+            if self.lost.get().is_none() {
+                return match output.len() > MAX_ANSWER {
+                    true => answer(query.reply, Err(CallError::Refused(Refusal::TooLarge))),
+                    false => self.answer_or_hold(query, output, ctx),
+                };
+            }
+        }
+        self.base.waiting.push(Query { index: self.base.shared.applied(), ..query });
+    }
+
+    /// Sends a query's response, unless `Upkeep` holds it, as it does for a client awaiting a lock.
+    fn answer_or_hold(&mut self, query: Query, output: Bytes, ctx: &mut Context) {
+        let reply = match &mut self.upkeep {
+            Some(upkeep) => upkeep.hold_query(&*self.base.machine, query, &output),
+            None => Some(query.reply),
+        };
+        let Some(reply) = reply else { return self.run_upkeep(ctx) };
+        answer(reply, Ok(Response { index: self.base.shared.applied(), answer: output }));
+    }
+
+    /// Lets other work run before the next query is answered: a client may send thousands at once,
+    /// and each may read a MiB from the disk.
+    fn pause_queries(&mut self, ctx: &mut Context) {
+        (self.query_time, self.queries_paused) = (Duration::ZERO, true);
+        Self::run_later(ctx, YIELD_DELAY, |this, ctx| {
+            this.queries_paused = false;
+            if !this.base.shared.is_paused() {
+                this.answer_waiting(ctx);
+            }
+        });
+    }
+}

@@ -1,0 +1,262 @@
+//! Takes snapshots of an in-memory state machine, and restores it from them. The server owns the
+//! disk, so the chunks travel between the two actors as messages, a few at a time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::fut::wrap_future;
+use actix::prelude::AsyncContext;
+use bytes::Bytes;
+use jangada_invariants::internal::Fact;
+use jangada_raft::{ChunkId, Index};
+use jangada_storage::MAX_CHUNK_BYTES;
+use jangada_storage::internal::{ChunkWalk, is_list, matches_id};
+use tokio::time::{Instant, sleep};
+
+use super::{Context, InMemory, TIME_SLICE, YIELD_DELAY};
+use crate::messages::{SnapshotReply, SnapshotRequest, StateSummary};
+use crate::observe::record::RecorderExt;
+use crate::seam::machine::{StateMachine, restorable_snapshot};
+
+/// The maximum chunks and bytes per message. Batching helps because each message queues behind a
+/// busy server's other work, and most chunks are small or carry no bytes.
+const BATCH: (usize, usize) = (1024, 256 << 10);
+/// The time slice for snapshots. It is shorter because a slice of entries may follow directly.
+const SNAPSHOT_SLICE: Duration = Duration::from_millis(10);
+
+impl InMemory {
+    pub(crate) fn on_snapshot_request(&mut self, request: SnapshotRequest, ctx: &mut Context) {
+        match request {
+            SnapshotRequest::Take(_) if self.restoring.is_some() => {}
+            SnapshotRequest::Take(now) => {
+                self.snapshot_requested = Some(now);
+                self.release(ctx);
+            }
+            SnapshotRequest::Next => self.send_next_chunks(ctx),
+            SnapshotRequest::Saved { outdated } => {
+                if let Some(snapshot) = self.snapshot.take() {
+                    snapshot.mark_durable();
+                }
+                if let Some(index) = outdated {
+                    self.base.machine.prune_removed(index);
+                }
+                self.release(ctx);
+            }
+            SnapshotRequest::ChunksInUse(now) => {
+                let in_use = self.base.machine.chunks_in_use(now);
+                self.base.server.snapshots.do_send(SnapshotReply::ChunksInUse(in_use));
+            }
+            SnapshotRequest::Restore(index, chunks) => self.begin_restore(index, chunks, ctx),
+            SnapshotRequest::Feed(chunk) => self.feed(chunk, ctx),
+            SnapshotRequest::Discard(chunk) => self.discard_state(chunk),
+        }
+    }
+
+    pub(crate) fn summary(&self) -> Option<StateSummary> {
+        self.upkeep.as_ref().filter(|_| self.restoring.is_none())?.summary(&*self.base.machine)
+    }
+
+    fn send_next_chunks(&mut self, ctx: &mut Context) {
+        let (began, wall) = (self.work_time(), Instant::now());
+        let Some(snapshot) = &mut self.snapshot else { return };
+        let (mut chunks, mut bytes, mut is_complete) = (Vec::new(), 0, false);
+        while chunks.len() < BATCH.0 && bytes < BATCH.1 && !snapshot.prepare() {
+            let Some(chunk) = snapshot.next_chunk() else {
+                is_complete = true;
+                break;
+            };
+            bytes += chunk.1.as_ref().map_or(0, Bytes::len);
+            chunks.push(chunk);
+            if wall.elapsed() >= SNAPSHOT_SLICE / 2 {
+                break;
+            }
+        }
+        let took = self.work_time() - began;
+        self.snapshot_time += took;
+        if self.report_lost_chunk() {
+            return;
+        }
+        debug_assert!(
+            chunks.iter().all(is_valid_chunk),
+            "a snapshot chunk must be at most 1 MiB, and its ID must be its blake3 hash"
+        );
+        self.base.server.snapshots.do_send(SnapshotReply::Chunks { chunks, is_complete });
+        if self.snapshot_time >= SNAPSHOT_SLICE {
+            self.snapshot_time = Duration::ZERO;
+            // Block the mailbox too. A deferred request could take chunks of the next snapshot.
+            ctx.wait(wrap_future(sleep(YIELD_DELAY)));
+        }
+    }
+
+    fn begin_restore(&mut self, index: Index, chunks: Arc<[ChunkId]>, ctx: &mut Context) {
+        (self.snapshot, self.snapshot_requested) = (None, None);
+        // The snapshot covers everything that is still in the queue.
+        self.base.queue.clear();
+        self.restoring = Some((index, self.base.machine.restore()));
+        self.later_chunks = ChunkWalk::new(chunks);
+        self.advance_restore();
+        self.last_yield = self.work_time();
+        match &self.restoring {
+            Some((_, None)) => {
+                self.fail_restore("this state machine does not support snapshots".to_owned());
+            }
+            _ => self.request_next_chunk(ctx),
+        }
+    }
+
+    /// Advances to the next chunk to restore. Lists are expanded here, unless the disk has lost
+    /// them.
+    fn advance_restore(&mut self) {
+        self.next_chunk = match &self.lists {
+            Some((_, stored)) => self.later_chunks.next_leaf(&**stored),
+            None => self.later_chunks.advance(),
+        };
+    }
+
+    /// Skips chunks to restore, and asks the server for the next one that cannot be skipped. The
+    /// runtime polls connections and timers only when it is idle, or after dozens of chunks, when
+    /// the leader would already be considered lost. This function therefore yields after each time
+    /// slice.
+    fn request_next_chunk(&mut self, ctx: &mut Context) {
+        while self.work_time() - self.last_yield < TIME_SLICE {
+            let Some((index, Some(restoring))) = &mut self.restoring else { return };
+            let next = self.next_chunk;
+            match next.filter(|id| !is_list(id)).map_or(Ok(false), |id| restoring.skip(id)) {
+                Ok(true) => self.advance_restore(),
+                Ok(false) => {
+                    return self
+                        .base
+                        .server
+                        .snapshots
+                        .do_send(SnapshotReply::WantsChunk(*index, next));
+                }
+                Err(reason) => return self.fail_restore(reason),
+            }
+        }
+        self.last_yield = self.work_time() + YIELD_DELAY;
+        Self::run_later(ctx, YIELD_DELAY, Self::request_next_chunk);
+    }
+
+    fn feed(&mut self, chunk: Option<(ChunkId, Bytes)>, ctx: &mut Context) {
+        let Some((index, Some(restoring))) = &mut self.restoring else { return };
+        // The chunk may have been requested for an earlier restore.
+        if self.next_chunk != chunk.as_ref().map(|(id, _)| *id) {
+            return;
+        }
+        if let Some((id, chunk)) = chunk {
+            let fed = if is_list(&id) {
+                self.later_chunks.enter(&chunk, 0);
+                Ok(())
+            } else {
+                restoring.feed(id, &chunk)
+            };
+            self.advance_restore();
+            match fed {
+                _ if self.report_lost_chunk() => {}
+                Ok(()) => self.request_next_chunk(ctx),
+                Err(reason) => self.fail_restore(reason),
+            }
+            return;
+        }
+        let index = *index;
+        let Some((_, Some(restoring))) = self.restoring.take() else { return };
+        match restoring.finish(index) {
+            _ if self.report_lost_chunk() => return,
+            Ok(machine) => {
+                let replaced = std::mem::replace(&mut self.base.machine, machine);
+                Self::dismantle(replaced, ctx);
+            }
+            Err(reason) => return self.fail_restore(reason),
+        }
+        self.base.shared.set_applied(index);
+        if let Some(hash) = self.base.machine.state_hash() {
+            self.base.shared.record_state_hash(index, hash);
+        }
+        self.base.shared.restart_freed_bytes();
+        self.report_size();
+        if let Some(upkeep) = &mut self.upkeep {
+            upkeep.note_restored(&*self.base.machine);
+        }
+        self.run_upkeep(ctx);
+        self.base.schedule_alarm(ctx);
+        self.base.release_polls();
+        if self.base.recorder.has_monitor() {
+            let (server, digest) = (self.base.server.id, self.digest(index));
+            self.base.recorder.report(&Fact::Restored { server, index, digest });
+        }
+        self.base.server.snapshots.do_send(SnapshotReply::Restored(index));
+        self.answer_waiting(ctx);
+        self.apply_queued(ctx);
+    }
+
+    /// Frees a state that was replaced, a part at a time: millions of items take a second.
+    fn dismantle(mut machine: Box<dyn StateMachine>, ctx: &mut Context) {
+        if machine.dismantle() {
+            Self::run_later(ctx, YIELD_DELAY, |_, ctx| Self::dismantle(machine, ctx));
+        }
+    }
+
+    /// Frees the memory of data that a durable snapshot now holds, in time slices. Then begins the
+    /// next snapshot, if one was requested.
+    fn release(&mut self, ctx: &mut Context) {
+        let began = self.work_time();
+        while !self.releasing && self.restoring.is_none() && self.base.machine.release() {
+            if self.work_time() - began >= TIME_SLICE {
+                self.releasing = true;
+                Self::run_later(ctx, YIELD_DELAY, |this, ctx| {
+                    this.releasing = false;
+                    this.release(ctx);
+                });
+            }
+        }
+        if self.report_lost_chunk() || self.releasing || self.restoring.is_some() {
+            return;
+        }
+        if let Some(now) = self.snapshot_requested.take() {
+            self.snapshot =
+                restorable_snapshot(&*self.base.machine, self.lists.as_ref().map(|it| it.0));
+            self.base.shared.note_snapshot_of(self.summary());
+            let index = self.snapshot.as_ref().map(|_| self.base.shared.applied());
+            let in_use = self.base.machine.chunks_in_use(now);
+            self.base.server.snapshots.do_send(SnapshotReply::Began { index, in_use });
+        }
+    }
+
+    /// Reports a failed restore. Nothing can be applied to a state that is incomplete.
+    fn fail_restore(&mut self, reason: String) {
+        self.restoring = Some((Index(0), None));
+        self.base.server.snapshots.do_send(SnapshotReply::Invalid(reason));
+    }
+}
+
+/// Whether other servers would accept this chunk, and this server could start from it.
+fn is_valid_chunk((id, bytes): &(ChunkId, Option<Bytes>)) -> bool {
+    bytes.as_ref().is_none_or(|bytes| bytes.len() <= MAX_CHUNK_BYTES && matches_id(id, bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::seam::machine::StateSnapshot;
+
+    #[test]
+    fn bytes_split_into_valid_chunks() {
+        let state: Bytes = (0..MAX_CHUNK_BYTES * 5 / 2).map(|at| (at % 251) as u8).collect();
+        let mut snapshot = state.clone();
+        let mut chunks = Vec::new();
+        while let Some(chunk) = snapshot.next_chunk() {
+            assert!(is_valid_chunk(&chunk));
+            chunks.extend(chunk.1);
+        }
+        assert_eq!(chunks.len(), 3);
+        assert!(chunks.concat() == state);
+    }
+
+    #[test]
+    fn detects_oversized_and_misnamed_chunks() {
+        let large = Bytes::from(vec![0; MAX_CHUNK_BYTES + 1]);
+        assert!(!is_valid_chunk(&(ChunkId(blake3::hash(&large).into()), Some(large))));
+        assert!(!is_valid_chunk(&(ChunkId([7; 32]), Some(Bytes::from_static(b"misnamed")))));
+        assert!(is_valid_chunk(&(ChunkId([7; 32]), None)), "the snapshot before has it");
+    }
+}

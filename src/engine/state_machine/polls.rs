@@ -1,0 +1,97 @@
+//! Handles long polls, with which the clients of a typed state machine wait for the next applied
+//! entry. The response is only an index, so the state machine never sees a poll.
+
+use std::time::Duration;
+
+use actix::prelude::AsyncContext;
+use bytes::Bytes;
+use easy_ext::ext;
+use jangada_net::{CallError, Response};
+use jangada_raft::{Index, Refusal};
+
+use super::{Base, Context, StateMachineActor};
+use crate::messages::Query;
+use crate::messages::call::{Reply, answer};
+
+/// The longest that a poll is held. That is less than a client waits for one server, and frees the
+/// polls that their clients have abandoned.
+const MAX_HOLD: Duration = Duration::from_secs(1);
+/// The maximum number of polls held at once.
+const MAX_POLLS: usize = 1 << 16;
+/// The prefix of a poll, which is a query of kind 4 in the wire format of typed state machines. An
+/// index follows as a little-endian `u64`.
+const HEAD: [u8; 3] = [0x7f, 1, 4];
+
+#[derive(Default)]
+pub(super) struct Polls {
+    /// Whether the state machine is typed. For other state machines, the same bytes may be an
+    /// ordinary query.
+    are_known: bool,
+    held: Vec<Reply>,
+    /// The applied index when the oldest held poll arrived.
+    seen: Index,
+    has_timer: bool,
+}
+
+impl Polls {
+    pub(super) fn new(are_known: bool) -> Self {
+        Self { are_known, ..Self::default() }
+    }
+
+    /// If the query is a poll, returns the last index that its client has seen.
+    #[inline]
+    pub(super) fn parse(&self, query: &[u8]) -> Option<Index> {
+        let index = query.strip_prefix(&HEAD).filter(|_| self.are_known)?;
+        Some(Index(u64::from_le_bytes(index.try_into().ok()?)))
+    }
+}
+
+/// Methods of [`StateMachineActor`] for the other jangada crates. They are not a stable API.
+#[ext(StateMachineActorExt)]
+pub impl StateMachineActor {
+    /// Builds a long poll for a typed state machine. The server holds it until an entry after
+    /// `index` is applied, for at most a second. The response is empty, and carries a committed
+    /// index.
+    fn poll_after(index: Index) -> Bytes {
+        [&HEAD[..], &index.0.to_le_bytes()].concat().into()
+    }
+}
+
+impl Base {
+    /// Responds to a poll immediately if an entry after `after` is committed. Otherwise holds it.
+    pub(super) fn take_poll(&mut self, query: Query, after: Index, ctx: &mut Context) {
+        let applied = self.shared.applied();
+        let index = query.index.max(applied);
+        if index > after {
+            return answer(query.reply, Ok(Response { index, answer: Bytes::new() }));
+        }
+        if self.polls.held.len() >= MAX_POLLS {
+            return answer(query.reply, Err(CallError::Refused(Refusal::Busy)));
+        }
+        if self.polls.held.is_empty() {
+            self.polls.seen = applied;
+        }
+        self.polls.held.push(query.reply);
+        if !std::mem::replace(&mut self.polls.has_timer, true) {
+            ctx.run_later(MAX_HOLD, |actor, _| {
+                actor.base().polls.has_timer = false;
+                actor.base().answer_polls();
+            });
+        }
+    }
+
+    /// Responds to the held polls if an entry has been applied since they arrived.
+    #[inline]
+    pub(super) fn release_polls(&mut self) {
+        if !self.polls.held.is_empty() && self.shared.applied() > self.polls.seen {
+            self.answer_polls();
+        }
+    }
+
+    fn answer_polls(&mut self) {
+        let index = self.shared.applied();
+        for reply in self.polls.held.drain(..) {
+            answer(reply, Ok(Response { index, answer: Bytes::new() }));
+        }
+    }
+}
