@@ -1,8 +1,7 @@
 //! Formats the results of console commands and the events of a cluster as text. The terminal,
 //! `jangada run` and the page's prompt all show what this module returns.
 
-use jangada_engine::internal::ServerStatusExt;
-use jangada_engine::internal::has_foreign_servers;
+use jangada_engine::internal::{ServerStatusExt, has_student_servers};
 use jangada_engine::{Event, EventKind, LogLine, ServerStatus};
 use jangada_files::{ByteSize, FileInfo, escape_control};
 use jangada_lab::run::Table;
@@ -153,7 +152,7 @@ pub(crate) fn event(event: &Event, paint: Paint) -> String {
     let mut text = event.to_string();
     // A student's server may be wrong about its majority.
     if matches!(event.kind, EventKind::Became { role: RoleKind::Leader, .. })
-        && has_foreign_servers()
+        && has_student_servers()
     {
         text.truncate(text.rfind(": ").unwrap_or(text.len()));
     }

@@ -7,7 +7,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_engine::internal::has_foreign_servers;
+use jangada_engine::internal::has_student_servers;
 use jangada_files::escape_control;
 use jangada_lab::internal::lesson::Attempt;
 use jangada_lab::internal::{
@@ -449,7 +449,7 @@ pub(super) fn may_change_files(text: &str, variables: &Variables) -> bool {
 /// Whether this is the mistake of a student's server. The page shows that itself, and it is not the
 /// fault of the line after which it is reported.
 fn is_shown_anyway(failure: &Failure) -> bool {
-    matches!(failure, Failure::Violated { .. }) && has_foreign_servers()
+    matches!(failure, Failure::Violated { .. }) && has_student_servers()
 }
 
 #[cfg(test)]

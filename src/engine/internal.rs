@@ -15,7 +15,6 @@ pub use crate::files::client::read::ClientReadExt;
 pub use crate::files::client::session::ClientSessionExt;
 pub use crate::files::client::settings::ClientSettingsExt;
 pub use crate::files::client::staged::ClientStagedExt;
-pub use crate::files::client::write::ClientWriteExt;
 pub use crate::files::{LockRequest, Renewal, Tenure, claim_disk, find_damage, recover_files};
 pub use crate::messages::StateSummary;
 pub use crate::messages::order::{
@@ -38,8 +37,9 @@ pub use crate::replica::on_thread::ReplicaHandleBesideExt;
 pub use crate::replica::{ReplicaExt, ReplicaHandleExt};
 pub use crate::runtime::background::Background;
 pub use crate::runtime::clock::ClockExt;
-pub use crate::runtime::current_thread::{check_outside_runtime, has_local_set, is_in_runtime};
+pub use crate::runtime::current_thread::{check_outside_runtime, is_in_runtime};
 pub use crate::runtime::panic::{Panic, catch_panics, panic_text};
+pub use crate::runtime::system::has_local_set;
 pub use crate::runtime::virtual_time::VirtualTime;
 pub use crate::sandbox::SandboxExt;
 pub use crate::seam::controls::{Gate, MachineControls};
@@ -48,10 +48,10 @@ pub use crate::seam::disk::{
     Spawner, TemporaryFile, spawn_thread,
 };
 pub use crate::server::student::{
-    ForeignCore, ForeignInput, ForeignState, ForeignStep, check_kind_of_servers,
-    has_foreign_servers, use_foreign_servers,
+    StudentCore, StudentInput, StudentState, StudentStep, check_kind_of_servers,
+    has_student_servers, use_student_servers,
 };
-pub use crate::state_machine::polls::StateMachineActorExt;
+pub use crate::state_machine::base::polls::StateMachineActorExt;
 
 pub mod watch {
     pub use crate::runtime::watch::{Receiver, Sender};

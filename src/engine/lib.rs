@@ -11,11 +11,23 @@
 //!
 //! A [`Sandbox`] runs a supervisor and its servers in one process; a [`Replica`] runs one server of
 //! a cluster of processes. Handlers step the Raft core and perform its effects; none of them
-//! blocks. `messages.rs` lists the messages, and what losing each of them means. No other crate
-//! has actors.
+//! blocks. No other crate has actors.
 //!
-//! The actors work with any [`StateMachine`]. What the file store needs beyond that trait is in
-//! `files/`, together with its [`Client`], and reaches the actors only through `seam/`.
+//! Each folder uses only those above it:
+//!
+//! | folder | contents |
+//! |---|---|
+//! | `runtime/` | the actor system, real and virtual time, seeded random numbers |
+//! | `messages/` | what the actors are sent, and what losing each message means |
+//! | `observe/` | events, traces, metrics and statuses |
+//! | `seam/` | [`StateMachine`] and its hooks: all that the actors know of a state machine |
+//! | **`state_machine/`** | the [`StateMachineActor`] |
+//! | **`server/`** | the [`Server`] |
+//! | `client/` | finds the leader and retries, for any state machine |
+//! | `network/` | carries messages, and injects faults |
+//! | **`supervisor/`** | the [`Supervisor`] |
+//! | `files/` | the file store's side of the seam, and its [`Client`] |
+//! | `sandbox/`, `replica/` | start the actors, in one process or in several |
 //!
 //! [`ClockKind::Virtual`] needs the feature `virtual-time`. The crate `jangada-actors` is this one
 //! with that feature.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_engine::internal::{ForeignCore, ForeignInput, ForeignStep, use_foreign_servers};
+use jangada_engine::internal::{StudentCore, StudentInput, StudentStep, use_student_servers};
 use jangada_invariants::{Property, Violation};
 use jangada_lab::internal::check_scenario;
 use jangada_lab::sim::run_scenario;
@@ -61,7 +61,7 @@ pub fn install(program: Result<Arc<Program>, String>, mode: Mode) {
 
 fn install_for(program: Result<Arc<Program>, String>, mode: Mode, run: Option<Rc<RefCell<Run>>>) {
     let shared = RefCell::<Rc<RefCell<Shared>>>::default();
-    use_foreign_servers(move |id, all| {
+    use_student_servers(move |id, all| {
         // A sandbox makes its servers in order.
         if all.first() == Some(&id) {
             shared.take();
@@ -119,13 +119,13 @@ pub fn trace(
     run(program, scenario, mode, Box::new(watch))
 }
 
-impl ForeignCore for Core {
+impl StudentCore for Core {
     fn step(
         &mut self,
         now: Time,
-        input: ForeignInput<'_>,
+        input: StudentInput<'_>,
         printed: &mut String,
-    ) -> Result<ForeignStep, String> {
+    ) -> Result<StudentStep, String> {
         let (server, now) =
             (self.server.as_mut().map_err(|why| why.clone())?, now.since(Time::default()));
         let shared = &mut *self.shared.borrow_mut();
@@ -163,7 +163,7 @@ impl ForeignCore for Core {
         };
         let breach = text.map(|text| Violation { property: Property::Figure2, text });
         let has_new_log = state.log.is_some() || state.snapshot.is_some();
-        Ok(ForeignStep {
+        Ok(StudentStep {
             log: has_new_log.then(|| referee.state.log().iter().map(entry_of).collect()),
             sent: send.into_iter().map(sent).collect(),
             resets_timer: reset_timer,
@@ -196,26 +196,26 @@ impl Shared {
     fn event_of(
         &mut self,
         now: Duration,
-        input: ForeignInput<'_>,
+        input: StudentInput<'_>,
         server: &Server,
     ) -> Result<Option<Event>, String> {
         let Referee { state, applied, mode, .. } = &server.referee;
         Ok(Some(match input {
-            ForeignInput::Start => server.start_event(),
-            ForeignInput::Message(from, json) => Event::Message {
+            StudentInput::Start => server.start_event(),
+            StudentInput::Message(from, json) => Event::Message {
                 from,
                 message: serde_json::from_slice(json).map_err(|it| it.to_string())?,
             },
-            ForeignInput::Timeout => Event::Timeout,
-            ForeignInput::Heartbeat => Event::Heartbeat,
-            ForeignInput::Command(command) if mode.has_service() => {
+            StudentInput::Timeout => Event::Timeout,
+            StudentInput::Heartbeat => Event::Heartbeat,
+            StudentInput::Command(command) if mode.has_service() => {
                 Event::Request(self.clients.command(now, command))
             }
-            ForeignInput::Command(command) => Event::Command { command: command.to_owned() },
-            ForeignInput::Call(number, call) => {
+            StudentInput::Command(command) => Event::Command { command: command.to_owned() },
+            StudentInput::Call(number, call) => {
                 return Ok(self.clients.call(now, number, call).map(Event::Request));
             }
-            ForeignInput::Snapshot => match state.log().get(..*applied) {
+            StudentInput::Snapshot => match state.log().get(..*applied) {
                 Some(entries) if *applied > state.base() => {
                     let data = (!mode.has_service()).then(|| state_after(entries));
                     Event::Snapshot { index: *applied, data }
@@ -247,12 +247,12 @@ impl Shared {
     }
 
     /// Returns the step of a server that does nothing.
-    fn empty_step(&self, referee: &Referee) -> ForeignStep {
+    fn empty_step(&self, referee: &Referee) -> StudentStep {
         let is_relaxed = referee.mode.is_relaxed;
         let last_commit = if is_relaxed { self.overview.monitored_commit } else { usize::MAX };
         let mut state = state_of(referee, last_commit);
         state.voted_for = self.overview.monitored_vote(referee.id).or(state.voted_for);
-        ForeignStep {
+        StudentStep {
             state,
             log: None,
             sent: Vec::new(),

@@ -1,7 +1,7 @@
 //! Translates a student's states and messages into the laboratory's types, for its monitor and its
 //! displays.
 
-use jangada_engine::internal::ForeignState;
+use jangada_engine::internal::StudentState;
 use jangada_raft::{
     self as raft, AppendOutcome, Fetched, Index, Payload, PeerStatus, Position, RoleKind, Round,
     ServerId, Term, Ticket, VoteRefusal,
@@ -24,13 +24,13 @@ pub(crate) fn entry_of(Entry { term, command }: &Entry) -> raft::Entry {
 pub(crate) fn state_of(
     Referee { state, peers, applied, leader, .. }: &Referee,
     last_commit: usize,
-) -> ForeignState {
+) -> StudentState {
     let peer = |id: &ServerId| {
         let next_index = index((*state.next_index.get(id)?).try_into().unwrap_or(0));
         let match_index = index(*state.match_index.get(id)?);
         Some(PeerStatus { id: *id, next_index, match_index, fetched: None, alive: true })
     };
-    ForeignState {
+    StudentState {
         role: match state.role {
             Role::Follower => RoleKind::Follower,
             Role::PreCandidate => RoleKind::PreCandidate,

@@ -1,7 +1,7 @@
 //! The texts that `help` prints are generated here, from the tables of keywords and the glossary.
 
 use jangada_engine::OrderError;
-use jangada_engine::internal::has_foreign_servers;
+use jangada_engine::internal::has_student_servers;
 use jangada_museum::Bug;
 use jangada_museum::internal::ONLY_IN_WHOLE_SERVER;
 
@@ -25,7 +25,7 @@ pub fn help() -> String {
     text.push_str(
         "Type `help crash` for one command, `help all` for all, `help words` for terms.\n",
     );
-    if has_foreign_servers() {
+    if has_student_servers() {
         text.push_str(&format!("Not all apply here, because {}.\n", OrderError::NotInExercise));
     }
     text

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use jangada_engine::internal::has_foreign_servers;
+use jangada_engine::internal::has_student_servers;
 use jangada_engine::{ClusterStatus, Condition, LogLine, Membership, ServerStatus};
 use jangada_raft::{Index, PeerStatus, RoleKind, ServerId};
 use jangada_script::internal::{AnyInquiry, AnyQuestion, NORMAL, SLOW, Time};
@@ -177,13 +177,13 @@ pub(crate) fn lamps(violations: &[Violated]) -> Vec<Lamp> {
     };
     let lamp = |(id, name, text): (&'static str, _, _)| {
         let violation = violations.iter().find(|it| lamp_of(it) == id).map(|it| match id {
-            "other" if !has_foreign_servers() => {
+            "other" if !has_student_servers() => {
                 Dated { at: it.at, text: format!("{}: {}", it.property, it.text) }
             }
             _ => Dated { at: it.at, text: it.text.clone() },
         });
         match id {
-            "other" if has_foreign_servers() => {
+            "other" if has_student_servers() => {
                 let text = "Your program follows the protocol, and the rules of the exercise.";
                 Lamp { id, name: "Exercise rules", text, violation }
             }

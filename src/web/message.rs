@@ -1,7 +1,7 @@
 //! This module describes a message between servers for the page, with the names that the Raft paper
 //! gives its fields.
 
-use jangada_engine::internal::has_foreign_servers;
+use jangada_engine::internal::has_student_servers;
 use jangada_raft::{AppendOutcome, Message, Position, ServerId, Time};
 
 use crate::protocol::{self, Moment};
@@ -25,7 +25,7 @@ impl Sent {
             _ => 0,
         };
         let (mut text, mut fields) = (message.to_string(), fields(from, &message));
-        if has_foreign_servers() {
+        if has_student_servers() {
             // Figure 2 has neither hints nor rounds.
             text.truncate(
                 [" hint=", " has=", " round="]

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use jangada_engine::internal::has_foreign_servers;
+use jangada_engine::internal::has_student_servers;
 use jangada_engine::{ServerStatus, TraceEvent, TraceKind};
 use jangada_raft::{
     AppendOutcome, Index, Message, RoleChangeReason, RoleKind, ServerId, Term, Time, VoteRefusal,
@@ -64,7 +64,7 @@ pub(crate) fn of_line(
             Happening { transition, notable: role != follows, ..routine(server, rule, text) }
         }
         TraceKind::Committed { server, index, .. } => match past(server).role {
-            Some(RoleKind::Leader) if has_foreign_servers() => {
+            Some(RoleKind::Leader) if has_student_servers() => {
                 notable(server, rule::LEADER_COMMIT, format!("{server} commits entry {index}."))
             }
             Some(RoleKind::Leader) => {
@@ -142,7 +142,7 @@ fn became(
     use RoleChangeReason as Why;
     let (rule, text) = match (role, why) {
         // A student's server may be wrong about its majority.
-        (RoleKind::Leader, _) if has_foreign_servers() => {
+        (RoleKind::Leader, _) if has_student_servers() => {
             (Some(rule::CANDIDATE_WIN), format!("{server} leads term {term}."))
         }
         (RoleKind::Leader, _) => (

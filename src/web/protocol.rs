@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use jangada_console::internal::{LineKind, Transcript};
-use jangada_engine::internal::has_foreign_servers;
+use jangada_engine::internal::has_student_servers;
 use jangada_raft::{Index, ServerId, Term, Time};
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -212,7 +212,7 @@ impl Hello {
     pub(crate) fn new(engine: &'static str, subject: Option<String>) -> Self {
         let (version, limits) = (env!("CARGO_PKG_VERSION"), Limits::DEFAULT);
         let (examples, talks, lessons) = Default::default();
-        let exercise = has_foreign_servers();
+        let exercise = has_student_servers();
         let rules = rules(exercise);
         Self { engine, version, subject, examples, talks, lessons, rules, limits, exercise }
     }

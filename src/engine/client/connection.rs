@@ -13,7 +13,6 @@ use jangada_raft::{MachineName, ServerId};
 use crate::client::{
     BUSY_WITHIN, ClientTransport, NotDone, PortableTransport, Requester, StateMachineClient,
 };
-use crate::files::Client;
 use crate::messages::call::{Call, Proposer};
 use crate::messages::pending_calls::PendingCalls;
 use crate::runtime::clock::{Clock, ClockExt};
@@ -31,7 +30,7 @@ struct RemoteTransport {
 /// servers' own protocol, on the native port.
 ///
 /// Calls that arrive during a write are written together next, and answered in any order, so
-/// throughput comes from many concurrent calls: from clones of one [`Client`], which share its
+/// throughput comes from many concurrent calls: from clones of one [`Client`](crate::Client), which share its
 /// session ([`Limits::unacknowledged`](jangada_files::Limits::unacknowledged) changes under way at
 /// most), and from several clients.
 ///
@@ -114,17 +113,12 @@ impl Connection {
         Ok(Self { transport, clock: Clock::start(), seed, clients: Rc::default() })
     }
 
-    /// Returns a new client with its own session.
-    pub fn client(&self) -> Client {
-        Client::new(self.requester())
-    }
-
     /// Returns a new client for a state machine other than the file store.
     pub fn state_machine_client(&self) -> StateMachineClient {
         StateMachineClient::new(self.requester())
     }
 
-    fn requester(&self) -> Requester {
+    pub(crate) fn requester(&self) -> Requester {
         let number = self.clients.get();
         self.clients.set(number + 1);
         let rng = seeded_rng(self.seed, &RngStream::Client(number));

@@ -4,43 +4,46 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::files::{FileAdmission, FileUpkeep};
+use super::admission::FileAdmission;
+use super::identity::Evidence;
+use super::upkeep::FileUpkeep;
 use crate::observe::record::Recorder;
 use crate::runtime::clock::Timestamp;
-use crate::seam::Seam;
 use crate::seam::admission::Admission;
 use crate::seam::controls::MachineControls;
 use crate::seam::machine::StateMachine;
 use crate::seam::owner::Owner;
 use crate::seam::shared_status::SharedStatus;
+use crate::seam::{Seam, Upkeep};
 
-impl Seam {
-    /// Chooses the implementations for the empty machine with which a server starts.
-    pub(crate) fn choose(
-        machine: &dyn StateMachine,
-        server: &Owner,
-        shared: &SharedStatus,
-        recorder: &Recorder,
-    ) -> Self {
-        if let Some(store) = machine.file_store() {
-            let admission = FileAdmission::new(server.cluster, server.clock, shared.clone());
-            let upkeep = FileUpkeep::new(store, server.clone(), shared.clone(), recorder.clone());
-            return Self { admission: Box::new(admission), upkeep: Some(Box::new(upkeep)) };
-        }
-        match machine.controls() {
-            Some(controls) => Self { admission: Box::new(Typed(controls)), upkeep: None },
-            None => Self { admission: Box::new(Plain), upkeep: None },
-        }
-    }
+/// Chooses the hooks for the empty machine with which a server starts.
+pub(crate) fn choose_seam(
+    machine: &dyn StateMachine,
+    server: &Owner,
+    shared: &SharedStatus,
+    recorder: &Recorder,
+) -> Seam {
+    let (admission, upkeep): (Box<dyn Admission>, Option<Box<dyn Upkeep>>) =
+        match (machine.file_store(), machine.controls()) {
+            (Some(store), _) => {
+                let admission = FileAdmission::new(server.cluster, server.clock, shared.clone());
+                let upkeep =
+                    FileUpkeep::new(store, server.clone(), shared.clone(), recorder.clone());
+                (Box::new(admission), Some(Box::new(upkeep)))
+            }
+            (None, Some(controls)) => (Box::new(Typed(controls)), None),
+            (None, None) => (Box::new(Plain), None),
+        };
+    Seam { admission, upkeep, is_foreign: Evidence::speaks_against }
 }
 
 /// The admission of a machine that asks for nothing.
-pub(crate) struct Plain;
+struct Plain;
 
 impl Admission for Plain {}
 
 /// The admission of a typed machine of `jangada-machine`, which rewrites its commands itself.
-pub(crate) struct Typed(pub(super) Arc<dyn MachineControls>);
+struct Typed(Arc<dyn MachineControls>);
 
 impl Admission for Typed {
     fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {

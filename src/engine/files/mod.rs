@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `store` | implements [`StateMachine`](crate::StateMachine) for the file store |
 //! | `admission`, `upkeep` | implement the two traits of the [seam](crate::seam) |
-//! | `locks`, `level` | keep what one server knows about locks and about the feature level |
+//! | `hooks` | chooses those, or the ones of another state machine |
+//! | `locks` | keeps what one server knows about locks |
 //! | `expiry` | paces the search for files that have expired |
 //! | `identity` | tells the data of the file store from that of other state machines |
 //! | `damage` | recovers the intact data from a disk that has lost chunks |
@@ -20,14 +21,12 @@ mod locks;
 mod store;
 mod upkeep;
 
-pub(crate) use admission::FileAdmission;
 pub use client::{
     Client, ClientError, ClientResponse, Holder, Lock, LockRequest, Loss, Renewal, Source, Staged,
     Tenure,
 };
 pub use damage::{find_damage, recover_files};
-pub(crate) use identity::Evidence;
+pub(crate) use hooks::choose_seam;
 pub use identity::claim_disk;
 #[cfg(feature = "tcp")]
 pub(crate) use identity::{check_disk_is_unnamed, name_of};
-pub(crate) use upkeep::FileUpkeep;

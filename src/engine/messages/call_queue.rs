@@ -4,20 +4,19 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
-use actix::Addr;
+use actix::Recipient;
 use jangada_net::CallError;
 use jangada_net::internal::{RequestExt, lock};
 use jangada_raft::Refusal;
 
 use crate::messages::CallsQueued;
 use crate::messages::call::{Call, answer};
-use crate::server::Server;
 
 /// The client calls that wait for one server. They are not in its mailbox, so that Raft messages
 /// never queue behind a burst of calls.
 #[derive(Debug)]
 pub(crate) struct CallQueue {
-    server: Addr<Server>,
+    server: Recipient<CallsQueued>,
     queue: Mutex<Queue>,
 }
 
@@ -37,7 +36,7 @@ const MAX_CALLS: usize = 1 << 17;
 const MAX_BYTES: usize = 64 << 20;
 
 impl CallQueue {
-    pub(crate) fn new(server: Addr<Server>) -> Arc<Self> {
+    pub(crate) fn new(server: Recipient<CallsQueued>) -> Arc<Self> {
         Arc::new(Self { server, queue: Mutex::default() })
     }
 

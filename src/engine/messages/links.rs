@@ -59,6 +59,9 @@ pub(crate) trait Links {
     /// Records a committed configuration, and its index.
     fn update_configuration(&self, at: Index, configuration: Arc<Configuration>);
 
-    /// Disconnects a server that has failed.
+    /// Disconnects a server that has ended by itself.
+    fn disconnect(&self, _id: ServerId) {}
+
+    /// Disconnects a server whose disk has failed.
     fn fail(&self, id: ServerId, error: StorageError);
 }

@@ -7,19 +7,19 @@ use jangada_raft::{Message, ServerId};
 
 use crate::messages::Rpc;
 use crate::seam::shared_status::SharedStatus;
-use crate::server::student::ForeignServer;
+use crate::server::student::StudentServer;
 use crate::server::{RunningServer, Server, deliver_rpc};
 
 /// A running server.
 #[derive(Clone)]
 pub(crate) enum AnyServer {
     Own(RunningServer),
-    Foreign(Addr<ForeignServer>, SharedStatus),
+    Student(Addr<StudentServer>, SharedStatus),
 }
 
 impl AnyServer {
     pub(crate) fn shared(&self) -> &SharedStatus {
-        let (Self::Own(RunningServer { shared, .. }) | Self::Foreign(_, shared)) = self;
+        let (Self::Own(RunningServer { shared, .. }) | Self::Student(_, shared)) = self;
         shared
     }
 
@@ -31,11 +31,11 @@ impl AnyServer {
     pub(crate) fn tell<M: actix::Message<Result = ()> + Send + 'static>(&self, message: M)
     where
         Server: Handler<M>,
-        ForeignServer: Handler<M>,
+        StudentServer: Handler<M>,
     {
         match self {
             Self::Own(server) => server.address.do_send(message),
-            Self::Foreign(address, _) => address.do_send(message),
+            Self::Student(address, _) => address.do_send(message),
         }
     }
 
@@ -44,11 +44,11 @@ impl AnyServer {
     where
         M: actix::Message<Result: Send> + Send + 'static,
         Server: Handler<M>,
-        ForeignServer: Handler<M>,
+        StudentServer: Handler<M>,
     {
         match self {
             Self::Own(server) => server.address.send(message).await,
-            Self::Foreign(address, _) => address.send(message).await,
+            Self::Student(address, _) => address.send(message).await,
         }
     }
 
@@ -56,7 +56,7 @@ impl AnyServer {
     pub(super) fn deliver(&self, from: ServerId, message: Message, attachment: Attachment) {
         match self {
             Self::Own(server) => deliver_rpc(&server.address, from, message, attachment),
-            Self::Foreign(address, _) => address.do_send(Rpc { from, message, attachment }),
+            Self::Student(address, _) => address.do_send(Rpc { from, message, attachment }),
         }
     }
 }

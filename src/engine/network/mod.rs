@@ -508,6 +508,10 @@ impl Links for Network {
         }
     }
 
+    fn disconnect(&self, id: ServerId) {
+        self.detach(id);
+    }
+
     fn fail(&self, id: ServerId, error: StorageError) {
         if self.detach(id).is_some() {
             self.0.borrow_mut().failed.insert(id, error);
@@ -719,7 +723,7 @@ impl Inner {
             (Envelope::Peer(from, PeerMessage::Raft { message, attachment, number, .. }), _) => {
                 self.deliver_message(from, to, message, attachment, number);
             }
-            (_, AnyServer::Foreign(..)) => {}
+            (_, AnyServer::Student(..)) => {}
         }
     }
 

@@ -18,7 +18,6 @@ use jangada_raft::{Entries, Index, Message, RequestVoteReply, RoleKind, ServerId
 use super::chronicle::Chronicle;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic::last_panic_message;
-use crate::server::student::has_foreign_servers;
 use crate::{Event, EventKind, MetricsSink, TraceEvent, TraceKind};
 
 /// Keeps the latest events, calls the watchers, writes the trace and informs the monitor.
@@ -49,8 +48,9 @@ struct Record {
     votes: VecDeque<TraceEvent>,
     /// The first violation of each property, oldest first.
     violations: Vec<(Time, Violation)>,
+    ignores_consequences: bool,
     chronicle: Chronicle,
-    /// The latest lines of debug output of foreign servers.
+    /// The latest lines of debug output of student servers.
     output: VecDeque<(Time, ServerId, String)>,
 }
 
@@ -70,6 +70,11 @@ impl Recorder {
     /// Returns the recorder with a sink for metrics.
     pub(crate) fn with_metrics(self, metrics: Option<Rc<dyn MetricsSink>>) -> Self {
         Self { metrics, ..self }
+    }
+
+    /// From now on, drops the violations that may only follow from an earlier one.
+    pub(crate) fn ignore_consequences(&self) {
+        self.record.borrow_mut().ignores_consequences = true;
     }
 
     pub(crate) fn metrics(&self) -> Option<&dyn MetricsSink> {
@@ -179,7 +184,7 @@ impl Recorder {
             let record = &mut *self.record.borrow_mut();
             // The monitor drops a fact that it rejects. A student must not be blamed for what
             // follows from that, but two leaders of a term are real.
-            let is_sequel = has_foreign_servers()
+            let is_sequel = record.ignores_consequences
                 && violation.property != Property::ElectionSafety
                 && record.violations.iter().any(|(_, it)| it.property != Property::Figure2);
             if !is_sequel {
@@ -223,6 +228,7 @@ pub impl Recorder {
             clock,
             events: VecDeque::new(),
             watchers: Vec::new(),
+            ignores_consequences: false,
             trace,
             trace_watchers: Vec::new(),
             fact_watcher: None,
@@ -283,7 +289,7 @@ pub impl Recorder {
         }
     }
 
-    /// Returns the latest lines that foreign servers have printed, oldest first.
+    /// Returns the latest lines that student servers have printed, oldest first.
     fn output(&self) -> Vec<(Time, ServerId, String)> {
         self.record.borrow().output.iter().cloned().collect()
     }

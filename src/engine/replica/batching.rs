@@ -19,7 +19,8 @@ use super::ReplicaHandle;
 use crate::client::upload_window::UploadWindow;
 use crate::client::{BUSY_WITHIN, ClientTransport, NotDone, PortableTransport};
 use crate::messages::call::{Call, Reply, ReplySender};
-use crate::runtime::current_thread::{has_actor_system, has_local_set};
+use crate::runtime::current_thread::has_actor_system;
+use crate::runtime::system::has_local_set;
 use crate::runtime::watch;
 
 pub(super) struct BatchingTransport {

@@ -42,11 +42,10 @@ use super::messages::{
     TakeSnapshot,
 };
 use super::network::{AnyServer, Network};
-use super::server::{
-    Launch, RunningServer, Server, SnapshotPace, SnapshotPolicy, deliver_rpc, launch,
-};
+use super::server::{Launch, RunningServer, Server, SnapshotPolicy, deliver_rpc, launch};
 use super::state_machine::StateMachineActor;
 use crate::client::upload_window::UploadWindow;
+use crate::files::choose_seam;
 use crate::messages::call::{Call, Proposer, Reply, answer};
 use crate::messages::call_queue::CallQueue;
 use crate::messages::order::OrderError;
@@ -55,10 +54,10 @@ use crate::messages::pending_calls::PendingCalls;
 use crate::observe::event::EventKind;
 use crate::observe::record::{Recorder, RecorderExt};
 use crate::runtime::clock::{Clock, ClockExt, LocalClock, WallClock};
-use crate::runtime::current_thread::has_local_set;
 use crate::runtime::panic::install_panic_hook;
 use crate::runtime::random::{RngStream, seeded_rng};
 use crate::runtime::start_error::StartError;
+use crate::runtime::system::has_local_set;
 use crate::runtime::watch;
 use crate::seam::controls::Gate;
 use crate::seam::disk::{MachineHome, Spawner, spawn_thread};
@@ -303,6 +302,7 @@ pub impl Replica {
             local: LocalClock::with_date_of(wall_clock),
             rng: seeded_rng(seed, &RngStream::Server { id, incarnation: 0 }),
             machine,
+            seam: choose_seam,
             apply_delay: Some(Duration::ZERO),
             black_box: options.black_box,
         });
@@ -338,7 +338,7 @@ pub impl Replica {
     /// Says that each snapshot of its machine costs as much as the whole state. It then takes them
     /// at other times than its peers, and if it `may_wait`, less often the larger the state is.
     fn pace_snapshots(&self, may_wait: bool) {
-        self.running.shared.set_snapshot_pace(SnapshotPace::new(self.id(), may_wait));
+        self.running.shared.set_snapshots_may_wait(may_wait);
     }
 
     /// Sets the directory of the state machine, and what starts its thread. Without a `spawner`,

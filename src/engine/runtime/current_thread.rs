@@ -12,18 +12,10 @@ use tokio::runtime::Handle;
 use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
 use super::panic::catch_panics;
-use super::virtual_time::VirtualTime;
 
 /// Whether this thread has an actor system.
 pub(crate) fn has_actor_system() -> bool {
     Arbiter::try_current().is_some_and(|arbiter| arbiter.alive())
-}
-
-/// Whether tasks that are not `Send` can be spawned here. Only an attempt tells, so ask only where
-/// the answer is expected to be yes.
-pub fn has_local_set() -> bool {
-    // Even an empty task could change the order of the others, and so a trace.
-    VirtualTime::is_driven() || try_quietly(|| actix_rt::spawn(async {})).is_some()
 }
 
 /// Whether the clock of this thread's runtime is another than that of all other threads.

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 
+use super::current_thread::try_quietly;
 use super::virtual_time::{Main, VirtualTime, block_on_with_bug, erase};
 use crate::runtime::current_thread::check_outside_runtime;
 
@@ -44,6 +45,13 @@ fn run_erased(kind: ClockKind, main: Main<'_>) -> io::Result<()> {
         runtime.shutdown_background();
     }
     Ok(())
+}
+
+/// Whether tasks that are not `Send` can be spawned here. Only an attempt tells, so ask only where
+/// the answer is expected to be yes.
+pub fn has_local_set() -> bool {
+    // Even an empty task could change the order of the others, and so a trace.
+    VirtualTime::is_driven() || try_quietly(|| actix_rt::spawn(async {})).is_some()
 }
 
 #[cfg(test)]

@@ -26,18 +26,19 @@ use super::supervisor::{
     ExecuteOrder, GetLog, GetStates, GetStatus, Intervene, Probe, ServerOptions, Staging,
     Supervisor,
 };
+use crate::files::choose_seam;
 use crate::messages::call::Proposer;
 use crate::messages::order::{Intervention, LinkSet, Meant, Order, OrderError, Rate, Servers};
 use crate::observe::record::{Recorder, RecorderExt};
 use crate::observe::status::{ClusterStatus, LogLine};
 use crate::observe::traffic::Traffic;
 use crate::runtime::clock::{Clock, ClockExt};
-use crate::runtime::current_thread::has_local_set;
 use crate::runtime::panic::install_panic_hook;
 use crate::runtime::random::{RngStream, seeded_rng};
 use crate::runtime::start_error::StartError;
+use crate::runtime::system::has_local_set;
 use crate::seam::machine::StateMachine;
-use crate::server::student::{LATENCY, has_foreign_servers};
+use crate::server::student::{LATENCY, has_student_servers};
 pub use options::SandboxOptions;
 
 /// A cluster in one process, with its supervisor. When it is dropped, its servers end.
@@ -71,7 +72,7 @@ impl Sandbox {
         if !has_local_set() {
             return Err(StartError::NoLocalSet);
         }
-        if has_foreign_servers() {
+        if has_student_servers() {
             options.disks = DiskKind::Memory;
         }
         let clock = Clock::start();
@@ -86,11 +87,12 @@ impl Sandbox {
         let rng = seeded_rng(seed, &RngStream::Network);
         let network = Network::new(servers, clock, rng, recorder.clone());
         network.set_announces_exits(options.announces_exits);
-        if has_foreign_servers() {
+        if has_student_servers() {
             network.set_common_latency(LATENCY);
         }
         let SandboxOptions { raft, snapshots: policy, machine, announces_exits, .. } = options;
-        let options = ServerOptions { seed, raft, disks, snapshots: policy, machine };
+        let options =
+            ServerOptions { seed, raft, disks, snapshots: policy, machine, seam: choose_seam };
         let supervisor = Supervisor::new(options, clock, network.clone(), recorder.clone());
         let staging = supervisor.staging();
         let supervisor = supervisor.start();
@@ -273,11 +275,11 @@ pub impl Sandbox {
         self.supervisor.send(Intervene(order)).await.unwrap_or(Err(OrderError::Ended))
     }
 
-    /// Sends a new command to the leader of foreign servers, and retries it until it is done.
+    /// Sends a new command to the leader of student servers, and retries it until it is done.
     ///
     /// # Errors
     /// What is still missing when the time is over.
-    async fn await_foreign_progress(&self, within: Duration) -> Result<(), String> {
+    async fn await_student_progress(&self, within: Duration) -> Result<(), String> {
         const RETRY_INTERVAL: Duration = Duration::from_millis(150);
         self.staging.borrow_mut().requests += 1;
         let (number, deadline) = (self.staging.borrow().requests, self.clock.now() + within);

@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_raft::{Entries, Index, MachineName, RoleKind};
-use jangada_storage::Storage;
+use jangada_raft::{Entries, RoleKind};
 
-use crate::files::Evidence;
 use crate::messages::call::Call;
 use crate::messages::links::Links;
 use crate::runtime::clock::Timestamp;
@@ -45,13 +43,6 @@ pub(crate) trait Admission {
     /// no space, so a server with a full disk takes no snapshots for them.
     fn routine_tail(&self, _entries: &Entries) -> usize {
         0
-    }
-
-    /// Whether the `new` entries, which follow that index, would make the log that of another
-    /// machine than `own`. Only the commands of the file store can be recognised, so every kind of
-    /// machine goes by those.
-    fn is_foreign(&self, own: MachineName, log: &dyn Storage, new: (Index, &Entries)) -> bool {
-        Evidence::speaks_against(own, log, new)
     }
 }
 

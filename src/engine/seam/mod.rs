@@ -1,5 +1,5 @@
-//! The seam is the interface between the three actors, which work with any state machine, and the
-//! file store.
+//! The seam is the interface between the three actors and a state machine. A state machine
+//! implements [`StateMachine`], or the traits of `disk/` if it may block.
 //!
 //! To Raft, commands are opaque bytes. The file store needs more of its server: a leader must put
 //! the time into commands, expire locks, and let deletions through when the disks are full. The
@@ -10,8 +10,7 @@
 //! | [`Admission`] | the `Server` | what enters the log, when, and in which form |
 //! | [`Upkeep`] | the `StateMachineActor` | what follows from applied entries as time passes |
 //!
-//! [`Seam::choose`] picks the implementations when a server is launched. A test in
-//! `tests/architecture` fails if one of the actors accesses the file store in another way.
+//! A sandbox or a replica passes the implementations in, so the actors do not depend on `files/`.
 
 pub(crate) mod admission;
 pub(crate) mod controls;
@@ -22,7 +21,14 @@ pub(crate) mod owner;
 pub(crate) mod shared_status;
 mod upkeep;
 
+use jangada_raft::{Entries, Index, MachineName};
+use jangada_storage::Storage;
+
+use crate::observe::record::Recorder;
 pub(crate) use admission::{Admission, ReserveClaim};
+use machine::StateMachine;
+use owner::Owner;
+use shared_status::SharedStatus;
 pub(crate) use upkeep::{Treatment, Upkeep};
 
 /// What the two actors of one server do for its kind of state machine.
@@ -30,4 +36,12 @@ pub(crate) struct Seam {
     pub(crate) admission: Box<dyn Admission>,
     /// `None` for a machine that needs no upkeep, so that applying an entry costs it no call.
     pub(crate) upkeep: Option<Box<dyn Upkeep>>,
+    pub(crate) is_foreign: IsForeign,
 }
+
+/// Chooses the seam for the empty machine with which a server starts.
+pub(crate) type ChooseSeam = fn(&dyn StateMachine, &Owner, &SharedStatus, &Recorder) -> Seam;
+
+/// Tells whether new entries, which follow an index, would make a log that of another machine than
+/// the named one. Only the commands of the file store can be recognised.
+pub(crate) type IsForeign = fn(MachineName, &dyn Storage, (Index, &Entries)) -> bool;

@@ -16,7 +16,6 @@ use super::disk::MachineHome;
 use super::feature_level::KnownLevel;
 use crate::messages::StateSummary;
 use crate::runtime::clock::AgreedDate;
-use crate::server::SnapshotPace;
 
 /// The status that a server, its state machine and the supervisor share, so that a crash or a pause
 /// takes effect at once, whatever is in the mailboxes.
@@ -39,7 +38,8 @@ struct StatusCells {
     expiring: RefCell<(Term, BTreeSet<String>)>,
     machine_home: OnceCell<MachineHome>,
     gate: OnceCell<Arc<dyn Gate>>,
-    snapshot_pace: Cell<SnapshotPace>,
+    /// Set if the state machine pauses for a snapshot: whether snapshots may then be rarer.
+    snapshots_may_wait: Cell<Option<bool>>,
     /// The states of which the last two snapshots were begun.
     snapshot_summaries: Cell<[Option<StateSummary>; 2]>,
 }
@@ -131,12 +131,12 @@ impl SharedStatus {
         self.0.gate.get_or_init(|| gate);
     }
 
-    pub(crate) fn snapshot_pace(&self) -> SnapshotPace {
-        self.0.snapshot_pace.get()
+    pub(crate) fn snapshots_may_wait(&self) -> Option<bool> {
+        self.0.snapshots_may_wait.get()
     }
 
-    pub(crate) fn set_snapshot_pace(&self, pace: SnapshotPace) {
-        self.0.snapshot_pace.set(pace);
+    pub(crate) fn set_snapshots_may_wait(&self, may_wait: bool) {
+        self.0.snapshots_may_wait.set(Some(may_wait));
     }
 
     /// Returns the feature level of a file server, which the two halves of its seam share.

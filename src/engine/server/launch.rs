@@ -28,10 +28,10 @@ use crate::messages::links::Links;
 use crate::observe::event::EventKind;
 use crate::observe::record::{Recorder, RecorderExt};
 use crate::runtime::clock::{Clock, LocalClock};
-use crate::seam::Seam;
 use crate::seam::machine::StateMachine;
 use crate::seam::owner::Owner;
 use crate::seam::shared_status::SharedStatus;
+use crate::seam::{ChooseSeam, Seam};
 use crate::state_machine::StateMachineActor;
 
 /// The parameters for starting a server.
@@ -51,6 +51,7 @@ pub(crate) struct Launch {
     pub(crate) rng: ChaCha8Rng,
     /// An empty state machine.
     pub(crate) machine: Box<dyn StateMachine>,
+    pub(crate) seam: ChooseSeam,
     /// How long it takes to apply a batch; `None` while it is stalled.
     pub(crate) apply_delay: Option<Duration>,
     /// Records the inputs of the node.
@@ -85,7 +86,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         black_box.begin(now, &node, read_in_batches(&*storage, base));
     }
     let ctx = Context::<Server>::new();
-    let (shared, call_queue) = (SharedStatus::default(), CallQueue::new(ctx.address()));
+    let (shared, call_queue) = (SharedStatus::default(), CallQueue::new(ctx.address().recipient()));
     shared.set_role(node.role(), node.term());
     let mut applying = Index(0);
     if is_on(Bug::LastAppliedSurvives) {
@@ -107,7 +108,8 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         clock,
         local: local.clone(),
     };
-    let Seam { admission, upkeep } = Seam::choose(&*launch.machine, &owner, &shared, &recorder);
+    let Seam { admission, upkeep, is_foreign } =
+        (launch.seam)(&*launch.machine, &owner, &shared, &recorder);
     let machine = StateMachineActor::new(
         launch.machine,
         upkeep,
@@ -132,6 +134,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         rng,
         machine: machine.clone(),
         admission,
+        is_foreign,
         controls,
         call_queue: call_queue.clone(),
         pending: VecDeque::new(),

@@ -63,6 +63,7 @@ use crate::messages::links::Links;
 use crate::observe::event::EventKind;
 use crate::observe::record::{PanicGuard, Recorder, RecorderExt};
 use crate::runtime::clock::{Clock, LocalClock};
+use crate::seam::IsForeign;
 use crate::seam::shared_status::SharedStatus;
 use admin::AdminCalls;
 use calls::Proposals;
@@ -75,7 +76,6 @@ pub(crate) use peers::deliver_rpc;
 use reclaim::Reclaim;
 use repair::Repairs;
 use scrub::Scrub;
-pub(crate) use snapshots::SnapshotPace;
 pub use snapshots::SnapshotPolicy;
 use snapshots::Snapshots;
 #[cfg(feature = "tcp")]
@@ -111,6 +111,7 @@ pub struct Server {
     machine: Addr<StateMachineActor>,
     /// Makes the decisions that depend on what a command means.
     admission: Box<dyn Admission>,
+    is_foreign: IsForeign,
     /// Non-blocking access to a typed state machine (one built with `jangada-machine`).
     controls: Option<Arc<dyn crate::seam::controls::MachineControls>>,
     call_queue: Arc<CallQueue>,

@@ -26,7 +26,7 @@ impl Server {
         {
             return false;
         }
-        let is_other = self.admission.is_foreign(own, &*self.storage, (after, entries));
+        let is_other = (self.is_foreign)(own, &*self.storage, (after, entries));
         self.network.set_foreign(rpc.from, is_other);
         is_other
     }
@@ -40,7 +40,7 @@ impl Server {
     ) -> bool {
         let entries = self.entries_of([command.clone()].into_iter());
         let new = (self.node.last_log().index, &entries);
-        let is_other = self.admission.is_foreign(*own, &*self.storage, new);
+        let is_other = (self.is_foreign)(*own, &*self.storage, new);
         nameless.iter().for_each(|peer| self.network.set_foreign(*peer, is_other));
         is_other
     }

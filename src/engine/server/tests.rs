@@ -91,6 +91,7 @@ fn start() -> (Addr<Server>, Peer) {
         local: LocalClock::new(),
         rng: rng(),
         machine: Box::new(FileStore::default()),
+        seam: crate::files::choose_seam,
         apply_delay: Some(Duration::ZERO),
         black_box: None,
     });

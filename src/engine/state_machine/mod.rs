@@ -7,11 +7,9 @@
 //!
 //! Section numbers refer to the Raft paper.
 
-mod alarm;
-mod base;
+pub(crate) mod base;
 mod disk;
 mod memory;
-pub(crate) mod polls;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,11 +26,11 @@ use crate::seam::Upkeep;
 use crate::seam::machine::StateMachine;
 use crate::seam::owner::Owner;
 use crate::seam::shared_status::SharedStatus;
-use alarm::Alarm;
 use base::Base;
+use base::alarm::Alarm;
+use base::polls::Polls;
 use disk::OnDisk;
 use memory::InMemory;
-use polls::Polls;
 
 /// The invariant monitor receives a digest of the full state once per this many entries.
 const DIGEST_EVERY: u64 = 128;

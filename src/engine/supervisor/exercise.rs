@@ -5,7 +5,7 @@ use actix::prelude::{Addr, Context, Handler, Message as ActixMessage};
 use super::Supervisor;
 use crate::messages::order::{OrderError, Servers, ServiceCall};
 use crate::network::AnyServer;
-use crate::server::student::{CallService, ForeignServer, Request};
+use crate::server::student::{CallService, Request, StudentServer};
 
 /// Asks whether the command with this number is done. If it is not, the supervisor sends it to the
 /// leader, and responds with what is missing.
@@ -19,12 +19,12 @@ impl Handler<Probe> for Supervisor {
     fn handle(&mut self, Probe(number): Probe, _: &mut Context<Self>) -> Self::Result {
         let command = command(number);
         let running = self.hosts.iter().filter(|(id, _)| self.network.running(**id).is_some());
-        let mut cores = running.filter_map(|(_, host)| host.foreign.as_ref()).peekable();
+        let mut cores = running.filter_map(|(_, host)| host.student.as_ref()).peekable();
         cores.peek().ok_or("no server is up")?;
         let Some(missing) = cores.find_map(|core| core.borrow().unfinished(&command)) else {
             return Ok(());
         };
-        let leader = self.foreign_servers(&Servers::Leader).map_err(|it| it.to_string())?;
+        let leader = self.student_servers(&Servers::Leader).map_err(|it| it.to_string())?;
         leader.iter().for_each(|leader| leader.do_send(Request(command.clone())));
         Err(missing)
     }
@@ -38,7 +38,7 @@ impl Supervisor {
     /// Sends the same new commands to each of these servers.
     pub(super) fn request(&self, servers: &Servers, count: u64) -> Result<(), OrderError> {
         let first = self.staging.borrow().requests + 1;
-        for server in self.foreign_servers(servers)? {
+        for server in self.student_servers(servers)? {
             (first..first + count).for_each(|number| server.do_send(Request(command(number))));
         }
         self.staging.borrow_mut().requests += count;
@@ -51,8 +51,8 @@ impl Supervisor {
         servers: &Servers,
         call: &ServiceCall,
     ) -> Result<(), OrderError> {
-        let servers = self.foreign_servers(servers)?;
-        let mut cores = self.hosts.values().filter_map(|host| host.foreign.as_ref());
+        let servers = self.student_servers(servers)?;
+        let mut cores = self.hosts.values().filter_map(|host| host.student.as_ref());
         if !cores.all(|core| core.borrow().has_service()) {
             return Err(OrderError::NotInExercise);
         }
@@ -62,9 +62,9 @@ impl Supervisor {
         Ok(())
     }
 
-    fn foreign_servers(&self, servers: &Servers) -> Result<Vec<Addr<ForeignServer>>, OrderError> {
+    fn student_servers(&self, servers: &Servers) -> Result<Vec<Addr<StudentServer>>, OrderError> {
         let address = |server| match server {
-            AnyServer::Foreign(address, _) => Ok(address),
+            AnyServer::Student(address, _) => Ok(address),
             AnyServer::Own(_) => Err(OrderError::OnlyInExercise),
         };
         self.resolve_awake(servers)?.into_iter().map(address).collect()

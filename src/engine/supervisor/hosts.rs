@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_invariants::internal::Fact;
-use jangada_raft::{PersistentState, ServerId};
+use jangada_raft::{Configuration, PersistentState, ServerId};
 use jangada_storage::internal::{SalvageError, ServerDisk};
 use jangada_storage::{Identity, StorageError};
 use uuid::Uuid;
@@ -20,7 +20,7 @@ use crate::observe::status::Condition;
 use crate::runtime::clock::LocalClock;
 use crate::runtime::random::{RngStream, seeded_rng};
 use crate::seam::disk::{MachineHome, SandboxHome};
-use crate::server::student::{ForeignServer, SharedCore, new_core};
+use crate::server::student::{SharedCore, StudentServer, new_core};
 use crate::server::{Launch, launch};
 
 /// The simulated host of a server: everything that survives when the server stops.
@@ -37,7 +37,7 @@ pub(super) struct Host {
     /// The error that stopped the server, if any.
     pub(super) failure: Option<StorageError>,
     /// The Raft core, if this server runs a third-party implementation such as a student's.
-    pub(super) foreign: Option<SharedCore>,
+    pub(super) student: Option<SharedCore>,
 }
 
 impl Host {
@@ -58,7 +58,7 @@ impl Supervisor {
             apply_delay: Some(Duration::ZERO),
             ended: Condition::Stopped,
             failure: None,
-            foreign: new_core(id, &self.network.servers()),
+            student: new_core(id, &self.network.servers()),
         };
         self.staging.borrow_mut().clocks.insert(id, host.clock.clone());
         self.hosts.insert(id, host);
@@ -116,11 +116,14 @@ impl Supervisor {
         let chosen = self.staging.borrow().machines.as_ref().map(|choose| choose(id));
         let rng = seeded_rng(self.options.seed, &RngStream::Server { id, incarnation });
         let (network, recorder) = (self.network.clone(), self.recorder.clone());
-        let running = if let Some(core) = host.foreign.clone() {
+        let running = if let Some(core) = host.student.clone() {
             // A third-party server can also stop without an order, when its process exits.
             host.ended = Condition::Crashed;
             let settings = (self.options.raft.timing, self.options.snapshots.entries);
-            ForeignServer::launch(id, core, storage, network, recorder, settings, rng)
+            let network = (Box::new(network) as _, Configuration::new(self.network.servers()));
+            let (address, shared) =
+                StudentServer::launch(id, core, storage, network, recorder, settings, rng);
+            AnyServer::Student(address, shared)
         } else {
             AnyServer::Own(launch(Launch {
                 id,
@@ -135,6 +138,7 @@ impl Supervisor {
                 local: host.clock.clone(),
                 rng,
                 machine: chosen.unwrap_or_else(|| (self.options.machine)()),
+                seam: self.options.seam,
                 apply_delay: host.apply_delay,
                 black_box: None,
             }))

@@ -15,7 +15,7 @@ use crate::messages::{BacksLease, ByHand};
 use crate::network::InFlight;
 use crate::runtime::clock::LocalClock;
 use crate::runtime::virtual_time::VirtualTime;
-use crate::server::student::has_foreign_servers;
+use crate::server::student::has_student_servers;
 use crate::{Recorder, StateMachine, TraceKind};
 
 /// Creates the state machine that a server starts with.
@@ -106,7 +106,7 @@ impl Supervisor {
             return Err(OrderError::OwnLink(one));
         }
         match order {
-            Intervention::EntriesPerMessage(_) | Intervention::Bug(_) if has_foreign_servers() => {
+            Intervention::EntriesPerMessage(_) | Intervention::Bug(_) if has_student_servers() => {
                 return Err(OrderError::NotInExercise);
             }
             Intervention::Request { servers, count } => self.request(&servers, count)?,

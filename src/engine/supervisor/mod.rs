@@ -39,6 +39,7 @@ use crate::observe::event::EventKind;
 use crate::observe::record::{Recorder, RecorderExt};
 use crate::observe::status::Condition;
 use crate::runtime::clock::Clock;
+use crate::seam::ChooseSeam;
 use crate::seam::machine::{StateMachineFactory, restorable_snapshot};
 use crate::server::student::check_kind_of_servers;
 
@@ -66,6 +67,7 @@ pub(crate) struct ServerOptions {
     pub(crate) disks: DiskKind,
     pub(crate) snapshots: SnapshotPolicy,
     pub(crate) machine: StateMachineFactory,
+    pub(crate) seam: ChooseSeam,
 }
 
 /// Asks the supervisor to execute an order. The supervisor always responds.

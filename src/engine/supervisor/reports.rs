@@ -38,7 +38,7 @@ impl Handler<GetStatus> for Supervisor {
                 {
                     let deadline = match running {
                         AnyServer::Own(_) => local.when(seen.raft.deadline),
-                        AnyServer::Foreign(..) => seen.raft.deadline,
+                        AnyServer::Student(..) => seen.raft.deadline,
                     };
                     let timer = deadline.since(clock.now());
                     let timer = (!running.shared().is_timer_held()).then_some(timer);
@@ -97,7 +97,7 @@ impl Handler<GetLog> for Supervisor {
         MessageResult(self.network.check_exists(server).map(|id| {
             /// The maximum number of entry bytes that one request reads.
             const MAX_BYTES: u64 = 16 << 20;
-            let Some(Host { disk, foreign, .. }) = self.hosts.get(&id) else { return Vec::new() };
+            let Some(Host { disk, student, .. }) = self.hosts.get(&id) else { return Vec::new() };
             let after = after.max(disk.log_base());
             let machine = (self.options.machine)();
             let indexes = (after.0..).skip(1).map(Index);
@@ -108,7 +108,7 @@ impl Handler<GetLog> for Supervisor {
                 command: match &entry.payload {
                     Payload::NoOp => "no-op".to_owned(),
                     Payload::Configuration(configuration) => configuration.to_string(),
-                    Payload::Command(text) if foreign.is_some() => {
+                    Payload::Command(text) if student.is_some() => {
                         String::from_utf8_lossy(text).into_owned()
                     }
                     Payload::Command(command) => machine.describe(command),

@@ -9,7 +9,7 @@ use std::fmt::{Display, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use jangada_engine::internal::has_foreign_servers;
+use jangada_engine::internal::has_student_servers;
 use jangada_raft::Time;
 use jangada_script::Scenario;
 use jangada_script::internal::{
@@ -39,7 +39,7 @@ pub(super) fn write(
     };
     let machine = timeline.machine().map(|it| it.name().to_owned());
     let machine =
-        machine.or(has_foreign_servers().then(|| EXERCISE.to_owned())).map(Statement::Machine);
+        machine.or(has_student_servers().then(|| EXERCISE.to_owned())).map(Statement::Machine);
     let machine = machine.map(|line| format!("{line}\n")).unwrap_or_default();
     let text = format!("# A session, as it ran in virtual time.\n{machine}{settings}");
     let mut script = Script { text, reached: Time::default(), as_typed: false, has_lines: false };

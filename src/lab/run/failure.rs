@@ -4,7 +4,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
 
-use jangada_engine::internal::has_foreign_servers;
+use jangada_engine::internal::has_student_servers;
 use jangada_engine::{ClientError, Event, OrderError};
 use jangada_invariants::{Undecided, Violation};
 use jangada_script::{LineError, ScenarioError};
@@ -137,7 +137,7 @@ impl Display for Failure {
             Self::Twin { error, twin } => write!(f, "{error}; {}", twins::describe(twin)),
             Self::UnmetExpectation(unmet) => unmet.fmt(f),
             Self::Undecided(undecided) => undecided.fmt(f),
-            Self::Violated { violation, .. } if has_foreign_servers() => violation.fmt(f),
+            Self::Violated { violation, .. } if has_student_servers() => violation.fmt(f),
             Self::Violated { violation, events } => {
                 write!(
                     f,

@@ -5,7 +5,7 @@
 #[cfg(test)]
 mod tests;
 
-use jangada_engine::internal::{Intervention, check_kind_of_servers, has_foreign_servers};
+use jangada_engine::internal::{Intervention, check_kind_of_servers, has_student_servers};
 use jangada_engine::{OrderError, Servers};
 
 use super::cursor::{Cursor, Result};
@@ -13,9 +13,8 @@ use super::error::quoted;
 use super::files::FileCommand;
 use super::json::Json;
 use super::keywords::{Grammar, Keyword};
-use super::parse;
 use super::statement::{Binding, ClusterState, Expectation, Program, Statement};
-use super::{ParseError, files, value};
+use super::{ParseError, files, parse, value};
 
 /// The name of the file store.
 const FILES: &str = "files";
@@ -144,7 +143,7 @@ impl Statement {
     /// Checks this statement, if it or the servers are those of an exercise.
     fn check_for_exercise(&self) -> Option<std::result::Result<(), String>> {
         let is_mark = matches!(self, Self::Machine(name) if name == EXERCISE);
-        if !has_foreign_servers() {
+        if !has_student_servers() {
             let advice = "this is a run of a student's program: open it with \
                           `jangada exercise show DIR FILE`";
             return is_mark.then(|| Err(advice.to_owned()));

@@ -10,7 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
 use jangada_engine::Clock;
-use jangada_engine::internal::has_foreign_servers;
+use jangada_engine::internal::has_student_servers;
 use jangada_invariants::Property;
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +73,7 @@ fn now() -> RealTime {
 }
 
 fn unlimited_command() -> &'static str {
-    if has_foreign_servers() { "jangada exercise show --trace" } else { "jangada run" }
+    if has_student_servers() { "jangada exercise show --trace" } else { "jangada run" }
 }
 
 impl Budget {

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_console::internal::{LineKind, Session, Transcript};
-use jangada_engine::internal::{RecorderExt, has_foreign_servers};
+use jangada_engine::internal::{RecorderExt, has_student_servers};
 use jangada_lab::internal::Debugger;
 use jangada_lab::internal::lesson::{Attempt, Lesson};
 use jangada_lab::replay::{StopReason, Timeline, Until};
@@ -238,7 +238,7 @@ impl Run {
     fn report(&self, step: usize, failure: Failure) {
         // The page shows a student's mistake itself, and what fails after it is no news.
         let is_mistake = |track: &Track| track.marks.iter().any(|mark| mark.kind == "violation");
-        if has_foreign_servers()
+        if has_student_servers()
             && (is_mistake(&self.chronicle.borrow().track) || is_mistake(&self.ahead.borrow()))
         {
             return;

@@ -110,7 +110,7 @@ impl Subject {
 }
 
 /// Returns the sandbox of an exercise. `prepare` runs on the thread of each tab: it gives that
-/// foreign servers, and returns the name and the text of the scenario.
+/// student servers, and returns the name and the text of the scenario.
 pub fn exercise_subject(
     prepare: impl Fn() -> (String, String) + Send + Sync + RefUnwindSafe + 'static,
 ) -> Subject {

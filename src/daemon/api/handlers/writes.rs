@@ -12,7 +12,7 @@ use jangada_client::internal::api::attributes::to_parameters;
 use jangada_client::internal::api::{
     Appended, Deleted, File, Names, Renamed, Version, etag, file_location,
 };
-use jangada_engine::internal::{ClientExt, ClientStagedExt, ClientWriteExt};
+use jangada_engine::internal::{ClientExt, ClientStagedExt};
 use jangada_engine::{Client, ClientResponse};
 use jangada_files::{
     Answer, Attributes, CHUNK_BYTES, Command, Deletion, FeatureLevel, FileName, IdempotencyKey,

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use super::Client;
-use crate::runtime::current_thread::has_local_set;
+use crate::runtime::system::has_local_set;
 
 /// At most this many downloads of a client are *direct*: their pages are the stored chunks
 /// themselves, which take up to 768 KiB more than was reserved. The others get copies of small

@@ -184,6 +184,14 @@ impl Shared {
     }
 }
 
+#[cfg(feature = "tcp")]
+impl crate::client::connection::Connection {
+    /// Returns a new client with its own session.
+    pub fn client(&self) -> Client {
+        Client::new(self.requester())
+    }
+}
+
 impl Client {
     pub(crate) fn new(requester: Requester) -> Self {
         Self::from_shared(Shared::new(requester, Arc::default()))

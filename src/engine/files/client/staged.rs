@@ -6,12 +6,11 @@
 
 use bytes::Bytes;
 use easy_ext::ext;
-use jangada_files::{CHUNK_BYTES, Command};
+use jangada_files::{Answer, CHUNK_BYTES, Command, Query};
 use uuid::Uuid;
 
 use super::cutter::Cutter;
 use super::{Client, ClientError, ClientResponse, Source};
-use crate::files::client::write::ClientWriteExt;
 
 /// Content that was [uploaded](Client::upload), and that nobody sees yet. It can be used once, by a
 /// clone of the client that has uploaded it. If it is dropped, the cluster drops it a while later.
@@ -181,5 +180,16 @@ pub impl Client {
             content.upload = None;
         }
         done
+    }
+
+    /// Returns the uuid of the file that an upload is to be appended to. If the change is `keyed`,
+    /// the file may be gone: it may have existed when the change was first made.
+    async fn append_target(&self, file: &str, keyed: bool) -> Result<Option<Uuid>, ClientError> {
+        match self.query(Query::Stat { file: file.to_owned() }).await {
+            Ok(ClientResponse { answer: Answer::Stat(info), .. }) => Ok(Some(info.uuid)),
+            Ok(_) => Ok(None),
+            Err(ClientError::Refused(_)) if keyed => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 }

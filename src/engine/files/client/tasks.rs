@@ -17,7 +17,8 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use super::{Client, Shared};
 use crate::client::Requester;
 use crate::runtime::background::Background;
-use crate::runtime::current_thread::{has_actor_system, has_local_set, has_own_clock};
+use crate::runtime::current_thread::{has_actor_system, has_own_clock};
+use crate::runtime::system::has_local_set;
 
 /// Takes work to a twin: one job for each lock or upload. The twin ends when this is dropped, and
 /// its work is done.

@@ -4,9 +4,7 @@
 use std::io;
 
 use bytes::Bytes;
-use easy_ext::ext;
-use jangada_files::{Answer, CHUNK_BYTES, Command, Query};
-use uuid::Uuid;
+use jangada_files::{CHUNK_BYTES, Command};
 
 use super::cutter::{Chunk, Cutter, Source};
 use super::{Client, ClientError, ClientExt, ClientResponse, Staged};
@@ -111,21 +109,6 @@ impl Client {
         let chunk = |upload, offset| Command::Stage { upload, offset, onto };
         self.send_chunks(&chunk, Chunk::default(), Cutter::eager(&mut source, size), &mut progress)
             .await
-    }
-}
-
-/// The methods of [`Client`] that are for the other crates, and not for programs.
-#[ext(ClientWriteExt)]
-pub impl Client {
-    /// Returns the uuid of the file that an upload is to be appended to. If the change is `keyed`,
-    /// the file may be gone: it may have existed when the change was first made.
-    async fn append_target(&self, file: &str, keyed: bool) -> Result<Option<Uuid>, ClientError> {
-        match self.query(Query::Stat { file: file.to_owned() }).await {
-            Ok(ClientResponse { answer: Answer::Stat(info), .. }) => Ok(Some(info.uuid)),
-            Ok(_) => Ok(None),
-            Err(ClientError::Refused(_)) if keyed => Ok(None),
-            Err(error) => Err(error),
-        }
     }
 }
 

@@ -33,7 +33,6 @@ use jangada_raft::{ChunkId, Index, Input, Position, ServerId, SnapshotPart, Time
 use jangada_storage::internal::{ChunkWalk, is_list};
 use jangada_storage::{ChunkWrite, Snapshot, Storage, StorageError, WriteId};
 
-pub(crate) use policy::SnapshotPace;
 pub use policy::SnapshotPolicy;
 use replacement::Replacement;
 

@@ -29,14 +29,14 @@ impl Default for SnapshotPolicy {
 /// Staggers snapshots across servers, for a state machine that pauses during a snapshot, as an
 /// in-memory one does. The default has no effect.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct SnapshotPace {
+pub(super) struct SnapshotPace {
     /// This server's slot, from 0 to 4. Slots are distinct in a cluster of up to five servers.
     turn: u64,
     may_wait: bool,
 }
 
 impl SnapshotPace {
-    pub(crate) fn new(id: ServerId, may_wait: bool) -> Self {
+    pub(super) fn new(id: ServerId, may_wait: bool) -> Self {
         Self { turn: id.0.saturating_sub(1) % 5, may_wait }
     }
 

@@ -9,6 +9,7 @@ use jangada_raft::{ChunkId, Index, Input, ServerId, Time};
 use jangada_storage::Snapshot;
 use jangada_storage::internal::{is_list, listed};
 
+use super::policy::SnapshotPace;
 use super::{BuildState, FULL_PEER_INTERVAL, IDLE_AFTER, MAX_UNSYNCED, SaveState, Snapshots};
 use crate::messages::SnapshotRequest;
 use crate::observe::event::EventKind;
@@ -16,6 +17,11 @@ use crate::observe::record::RecorderExt;
 use crate::server::{InputData, Server, SnapshotPolicy};
 
 impl Server {
+    fn snapshot_pace(&self) -> SnapshotPace {
+        let may_wait = self.shared.snapshots_may_wait();
+        may_wait.map(|may_wait| SnapshotPace::new(self.id, may_wait)).unwrap_or_default()
+    }
+
     /// Takes a snapshot when the log has grown enough. An idle server needs less growth, and one
     /// whose full disk would get rid of deleted data needs none. While another server is being sent
     /// a snapshot, the log is kept for it until it has grown four times as much as the policy
@@ -25,8 +31,7 @@ impl Server {
         let Snapshots { policy, unsupported, last_check: (looked_at, when), .. } = &self.snapshots;
         let applied = self.shared.applied();
         let nothing_new = *looked_at == applied;
-        let quiet =
-            nothing_new && now.since(*when) >= IDLE_AFTER + self.shared.snapshot_pace().delay();
+        let quiet = nothing_new && now.since(*when) >= IDLE_AFTER + self.snapshot_pace().delay();
         let clears = self.disk_space.cleared();
         let frees = clears <= applied && !self.snapshots.all_cover(clears)
             || self.may_help_full_peer(applied, now);
@@ -48,7 +53,7 @@ impl Server {
             true => self.snapshots.due_when_idle(),
             false => self.snapshots.due(),
         };
-        due = self.shared.snapshot_pace().growth(due, self.snapshots.state_bytes);
+        due = self.snapshot_pace().growth(due, self.snapshots.state_bytes);
         if self.snapshots.are_automatic() && !self.is_out_of_space() {
             due.bytes = due.bytes.min(self.room.most_unsaved_bytes());
         }

@@ -1,7 +1,7 @@
 //! The actor for a server that runs a third-party Raft core. The actor runs the server's timer, and
 //! passes each message to the core.
 
-use actix::prelude::{Actor, ActorContext, Context, Handler, MessageResult};
+use actix::prelude::{Actor, ActorContext, Addr, Context, Handler, MessageResult};
 use jangada_invariants::internal::Fact;
 use jangada_invariants::{Property, Violation};
 use jangada_net::Attachment;
@@ -12,22 +12,21 @@ use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinHandle;
 
 use super::reports::Reporter;
-use super::{ForeignInput, SharedCore};
+use super::{SharedCore, StudentInput};
 use crate::messages::links::Links;
 use crate::messages::order::ServiceCall;
 use crate::messages::{
     BacksLease, ByHand, Campaign, End, Observe, Rpc, SetTiming, TakeSnapshot, Tick, Wake,
 };
-use crate::network::{AnyServer, Network};
 use crate::observe::event::EventKind;
 use crate::observe::record::{PanicGuard, Recorder, RecorderExt};
 use crate::seam::shared_status::SharedStatus;
 use crate::server::tick_at;
 
-pub(crate) struct ForeignServer {
+pub(crate) struct StudentServer {
     id: ServerId,
     core: SharedCore,
-    network: Network,
+    network: Box<dyn Links>,
     recorder: Recorder,
     reporter: Reporter,
     shared: SharedStatus,
@@ -51,18 +50,19 @@ pub(crate) struct Request(pub(crate) String);
 #[rtype(result = "()")]
 pub(crate) struct CallService(pub(crate) u64, pub(crate) ServiceCall);
 
-impl ForeignServer {
+impl StudentServer {
     /// Starts a server. It is not attached to the network yet.
     pub(crate) fn launch(
         id: ServerId,
         core: SharedCore,
         storage: Box<dyn Storage>,
-        network: Network,
+        (network, members): (Box<dyn Links>, Configuration),
         recorder: Recorder,
         (timing, snapshot_interval): (Timing, u64),
         rng: ChaCha8Rng,
-    ) -> AnyServer {
-        let (shared, members) = (SharedStatus::default(), Configuration::new(network.servers()));
+    ) -> (Addr<Self>, SharedStatus) {
+        let shared = SharedStatus::default();
+        recorder.ignore_consequences();
         let server = Self {
             id,
             core,
@@ -77,14 +77,14 @@ impl ForeignServer {
             deadline: Time::default(),
             timer: None,
         };
-        AnyServer::Foreign(server.start(), shared)
+        (server.start(), shared)
     }
 
     fn leads(&self) -> bool {
         matches!(self.shared.role(), Some((RoleKind::Leader, _)))
     }
 
-    fn step(&mut self, input: ForeignInput<'_>, ctx: &mut Context<Self>) {
+    fn step(&mut self, input: StudentInput<'_>, ctx: &mut Context<Self>) {
         if self.shared.has_ended() {
             return;
         }
@@ -107,23 +107,23 @@ impl ForeignServer {
             self.network.send(server, to, message, Attachment::SnapshotData(encoded));
         }
         let is_timer =
-            matches!(input, ForeignInput::Start | ForeignInput::Timeout | ForeignInput::Heartbeat);
+            matches!(input, StudentInput::Start | StudentInput::Timeout | StudentInput::Heartbeat);
         if is_timer || has_led != self.leads() || (step.resets_timer && !has_led) {
             self.restart_timer(ctx);
         }
         let applied = self.reporter.applied_since_snapshot();
         if applied > applied_before
             && applied >= self.snapshot_interval
-            && !matches!(input, ForeignInput::Snapshot)
+            && !matches!(input, StudentInput::Snapshot)
             && self.core.borrow().takes_snapshots()
         {
-            self.step(ForeignInput::Snapshot, ctx);
+            self.step(StudentInput::Snapshot, ctx);
         }
     }
 
     fn fail(&self, text: String, ctx: &mut Context<Self>) {
         self.recorder.record_violation(Violation { property: Property::Assertion, text });
-        self.network.detach(self.id);
+        self.network.disconnect(self.id);
         self.recorder.report(&Fact::Ended { server: self.id });
         self.recorder.record(EventKind::Ended { server: self.id, orderly: false });
         ctx.terminate();
@@ -147,7 +147,7 @@ impl ForeignServer {
     }
 }
 
-impl Handler<Tick> for ForeignServer {
+impl Handler<Tick> for StudentServer {
     type Result = ();
 
     fn handle(&mut self, _: Tick, ctx: &mut Context<Self>) {
@@ -155,57 +155,57 @@ impl Handler<Tick> for ForeignServer {
             return;
         }
         match (self.leads(), self.shared.is_timer_held()) {
-            (true, _) => self.step(ForeignInput::Heartbeat, ctx),
+            (true, _) => self.step(StudentInput::Heartbeat, ctx),
             (false, true) => self.restart_timer(ctx),
-            (false, false) => self.step(ForeignInput::Timeout, ctx),
+            (false, false) => self.step(StudentInput::Timeout, ctx),
         }
     }
 }
 
-impl Actor for ForeignServer {
+impl Actor for StudentServer {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.recorder.record(EventKind::Started(self.id));
-        self.step(ForeignInput::Start, ctx);
+        self.step(StudentInput::Start, ctx);
     }
 }
 
-impl Handler<Rpc<Message>> for ForeignServer {
+impl Handler<Rpc<Message>> for StudentServer {
     type Result = ();
 
     fn handle(&mut self, rpc: Rpc<Message>, ctx: &mut Context<Self>) {
         if let Attachment::SnapshotData(encoded) = &rpc.attachment {
-            self.step(ForeignInput::Message(rpc.from, encoded), ctx);
+            self.step(StudentInput::Message(rpc.from, encoded), ctx);
         }
     }
 }
 
-impl Handler<Request> for ForeignServer {
+impl Handler<Request> for StudentServer {
     type Result = ();
 
     fn handle(&mut self, Request(command): Request, ctx: &mut Context<Self>) {
-        self.step(ForeignInput::Command(&command), ctx);
+        self.step(StudentInput::Command(&command), ctx);
     }
 }
 
-impl Handler<CallService> for ForeignServer {
+impl Handler<CallService> for StudentServer {
     type Result = ();
 
     fn handle(&mut self, CallService(number, call): CallService, ctx: &mut Context<Self>) {
-        self.step(ForeignInput::Call(number, &call), ctx);
+        self.step(StudentInput::Call(number, &call), ctx);
     }
 }
 
-impl Handler<TakeSnapshot> for ForeignServer {
+impl Handler<TakeSnapshot> for StudentServer {
     type Result = ();
 
     fn handle(&mut self, _: TakeSnapshot, ctx: &mut Context<Self>) {
-        self.step(ForeignInput::Snapshot, ctx);
+        self.step(StudentInput::Snapshot, ctx);
     }
 }
 
-impl Handler<Campaign> for ForeignServer {
+impl Handler<Campaign> for StudentServer {
     type Result = ();
 
     fn handle(&mut self, _: Campaign, ctx: &mut Context<Self>) {
@@ -213,19 +213,19 @@ impl Handler<Campaign> for ForeignServer {
     }
 }
 
-impl Handler<ByHand> for ForeignServer {
+impl Handler<ByHand> for StudentServer {
     type Result = ();
 
     fn handle(&mut self, change: ByHand, ctx: &mut Context<Self>) {
         match change {
             ByHand::RestartTimer if !self.leads() => self.restart_timer(ctx),
-            ByHand::ExpireTimer if !self.leads() => self.step(ForeignInput::Timeout, ctx),
+            ByHand::ExpireTimer if !self.leads() => self.step(StudentInput::Timeout, ctx),
             _ => {}
         }
     }
 }
 
-impl Handler<BacksLease> for ForeignServer {
+impl Handler<BacksLease> for StudentServer {
     type Result = bool;
 
     fn handle(&mut self, _: BacksLease, _: &mut Context<Self>) -> bool {
@@ -233,7 +233,7 @@ impl Handler<BacksLease> for ForeignServer {
     }
 }
 
-impl Handler<SetTiming> for ForeignServer {
+impl Handler<SetTiming> for StudentServer {
     type Result = ();
 
     fn handle(&mut self, SetTiming(timing): SetTiming, ctx: &mut Context<Self>) {
@@ -242,7 +242,7 @@ impl Handler<SetTiming> for ForeignServer {
     }
 }
 
-impl Handler<Wake> for ForeignServer {
+impl Handler<Wake> for StudentServer {
     type Result = ();
 
     fn handle(&mut self, _: Wake, ctx: &mut Context<Self>) {
@@ -250,7 +250,7 @@ impl Handler<Wake> for ForeignServer {
     }
 }
 
-impl Handler<Observe> for ForeignServer {
+impl Handler<Observe> for StudentServer {
     type Result = MessageResult<Observe>;
 
     fn handle(&mut self, _: Observe, _: &mut Context<Self>) -> Self::Result {
@@ -258,7 +258,7 @@ impl Handler<Observe> for ForeignServer {
     }
 }
 
-impl Handler<End> for ForeignServer {
+impl Handler<End> for StudentServer {
     type Result = ();
 
     fn handle(&mut self, _: End, ctx: &mut Context<Self>) {

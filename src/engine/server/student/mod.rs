@@ -1,8 +1,8 @@
-//! A *foreign* server runs a third-party Raft implementation, such as a student's, in a sandbox. It
+//! A *student* server runs a third-party Raft implementation, such as a student's, in a sandbox. It
 //! has the same supervisor, network and monitor as jangada's own servers, but no membership changes
 //! and no file store.
 //!
-//! Foreign servers are chosen per thread rather than per sandbox, because going back in time and
+//! Student servers are chosen per thread rather than per sandbox, because going back in time and
 //! asking `why` start sandboxes of their own.
 
 mod actor;
@@ -16,35 +16,35 @@ use bytes::Bytes;
 use jangada_invariants::Violation;
 use jangada_raft::{Entry, Index, Message, PeerStatus, RoleKind, ServerId, Term, Time};
 
-pub(crate) use self::actor::{CallService, ForeignServer, Request};
+pub(crate) use self::actor::{CallService, Request, StudentServer};
 use crate::messages::order::{Order, OrderError, ServiceCall};
 
 /// The latency of all links, until an order changes it. It makes messages visible on the page.
 pub(crate) const LATENCY: Duration = Duration::from_millis(10);
 
-/// The Raft of one foreign server. It outlives the server's crashes, so that it can have a disk.
-pub trait ForeignCore {
+/// The Raft of one student server. It outlives the server's crashes, so that it can have a disk.
+pub trait StudentCore {
     /// Handles an input, and adds its debug output to `printed`. An error ends the server.
     fn step(
         &mut self,
         now: Time,
-        input: ForeignInput<'_>,
+        input: StudentInput<'_>,
         printed: &mut String,
-    ) -> Result<ForeignStep, String>;
+    ) -> Result<StudentStep, String>;
 
     /// Whether the sandbox's snapshot policy applies to this server.
     fn takes_snapshots(&self) -> bool;
 
-    /// Whether this server has a key-value service, and so accepts [`ForeignInput::Call`].
+    /// Whether this server has a key-value service, and so accepts [`StudentInput::Call`].
     fn has_service(&self) -> bool;
 
     /// Says what is still missing before a client's command is done, if anything.
     fn unfinished(&self, command: &str) -> Option<String>;
 }
 
-/// What happens to a foreign server.
+/// What happens to a student server.
 #[derive(Clone, Copy)]
-pub enum ForeignInput<'a> {
+pub enum StudentInput<'a> {
     /// It starts, for the first time or after a crash.
     Start,
     /// A message of another server has arrived, in the core's own encoding.
@@ -61,10 +61,10 @@ pub enum ForeignInput<'a> {
     Call(u64, &'a ServiceCall),
 }
 
-/// What a foreign server has done with an input.
-pub struct ForeignStep {
+/// What a student server has done with an input.
+pub struct StudentStep {
     /// Its state afterwards.
-    pub state: ForeignState,
+    pub state: StudentState,
     /// Its whole log, if that may have changed. This includes the entries that its snapshot has
     /// replaced, so that the monitor can compare logs. The commands are texts.
     pub log: Option<Vec<Entry>>,
@@ -79,7 +79,7 @@ pub struct ForeignStep {
 }
 
 /// The state of figure 2, but for the log.
-pub struct ForeignState {
+pub struct StudentState {
     /// Whether it follows, stands for election or leads.
     pub role: RoleKind,
     /// `currentTerm`.
@@ -98,23 +98,23 @@ pub struct ForeignState {
     pub peers: Vec<PeerStatus>,
 }
 
-pub(crate) type SharedCore = Rc<RefCell<dyn ForeignCore>>;
+pub(crate) type SharedCore = Rc<RefCell<dyn StudentCore>>;
 type MakeCore = Box<dyn Fn(ServerId, &[ServerId]) -> SharedCore>;
 
 thread_local! {
     static MAKE_CORE: RefCell<Option<MakeCore>> = const { RefCell::new(None) };
 }
 
-/// Gives all further sandboxes of this thread foreign servers. `make` is told the number of one
+/// Gives all further sandboxes of this thread student servers. `make` is told the number of one
 /// server, and those of all.
-pub fn use_foreign_servers<C: ForeignCore + 'static>(
+pub fn use_student_servers<C: StudentCore + 'static>(
     make: impl Fn(ServerId, &[ServerId]) -> C + 'static,
 ) {
     MAKE_CORE.set(Some(Box::new(move |id, all| Rc::new(RefCell::new(make(id, all))))));
 }
 
-/// Whether the sandboxes of this thread have foreign servers.
-pub fn has_foreign_servers() -> bool {
+/// Whether the sandboxes of this thread have student servers.
+pub fn has_student_servers() -> bool {
     MAKE_CORE.with_borrow(Option::is_some)
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn new_core(id: ServerId, all: &[ServerId]) -> Option<SharedCore> {
     MAKE_CORE.with_borrow(|make| Some(make.as_ref()?(id, all)))
 }
 
-/// Refuses foreign servers an order about clocks, disks, slow state machines or members.
+/// Refuses student servers an order about clocks, disks, slow state machines or members.
 pub fn check_kind_of_servers(order: &Order) -> Result<(), OrderError> {
     match order {
         Order::Speed { .. }
@@ -144,7 +144,7 @@ pub fn check_kind_of_servers(order: &Order) -> Result<(), OrderError> {
         | Order::Reorder { .. }
         | Order::Heal
         | Order::HealLinks { .. } => Ok(()),
-        _ if has_foreign_servers() => Err(OrderError::NotInExercise),
+        _ if has_student_servers() => Err(OrderError::NotInExercise),
         _ => Ok(()),
     }
 }

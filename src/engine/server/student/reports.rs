@@ -8,7 +8,7 @@ use jangada_raft::{
 };
 use jangada_storage::Storage;
 
-use super::{ForeignInput, ForeignState};
+use super::{StudentInput, StudentState};
 use crate::TraceKind;
 use crate::messages::Observation;
 use crate::observe::event::EventKind;
@@ -20,7 +20,7 @@ pub(super) struct Reporter {
     /// Has a copy of the vote and the log, which the supervisor shows. The core never reads it.
     storage: Box<dyn Storage>,
     recorder: Recorder,
-    state: ForeignState,
+    state: StudentState,
     log: Vec<EntryDigest>,
     last_write: u64,
 }
@@ -35,7 +35,7 @@ impl Reporter {
         let (term, voted_for, commit_index, applied, snapshot, leader, peers) = Default::default();
         let role = RoleKind::Follower;
         let state =
-            ForeignState { role, term, voted_for, commit_index, applied, snapshot, leader, peers };
+            StudentState { role, term, voted_for, commit_index, applied, snapshot, leader, peers };
         Self { server, members, storage, recorder, state, log: Vec::new(), last_write: 0 }
     }
 
@@ -43,13 +43,13 @@ impl Reporter {
     /// at its next start.
     pub(super) fn update(
         &mut self,
-        input: ForeignInput<'_>,
-        state: ForeignState,
+        input: StudentInput<'_>,
+        state: StudentState,
         log: Option<Vec<Entry>>,
         sends: bool,
     ) {
         let old = std::mem::replace(&mut self.state, state);
-        if let ForeignInput::Start = input {
+        if let StudentInput::Start = input {
             self.start(log.unwrap_or_default());
         } else {
             self.vote_and_role(&old, input);
@@ -77,7 +77,7 @@ impl Reporter {
     }
 
     fn start(&mut self, log: Vec<Entry>) {
-        let ForeignState { term, voted_for, .. } = self.state;
+        let StudentState { term, voted_for, .. } = self.state;
         self.log = log.iter().map(EntryDigest::of).collect();
         self.storage.save_vote(term, voted_for);
         self.storage.append(Index(1), log.into());
@@ -93,8 +93,8 @@ impl Reporter {
         self.recorder.report(&Fact::Started { server: self.server, disk });
     }
 
-    fn vote_and_role(&mut self, old: &ForeignState, input: ForeignInput<'_>) {
-        let (server, &ForeignState { role, term, voted_for, leader, .. }) =
+    fn vote_and_role(&mut self, old: &StudentState, input: StudentInput<'_>) {
+        let (server, &StudentState { role, term, voted_for, leader, .. }) =
             (self.server, &self.state);
         if (term, voted_for) != (old.term, old.voted_for) {
             self.last_write = self.storage.save_vote(term, voted_for).0;
@@ -109,7 +109,7 @@ impl Reporter {
             let why = match (role, leader, input) {
                 (RoleKind::Leader, ..) => RoleChangeReason::VotesWon,
                 (_, Some(_), _) => RoleChangeReason::HeardLeader,
-                (.., ForeignInput::Message(from, _)) => RoleChangeReason::HigherTerm(from),
+                (.., StudentInput::Message(from, _)) => RoleChangeReason::HigherTerm(from),
                 _ => RoleChangeReason::ElectionTimeout,
             };
             self.recorder.report(&Fact::Became { server, role, term });
@@ -135,7 +135,7 @@ impl Reporter {
     }
 
     pub(super) fn observe(&self, deadline: Time) -> Observation {
-        let ForeignState { role, term, voted_for, commit_index, applied, leader, .. } = self.state;
+        let StudentState { role, term, voted_for, commit_index, applied, leader, .. } = self.state;
         let last = Index(self.log.len() as u64);
         let raft = Status {
             id: self.server,

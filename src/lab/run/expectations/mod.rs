@@ -5,7 +5,7 @@ mod past;
 
 use std::time::Duration;
 
-use jangada_engine::internal::{Chronicle, SandboxExt, has_foreign_servers};
+use jangada_engine::internal::{Chronicle, SandboxExt, has_student_servers};
 use jangada_engine::{
     ClientError, ClusterStatus, Consistency, LogLine, Membership, OrderError, ServerStatus,
     Servers, Source,
@@ -71,8 +71,8 @@ impl<C: Cluster> Runner<C> {
             }
             Expectation::Linearizable => self.linearizable().await,
             Expectation::Woken => self.own_machine().woken().await,
-            Expectation::Progress { within } if has_foreign_servers() => {
-                Ok(self.sandbox()?.await_foreign_progress(*within).await)
+            Expectation::Progress { within } if has_student_servers() => {
+                Ok(self.sandbox()?.await_student_progress(*within).await)
             }
             Expectation::Progress { within } => {
                 Ok(self.progress(*within).await.map_err(|error| error.to_string()))

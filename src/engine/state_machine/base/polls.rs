@@ -9,9 +9,9 @@ use easy_ext::ext;
 use jangada_net::{CallError, Response};
 use jangada_raft::{Index, Refusal};
 
-use super::{Base, Context, StateMachineActor};
 use crate::messages::Query;
 use crate::messages::call::{Reply, answer};
+use crate::state_machine::{Base, Context, StateMachineActor};
 
 /// The longest that a poll is held. That is less than a client waits for one server, and frees the
 /// polls that their clients have abandoned.
@@ -23,7 +23,7 @@ const MAX_POLLS: usize = 1 << 16;
 const HEAD: [u8; 3] = [0x7f, 1, 4];
 
 #[derive(Default)]
-pub(super) struct Polls {
+pub(crate) struct Polls {
     /// Whether the state machine is typed. For other state machines, the same bytes may be an
     /// ordinary query.
     are_known: bool,
@@ -34,13 +34,13 @@ pub(super) struct Polls {
 }
 
 impl Polls {
-    pub(super) fn new(are_known: bool) -> Self {
+    pub(crate) fn new(are_known: bool) -> Self {
         Self { are_known, ..Self::default() }
     }
 
     /// If the query is a poll, returns the last index that its client has seen.
     #[inline]
-    pub(super) fn parse(&self, query: &[u8]) -> Option<Index> {
+    pub(crate) fn parse(&self, query: &[u8]) -> Option<Index> {
         let index = query.strip_prefix(&HEAD).filter(|_| self.are_known)?;
         Some(Index(u64::from_le_bytes(index.try_into().ok()?)))
     }
@@ -59,7 +59,7 @@ pub impl StateMachineActor {
 
 impl Base {
     /// Responds to a poll immediately if an entry after `after` is committed. Otherwise holds it.
-    pub(super) fn take_poll(&mut self, query: Query, after: Index, ctx: &mut Context) {
+    pub(crate) fn take_poll(&mut self, query: Query, after: Index, ctx: &mut Context) {
         let applied = self.shared.applied();
         let index = query.index.max(applied);
         if index > after {
@@ -82,7 +82,7 @@ impl Base {
 
     /// Responds to the held polls if an entry has been applied since they arrived.
     #[inline]
-    pub(super) fn release_polls(&mut self) {
+    pub(crate) fn release_polls(&mut self) {
         if !self.polls.held.is_empty() && self.shared.applied() > self.polls.seen {
             self.answer_polls();
         }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use actix::prelude::{AsyncContext, SpawnHandle};
 use jangada_raft::RoleKind;
 
-use super::{Base, Context};
 use crate::runtime::clock::Timestamp;
 use crate::seam::controls::MachineControls;
+use crate::state_machine::{Base, Context};
 
 /// The wall clock is read at least this often, because it can be adjusted at any time.
 const MAX_WAIT: Duration = Duration::from_secs(1);
@@ -17,21 +17,21 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 /// server checks whether it has become the leader.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-pub(super) struct Alarm {
+pub(crate) struct Alarm {
     controls: Option<Arc<dyn MachineControls>>,
     /// The timer, and the alarm that it is for.
     timer: Option<(Timestamp, SpawnHandle)>,
 }
 
 impl Alarm {
-    pub(super) fn new(controls: Option<Arc<dyn MachineControls>>) -> Self {
+    pub(crate) fn new(controls: Option<Arc<dyn MachineControls>>) -> Self {
         Self { controls, timer: None }
     }
 }
 
 impl Base {
     /// Sets the timer if the alarm has changed, and proposes its entry if it is due.
-    pub(super) fn schedule_alarm(&mut self, ctx: &mut Context) {
+    pub(crate) fn schedule_alarm(&mut self, ctx: &mut Context) {
         let Some((alarm, entry)) = self.alarm.controls.as_ref().and_then(|it| it.alarm()) else {
             return;
         };

@@ -1,6 +1,9 @@
 //! The part of the state machine actor that the in-memory and on-disk drivers share: the addresses
 //! of the server, and the queues of entries and queries.
 
+pub(super) mod alarm;
+pub(crate) mod polls;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -8,7 +11,6 @@ use bytes::Bytes;
 use jangada_net::CallError;
 use jangada_raft::{Index, Refusal};
 
-use super::polls::Polls;
 use crate::messages::call::answer;
 use crate::messages::{Apply, Query};
 use crate::observe::event::EventKind;
@@ -16,7 +18,8 @@ use crate::observe::record::{Recorder, RecorderExt};
 use crate::seam::machine::StateMachine;
 use crate::seam::owner::Owner;
 use crate::seam::shared_status::SharedStatus;
-use crate::state_machine::alarm::Alarm;
+use alarm::Alarm;
+use polls::Polls;
 
 /// The maximum number of waiting queries. Further queries are refused.
 const MAX_WAITING: usize = 1 << 16;
