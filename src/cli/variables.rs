@@ -1,8 +1,10 @@
 //! Adjusts how clap treats the environment variables that stand in for flags.
 
+use std::borrow::Cow;
 use std::ffi::OsStr;
 
 use clap::error::{ContextKind, ContextValue};
+use jangada::client::AccessKey;
 
 /// Treats empty environment variables as not set, as for the settings of a server.
 pub(super) fn ignore_empty(command: clap::Command) -> clap::Command {
@@ -36,4 +38,24 @@ fn variable_for<'a>(command: &'a clap::Command, flag: &str) -> Option<&'a OsStr>
     let own = command.get_arguments().find(|arg| arg.get_long() == Some(flag));
     own.and_then(clap::Arg::get_env)
         .or_else(|| command.get_subcommands().find_map(|it| variable_for(it, flag)))
+}
+
+/// The lines that set variables in a shell.
+pub(super) fn exports(variables: &[(&str, String)]) -> String {
+    variables.iter().map(|(name, value)| format!("export {name}={}\n", quote(value))).collect()
+}
+
+/// The variables in which S3 clients look for a key that has just been made.
+pub(in crate::cli) fn s3_key_variables(key: &AccessKey) -> [(&'static str, String); 2] {
+    let secret = key.secret.clone().unwrap_or_default();
+    [("AWS_ACCESS_KEY_ID", key.id.clone()), ("AWS_SECRET_ACCESS_KEY", secret)]
+}
+
+/// Writes a text as one word of a POSIX shell.
+pub(crate) fn quote(text: &str) -> Cow<'_, str> {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/.,:_-+@".contains(it);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.into(),
+        false => format!("'{}'", text.replace('\'', r"'\''")).into(),
+    }
 }

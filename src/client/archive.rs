@@ -6,7 +6,8 @@ use easy_ext::ext;
 use tokio::time::sleep;
 
 use crate::api::{ARCHIVE, ArchivePoint, PointProgress, PointRequest};
-use crate::call::{Client, Request};
+use crate::call::Client;
+use crate::call::request::Request;
 use crate::error::Error;
 
 /// The pause between two questions. The leader answers at once if the client's timeout is short.

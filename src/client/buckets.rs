@@ -6,10 +6,11 @@ use jangada_files::{Bucket, BucketChange, Tags};
 
 use super::api::buckets::{BUCKETS, TAGS};
 use super::api::{BucketPage, NewTags, encode_path};
-use super::call::{Client, Request};
+use super::call::Client;
 use super::content::Content;
 use super::error::Error;
-use super::files::{Precondition, consistency_parameter, valid_name, with_query};
+use super::files::{Precondition, valid_name};
+use crate::call::request::{Request, consistency_parameter, with_query};
 
 impl Client {
     /// Returns the size and the settings of a bucket.

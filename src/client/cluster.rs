@@ -7,12 +7,12 @@ use std::sync::Mutex;
 
 use serde_json::json;
 
-use super::call::{Client, Media, Request};
+use super::call::Client;
 use super::concurrent::{for_each_index, locked};
 use super::endpoint::Endpoint;
 use super::error::Error;
-use super::files::with_query;
 use super::{ChangeMembers, Status};
+use crate::call::request::{Media, Request, with_query};
 
 impl Client {
     /// The status of each configured server, or why it is not known.

@@ -17,13 +17,14 @@ use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use uuid::Uuid;
 
-use super::answer::Answer;
-use super::call::{Client, Media, Request};
+use super::call::Client;
 use super::error::{Error, Refusal};
-use super::files::{consistency_parameter, target, with_query};
+use super::files::target;
 use crate::api::attributes::{MODE, MODIFIED, PARTS, parse_mode, parse_time};
 use crate::api::blocks::{self, BLOCK_BYTES, Blocks, HASH_BYTES};
 use crate::api::etag;
+use crate::call::answer::Answer;
+use crate::call::request::{Media, Request, consistency_parameter, with_query};
 
 /// What to read of a file.
 #[derive(Clone, Debug, Default)]

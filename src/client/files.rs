@@ -2,8 +2,6 @@
 //! metadata. The helpers that build their requests, with preconditions and fencing tokens, are here
 //! too.
 
-use std::fmt::Write;
-
 use http::Method;
 use http::header::IF_NONE_MATCH;
 use jangada_engine::Consistency;
@@ -14,14 +12,15 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::answer::Answer;
-use super::body::Meter;
-use super::call::{Client, Request};
+use super::call::Client;
 use super::content::Content;
 use super::error::{Error, Refusal};
 use super::{Appended, Deleted, FileDetails, FileInfo, Renamed};
 use crate::api::attributes::to_parameters;
 use crate::api::{ATTRIBUTES, COPY, DELETE, Names, encode, encode_path, file_target};
+use crate::call::answer::Answer;
+use crate::call::request::{Request, consistency_parameter, with_query};
+use crate::transport::body::Meter;
 
 /// The condition under which a change is made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -379,27 +378,6 @@ pub(super) fn check_name(answer: &Answer, found: &str, wanted: &str) -> Result<(
     Err(answer.invalid(format!(
         "its response is about `{found}`, not `{wanted}`; does a proxy rewrite paths?"
     )))
-}
-
-pub(super) fn consistency_parameter(consistency: Consistency) -> (&'static str, Option<String>) {
-    let word = match consistency {
-        Consistency::Linearizable => None,
-        Consistency::Lease => Some("lease"),
-        Consistency::Stale => Some("stale"),
-    };
-    ("consistency", word.map(str::to_owned))
-}
-
-/// Adds the parameters that have a value to a target.
-pub(super) fn with_query(target: &str, parameters: &[(&str, Option<String>)]) -> String {
-    let mut target = target.to_owned();
-    for (name, value) in parameters {
-        if let Some(value) = value {
-            let mark = if target.contains('?') { '&' } else { '?' };
-            let _ = write!(target, "{mark}{name}={}", encode(value));
-        }
-    }
-    target
 }
 
 /// Adds the parameters for these attributes to a target.

@@ -7,10 +7,11 @@ use easy_ext::ext;
 use http::Method;
 use http::header::{CONTENT_TYPE, IF_MATCH};
 
-use super::body::Meter;
-use super::call::{Client, Request};
+use super::call::Client;
 use super::content::Content;
 use super::error::Error;
+use crate::call::request::Request;
+use crate::transport::body::Meter;
 
 /// A request whose response is JSON, or empty.
 #[derive(Debug)]

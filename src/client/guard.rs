@@ -9,17 +9,17 @@ use std::time::Duration;
 use easy_ext::ext;
 
 use jangada_engine::Loss;
-use jangada_engine::internal::watch;
-use jangada_engine::internal::{Renewal, Tenure};
+use jangada_engine::internal::{Renewal, Tenure, watch};
 use jangada_files::LockToken;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::call::{Client, Request};
+use super::call::Client;
 use super::error::Error;
-use super::probe;
 use crate::api::RENEW;
+use crate::call::request::Request;
+use crate::transport::probe;
 
 /// A lock that this program has taken: see [`Client::lock`]. It can go to any thread. A task on
 /// the runtime that took it renews it, so that runtime must go on, and not be blocked for long. If

@@ -3,8 +3,9 @@
 use http::Method;
 
 use super::api::{AccessKey, AccessKeys, KEYS, KeyRequest, encode};
-use super::call::{Client, Request};
+use super::call::Client;
 use super::error::Error;
+use crate::call::request::Request;
 
 impl Client {
     /// Makes an access key, which every server takes from then on. Only this answer has its secret.

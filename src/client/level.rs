@@ -1,13 +1,14 @@
 //! The calls that read and raise the feature level, which says what commands all servers
 //! understand. During an upgrade, some servers may be too old to know of levels.
 
-use super::answer::Answer;
 use super::api::{ClusterLevel, MemberLevel, NewLevel, Status};
-use super::call::{Client, Request};
+use super::call::Client;
 use super::cluster::CLUSTER;
 use super::endpoint::Endpoint;
 use super::error::{Error, Refusal};
 use crate::api::level::{ClusterLevelExt, MemberLevelExt};
+use crate::call::answer::Answer;
+use crate::call::request::Request;
 
 const LEVEL: &str = "/v1/cluster/level";
 /// The code with which a server of release 0.1.0 (2026-12-25) refuses a request about levels.

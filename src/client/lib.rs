@@ -49,27 +49,21 @@
 
 #![forbid(unsafe_code)]
 
-mod answer;
 mod api;
 mod archive;
 mod backup;
 pub mod blocking;
-mod body;
 mod bucket_rules;
 mod buckets;
 mod call;
 mod cluster;
 mod concurrent;
-mod connection;
-mod connector;
 mod content;
 mod doctor;
 mod download;
 mod endpoint;
 mod environment;
 mod error;
-mod exchange;
-mod exposure;
 mod files;
 mod forward;
 mod guard;
@@ -83,15 +77,10 @@ mod list;
 mod locks;
 mod machine;
 mod members;
-mod pool;
-mod probe;
 mod procedure;
-mod proxy;
 mod put;
-mod request;
-mod retry;
 mod tokens;
-mod trust;
+mod transport;
 mod uploads;
 mod watch;
 
@@ -101,7 +90,6 @@ pub use backup::{
 };
 pub use call::{Client, Options};
 pub use concurrent::for_each;
-pub use connector::read_token;
 pub use content::Content;
 pub use doctor::Finding;
 pub use download::{Download, ReadOptions};
@@ -111,6 +99,7 @@ pub use files::Precondition;
 pub use guard::Lock;
 pub use list::{FileList, ListPage};
 pub use put::PutOptions;
+pub use transport::connector::read_token;
 pub use watch::Watch;
 
 #[doc(inline)]

@@ -3,8 +3,9 @@
 use http::Method;
 
 use super::api::{LIMITS, NewLimits, StoreLimits};
-use super::call::{Client, Request};
+use super::call::Client;
 use super::error::Error;
+use crate::call::request::Request;
 
 impl Client {
     /// The limits of the store, and how much of them is used.

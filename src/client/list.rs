@@ -7,10 +7,10 @@ use jangada_engine::Consistency;
 use jangada_files::FileName;
 
 use super::api::Page;
-use super::call::{Client, Request};
+use super::call::Client;
 use super::error::Error;
-use super::files::{consistency_parameter, with_query};
 use super::{FileDetails, FileInfo};
+use crate::call::request::{Request, consistency_parameter, with_query};
 
 /// A list of files, read page by page. See [`Client::list`].
 ///
@@ -36,8 +36,6 @@ pub struct ListPage {
     /// In a list of one level, the folders by name. Each ends in `/`.
     pub folders: Vec<String>,
 }
-
-pub(super) const PAGE: usize = 500;
 
 impl Client {
     /// Lists the files whose names begin with `prefix`, by name.

@@ -10,11 +10,12 @@ use jangada_engine::internal::Tenure;
 use jangada_files::{LockToken, MAX_TTL, MIN_TTL};
 use tokio::time::Instant;
 
-use super::call::{Client, Request};
+use super::call::Client;
 use super::error::{Error, Refusal};
-use super::files::{check_name, valid_name, with_query};
+use super::files::{check_name, valid_name};
 use super::guard::Lock;
 use crate::api::{Holder, LOCKS, MAX_VALUE_BYTES, RELEASE, RENEW, encode_path};
+use crate::call::request::{Request, with_query};
 
 /// The longest that one request waits: proxies give up after a minute.
 const ROUND: Duration = Duration::from_secs(50);

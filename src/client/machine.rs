@@ -1,10 +1,11 @@
 //! The calls that read and raise the version of a custom state machine. They go to the admin port
 //! of a node, not to a file server.
 
-use super::answer::Answer;
 use super::api::{MACHINE, MACHINE_UPGRADE, MachineVersions, NewVersion};
-use super::call::{Client, Request};
+use super::call::Client;
 use super::error::{Error, Refusal};
+use crate::call::answer::Answer;
+use crate::call::request::Request;
 
 impl Client {
     /// The version of the machine that is in force in a cluster of nodes, and those of its members.

@@ -4,9 +4,10 @@
 use easy_ext::ext;
 
 use super::api::{CHECKUP, ChangeMembers, Checkup, Member, Membership, Status};
-use super::call::{Client, Request};
+use super::call::Client;
 use super::endpoint::Endpoint;
 use super::error::Error;
+use crate::call::request::Request;
 
 /// The members of a cluster, and the way to each.
 pub(super) struct Roster {

@@ -13,11 +13,12 @@ use jangada_files::{Attributes, MAX_PARTS};
 
 use super::FileInfo;
 use super::api::{FilePart, Mark, Part, Upload};
-use super::body::Meter;
-use super::call::{Client, Request};
+use super::call::Client;
 use super::content::Content;
 use super::error::Error;
-use super::files::{Precondition, check_name, target, with_attributes, with_query};
+use super::files::{Precondition, check_name, target, with_attributes};
+use crate::call::request::{Request, with_query};
+use crate::transport::body::Meter;
 
 /// How a file is stored.
 #[derive(Clone, Debug)]

@@ -3,8 +3,9 @@
 use http::Method;
 
 use super::api::{NewToken, TOKENS, TokenInfo, TokenList, encode};
-use super::call::{Client, Request};
+use super::call::Client;
 use super::error::Error;
+use crate::call::request::Request;
 
 impl Client {
     /// Makes a token with these roles, and perhaps a limit of requests per second. Returns its

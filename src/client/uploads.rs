@@ -6,11 +6,12 @@ use jangada_files::Attributes;
 
 use super::FileInfo;
 use super::api::{BEGIN, Mark, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage, encode_path};
-use super::body::Meter;
-use super::call::{Client, Request};
+use super::call::Client;
 use super::content::Content;
 use super::error::Error;
-use super::files::{Precondition, check_name, valid_name, with_attributes, with_query};
+use super::files::{Precondition, check_name, valid_name, with_attributes};
+use crate::call::request::{Request, with_query};
+use crate::transport::body::Meter;
 
 impl Client {
     /// Begins an upload in parts. With the `size` of the file, it is refused at once if that is

@@ -10,11 +10,11 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::Change;
-use super::answer::Answer;
-use super::call::{Client, Media, OTHER_CLUSTER, Request};
+use super::call::{Client, OTHER_CLUSTER};
 use super::error::Error;
-use super::files::with_query;
 use crate::api::{AttributedChange, Author, Page};
+use crate::call::answer::Answer;
+use crate::call::request::{Media, Request, with_query};
 
 /// A stream of changes, each exactly once and in order, even if the server changes. See
 /// [`Client::watch`].

@@ -11,8 +11,8 @@ use jangada_raft::Time;
 use jangada_script::Scenario;
 use jangada_script::internal::Statement;
 
-use crate::transcript::Transcript;
 use crate::virtual_session::Session;
+use crate::virtual_session::transcript::Transcript;
 
 /// The virtual seconds that the lines of one file may take, with all that is run again for them.
 const MAX_SECONDS: u64 = 20 * 60;

@@ -8,7 +8,7 @@ pub use crate::fleet::launcher::{ChildProcess, ReservedPort, init_server};
 #[cfg(unix)]
 pub use crate::fleet::view::server as server_status;
 pub use crate::grade::{as_saved, doubts_about, grade};
-pub use crate::transcript::{LineKind, Transcript};
 #[cfg(unix)]
 pub use crate::virtual_prompt::lesson;
 pub use crate::virtual_session::Session;
+pub use crate::virtual_session::transcript::{LineKind, Transcript};

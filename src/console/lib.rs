@@ -19,6 +19,8 @@
 #![cfg_attr(not(unix), allow(dead_code, reason = "colours and queued notices are for terminals"))]
 
 #[cfg(unix)]
+mod custom_machine;
+#[cfg(unix)]
 pub mod fleet;
 mod grade;
 #[cfg(unix)]
@@ -30,8 +32,6 @@ mod members;
 mod notices;
 #[cfg(unix)]
 mod options;
-#[cfg(unix)]
-mod own_machine;
 mod paint;
 #[cfg(unix)]
 mod piped;
@@ -45,18 +45,18 @@ mod screen;
 mod session;
 mod status;
 mod table;
-mod transcript;
+mod terminal;
 #[cfg(unix)]
 mod virtual_prompt;
 mod virtual_session;
 #[cfg(unix)]
 mod wall_clock;
 
+#[cfg(unix)]
+pub use custom_machine::{prompt, prompt_with};
 pub use notices::watch_notices;
 #[cfg(unix)]
 pub use options::{Options, SessionOptions};
-#[cfg(unix)]
-pub use own_machine::{prompt, prompt_with};
 pub use paint::ColorChoice;
 pub use plain::PlainScreen;
 #[cfg(unix)]

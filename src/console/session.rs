@@ -1,7 +1,8 @@
 //! Runs the console in real time: starts a sandbox or connects to a cluster, and executes each
 //! input line while the servers keep running. [`main`] is the console's entry point.
 
-use std::io::{self, IsTerminal, Write};
+use std::io;
+use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::process::ExitCode;
@@ -19,22 +20,17 @@ use jangada_lab::internal::{
 use jangada_lab::run::{Cluster, Failure, Runner, Screen};
 use jangada_raft::ServerId;
 use jangada_script::internal::{AnyInquiry, Statement, pluralize};
-use rustyline::ExternalPrinter;
 use tokio::sync::oneshot;
 
-use super::helper::{LineHelper, SharedContext};
-use super::notices::{NoticeFilter, NoticeSender};
-use super::paint::Color;
-use super::prompt::{self, Lines, Prompt};
-use super::screen::{NoticeSink, SharedProgressBar, Terminal};
+use super::helper::SharedContext;
+use super::notices::NoticeFilter;
+use super::prompt::{Lines, Prompt};
+use super::screen::Terminal;
 use super::virtual_session::{OUTCOME_UNKNOWN, may_change_files};
 use super::{Options, SessionOptions, piped, virtual_prompt};
 use crate::fleet::RemoteCluster;
+use crate::terminal::{EXIT_FAILED, end_line, exit_code, open_terminal};
 
-/// The exit status after a line that could not be carried out.
-pub(super) const EXIT_FAILED: u8 = 1;
-/// The exit status after a line that does not parse.
-pub(super) const EXIT_PARSE_ERROR: u8 = 2;
 /// The most file names that completion offers.
 const MAX_NAMES: u64 = 1000;
 /// How long completion waits for the file names.
@@ -77,51 +73,6 @@ pub fn main(options: &Options) -> ExitCode {
         ControlFlow::Break(status) => Ok(status),
         ControlFlow::Continue(lines) => virtual_prompt::run_piped(lines, options, None),
     }))
-}
-
-/// Returns the exit code of a session that ended with this result.
-pub(super) fn exit_code(status: io::Result<u8>) -> ExitCode {
-    match status {
-        Ok(status) => ExitCode::from(status),
-        // The reader of the output has closed it.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(EXIT_FAILED),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            let _ = writeln!(io::stderr(), "{error}");
-            ExitCode::from(EXIT_PARSE_ERROR)
-        }
-        Err(error) => {
-            // There is nowhere left to report that this failed.
-            let _ =
-                writeln!(io::stderr(), "jangada: the console stopped because of an error: {error}");
-            ExitCode::from(EXIT_FAILED)
-        }
-    }
-}
-
-/// Ends the line with this number, and shows why it failed. Returns whether the session continues.
-pub(super) fn end_line(
-    screen: &Terminal,
-    done: Result<Flow, Failure>,
-    number: usize,
-    options: SessionOptions,
-    status: &mut u8,
-) -> io::Result<Flow> {
-    if let Err(failure) = &done {
-        screen.report_failure(failure, (!screen.terminal).then_some(number));
-    }
-    screen.end_line()?;
-    Ok(match done {
-        Ok(flow) => flow,
-        Err(_) if screen.terminal => Flow::Next,
-        Err(_) if options.keep_going => {
-            *status = EXIT_FAILED;
-            Flow::Next
-        }
-        Err(failure) => {
-            *status = if failure.is_parse_error() { EXIT_PARSE_ERROR } else { EXIT_FAILED };
-            Flow::Quit
-        }
-    })
 }
 
 /// Returns the exit status, or the input if it turns out to be a scenario.
@@ -173,45 +124,6 @@ async fn run(options: &Options) -> io::Result<ControlFlow<u8, Lines>> {
         return Ok(ControlFlow::Continue(lines));
     }
     session.run_lines(lines, options.session).await.map(ControlFlow::Break)
-}
-
-/// Whether a person types the lines, and reads the output.
-pub(super) fn is_interactive() -> bool {
-    io::stdin().is_terminal() && io::stdout().is_terminal()
-}
-
-/// Opens the input and the output of a session, and greets a person who types.
-pub(super) fn open_terminal(
-    clock_kind: ClockKind,
-    options: SessionOptions,
-    context: &SharedContext,
-    prompt: &Prompt,
-    greeting: &str,
-) -> io::Result<(Lines, Rc<Terminal>)> {
-    let interactive = is_interactive();
-    let output = options.color.paint(io::stdout().is_terminal());
-    let errors = options.color.paint(io::stderr().is_terminal());
-    let bar = SharedProgressBar::default();
-    let mut notice_sink = match clock_kind {
-        ClockKind::Virtual => NoticeSink::Inline,
-        ClockKind::Real => NoticeSink::Stderr,
-    };
-    let lines = if interactive {
-        let name = output.paint(Color::Bold, concat!("jangada ", env!("CARGO_PKG_VERSION")));
-        writeln!(io::stdout(), "{name}: {greeting}\n")?;
-        let helper = LineHelper::new(context.clone(), output);
-        let mut editor = prompt::editor(helper, output.is_on()).map_err(io::Error::other)?;
-        if clock_kind == ClockKind::Real {
-            // A terminal that cannot move its cursor has no such printer.
-            let printer = editor.create_external_printer().ok();
-            let notices = NoticeSender::start(notice_printer(printer, bar.clone()));
-            notice_sink = NoticeSink::AbovePrompt(notices);
-        }
-        prompt::interactive_lines(editor, prompt.clone())
-    } else {
-        prompt::piped_lines()
-    };
-    Ok((lines, Rc::new(Terminal::new(output, errors, interactive, notice_sink, bar))))
 }
 
 impl<C: Explain> Session<C> {
@@ -378,22 +290,5 @@ async fn interrupt() {
     if let Err(error) = tokio::signal::ctrl_c().await {
         log::warn!("cannot install a handler for Ctrl-C, so Ctrl-C will exit the console: {error}");
         std::future::pending::<()>().await;
-    }
-}
-
-/// Returns a function that prints above the line that is being typed, or above the progress bar.
-fn notice_printer(
-    mut printer: Option<impl ExternalPrinter + Send + 'static>,
-    bar: SharedProgressBar,
-) -> impl FnMut(String) + Send + 'static {
-    move |text| {
-        if bar.print_above(&text) {
-            return;
-        }
-        // A terminal that is gone shows no notices.
-        let _ = match &mut printer {
-            Some(printer) => printer.print(text).map_err(io::Error::other),
-            None => io::stderr().write_all(text.as_bytes()),
-        };
     }
 }

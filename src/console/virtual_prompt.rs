@@ -24,11 +24,11 @@ use super::paint::Paint;
 use super::piped;
 use super::prompt::{self, Lines, Prompt};
 use super::screen::{NoticeSink, SharedProgressBar, Terminal};
-use super::session::{
-    EXIT_FAILED, EXIT_PARSE_ERROR, end_line, exit_code, is_interactive, open_terminal,
-};
 use super::virtual_session::{RealTime, Session, SessionScreen};
 use super::wall_clock::WallClock;
+use crate::terminal::{
+    EXIT_FAILED, EXIT_PARSE_ERROR, end_line, exit_code, is_interactive, open_terminal,
+};
 
 /// Opens the console in virtual time, at the start of a scenario that was read from `path`. The
 /// exit code is that of [`main`](super::main).

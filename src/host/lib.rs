@@ -13,10 +13,10 @@
 #![forbid(unsafe_code)]
 
 mod admin;
+mod bootstrap;
 mod config;
 mod environment;
 mod error;
-mod founding;
 mod hosted;
 mod http;
 #[doc(hidden)]

@@ -8,6 +8,7 @@ use jangada_raft::{Configuration, Index, Position, ServerId, Term};
 use super::configurations::{Configurations, IndexedConfiguration, majority};
 use super::fact::{DiskState, EntryDigest};
 use super::server::Server;
+use crate::entry_link::Link;
 
 /// All servers and committed entries. Takes 16 bytes for each entry of each log, and 16 more for
 /// each committed entry.
@@ -25,42 +26,10 @@ pub(super) struct Cluster {
     pub(super) partial_view: bool,
 }
 
-/// `current_term` and `voted_for`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Vote {
-    pub(super) term: Term,
-    pub(super) voted_for: Option<ServerId>,
-}
-
-/// An entry, identified together with all entries before it. The default is the link before the
-/// first entry.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Link {
-    pub(super) term: Term,
-    pub(super) chain: u64,
-}
-
 /// Not enough voters have an entry for a majority.
 pub(super) struct Shortfall {
     pub(super) keepers: usize,
     pub(super) voters: usize,
-}
-
-impl Link {
-    /// The entry at `index` of a log that begins at index 1; for index 0, the link before the first
-    /// entry.
-    pub(super) fn find(log: &[Self], index: Index) -> Option<Self> {
-        match index.0.checked_sub(1) {
-            None => Some(Self::default()),
-            Some(place) => log.get(place as usize).copied(),
-        }
-    }
-
-    /// Appends an entry to a log that begins at index 1.
-    pub(super) fn push(log: &mut Vec<Self>, entry: EntryDigest) {
-        let before = log.last().copied().unwrap_or_default();
-        log.push(Self { term: entry.term, chain: entry.chain(before.chain) });
-    }
 }
 
 impl Cluster {

@@ -11,10 +11,11 @@ use std::sync::Arc;
 
 use jangada_raft::{Configuration, Index, ServerId};
 
-use super::cluster::{Cluster, Vote};
+use super::cluster::Cluster;
 use super::configurations::quorums_intersect;
 use super::server::Server;
 use super::violation::{Check, Property};
+use crate::fact::Vote;
 
 /// Checks a server that has just become leader. It must be a voter of the latest configuration in
 /// its log or, as long as it does not know that one to be committed, of the previous one (thesis

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use jangada_raft::{Configuration, Index, ServerId};
 
-use super::cluster::Link;
+use crate::entry_link::Link;
 
 /// A configuration with its index in the log; 0 for the founding configuration.
 pub(super) type IndexedConfiguration = (Index, Arc<Configuration>);

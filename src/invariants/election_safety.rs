@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use jangada_raft::{ServerId, Term};
 
-use super::cluster::{Cluster, Vote};
+use super::cluster::Cluster;
 use super::server::Server;
 use super::violation::{Check, Property};
+use crate::fact::Vote;
 
 /// The leader of each term that some server has not left yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

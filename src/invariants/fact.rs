@@ -6,8 +6,6 @@ use jangada_raft::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::cluster::Vote;
-
 /// Something that a server, its disk or its state machine did. Facts must be reported in the order
 /// in which they happen, and those of a server only while it is running.
 #[derive(Clone, Copy, Debug)]
@@ -304,4 +302,11 @@ impl Fact<'_> {
             | Self::ResourceUsage { server, .. } => server,
         }
     }
+}
+
+/// `current_term` and `voted_for`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct Vote {
+    pub(super) term: Term,
+    pub(super) voted_for: Option<ServerId>,
 }

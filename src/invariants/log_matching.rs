@@ -5,9 +5,9 @@
 use jangada_raft::{Index, Term};
 use smallvec::{SmallVec, smallvec};
 
-use super::cluster::Link;
 use super::server::Server;
 use super::violation::{Check, Property};
+use crate::entry_link::Link;
 
 /// All entries that have ever been in a log. Most indexes take 24 bytes; those with entries of
 /// several terms take more.

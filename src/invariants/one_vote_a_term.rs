@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use jangada_raft::{Message, ServerId, Term};
 
-use super::cluster::Vote;
 use super::server::Server;
 use super::violation::{Check, Property};
+use crate::fact::Vote;
 
 /// The latest vote of each server.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

@@ -15,7 +15,7 @@ pub use crate::run::saving::RunnerSavingExt;
 pub use crate::run::scenario_file::read_scenario_for;
 pub use crate::run::screen::show_remarks;
 pub use crate::run::shown_calls::ShownCall;
-pub use crate::sim::own_machine::SimulationExt;
+pub use crate::sim::custom_machine::SimulationExt;
 pub use crate::sim::parallel::run_seeds;
 pub use crate::sim::shrink::shrink_scenario;
 pub use crate::why::explanation::explain_unless;
@@ -24,7 +24,7 @@ pub use crate::why::live::{LiveRun, explain_live};
 pub use crate::why::trace::explain_any_trace;
 
 pub mod confinement {
-    pub use crate::confinement::*;
+    pub use crate::run::confinement::*;
 }
 
 pub mod lesson {

@@ -12,7 +12,6 @@
 
 #![forbid(unsafe_code)]
 
-mod confinement;
 pub mod diagram;
 pub mod explore;
 #[doc(hidden)]

@@ -21,8 +21,9 @@ const MOVED: &[(&str, &str)] = &[
     ("jangada_engine::observe::record", "jangada::actors::record"),
     ("jangada_engine::seam::disk::worker", "jangada::actors::state_machine::disk::worker"),
     ("jangada_engine::state_machine::disk", "jangada::actors::state_machine::actor::disk"),
+    ("jangada_host::bootstrap", "jangada::daemon::founding"),
+    ("jangada_host::bootstrap::level", "jangada::daemon::level"),
     ("jangada_host::environment::system::network", "jangada::http::server"),
-    ("jangada_host::founding::level", "jangada::daemon::level"),
     ("jangada_host::members::address_book", "jangada::daemon::address_book"),
     ("jangada_host::members::replicas", "jangada::daemon::replicas"),
     ("jangada_host::members::stale_peers", "jangada::daemon::stale_peers"),
@@ -32,7 +33,12 @@ const MOVED: &[(&str, &str)] = &[
     ("jangada_host::run::system", "jangada::daemon::serve::system"),
     ("jangada_host::serve", "jangada::daemon::serve::process"),
     ("jangada_host::serve::check", "jangada::daemon::check"),
-    ("jangada_node::proof::tasks", "jangada::node::proof::attend"),
+    ("jangada_net::peers::bootstrap", "jangada::net::peers::founding"),
+    ("jangada_node::replay_check", "jangada::node::proof"),
+    ("jangada_node::replay_check::audit", "jangada::node::proof::audit"),
+    ("jangada_node::replay_check::checked", "jangada::node::proof::checked"),
+    ("jangada_node::replay_check::records", "jangada::node::proof::records"),
+    ("jangada_node::replay_check::tasks", "jangada::node::proof::attend"),
 ];
 
 /// Every other module gets its target by replacing the first of these prefixes that matches.

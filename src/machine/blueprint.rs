@@ -10,9 +10,9 @@ use bytes::Bytes;
 use jangada_engine::{SandboxOptions, StateMachine};
 
 use crate::hash::StateHash;
-use crate::machine::AnyMachine;
-use crate::recipe::{Observer, Recipe};
-use crate::shape::Shapes;
+use crate::machine::any::AnyMachine;
+use crate::machine::recipe::{Observer, Recipe};
+use crate::machine::shapes::Shapes;
 use crate::value::{decode, from_json, to_json};
 
 /// Builds copies of one state machine, and translates its values from and to JSON. Errors in JSON

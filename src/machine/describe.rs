@@ -3,9 +3,9 @@
 
 use jangada_files::escape_control;
 
-use crate::backup::describe_step;
-use crate::machine::AnyMachine;
+use crate::machine::any::AnyMachine;
 use crate::value::to_json;
+use crate::wire::backup::describe_step;
 use crate::wire::{AUDIT, Item, Message, Outcome};
 
 /// The most characters of a command that are shown in events, and in errors.

@@ -6,7 +6,8 @@
 use jangada_engine::{NotDone, RequestError};
 use jangada_raft::Refusal;
 
-use crate::value::MAX_VALUE_BYTES;
+/// The maximum size of an encoded command, reply, query or answer: 4 MiB minus 1 KiB.
+pub const MAX_VALUE_BYTES: usize = (4 << 20) - 1024;
 
 /// Why a command or a query failed. A command was not applied and will not be, unless
 /// [`may_have_applied`](Self::may_have_applied) says otherwise.

@@ -4,15 +4,17 @@
 pub use crate::backup::{Export, ImportError, Imported, abandon_stalled_imports, import};
 pub use crate::blueprint::Blueprint;
 pub use crate::client::SessionClient;
-pub use crate::controls::Controls;
 pub use crate::describe::entry as describe_entry;
 pub use crate::instance::check_version;
-pub use crate::recipe::{Arguments, Recipe};
-pub use crate::shape::{Collector, Examples, Shape, Shapes, check_encoding};
+pub use crate::machine::controls::Controls;
+pub use crate::machine::recipe::{Arguments, Recipe};
+pub use crate::machine::shapes::{Shapes, check_encoding};
+pub use crate::shape::{Collector, Examples, Shape};
 pub use crate::skips::Skip;
 pub use crate::unopened::Unopened;
 
 pub mod specimen {
+    pub use crate::machine::any::Stored;
     pub use crate::specimen::*;
 }
 

@@ -17,9 +17,9 @@ use jangada_storage::MAX_CHUNK_BYTES;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::context::Setting;
 use crate::hash::LastHash;
-use crate::table::SavedSession;
+use crate::machine::context::Setting;
+use crate::sessions::SavedSession;
 use crate::value;
 
 const MAGIC: &[u8] = b"jangada machine\n";

@@ -6,15 +6,12 @@ use std::time::Duration;
 use jangada_raft::Index;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tempfile::TempDir;
 
-use crate::context::{Context, Setting};
-use crate::disk::{DiskMachine, DiskResult};
-use crate::fields::as_of;
-use crate::hash::StateHash;
-use crate::machine::{AnyMachine, Machine};
-use crate::recipe::Recipe;
-use crate::table::SessionTable;
+use crate::machine::any::{AnyMachine, Housed, Stored};
+use crate::machine::context::{Context, Setting};
+use crate::machine::disk::DiskResult;
+use crate::machine::recipe::Recipe;
+use crate::sessions::SessionTable;
 use crate::value;
 use crate::wire::{self, Item, Message};
 
@@ -73,60 +70,6 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 /// Shows an encoded value as JSON, or by its size if it has no such form.
 pub fn to_json<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> String {
     value::to_json::<T>(bytes)
-}
-
-/// A state, and the directory of one that is on disk. They are dropped in this order.
-type Housed<S> = (S, Option<TempDir>);
-/// The hashes and the encodings of what a snapshot would have: the state, or each of its records.
-pub type Stored = Vec<(StateHash, Vec<u8>)>;
-
-/// What differs between a state in memory and one on disk.
-#[derive(Debug)]
-pub struct Handling<S> {
-    open: fn() -> DiskResult<Housed<S>>,
-    stored: fn(&mut S, u32) -> DiskResult<Stored>,
-    restored: fn(&mut S, u32) -> DiskResult<Housed<S>>,
-}
-
-impl<M: Machine> Handling<M> {
-    pub(crate) fn in_memory() -> Self {
-        Self {
-            open: || Ok((M::default(), None)),
-            stored: |state, version| {
-                let bytes = as_of(version, || state.snapshot()).map_err(|it| it.to_string())?;
-                Ok(vec![(as_of(version, || state.state_hash()), bytes)])
-            },
-            restored: |state, version| Ok((crate::replicated::as_stored(state, version)?, None)),
-        }
-    }
-}
-
-impl<D: DiskMachine> Handling<D> {
-    pub(crate) fn on_disk() -> Self {
-        Self {
-            open: open::<D>,
-            stored: export::<D>,
-            restored: |state, version| {
-                let (mut restored, directory) = open::<D>()?;
-                for (_, record) in export(state, version)? {
-                    restored.import(as_of(version, || decode(&record))?)?;
-                }
-                restored.commit(&[])?;
-                Ok((restored, directory))
-            },
-        }
-    }
-}
-
-fn open<D: DiskMachine>() -> DiskResult<Housed<D>> {
-    let directory = tempfile::tempdir()?;
-    Ok((D::open(directory.path())?, Some(directory)))
-}
-
-fn export<D: DiskMachine>(state: &mut D, version: u32) -> DiskResult<Stored> {
-    state.commit(&[])?;
-    let stored = |record: D::Record| Ok((StateHash::of(&record), encode(&record)?));
-    state.export()?.map(|record| record.and_then(|it| as_of(version, || stored(it)))).collect()
 }
 
 /// A state with its context.

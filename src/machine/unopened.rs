@@ -13,10 +13,10 @@ use jangada_engine::internal::{MachineControls, MachineOpener, OpenMachine};
 use jangada_raft::Index;
 use uuid::Uuid;
 
-use crate::controls::Controls;
 use crate::describe;
-use crate::machine::AnyMachine;
-use crate::recipe::Recipe;
+use crate::machine::any::AnyMachine;
+use crate::machine::controls::Controls;
+use crate::machine::recipe::Recipe;
 
 /// Tells a server how to open the state machine. Whoever applies commands to this value itself, as
 /// a simulation does to check the replies, gets a copy in a temporary directory, and a panic for an

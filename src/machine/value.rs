@@ -7,11 +7,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::Error;
+use crate::error::{Error, MAX_VALUE_BYTES};
 use crate::hash::StateHash;
-
-/// The maximum size of an encoded command, reply, query or answer: 4 MiB minus 1 KiB.
-pub const MAX_VALUE_BYTES: usize = (4 << 20) - 1024;
 
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::with_capacity(32);

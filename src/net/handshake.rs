@@ -30,7 +30,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::charter::{FoundingStatus, Stage};
-use super::packet::WIRE_VERSION;
+
+/// The wire version that this file describes.
+pub const WIRE_VERSION: u16 = 1;
 
 const MAGIC: [u8; 8] = *b"jangada\0";
 /// The oldest wire version that is still supported.

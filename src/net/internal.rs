@@ -2,6 +2,7 @@
 //! public API, and may change in any release.
 
 pub use crate::call::RequestExt;
+pub use crate::free_space::Room;
 #[cfg(feature = "tcp")]
 pub use crate::hosts::host_of;
 pub use crate::link_rule::{LinkOutcome, LinkRuleExt};
@@ -15,7 +16,6 @@ pub use crate::peers::roster::{Roster, Ticket};
 pub use crate::peers::{
     Founding, FoundingError, Levels, LogLimiter, Machines, NEWEST_LEVEL, PeersExt,
 };
-pub use crate::room::Room;
 #[cfg(feature = "tcp")]
 pub use crate::tls::files::TlsFilesExt;
 #[cfg(feature = "tcp")]

@@ -32,6 +32,7 @@ mod call;
 mod charter;
 #[cfg(feature = "tcp")]
 pub mod frame;
+mod free_space;
 pub mod handshake;
 #[cfg(feature = "tcp")]
 mod hosts;
@@ -42,18 +43,19 @@ mod mutex;
 pub mod packet;
 #[cfg(feature = "tcp")]
 mod peers;
-mod room;
 #[cfg(feature = "tcp")]
 pub mod tls;
 
 pub use attachment::{Attachment, Audit};
 pub use call::{CallError, Consistency, Request, Response};
+#[cfg(feature = "tcp")]
+pub use frame::ByteStream;
 pub use handshake::{AdvertisedAddresses, Role};
 pub use link_rule::LinkRule;
 #[cfg(feature = "tcp")]
 pub use peers::{
-    BoxFuture, ByteStream, Caller, Delivery, Listener, PeerStats, Peers, PeersConfig, PeersError,
-    Security, Tcp, TokenCheck, Transport,
+    BoxFuture, Caller, Delivery, Listener, PeerStats, Peers, PeersConfig, PeersError, Security,
+    Tcp, TokenCheck, Transport,
 };
 
 // The items below serve the other crates of the workspace, and are not part of the public API.

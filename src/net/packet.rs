@@ -29,6 +29,7 @@ use serde::{Deserialize, Serialize};
 use super::handshake::Lane;
 use super::{Attachment, Audit, CallError, Consistency, Request, Response};
 use crate::call::RequestExt;
+pub use crate::handshake::WIRE_VERSION;
 
 /// What servers and clients send each other.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -88,8 +89,6 @@ pub enum PacketError {
     TrailingBytes(usize),
 }
 
-/// The wire version that this file describes.
-pub const WIRE_VERSION: u16 = 1;
 /// The most entries in one message.
 const MAX_ENTRIES: u32 = 1 << 16;
 /// The approximate memory of a packet without its payload.

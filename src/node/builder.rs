@@ -36,6 +36,13 @@ pub struct Builder<M> {
     machine: PhantomData<fn() -> M>,
 }
 
+impl<M: AnyMachine> Node<M> {
+    /// Returns a builder for a node with this ID (1 to 99) and the data directory `data`.
+    pub fn builder(id: impl Into<ServerId>, data: impl Into<PathBuf>) -> Builder<M> {
+        Builder::new(id.into(), data.into())
+    }
+}
+
 impl<M: AnyMachine> Builder<M> {
     pub(crate) fn new(id: ServerId, data: PathBuf) -> Self {
         let (cluster, members, join, file) = (None, None, None, None);

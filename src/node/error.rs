@@ -5,7 +5,7 @@
 use jangada_host::internal::{ConfigError, Missed, ServerError};
 use jangada_storage::StorageError;
 
-use crate::proof::NEW_RULE;
+use crate::replay_check::NEW_RULE;
 
 /// An error from starting, running, connecting to or administering a node. Commands and queries
 /// fail with an [`Error`](crate::Error).

@@ -66,8 +66,8 @@ mod error;
 pub mod internal;
 mod node;
 mod operator;
-mod proof;
 mod remote;
+mod replay_check;
 mod settings;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;

@@ -2,8 +2,8 @@
 //! client, follows the leader, changes the members, and stops the server.
 
 use std::fmt::{self, Display};
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
 use jangada_client::internal::api::{Member, Status};
@@ -20,12 +20,12 @@ use jangada_storage::StorageError;
 use tokio::sync::{oneshot, watch};
 
 use crate::operator::{Operator, beside};
-use crate::proof::{Proof, start_proof_tasks};
+use crate::replay_check::{Proof, start_proof_tasks};
 use crate::settings::{
     GivenSettings, check_address, check_id, check_loopback, check_name, is_any_port,
 };
 use crate::versions::until_serving;
-use crate::{Builder, NodeError, Versions};
+use crate::{NodeError, Versions};
 
 /// One member of a cluster that replicates the state machine `M`. The node runs its storage, its
 /// connections and its admin port on its own threads.
@@ -64,11 +64,6 @@ impl End {
 }
 
 impl<M: AnyMachine> Node<M> {
-    /// Returns a builder for a node with this ID (1 to 99) and the data directory `data`.
-    pub fn builder(id: impl Into<ServerId>, data: impl Into<PathBuf>) -> Builder<M> {
-        Builder::new(id.into(), data.into())
-    }
-
     pub(crate) async fn start(
         environment: Environment,
         given: GivenSettings,
@@ -231,7 +226,7 @@ impl<M: AnyMachine> Node<M> {
         Ok(self.status().await?.members)
     }
 
-    /// Adds the node that runs at this address, and was started with [`join`](Builder::join).
+    /// Adds the node that runs at this address, and was started with [`join`](crate::Builder::join).
     /// Returns once the new node has caught up, is a voter and serves requests. Returns immediately
     /// if it is already a voter.
     ///

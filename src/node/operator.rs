@@ -16,7 +16,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::proof::Proof;
+use crate::replay_check::Proof;
 use crate::{Versions, versions};
 
 /// How long an operation waits for a node that does not serve, has no leader, or has a full disk.

@@ -13,7 +13,7 @@ use jangada_raft::ServerId;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
-use crate::proof::{Answer, Question, ask};
+use crate::replay_check::{Answer, Question, ask};
 
 /// How long a raise waits for a member that is starting, and then for its entry to be applied.
 const PATIENCE: Duration = Duration::from_secs(10);

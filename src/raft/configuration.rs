@@ -9,8 +9,9 @@ use jangada_museum::internal::is_on;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::{Change, ChangeRefusal, ServerId};
+use super::ServerId;
 use crate::ids::ServerIdExt;
+use crate::refusal::ChangeRefusal;
 
 /// The members of a cluster. During a membership change, decisions need a majority of the old
 /// voters and a majority of the new ones (joint consensus, section 6).
@@ -315,6 +316,21 @@ fn sorted(servers: impl IntoIterator<Item = ServerId>) -> Vec<ServerId> {
     servers.sort_unstable();
     servers.dedup();
     servers
+}
+
+/// A change of the membership.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Change {
+    /// Adds a voter, which is a learner until it has caught up.
+    Add(ServerId),
+    /// Adds a member that receives the log but does not vote. A voter becomes a learner.
+    AddLearner(ServerId),
+    /// Removes a member.
+    Remove(ServerId),
+    /// Replaces the voters. Learners that are not among the new ones remain learners.
+    Voters(Vec<ServerId>),
+    /// Sets a member's [priority](super::DEFAULT_PRIORITY) as a leader.
+    Priority(ServerId, u8),
 }
 
 #[cfg(test)]

@@ -124,47 +124,28 @@
 
 #![forbid(unsafe_code)]
 
-mod busy_links;
 mod configuration;
-mod election;
 mod entry;
-mod failover;
 mod feature_level;
-mod handover;
 mod ids;
 mod input;
-mod inspect;
-mod install;
 #[doc(hidden)]
 pub mod internal;
 mod log;
 mod machine_name;
-mod manual_control;
-mod membership;
 mod message;
 mod node;
 mod options;
 mod persistent_state;
-mod progress;
-mod promise;
-mod read;
-mod rejoin;
-mod replication;
-mod role;
-mod rollback;
+mod refusal;
 mod snapshot;
 mod status;
-mod timers;
 mod trace;
-mod transitions;
 
-pub use configuration::{Configuration, DEFAULT_PRIORITY};
+pub use configuration::{Change, Configuration, DEFAULT_PRIORITY};
 pub use entry::{Entries, Entry, EntryMeta, Payload};
 pub use ids::{Index, Position, Round, ServerId, Term, Time};
-pub use input::{
-    Change, ChangeRefusal, ChangeRequest, Effect, HandoverReason, HandoverRefusal, Input, Refusal,
-    RoleChangeReason,
-};
+pub use input::{ChangeRequest, Effect, HandoverReason, Input, RoleChangeReason};
 pub use machine_name::{InvalidMachineName, MachineName};
 pub use message::{
     AppendEntries, AppendEntriesReply, AppendOutcome, Fetched, ForcedBy, InstallSnapshot,
@@ -174,8 +155,8 @@ pub use message::{
 pub use node::{Node, RandomSource};
 pub use options::{Limits, Options, Timing, TimingError};
 pub use persistent_state::PersistentState;
-pub use role::RoleKind;
+pub use refusal::{ChangeRefusal, HandoverRefusal, Refusal};
 pub use snapshot::{ChunkId, SnapshotMeta};
-pub use status::{PeerStatus, Status};
+pub use status::{PeerStatus, RoleKind, Status};
 
 // The items below serve the other crates of the workspace, and are not part of the public API.

@@ -1,10 +1,12 @@
 //! [`Status`] summarizes the state of a server at one moment, for the console, the tests, the
 //! traces and the invariant checks.
 
-use super::node::Node;
-use super::progress::{Progress, ProgressState};
-use super::role::Role;
-use super::{Configuration, Fetched, Index, Position, RoleKind, ServerId, Term, Time};
+use std::fmt;
+
+use easy_ext::ext;
+use serde::{Deserialize, Serialize};
+
+use super::{Configuration, Fetched, Index, Position, ServerId, Term, Time};
 
 /// The state of a server.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -62,42 +64,36 @@ pub struct PeerStatus {
     pub alive: bool,
 }
 
-impl Node {
-    /// A summary of the server's state.
-    pub fn status(&self, now: Time) -> Status {
-        let patience = self.options.timing.election_timeout_max;
-        let leader = match &self.role {
-            Role::Leader(leader) => Some(leader),
-            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => None,
-        };
-        let peer = |peer: &Progress| PeerStatus {
-            id: peer.id,
-            next_index: peer.next_index,
-            match_index: peer.match_index,
-            fetched: match peer.state {
-                ProgressState::Snapshot { have, .. } => Some(have),
-                ProgressState::Probe { .. } | ProgressState::Replicate { .. } => None,
-            },
-            alive: peer.is_alive(now, patience),
-        };
-        Status {
-            id: self.id,
-            role: self.role(),
-            term: self.current_term,
-            voted_for: self.voted_for,
-            leader: self.leader(),
-            last_log: self.log.last(),
-            log_base: self.log.base().index,
-            snapshot: self.snapshot.last_included.index,
-            configuration: self.configuration().clone(),
-            configured_at: self.log.configured_at(),
-            recovering: self.recovery.is_some(),
-            hands_over_to: leader.and_then(|leader| leader.handover).map(|handover| handover.to),
-            no_commit_before: leader.and_then(|leader| leader.no_commit_before),
-            durable_index: self.durable_index,
-            commit_index: self.commit_index,
-            deadline: self.deadline(),
-            peers: leader.map_or_else(Vec::new, |leader| leader.peers.iter().map(peer).collect()),
-        }
+/// A role without its state.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub enum RoleKind {
+    /// Follows a leader, and votes.
+    Follower,
+    /// Asks for pre-votes.
+    PreCandidate,
+    /// Requests votes in order to become leader.
+    Candidate,
+    /// Accepts proposals and replicates them.
+    Leader,
+}
+
+/// Methods of [`RoleKind`] for the other crates of the workspace. Not part of the public API.
+#[ext(RoleKindExt)]
+pub impl RoleKind {
+    /// Parses the name that `Display` writes, such as `follower`.
+    fn parse(text: &str) -> Option<RoleKind> {
+        let all = [Self::Follower, Self::PreCandidate, Self::Candidate, Self::Leader];
+        all.into_iter().find(|role| role.to_string() == text)
+    }
+}
+
+impl fmt::Display for RoleKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            RoleKind::Follower => "follower",
+            RoleKind::PreCandidate => "pre-candidate",
+            RoleKind::Candidate => "candidate",
+            RoleKind::Leader => "leader",
+        })
     }
 }

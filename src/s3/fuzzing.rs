@@ -9,11 +9,12 @@ use bytes::Bytes;
 use futures_core::Stream;
 use http02::request::Parts;
 
-use crate::form::{FormBody, Policy};
-use crate::gate::{Claim, Domains, Head, Operation};
+use crate::documents;
+use crate::form::Policy;
+use crate::gate::{Claim, Domains, Head, Operation, signature};
 use crate::operations::parse_documents;
+use crate::payload::form_body::FormBody;
 use crate::payload::{Payload, Wire};
-use crate::{documents, signature};
 
 /// A body that has arrived in these pieces.
 pub(crate) struct Pieces(pub(crate) VecDeque<io::Result<Bytes>>);

@@ -38,7 +38,6 @@ mod refusal;
 mod response;
 mod secret;
 mod service;
-mod signature;
 mod signer;
 #[cfg(test)]
 mod tests;

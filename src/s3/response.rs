@@ -8,13 +8,12 @@ use jangada_files::internal::is_playable;
 
 use crate::codes::{S3Error, S3ErrorCode, s3_error};
 use crate::gate::Head;
+use crate::gate::admission::OWNER;
 use crate::host::Body;
 use crate::xml::Xml;
 
 /// The region of every bucket. A signature may name any.
 pub const REGION: &str = "us-east-1";
-/// The owner of every bucket and object.
-pub(crate) const OWNER: &str = "jangada";
 
 /// How many headers most responses have at most.
 const USUAL_HEADERS: usize = 12;

@@ -12,6 +12,7 @@ use crate::codes::{S3Error, S3ErrorCode, S3Result, s3_error};
 use crate::cors;
 use crate::error::{OrS3, unknown_key, unsigned};
 use crate::form::Form;
+use crate::gate::signature::{Chain, Verifier};
 use crate::gate::{Claim, Domains, Head, Operation};
 use crate::host::{Answer, Body, Host, RequestBody};
 use crate::operations::{Call, Remembered};
@@ -19,7 +20,6 @@ use crate::payload::Wire;
 use crate::refusal::Refusal;
 use crate::response::{self, REGION, Response, WithHeader};
 use crate::secret::RootKey;
-use crate::signature::{Chain, Verifier};
 use crate::text::hex;
 
 /// The S3 API on one thread.

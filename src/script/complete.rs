@@ -7,12 +7,12 @@ use jangada_invariants::internal::PropertyExt;
 use jangada_museum::Bug;
 use jangada_raft::ServerId;
 
-use super::display::MaybeQuoted;
-use super::expect::EXPECTATIONS;
 use super::glossary;
-use super::keywords::{self, Grammar, Keyword};
-use super::statement::Bound;
-use super::why;
+use crate::grammar::display::MaybeQuoted;
+use crate::grammar::expect::EXPECTATIONS;
+use crate::grammar::keywords::{Grammar, Keyword};
+use crate::grammar::statement::Bound;
+use crate::grammar::{keywords, why};
 
 /// The names in the cluster that completion offers.
 #[derive(Clone, Debug, Default)]

@@ -6,8 +6,8 @@ use uuid::Uuid;
 
 use super::complete::{CompletionContext, complete};
 use super::help::help_for;
-use super::parse::parse;
-use super::statement::{Value, Variables};
+use crate::grammar::parse::parse;
+use crate::grammar::statement::{Value, Variables};
 
 /// Checks that a line is parsed, or rejected with an error that points at the mistake; that a
 /// statement, written as a line, parses to the same one; and that completion and help work at every

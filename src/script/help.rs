@@ -5,11 +5,12 @@ use jangada_engine::internal::has_student_servers;
 use jangada_museum::Bug;
 use jangada_museum::internal::ONLY_IN_WHOLE_SERVER;
 
-use super::error::quoted;
-use super::expect::EXPECTATIONS;
 use super::glossary::{self, Definition};
-use super::keywords::{self, Keyword, SECTIONS};
-use super::machine::JSON_HELP;
+use crate::grammar::error::quoted;
+use crate::grammar::expect::EXPECTATIONS;
+use crate::grammar::keywords;
+use crate::grammar::keywords::{Keyword, SECTIONS};
+use crate::grammar::machine::JSON_HELP;
 
 /// The width of the column of usages. After a longer usage, the explanation is on the next line.
 const COLUMN: usize = 34;

@@ -39,36 +39,20 @@
 #![forbid(unsafe_code)]
 
 mod complete;
-mod cursor;
-mod display;
-mod error;
-mod expect;
-mod files;
 #[cfg(any(test, feature = "fuzzing"))]
 mod fuzzing;
 mod glossary;
+mod grammar;
 mod help;
 #[doc(hidden)]
 pub mod internal;
-mod interventions;
-mod json;
-mod keywords;
-mod locks;
-mod machine;
-mod orders;
-mod parse;
 #[cfg(test)]
 mod properties;
-mod remark;
 mod scenario;
-mod statement;
 #[cfg(test)]
 mod tests;
-mod time_travel;
-mod value;
-mod why;
 
-pub use error::ParseError;
+pub use grammar::error::ParseError;
+pub use grammar::statement::{Inquiry, Question, Snapshots};
+pub use grammar::value::parse_duration;
 pub use scenario::{LineError, Scenario, ScenarioError, Step};
-pub use statement::{Inquiry, Question, Snapshots};
-pub use value::parse_duration;

@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::tests::all_keywords;
-use super::value::{CONSISTENCIES, MAX_DURATION, ROLES};
 use super::*;
+use crate::grammar::value::{CONSISTENCIES, MAX_DURATION, ROLES};
 use crate::internal::*;
 
 /// Statements in which each word in capitals stands for a random argument.

@@ -12,12 +12,12 @@ use jangada_storage::DiskKind;
 use jangada_text::{Limits, Line, Lines, trim};
 use uuid::Uuid;
 
-use super::machine::Schema;
-use super::parse::parse;
-use super::remark::check_guess;
-use super::statement::{Binding, Setting, Statement, Value, Variables};
-use super::value::pluralize;
 use super::{ParseError, Snapshots};
+use crate::grammar::machine::Schema;
+use crate::grammar::parse::parse;
+use crate::grammar::remark::check_guess;
+use crate::grammar::statement::{Binding, Setting, Statement, Value, Variables};
+use crate::grammar::value::pluralize;
 
 /// The longest scenario, in bytes.
 pub const MAX_BYTES: usize = 4 * 1024 * 1024;

@@ -5,9 +5,10 @@ use jangada_engine::{Order, Servers};
 use jangada_raft::ServerId;
 use uuid::Uuid;
 
-use super::expect::EXPECTATIONS;
-use super::keywords::{Keyword, SECTIONS, nearest};
 use super::*;
+use crate::grammar::expect::EXPECTATIONS;
+use crate::grammar::keywords;
+use crate::grammar::keywords::{Keyword, SECTIONS, nearest};
 use crate::internal::*;
 
 fn variables() -> Variables {
@@ -107,7 +108,7 @@ fn every_keyword_has_help_and_a_valid_example() {
 
 #[test]
 fn natural_words_and_lists_with_blanks_mean_the_usual_commands() {
-    let parsed = |line| crate::parse::parse(line, &Variables::new()).unwrap();
+    let parsed = |line| crate::grammar::parse::parse(line, &Variables::new()).unwrap();
     for (natural, usual) in [
         ("create 6", "add 6"),
         ("spawn server 6", "add 6"),
@@ -135,7 +136,7 @@ fn natural_words_and_lists_with_blanks_mean_the_usual_commands() {
     for line in ["create", "create learner", "create 6,7"] {
         assert_eq!(parsed(line).unwrap().to_string(), line);
     }
-    assert!(crate::parse::parse("partition 1,2 3,4", &Variables::new()).is_err());
+    assert!(crate::grammar::parse::parse("partition 1,2 3,4", &Variables::new()).is_err());
     assert!(help().starts_with("Servers\n  create, throttle, kill, "));
 }
 

@@ -1,9 +1,10 @@
 //! These functions corrupt the data on a simulated disk, as a flipped bit, a lost write or a
 //! misdirected write would. They choose only places where the server can notice the corruption.
 
-use super::segments::{Identity, LogFiles, Record, single_copy_chunks};
+use super::segments::{LogFiles, Record, single_copy_chunks};
 use super::simulated::SimulatedDisk;
 use super::{DiskFault, FileId, StorageError};
+use crate::identity::Identity;
 
 /// Returns whether there is anything on a disk whose corruption by this fault will be noticed.
 pub(super) fn can_corrupt(disk: &SimulatedDisk, identity: &Identity, fault: DiskFault) -> bool {

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::{fmt, io};
 
 use bytes::Bytes;
-use jangada_raft::Time;
+use jangada_raft::{Position, Time};
 
 /// A file on a disk. The numbers of each kind ascend from 1, and none is reused while the file that
 /// had it may still exist.
@@ -217,4 +217,15 @@ impl fmt::Display for FileId {
             FileId::Pack(number) => write!(f, "{number:08}.pack"),
         }
     }
+}
+
+/// How much space a storage takes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DiskUsage {
+    /// The bytes of the log: of its files or, if there are no files, of its payloads.
+    pub log_bytes: u64,
+    /// The last entry that the latest snapshot covers; index 0 of term 0 if there is none.
+    pub snapshot: Position,
+    /// The bytes of the chunks, including those of unfinished snapshots.
+    pub chunk_bytes: u64,
 }

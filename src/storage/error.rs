@@ -9,7 +9,7 @@ use easy_ext::ext;
 use jangada_raft::{ChunkId, Index};
 
 use super::disk::{DiskError, FileId};
-use super::segments::Identity;
+use crate::identity::Identity;
 
 /// Why a server must not start, or must not continue.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

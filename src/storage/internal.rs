@@ -11,12 +11,12 @@ pub use crate::directory::{
 };
 pub use crate::error::StorageErrorExt;
 pub use crate::fault::DiskFaultExt;
+#[cfg(any(test, feature = "fuzzing"))]
+pub use crate::fuzzing::log_recovery;
 pub use crate::label::{Label, MachineMismatchExt};
 pub use crate::lists::{ChunkWalk, is_list, list_id, listed, matches_id};
 pub use crate::memory::MemoryDiskExt;
 pub use crate::salvage::SalvageError;
-#[cfg(any(test, feature = "fuzzing"))]
-pub use crate::segments::log_recovery;
 pub use crate::server_disk::{ServerDisk, ServerDiskError};
 
 /// Reads all entries after an index in batches of 4 MiB, because they may not fit into memory.

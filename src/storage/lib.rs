@@ -51,6 +51,9 @@ mod directory;
 mod disk;
 mod error;
 mod fault;
+#[cfg(any(test, feature = "fuzzing"))]
+mod fuzzing;
+mod identity;
 #[doc(hidden)]
 pub mod internal;
 mod label;
@@ -78,14 +81,14 @@ use disk::DiskFiles;
 
 #[cfg(feature = "disk")]
 pub use directory::{DataDir, DataDirError, DiskMetrics, ExpectedIdentity, Inspection, inspect};
-pub use disk::{DiskError, FileId};
+pub use disk::{DiskError, DiskUsage, FileId};
 pub use error::{StorageError, TornTail};
 pub use fault::{DiskFault, DiskKind};
+pub use identity::Identity;
 pub use label::MachineMismatch;
 pub use memory::MemoryDisk;
 pub use salvage::Salvage;
-pub use segments::{Identity, LogDumpLine, LogSummary};
-pub use server_disk::DiskUsage;
+pub use segments::{LogDumpLine, LogSummary};
 pub use snapshots::Snapshot;
 
 // The items below serve the other crates of the workspace, and are not part of the public API.

@@ -17,12 +17,12 @@ use jangada_raft::{
 
 use super::memory_log::MemoryLog;
 use super::segments::Vote;
-use super::server_disk::DiskUsage;
 use super::snapshots::Snapshots;
 use super::{
     ChunkReader, ChunkWrite, DiskSpeed, Durable, Recovered, Snapshot, Storage, StorageError,
     WriteId,
 };
+use crate::disk::DiskUsage;
 
 /// A server's disk. Clones are handles to the same disk: the supervisor keeps one across restarts
 /// of the server.

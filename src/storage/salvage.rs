@@ -13,8 +13,9 @@ use uuid::Uuid;
 
 use super::disk::Disk;
 use super::lists::{ChunkWalk, is_list};
-use super::segments::{Identity, SegmentLog};
+use super::segments::SegmentLog;
 use super::{ChunkReader, ChunkWrite, Storage, StorageError};
+use crate::identity::Identity;
 
 /// How many bytes of entries or chunks are written at a time, because a log accepts only a limited
 /// backlog.

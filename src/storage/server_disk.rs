@@ -15,9 +15,11 @@ use super::corruption::{can_corrupt, corrupt};
 use super::salvage::{
     Salvage, SalvageError, copy_to_new_cluster, force_new_cluster, salvaged_state,
 };
-use super::segments::{Identity, Options, SegmentLog};
+use super::segments::{Options, SegmentLog};
 use super::simulated::{Faults, SimulatedDisk};
 use super::{DiskFault, DiskFiles, DiskKind, DiskSpeed, MemoryDisk, Storage, StorageError};
+use crate::disk::DiskUsage;
+use crate::identity::Identity;
 
 /// The disk of one server in a sandbox, which outlives crashes of that server.
 pub enum ServerDisk {
@@ -50,17 +52,6 @@ pub enum ServerDiskError {
     Running,
     /// The disk is intact: its server can start.
     Sound,
-}
-
-/// How much space a storage takes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct DiskUsage {
-    /// The bytes of the log: of its files or, if there are no files, of its payloads.
-    pub log_bytes: u64,
-    /// The last entry that the latest snapshot covers; index 0 of term 0 if there is none.
-    pub snapshot: Position,
-    /// The bytes of the chunks, including those of unfinished snapshots.
-    pub chunk_bytes: u64,
 }
 
 impl ServerDisk {

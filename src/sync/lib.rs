@@ -12,10 +12,10 @@
 
 #![forbid(unsafe_code)]
 
-mod attributes;
 mod delete;
 mod error;
 mod exclude;
+mod extract;
 mod file_system;
 #[doc(hidden)]
 pub mod internal;

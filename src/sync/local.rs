@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 use jangada_client::{Content, Download, Error};
 use jangada_files::FileName;
 
-use crate::attributes::TimeAndMode;
 use crate::error::{changed_meanwhile, local_error};
+use crate::file_system::attributes::TimeAndMode;
 use crate::file_system::{FileSystem, Kind, Metadata};
 use crate::side::Entry;
 

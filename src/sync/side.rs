@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use jangada_client::FileDetails;
 
-use crate::attributes::TimeAndMode;
+use crate::file_system::attributes::TimeAndMode;
 use crate::file_system::{Kind, Metadata};
 
 /// The source or the destination of a transfer. Paths are relative to its top.

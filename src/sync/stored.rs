@@ -11,9 +11,9 @@ use jangada_client::{
 use jangada_engine::Consistency;
 use jangada_files::Attributes;
 
-use crate::attributes::{TimeAndMode, with_guessed_type};
 use crate::error::changed_meanwhile;
 use crate::file_system::Kind;
+use crate::file_system::attributes::{TimeAndMode, with_guessed_type};
 use crate::side::{Entry, Origin, Reason, Side, downwards, is_folder};
 
 /// The cluster's side of a transfer.

@@ -12,6 +12,7 @@ use jangada_storage::DiskSpeed;
 
 use crate::chronicle::{Chronicle, MAX_MESSAGES, Past, Violated};
 use crate::figures::LAMPS;
+use crate::message::{entry_kind, role_name};
 use crate::protocol::{
     self, Dated, Entry, Frame, Lamp, Link, Log, Members, Moment, Peer, Server, Timer, milliseconds,
 };
@@ -51,25 +52,6 @@ pub(crate) fn frame(
         latest: chronicle.latest.clone(),
         headline: chronicle.headline.clone(),
         ..Frame::default()
-    }
-}
-
-pub(crate) fn role_name(role: RoleKind) -> &'static str {
-    match role {
-        RoleKind::Follower => "follower",
-        RoleKind::PreCandidate => "pre-candidate",
-        RoleKind::Candidate => "candidate",
-        RoleKind::Leader => "leader",
-    }
-}
-
-/// Returns the kind of an entry, by its description.
-pub(crate) fn entry_kind(text: &str) -> &'static str {
-    match text {
-        "no-op" => "no-op",
-        _ if text.starts_with("open session") || text.starts_with("close session") => "session",
-        _ if text.starts_with("voters") => "members",
-        _ => "command",
     }
 }
 

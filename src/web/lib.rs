@@ -27,7 +27,6 @@ mod frame;
 #[doc(hidden)]
 pub mod internal;
 mod message;
-mod narration;
 mod protocol;
 #[cfg(unix)]
 mod recording;

@@ -2,7 +2,7 @@
 //! gives its fields.
 
 use jangada_engine::internal::has_student_servers;
-use jangada_raft::{AppendOutcome, Message, Position, ServerId, Time};
+use jangada_raft::{AppendOutcome, Message, Position, RoleKind, ServerId, Time};
 
 use crate::protocol::{self, Moment};
 
@@ -118,4 +118,23 @@ fn fields(from: ServerId, message: &Message) -> Vec<(&'static str, String)> {
         _ => {}
     }
     fields
+}
+
+pub(crate) fn role_name(role: RoleKind) -> &'static str {
+    match role {
+        RoleKind::Follower => "follower",
+        RoleKind::PreCandidate => "pre-candidate",
+        RoleKind::Candidate => "candidate",
+        RoleKind::Leader => "leader",
+    }
+}
+
+/// Returns the kind of an entry, by its description.
+pub(crate) fn entry_kind(text: &str) -> &'static str {
+    match text {
+        "no-op" => "no-op",
+        _ if text.starts_with("open session") || text.starts_with("close session") => "session",
+        _ if text.starts_with("voters") => "members",
+        _ => "command",
+    }
 }

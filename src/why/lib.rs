@@ -9,7 +9,6 @@
 
 mod answer;
 mod chain;
-mod entry;
 #[doc(hidden)]
 pub mod internal;
 mod leadership;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use jangada_client::ArchivePoint;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::pack::PackId;
+use super::pack_id::PackId;
 
 /// The digits of a series that people see and type.
 pub(crate) const SHORT_DIGITS: usize = 8;

@@ -10,10 +10,11 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
 use ring::hkdf::{HKDF_SHA256, Prk, Salt};
 use ring::hmac;
 
+use crate::store::location::QUOTES;
+
 pub(crate) const SALT_BYTES: usize = 16;
 pub(crate) const TAG_BYTES: usize = 16;
 const MIN_CHARACTERS: usize = 32;
-pub(crate) const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
 
 /// The secret of an archive.
 #[derive(Clone)]

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Archive;
 use super::key::SALT_BYTES;
-use super::pack::PackId;
+use super::pack_id::PackId;
 use super::splice::is_blob;
 use crate::Result;
 

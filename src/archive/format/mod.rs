@@ -6,6 +6,7 @@ pub(crate) mod key;
 pub(crate) mod marker;
 pub(crate) mod metadata;
 pub(crate) mod pack;
+pub(crate) mod pack_id;
 pub(crate) mod splice;
 #[cfg(test)]
 mod tests;

@@ -2,18 +2,16 @@
 //! separately, so that it can be read with a range request. The index also lists the
 //! [spliced](super::splice) chunks and the [hints](super::hint).
 
-use std::fmt;
-
 use bytes::Bytes;
 use futures_util::future::try_join;
 use jangada_client::Error;
 use jangada_raft::ChunkId;
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::hint::Hint;
 use super::key::{SALT_BYTES, TAG_BYTES};
 use super::metadata::MetadataCopy;
+use super::pack_id::PackId;
 use super::splice::{Splice, size_in_index};
 use super::{Archive, altered};
 use crate::Result;
@@ -30,16 +28,6 @@ const FULL_INDEX: usize = 2 << 20;
 const MAX_ENTRIES: usize = 1 << 16;
 /// After this entry, the rest of the index is the spliced chunks and the hints, in postcard.
 const SPLICED_FOLLOW: [u8; ENTRY_BYTES] = [0; ENTRY_BYTES];
-
-/// Names a pack within its series. No name is used twice.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct PackId {
-    /// The term of the leader that has written it.
-    pub(crate) term: u64,
-    /// A random number of that leader.
-    pub(crate) writer: u32,
-    pub(crate) number: u32,
-}
 
 /// What is in a pack.
 #[derive(Default, PartialEq, Debug)]
@@ -93,27 +81,6 @@ impl OpenPack {
     pub(crate) fn add_spliced(&mut self, id: ChunkId, splice: Splice) {
         self.index_bytes += size_in_index(&splice);
         self.spliced.push((id, splice));
-    }
-}
-
-impl PackId {
-    pub(crate) fn parse(name: &str) -> Option<Self> {
-        let [term, writer, number] = name.split('-').collect::<Vec<_>>()[..] else { return None };
-        Some(Self {
-            term: term.parse().ok()?,
-            writer: writer.parse().ok()?,
-            number: number.parse().ok()?,
-        })
-    }
-
-    pub(crate) fn name_in(self, series: &str) -> String {
-        format!("packs/{series}/{self}")
-    }
-}
-
-impl fmt::Display for PackId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}-{}", self.term, self.writer, self.number)
     }
 }
 

@@ -1,7 +1,7 @@
 use futures_util::FutureExt;
 
 use super::catalogue::Lifetime;
-use super::pack::PackId;
+use super::pack_id::PackId;
 use super::*;
 use crate::store::MemoryBucket;
 

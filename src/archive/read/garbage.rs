@@ -11,7 +11,7 @@ use super::{Chunks, Point};
 use crate::Result;
 use crate::format::Archive;
 use crate::format::catalogue::Catalogue;
-use crate::format::pack::PackId;
+use crate::format::pack_id::PackId;
 
 /// What no point of a catalogue needs.
 #[derive(Default)]

@@ -18,13 +18,12 @@ pub use files::Files;
 pub(crate) use garbage::Garbage;
 use jangada_client::{ArchivePoint, Error};
 use jangada_raft::ChunkId;
-pub use restore::OnFetched;
-pub use restore::intact_extents;
+pub use restore::{OnFetched, intact_extents};
 pub use verify::Verdict;
 
 use crate::Result;
 use crate::format::catalogue::{Catalogue, PointRecord};
-use crate::format::pack::PackId;
+use crate::format::pack_id::PackId;
 use crate::format::{Archive, Version};
 
 /// A state that an archive has.

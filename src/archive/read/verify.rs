@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::{Chunks, Point, batches};
 use crate::Result;
 use crate::format::marker::{MARKER_NAME, Marker};
-use crate::format::pack::PackId;
+use crate::format::pack_id::PackId;
 use crate::format::splice::is_blob;
 use crate::format::{Archive, COPIES, Version, altered, missing};
 

@@ -9,7 +9,7 @@ use jangada_client::Endpoint;
 use jangada_text::trim;
 use percent_encoding::percent_decode_str;
 
-use crate::format::key::QUOTES;
+pub(crate) const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
 
 const FORMS: &str = "write `s3://BUCKET/PREFIX`, `https://HOST/BUCKET/PREFIX` or `file:///FOLDER`";
 const PARAMETERS: &str = "only `region=NAME` and, for `s3://`, `endpoint=URL` and \

@@ -5,7 +5,7 @@
 mod failure;
 #[cfg(feature = "stores")]
 mod folder;
-mod location;
+pub(crate) mod location;
 #[cfg(feature = "stores")]
 mod objects;
 mod retry;

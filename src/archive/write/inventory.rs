@@ -8,7 +8,8 @@ use bytes::Bytes;
 use jangada_raft::ChunkId;
 use jangada_storage::internal::listed;
 
-use crate::format::pack::{PackId, PackIndex};
+use crate::format::pack::PackIndex;
+use crate::format::pack_id::PackId;
 use crate::format::splice::{Slice, Splice, size_in_index};
 
 /// A point stores at most so many full packs again in order to be rid of old ones.

@@ -19,7 +19,6 @@
 //! *claim* before its final search for the latest catalogue, and a leader that finds a later claim
 //! in a listing leaves the series.
 
-mod compaction;
 mod contents;
 mod inventory;
 mod majority;

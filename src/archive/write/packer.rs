@@ -14,7 +14,8 @@ use super::splicer::{Cut, Splicer};
 use super::unavailable;
 use crate::Result;
 use crate::format::catalogue::Lifetime;
-use crate::format::pack::{OpenPack, PackId, PackIndex};
+use crate::format::pack::{OpenPack, PackIndex};
+use crate::format::pack_id::PackId;
 use crate::format::splice::Splice;
 
 /// A pack has the size of so many usual blobs, so a simulation with small blobs fills many packs.

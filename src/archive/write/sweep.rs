@@ -13,7 +13,7 @@ use super::series::Series;
 use crate::Result;
 use crate::format::Version;
 use crate::format::catalogue::{Catalogue, Lifetime};
-use crate::format::pack::PackId;
+use crate::format::pack_id::PackId;
 use crate::store::PARALLEL;
 
 /// How often the packs are listed, and an idle leader records the time that has passed.

@@ -14,14 +14,15 @@ use jangada_daemon::internal::{
 use uuid::Uuid;
 
 use super::folder::{Folder, Shape, lock, read_settings};
-use super::{NEW, Result, at, create, s3, say};
+use super::layout::ARCHIVE_KEY;
+use super::NEW;
+use super::Result;
+use super::at;
+use super::layout;
+use super::say;
 use crate::cli::bootstrap::file;
 use crate::cli::print_error;
 
-pub(super) const KEY: &str = "archive-key";
-/// `cluster create` keeps the files in this folder, since no client may be able to delete the
-/// archive.
-pub(super) const FOLDER: &str = "archive";
 /// The file in that folder that has the URL.
 pub(super) const URL: &str = "archive-url";
 const MAX_FILE_BYTES: u64 = 16 << 10;
@@ -76,7 +77,7 @@ impl Arguments {
     /// founded only if the archive works.
     pub(super) fn turn_on(&self, dir: &Path, shape: Shape, program: &Path) -> Result {
         let Some(url) = self.archive.as_deref().map(jangada_text::trim) else { return Ok(()) };
-        let own = Some(dir.join(KEY)).filter(|it| it.exists());
+        let own = Some(dir.join(ARCHIVE_KEY)).filter(|it| it.exists());
         if let Some((own, given)) = own.as_ref().zip(self.archive_key.as_ref())
             && read(own)? != read(given)?
         {
@@ -109,34 +110,36 @@ impl Arguments {
             files = setup.files;
         }
         // The access keys of the archived cluster work only with its secret.
-        let secret = self.archive_key.as_ref().map(|key| key.with_file_name(s3::SECRET));
+        let secret = self.archive_key.as_ref().map(|key| key.with_file_name(layout::S3_SECRET));
         match secret {
-            Some(secret) if secret.exists() => files.push((s3::SECRET, read(&secret)?)),
-            Some(secret) if shape.s3 && !dir.join(s3::SECRET).exists() => print_error(&format!(
-                "warning: {} is missing, so the old access keys cannot be restored",
-                secret.display()
-            )),
+            Some(secret) if secret.exists() => files.push((layout::S3_SECRET, read(&secret)?)),
+            Some(secret) if shape.s3 && !dir.join(layout::S3_SECRET).exists() => {
+                print_error(&format!(
+                    "warning: {} is missing, so the old access keys cannot be restored",
+                    secret.display()
+                ))
+            }
             _ => {}
         }
         let folder = Folder::open_or_found(dir, Shape { s3: false, ..shape }, program)?;
         let _alone = lock(dir)?;
         for (name, text) in files.iter().filter(|(name, _)| !dir.join(name).exists()) {
             replace(&dir.join(name), text)?;
-            if *name == KEY {
-                say(advice(&dir.join(KEY)));
+            if *name == ARCHIVE_KEY {
+                say(advice(&dir.join(ARCHIVE_KEY)));
             }
         }
-        let [url, key] = [url, &dir.join(KEY).to_string_lossy()].map(toml_string);
+        let [url, key] = [url, &dir.join(ARCHIVE_KEY).to_string_lossy()].map(toml_string);
         folder.servers.iter().try_for_each(|server| {
             let (path, is_ours) =
-                (server.config(), |name: &str| ["archive", KEY].contains(&name.trim()));
+                (server.config(), |name: &str| ["archive", ARCHIVE_KEY].contains(&name.trim()));
             let before = fs::read_to_string(&path).map_err(at(&path))?;
             let others = before
                 .split_inclusive('\n')
                 .filter(|line| !line.split('=').next().is_some_and(is_ours));
             replace(
                 &path,
-                &format!("archive = {url}\n{KEY} = {key}\n{}", String::from_iter(others)),
+                &format!("archive = {url}\n{ARCHIVE_KEY} = {key}\n{}", String::from_iter(others)),
             )
         })
     }
@@ -153,9 +156,10 @@ impl Setup {
         let draft = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
 
         if key.is_none() {
-            create::write(draft.path(), KEY, &s3::generate_secret())?;
+            layout::write(draft.path(), ARCHIVE_KEY, &layout::generate_s3_secret())?;
         }
-        let mut settings = ArchiveSettings::new(url, key.unwrap_or_else(|| draft.path().join(KEY)));
+        let mut settings =
+            ArchiveSettings::new(url, key.unwrap_or_else(|| draft.path().join(ARCHIVE_KEY)));
         settings.credentials = std::env::var_os("JANGADA_ARCHIVE_CREDENTIALS").map(PathBuf::from);
         let opened = settings.open(&Environment::system(), true).map_err(|it| it.to_string())?;
         let exported = Credentials::from_variables(|name| std::env::var(name).ok())
@@ -175,7 +179,7 @@ impl Setup {
                 file.display()
             ));
         }
-        let mut files = vec![(KEY, read(&settings.key)?), (Credentials::FILE, used)];
+        let mut files = vec![(ARCHIVE_KEY, read(&settings.key)?), (Credentials::FILE, used)];
         files.retain(|(_, text)| !text.is_empty());
         Ok((Self { url: url.to_owned(), files }, opened))
     }
@@ -204,7 +208,7 @@ pub(super) fn read(path: &Path) -> Result<String> {
 /// Returns the variables that lead to the archive of a cluster on this machine, if it has one.
 pub(super) fn variables(folder: &Folder) -> Vec<(&'static str, String)> {
     let mut flags = folder.servers.first().map(|it| folder.flags(it)).unwrap_or_default();
-    let both = flags.remove("archive").zip(flags.remove(KEY));
+    let both = flags.remove("archive").zip(flags.remove(ARCHIVE_KEY));
     both.map(|(url, key)| vec![("JANGADA_ARCHIVE", url), ("JANGADA_ARCHIVE_KEY", key)])
         .unwrap_or_default()
 }

@@ -11,8 +11,7 @@
 //! Instead, the setting `founders` makes a server ask the other initial members whether the cluster
 //! has already been bootstrapped.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
 use std::path::Path;
 
 use clap::Args;
@@ -23,19 +22,15 @@ use jangada_client::internal::layout_warnings;
 use jangada_daemon::internal::toml_string;
 use uuid::Uuid;
 
+use super::address::Machine;
 use super::folder::Shape;
-use super::machine::Machine;
+use super::layout::{AUTHORITY, CA, CLIENT, ENDPOINTS, S3_ENDPOINTS, TOKENS, publish, write};
 use super::{
-    DEFAULT_PORT, Result, S3_PORT_OFFSET, archive, at, joined, own_name, quote_path, s3, say,
+    DEFAULT_PORT, Result, S3_PORT_OFFSET, archive, at, joined, layout, own_name, quote_path, s3,
+    say,
 };
 use crate::cli::{print_error, token};
 
-pub(super) const AUTHORITY: &str = "authority";
-pub(super) const CLIENT: &str = "client";
-pub(super) const ENDPOINTS: &str = "endpoints";
-pub(super) const S3_ENDPOINTS: &str = "s3-endpoints";
-pub(super) const CA: &str = "ca.pem";
-pub(super) const TOKENS: &str = "tokens";
 const MAX_ENDPOINTS_BYTES: u64 = 64 << 10;
 
 #[derive(Args)]
@@ -129,26 +124,6 @@ pub(super) fn warn_of(findings: impl IntoIterator<Item = jangada::client::Findin
     }
 }
 
-/// Moves the folders of the draft to their place, if all their names are free there.
-pub(super) fn publish(draft: &Path, dir: &Path) -> Result {
-    let names = fs::read_dir(draft).and_then(|all| all.map(|it| Ok(it?.file_name())).collect());
-    let mut names: Vec<_> = names.map_err(at(draft))?;
-    names.sort();
-    if let Some(taken) =
-        names.iter().map(|it| dir.join(it)).find(|it| it.symlink_metadata().is_ok())
-    {
-        let taken = taken.display();
-        return Err(format!(
-            "{taken} exists, and is never overwritten: move it away, or write to another directory"
-        ));
-    }
-    let moved = names.iter().try_for_each(|name| {
-        File::open(draft.join(name))?.sync_all()?;
-        fs::rename(draft.join(name), dir.join(name))
-    });
-    moved.and_then(|()| File::open(dir)?.sync_all()).map_err(at(dir))
-}
-
 impl Plan<'_> {
     fn write(&self, dir: &Path) -> Result {
         let scheme = if self.insecure { "http" } else { "https" };
@@ -158,20 +133,20 @@ impl Plan<'_> {
         };
         endpoints(ENDPOINTS, 0)?;
         if let Some(archive) = &self.archive {
-            write(&dir.join(archive::FOLDER), archive::URL, &format!("{}\n", archive.url))?;
+            write(&dir.join(layout::ARCHIVE_FOLDER), archive::URL, &format!("{}\n", archive.url))?;
             for folder in self
                 .machines
                 .iter()
                 .map(|it| dir.join(it.folder()))
-                .chain([dir.join(archive::FOLDER)])
+                .chain([dir.join(layout::ARCHIVE_FOLDER)])
             {
                 archive.files.iter().try_for_each(|(name, text)| write(&folder, name, text))?;
             }
         }
         if self.s3 {
             endpoints(S3_ENDPOINTS, S3_PORT_OFFSET)?;
-            let secret = s3::generate_secret();
-            let give = |it: &Machine| write(&dir.join(it.folder()), s3::SECRET, &secret);
+            let secret = layout::generate_s3_secret();
+            let give = |it: &Machine| write(&dir.join(it.folder()), layout::S3_SECRET, &secret);
             self.machines.iter().try_for_each(give)?;
         }
         for machine in &self.machines {
@@ -223,7 +198,7 @@ impl Plan<'_> {
         };
         let s3 = self.s3.then(|| {
             let address = machine.address(machine.listening_host(), S3_PORT_OFFSET);
-            format!("s3 = \"{address}\"\ns3-secret = \"{}\"\n", s3::SECRET)
+            format!("s3 = \"{address}\"\ns3-secret = \"{}\"\n", layout::S3_SECRET)
         });
         let s3 = s3.unwrap_or_default();
         let archive = self.archive.as_ref().map(archive::Setup::settings).unwrap_or_default();
@@ -255,9 +230,9 @@ impl Plan<'_> {
             ),
         });
         lines.extend(
-            self.archive
-                .as_ref()
-                .map(|_| archive::advice(&dir.join(archive::FOLDER).join(archive::KEY))),
+            self.archive.as_ref().map(|_| {
+                archive::advice(&dir.join(layout::ARCHIVE_FOLDER).join(layout::ARCHIVE_KEY))
+            }),
         );
         if let [alone] = &self.machines[..] {
             let (folder, cluster) = (alone.folder(), self.cluster);
@@ -296,18 +271,6 @@ impl Plan<'_> {
     }
 }
 
-/// Durably writes a file.
-pub(super) fn write(folder: &Path, name: &str, text: &str) -> Result {
-    let path = folder.join(name);
-    let write = || -> io::Result<()> {
-        fs::create_dir_all(folder)?;
-        let mut file = File::create(&path)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()
-    };
-    write().map_err(at(&path))
-}
-
 /// The variables for clients, if this is their folder, or has it.
 pub(super) fn client_variables(dir: &Path) -> Result<Option<Vec<(&'static str, String)>>> {
     let mut folders = [dir.to_owned(), dir.join(CLIENT)].into_iter();
@@ -319,8 +282,8 @@ pub(super) fn client_variables(dir: &Path) -> Result<Option<Vec<(&'static str, S
         variables.extend(s3::addresses(&urls(S3_ENDPOINTS)?));
         files.push(("AWS_CA_BUNDLE", CA));
     }
-    let [url, key] =
-        [archive::URL, archive::KEY].map(|it| folder.with_file_name(archive::FOLDER).join(it));
+    let [url, key] = [archive::URL, layout::ARCHIVE_KEY]
+        .map(|it| folder.with_file_name(layout::ARCHIVE_FOLDER).join(it));
     if url.is_file() {
         variables.push(("JANGADA_ARCHIVE", archive::read(&url)?.trim_end().to_owned()));
         variables.push(("JANGADA_ARCHIVE_KEY", key.display().to_string()));

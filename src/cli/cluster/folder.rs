@@ -15,6 +15,7 @@ use std::fs::{self, File};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use jangada::daemon::config::{ArchiveSettings, Config, Layers, Settings};
 use jangada::daemon::server_ids;
@@ -22,15 +23,24 @@ use jangada::net::Role;
 use jangada::net::tls::{Authority, CertError, Validity};
 use jangada::raft::ServerId;
 use jangada_console::internal::{ServerFolder, init_server};
-use jangada_daemon::internal::toml_string;
+use jangada_daemon::internal::{replace, toml_string};
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::create::{CLIENT, ENDPOINTS};
-use super::{
-    DEFAULT_PORT, PEER_PORT_OFFSET, Result, S3_PORT_OFFSET, archive, at, joined, quote_path, s3,
-    say,
-};
+use super::layout::{CLIENT, ENDPOINTS, S3_SECRET, generate_s3_secret};
+use super::DEFAULT_PORT;
+use super::PEER_PORT_OFFSET;
+use super::Result;
+use super::S3_PORT_OFFSET;
+use super::at;
+use super::joined;
+use super::layout;
+use super::quote_path;
+use super::say;
+
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) const UP: &str = "up";
 
 const FOUNDED: &str = "cluster";
 const FOUNDING: &str = "founding";
@@ -108,7 +118,7 @@ impl Folder {
         let folder = Self::open(path, shape)?;
         if shape.s3 {
             let _alone = lock(path)?;
-            s3::turn_on(path, &folder.servers)?;
+            turn_on_s3(path, &folder.servers)?;
         }
         Ok(folder)
     }
@@ -162,14 +172,14 @@ impl Folder {
         // The shell may have the variables of another cluster's archive, which would win over the
         // file.
         if let Some(ArchiveSettings { url, key, .. }) = archive {
-            let own = Some(self.path.join(archive::KEY))
-                .filter(|it| key.ends_with(archive::KEY) && it.exists());
-            paths.extend([("archive", url.into()), (archive::KEY, own.unwrap_or(key))]);
+            let own = Some(self.path.join(layout::ARCHIVE_KEY))
+                .filter(|it| key.ends_with(layout::ARCHIVE_KEY) && it.exists());
+            paths.extend([("archive", url.into()), (layout::ARCHIVE_KEY, own.unwrap_or(key))]);
         } else if std::env::var_os("JANGADA_ARCHIVE").is_some() {
             paths.push(("archive", "off".into()));
         }
-        let secret = self.path.join(s3::SECRET);
-        if s3.is_some_and(|s3| s3.secret.ends_with(s3::SECRET)) && secret.exists() {
+        let secret = self.path.join(layout::S3_SECRET);
+        if s3.is_some_and(|s3| s3.secret.ends_with(layout::S3_SECRET)) && secret.exists() {
             paths.push(("s3-secret", secret));
         }
         if tls.is_some_and(|files| files.authority.ends_with("tls/ca.pem")) {
@@ -281,7 +291,7 @@ fn found(path: &Path, shape: Shape, program: &Path) -> Result {
             .map_err(at(&config))?;
     }
     if shape.s3 {
-        s3::turn_on(path, &shape.numbers().map(server).collect::<Vec<_>>())?;
+        turn_on_s3(path, &shape.numbers().map(server).collect::<Vec<_>>())?;
     }
     // If a power failure undid this, the next start would take the data for an unfinished founding.
     let renamed = sync(&founding).and_then(|()| fs::rename(&founding, path.join(FOUNDED)));
@@ -329,4 +339,38 @@ fn certify(tls: &Path, cluster: Uuid, shape: Shape) -> std::result::Result<(), C
 
 fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
+}
+
+/// Gives each of these servers an S3 port that has none yet, from its next start on.
+pub(super) fn turn_on_s3(dir: &Path, servers: &[ServerFolder]) -> Result {
+    let mut lacking = Vec::new();
+    for server in servers {
+        let config = read_settings(server)?;
+        if config.s3.is_none() {
+            lacking.push((server, port_beside(&config.settings.http)?));
+        }
+    }
+    lacking.iter().try_for_each(|(_, port)| ensure_free(*port))?;
+    let secret = dir.join(S3_SECRET);
+    if !lacking.is_empty() && !secret.exists() {
+        replace(&secret, &generate_s3_secret())?;
+    }
+    let secret = toml_string(&secret.to_string_lossy());
+    lacking.into_iter().try_for_each(|(server, port)| {
+        let path = server.config();
+        let before = fs::read_to_string(&path).map_err(at(&path))?;
+        // The new settings go first, because the file may end with a TOML table.
+        replace(&path, &format!("s3 = \"127.0.0.1:{port}\"\ns3-secret = {secret}\n{before}"))
+    })
+}
+
+fn port_beside(http: &str) -> Result<u16> {
+    let port = http.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    let port = port.and_then(|port| port.checked_add(S3_PORT_OFFSET));
+    port.ok_or_else(|| {
+        format!(
+            "cannot enable S3: its port must be {S3_PORT_OFFSET} above the HTTP address {http}, \
+         which is out of range; set `s3` and `s3-secret` in the server's configuration file"
+        )
+    })
 }

@@ -14,9 +14,10 @@ use jangada_client::internal::{ClientMembersExt, Procedure, host_of, record_expo
 use jangada_daemon::internal::replace;
 use tokio::time::{Instant, sleep};
 
-use super::create::{CA, CLIENT, ENDPOINTS, S3_ENDPOINTS, read_urls, warn_of};
+use super::address::Machine;
+use super::create::{read_urls, warn_of};
 use super::folder::Shape;
-use super::machine::Machine;
+use super::layout::{CA, CLIENT, ENDPOINTS, S3_ENDPOINTS};
 use super::template::Template;
 use super::{DEFAULT_PORT, Result, S3_PORT_OFFSET, at, joined, quote_path, say};
 use crate::cli::bootstrap::{file, parse_server_id};

@@ -1,11 +1,12 @@
 //! `jangada cluster` runs a local cluster of server processes, or writes the files for a cluster on
 //! several hosts. This module defines its arguments and the helpers that its subcommands share.
 
+mod address;
 mod archive;
 mod create;
 mod folder;
 mod grow;
-mod machine;
+mod layout;
 mod node;
 mod processes;
 mod s3;
@@ -14,7 +15,6 @@ mod template;
 
 pub(super) use grow::client_of;
 
-use std::borrow::Cow;
 use std::fmt::Display;
 use std::path::{Path, PathBuf, absolute};
 use std::process::ExitCode;
@@ -26,6 +26,7 @@ use rustix::fs::Mode;
 
 use self::folder::{Folder, Shape};
 use super::bootstrap::{directory, parse_server_id};
+use super::variables::{exports, quote};
 use super::{Outcome, failed, print_result};
 
 const DEFAULT_DIR: &str = "cluster";
@@ -208,11 +209,6 @@ impl Arguments {
     }
 }
 
-/// The lines that set variables in a shell.
-pub(super) fn exports(variables: &[(&str, String)]) -> String {
-    variables.iter().map(|(name, value)| format!("export {name}={}\n", quote(value))).collect()
-}
-
 /// Prints variables for a shell, byte for byte.
 fn print_exports(variables: &[(&str, String)]) -> Result {
     let lines = exports(variables);
@@ -226,15 +222,6 @@ fn own_name() -> String {
     match called.components().count() {
         1 => quote_path(&called),
         _ => quote_path(&absolute(&called).unwrap_or(called)),
-    }
-}
-
-/// Writes a text as one word of a POSIX shell.
-fn quote(text: &str) -> Cow<'_, str> {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/.,:_-+@".contains(it);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.into(),
-        false => format!("'{}'", text.replace('\'', r"'\''")).into(),
     }
 }
 

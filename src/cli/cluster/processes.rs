@@ -18,17 +18,15 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
-use super::folder::{Folder, Shape, url};
+use super::folder::{Folder, POLL_INTERVAL, Shape, UP, url};
 use super::{Result, at, s3, say};
 use crate::cli::print_error;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often `up` looks whether `down` has ended the cluster.
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
-pub(super) const UP: &str = "up";
 
 /// A server, and the process that this command has started for it.
 struct Process<'a> {

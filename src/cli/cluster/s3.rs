@@ -2,32 +2,30 @@
 //! cluster, assigns their ports and creates a first access key.
 
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use jangada::client::{AccessKey, Client, Error, KeyRequest, Options};
 use jangada_console::internal::ServerFolder;
-use jangada_daemon::internal::{replace, toml_string};
+use jangada_daemon::internal::replace;
 
 use tokio::time::{Instant, sleep};
-use uuid::Uuid;
 
-use super::folder::{Folder, ensure_free, lock, read_settings, url, url_at};
-use super::processes::{POLL_INTERVAL, UP};
-use super::{Result, S3_PORT_OFFSET, at};
-use crate::cli::remote::keys;
+use super::folder::Folder;
+use super::folder::POLL_INTERVAL;
+use super::folder::UP;
+use super::folder::lock;
+use super::folder::read_settings;
+use super::folder::url;
+use super::folder::url_at;
+use super::Result;
+use super::at;
+use crate::cli::variables;
 
-pub(super) const SECRET: &str = "s3-secret";
 /// The file with the first access key, as JSON.
 const KEY: &str = "s3-key.json";
 const KEY_NAME: &str = "cluster-env";
 /// How long to wait for servers that have just been started.
 const PATIENCE: Duration = Duration::from_secs(30);
-
-/// The text of a new file for `s3-secret`.
-pub(super) fn generate_secret() -> String {
-    format!("{}{}\n", Uuid::new_v4().simple(), Uuid::new_v4().simple())
-}
 
 /// The variables that lead S3 clients to servers at these URLs.
 pub(super) fn addresses(urls: &[String]) -> Vec<(&'static str, String)> {
@@ -37,40 +35,6 @@ pub(super) fn addresses(urls: &[String]) -> Vec<(&'static str, String)> {
         ("AWS_REGION", "us-east-1".to_owned()),
         ("JANGADA_S3_ENDPOINTS", urls.join(",")),
     ]
-}
-
-/// Gives each of these servers an S3 port that has none yet, from its next start on.
-pub(super) fn turn_on(dir: &Path, servers: &[ServerFolder]) -> Result {
-    let mut lacking = Vec::new();
-    for server in servers {
-        let config = read_settings(server)?;
-        if config.s3.is_none() {
-            lacking.push((server, port_beside(&config.settings.http)?));
-        }
-    }
-    lacking.iter().try_for_each(|(_, port)| ensure_free(*port))?;
-    let secret = dir.join(SECRET);
-    if !lacking.is_empty() && !secret.exists() {
-        replace(&secret, &generate_secret())?;
-    }
-    let secret = toml_string(&secret.to_string_lossy());
-    lacking.into_iter().try_for_each(|(server, port)| {
-        let path = server.config();
-        let before = fs::read_to_string(&path).map_err(at(&path))?;
-        // The new settings go first, because the file may end with a TOML table.
-        replace(&path, &format!("s3 = \"127.0.0.1:{port}\"\ns3-secret = {secret}\n{before}"))
-    })
-}
-
-fn port_beside(http: &str) -> Result<u16> {
-    let port = http.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-    let port = port.and_then(|port| port.checked_add(S3_PORT_OFFSET));
-    port.ok_or_else(|| {
-        format!(
-            "cannot enable S3: its port must be {S3_PORT_OFFSET} above the HTTP address {http}, \
-         which is out of range; set `s3` and `s3-secret` in the server's configuration file"
-        )
-    })
 }
 
 /// Where a server serves S3, if it does.
@@ -84,7 +48,7 @@ pub(super) async fn variables(folder: &Folder) -> Result<Vec<(&'static str, Stri
     let urls = folder.servers.iter().filter_map(|server| url_of(server).transpose());
     let mut variables = addresses(&urls.collect::<Result<Vec<_>>>()?);
     if !variables.is_empty() {
-        variables.splice(1..1, keys::variables(&first_key(folder).await?));
+        variables.splice(1..1, variables::s3_key_variables(&first_key(folder).await?));
     }
     Ok(variables)
 }

@@ -10,10 +10,14 @@ use jangada::net::tls::Authority;
 use jangada::raft::ServerId;
 use uuid::Uuid;
 
-use super::create::{AUTHORITY, CA, CLIENT, TOKENS, publish, write};
 use super::grow::update_endpoints;
+use super::layout::{AUTHORITY, CA, CLIENT, TOKENS, publish, write};
 use super::template::Template;
-use super::{Result, archive, at, quote_path, say};
+use super::Result;
+use super::at;
+use super::layout;
+use super::quote_path;
+use super::say;
 use crate::cli::bootstrap::{directory, parse_server_id};
 
 #[derive(Args)]
@@ -51,8 +55,11 @@ impl Arguments {
         let draft = tempfile::tempdir_in(new).map_err(at(new))?;
         let [home, client] = [AUTHORITY, CLIENT].map(|it| draft.path().join(it));
         copy_folder(&old.join(CLIENT), &client)?;
-        if old.join(archive::FOLDER).is_dir() {
-            copy_folder(&old.join(archive::FOLDER), &draft.path().join(archive::FOLDER))?;
+        if old.join(layout::ARCHIVE_FOLDER).is_dir() {
+            copy_folder(
+                &old.join(layout::ARCHIVE_FOLDER),
+                &draft.path().join(layout::ARCHIVE_FOLDER),
+            )?;
         }
         let lost: Vec<_> = folders.iter().map(|it| &it.machine).collect();
         update_endpoints(draft.path(), &template.machine, &lost)?;

@@ -13,8 +13,8 @@ use jangada_daemon::internal::{AllLayers, toml_string};
 use jangada_net::internal::AuthorityExt;
 use uuid::Uuid;
 
-use super::create::{AUTHORITY, CA, TOKENS, publish, write};
-use super::machine::Machine;
+use super::address::Machine;
+use super::layout::{AUTHORITY, CA, TOKENS, publish, write};
 use super::{Result, S3_PORT_OFFSET, at};
 use crate::cli::print_error;
 

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::failure::{Failure, NOT_FOUND};
 use super::{ClientCommand, Screen, WithOptions, print_error, print_result};
-use crate::cli::cluster::exports;
+use crate::cli::variables::{exports, s3_key_variables};
 
 #[derive(Subcommand)]
 pub(crate) enum Key {
@@ -58,7 +58,7 @@ impl ClientCommand for Create {
         let key = client.create_key(&wanted).await?;
         let printed = match screen.is_json() {
             true => screen.print_json(&key),
-            false => print_result(exports(&variables(&key)).as_bytes()),
+            false => print_result(exports(&s3_key_variables(&key)).as_bytes()),
         };
         if printed.is_err() {
             print_error(&format!(
@@ -76,12 +76,6 @@ impl ClientCommand for Create {
         }
         Ok(printed?)
     }
-}
-
-/// The variables in which S3 clients look for a key that has just been made.
-pub(in crate::cli) fn variables(key: &AccessKey) -> [(&'static str, String); 2] {
-    let secret = key.secret.clone().unwrap_or_default();
-    [("AWS_ACCESS_KEY_ID", key.id.clone()), ("AWS_SECRET_ACCESS_KEY", secret)]
 }
 
 impl ClientCommand for List {

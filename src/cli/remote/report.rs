@@ -11,8 +11,8 @@ use jangada_sync::internal::{Action, Reason, Reporter, affects_all_files};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::backup::files;
 use super::failure::{FAILED, USAGE, code_of};
+use super::screen::files;
 use super::{Failure, Screen, print_error, print_result};
 
 pub(super) struct Report<'a> {

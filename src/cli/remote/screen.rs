@@ -224,3 +224,8 @@ async fn closed_pipe() -> io::Result<()> {
     };
     pipe.ready(Interest::ERROR).await.map(|_| ())
 }
+
+/// Formats a number of files, as in `1 file` or `2 files`.
+pub(super) fn files(count: usize) -> String {
+    format!("{count} file{}", if count == 1 { "" } else { "s" })
+}

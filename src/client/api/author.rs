@@ -3,10 +3,9 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use jangada_files::{Attribution, Change, Via};
+use jangada_files::{Attribution, Via};
 use serde::{Deserialize, Serialize};
 
-use super::ChangeEvent;
 use super::attributes::format_time;
 
 /// Who has made a change, when, and from where.
@@ -27,28 +26,6 @@ pub struct Author {
     /// The address from which it has connected. Behind a proxy, that is the proxy's.
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub address: Option<IpAddr>,
-}
-
-/// A change with its author, as watches and the audit log have it.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct AttributedChange {
-    /// What has changed.
-    #[serde(flatten)]
-    pub change: ChangeEvent,
-    /// An expiry has no author, and neither has a change below feature level 4.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub author: Option<Author>,
-}
-
-impl AttributedChange {
-    /// Finds the author of a change among attributions that are sorted by index.
-    pub fn new(change: &Change, attributions: &[Attribution]) -> Self {
-        let place = attributions.binary_search_by_key(&change.index, |it| it.index).ok();
-        Self {
-            change: change.into(),
-            author: place.map(|place| attributions[place].clone().into()),
-        }
-    }
 }
 
 impl From<Attribution> for Author {

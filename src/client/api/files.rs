@@ -4,11 +4,15 @@
 use std::time::Duration;
 
 use easy_ext::ext;
-use jangada_files::{Attributes, Change, ChangeKind, FileDetails, FileInfo, JoinedPart};
+use jangada_files::{
+    Attributes, Attribution, Change, ChangeKind, FileDetails, FileInfo, JoinedPart,
+};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::attributes;
+use super::author::Author;
+use super::percent_encoding::encode;
 
 /// The metadata of a file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -286,21 +290,6 @@ pub const ATTRIBUTES: &str = "/v1/attributes/";
 pub const DELETE: &str = "/v1/delete";
 const VERBATIM: &str = "?verbatim=true";
 
-/// Encodes a name for use in a path. Everything but letters, digits and `-._~` is percent-encoded,
-/// so that no proxy or client interprets any of it.
-pub fn encode(name: &str) -> String {
-    use std::fmt::Write;
-    let mut encoded = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-    }
-    encoded
-}
-
 /// Returns the path of a file, or of an `action` on it such as `/stat`, with a query if that is
 /// needed. It has no `%2F`, which some proxies decode and others refuse.
 pub fn file_target(name: &str, action: &str) -> String {
@@ -330,5 +319,27 @@ fn verbatim(name: &str) -> &'static str {
     match name.rsplit_once('/') {
         Some((_, "" | "append" | "rename" | "stat")) => VERBATIM,
         _ => "",
+    }
+}
+
+/// A change with its author, as watches and the audit log have it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct AttributedChange {
+    /// What has changed.
+    #[serde(flatten)]
+    pub change: ChangeEvent,
+    /// An expiry has no author, and neither has a change below feature level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<Author>,
+}
+
+impl AttributedChange {
+    /// Finds the author of a change among attributions that are sorted by index.
+    pub fn new(change: &Change, attributions: &[Attribution]) -> Self {
+        let place = attributions.binary_search_by_key(&change.index, |it| it.index).ok();
+        Self {
+            change: change.into(),
+            author: place.map(|place| attributions[place].clone().into()),
+        }
     }
 }

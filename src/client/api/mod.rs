@@ -14,11 +14,12 @@ pub(crate) mod level;
 mod limits;
 pub(crate) mod locks;
 pub(crate) mod machine;
+mod percent_encoding;
 mod tokens;
 pub(crate) mod uploads;
 
 pub use archive::{ARCHIVE, ArchivePoint, ArchiveStatus, PointProgress, PointRequest};
-pub use author::{AttributedChange, Author};
+pub use author::Author;
 pub use buckets::{BucketPage, NewTags};
 pub use checkup::{CHECKUP, Checkup, DiskHealth, RecentIncidents, SERVERS};
 pub use cluster::{
@@ -26,8 +27,8 @@ pub use cluster::{
 };
 pub(crate) use files::without_verbatim;
 pub use files::{
-    ATTRIBUTES, Appended, COPY, ChangeEvent, DELETE, Deleted, FILES, File, FilePart, Names, Page,
-    Renamed, Stat, Version, encode, encode_path, etag, file_location, file_target,
+    ATTRIBUTES, Appended, AttributedChange, COPY, ChangeEvent, DELETE, Deleted, FILES, File,
+    FilePart, Names, Page, Renamed, Stat, Version, encode_path, etag, file_location, file_target,
 };
 pub use keys::{
     AccessKey, AccessKeys, KEYS, KeyRequest, Link, LinkRequest, check_credential_name, is_bucket,
@@ -38,6 +39,7 @@ pub(crate) use locks::RELEASE;
 pub use locks::{Holder, HolderPage, IF_LOCK, LOCKS, MAX_VALUE_BYTES, RENEW};
 pub use machine::{MACHINE, MachineVersions, MemberVersion, NewVersion, Restored};
 pub(crate) use machine::{MACHINE_BACKUP, MACHINE_RESTORE, MACHINE_UPGRADE};
+pub use percent_encoding::encode;
 pub use tokens::{CREDENTIALS, Credentials, NewToken, TOKENS, TokenInfo, TokenList};
 pub(crate) use uploads::BEGIN;
 pub use uploads::{Mark, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage};

@@ -7,7 +7,8 @@ use jangada_files::AccessKey;
 use super::{BackupSource, FailedFile, Manifest};
 use crate::NewLimits;
 use crate::api::{CREDENTIALS, Credentials};
-use crate::call::{Client, Request};
+use crate::call::Client;
+use crate::call::request::Request;
 use crate::error::Error;
 use crate::members::ClientMembersExt;
 

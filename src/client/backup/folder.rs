@@ -5,10 +5,8 @@
 //! implement.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::{OsStr, OsString};
-use std::fmt::Debug;
+use std::ffi::OsStr;
 use std::io::{self, Read, Write};
-use std::panic::RefUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -16,70 +14,12 @@ use easy_ext::ext;
 use jangada_engine::Consistency;
 use tokio::task::yield_now;
 
-use super::directory::Directory;
+use super::directory::{Directory, ReadFolder, WriteFolder};
 use super::source::Place;
 use super::{Backup, BackupSource, CONTENTS, MANIFEST, Manifest, Target, Verification};
 use crate::call::Client;
-use crate::content::Content;
 use crate::download::Download;
 use crate::error::Error;
-
-/// A folder from which a backup is read.
-pub trait ReadFolder: Debug + Send + Sync + RefUnwindSafe {
-    /// Its path, for messages.
-    fn path(&self) -> &Path;
-
-    /// Reads the manifest of a finished backup.
-    fn manifest(&self) -> io::Result<String>;
-
-    /// Whether a backup has been begun in it, and not finished.
-    fn is_unfinished(&self) -> bool;
-
-    /// Opens a file among the contents.
-    fn open(&self, name: &OsStr) -> io::Result<Box<dyn Read + Send + Sync>>;
-
-    /// Opens a content for an upload.
-    fn content(&self, hash: &str) -> Result<Content, Error>;
-}
-
-/// A folder to which a backup is written.
-pub trait WriteFolder: ReadFolder {
-    /// Keeps other processes from writing a backup to the folder.
-    type Lock;
-    /// A content that is being written.
-    type Draft: Write + Send;
-
-    /// Begins a backup, or continues an unfinished one.
-    fn begin(&self) -> Result<Self::Lock, Error>;
-
-    /// Lists the files among the contents, with all that an interrupted backup has left.
-    fn names(&self) -> io::Result<Names>;
-
-    /// Whether a content has this name.
-    fn has(&self, hash: &str) -> bool;
-
-    /// Creates a content that has no name yet.
-    fn create(&self) -> io::Result<Self::Draft>;
-
-    /// Gives a content its name. That does not make it durable.
-    fn keep(&self, draft: Self::Draft, hash: &str) -> io::Result<()>;
-
-    /// Removes a file among the contents.
-    fn remove(&self, name: &OsStr) -> io::Result<()>;
-
-    /// Makes all contents durable.
-    fn sync(&self) -> impl Future<Output = io::Result<()>> + Send;
-
-    /// Finishes the backup, atomically and durably, with the manifest that `write` produces.
-    fn finish(
-        &self,
-        lock: Self::Lock,
-        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-    ) -> io::Result<()>;
-}
-
-/// The names of the files in a folder.
-pub type Names = Box<dyn Iterator<Item = io::Result<OsString>> + Send + Sync>;
 
 /// The contents in a folder.
 struct Contents<'a, F>(&'a F);

@@ -10,7 +10,8 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::mem;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -23,11 +24,12 @@ use super::manifest::Saved;
 use super::mirror::{Files, Known, Mirror, Version};
 use super::{Manifest, PASSES, Target};
 use crate::api::FilePart;
-use crate::call::{Client, Request};
+use crate::call::Client;
+use crate::call::request::{Request, consistency_parameter, with_query};
 use crate::concurrent::{for_each_index, locked};
 use crate::download::ReadOptions;
 use crate::error::Error;
-use crate::files::{consistency_parameter, target, with_query};
+use crate::files::target;
 use crate::list::{FileList, ListPage};
 use crate::watch::WatchEvent;
 use crate::{FileDetails, FileInfo};

@@ -11,10 +11,10 @@ use super::directory::{UNFINISHED_MANIFEST, open_manifest};
 use super::machine_file::FILE;
 use super::{CONTENTS, MachineBackup, MachineSource};
 use crate::api::{MACHINE_BACKUP, MACHINE_RESTORE, Restored};
-use crate::body::Meter;
-use crate::call::{Client, Media, Request};
+use crate::call::Client;
+use crate::call::request::{Media, Request, consistency_parameter, with_query};
 use crate::error::Error;
-use crate::files::{consistency_parameter, with_query};
+use crate::transport::body::Meter;
 
 impl Client {
     /// Saves the state of a cluster of nodes, as it was at one log index, in a folder that is new

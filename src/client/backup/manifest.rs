@@ -17,10 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use jangada_files::{Attributes, BucketSettings, FileName, MAX_PARTS, Timestamp};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
-use super::{FailedFile, LeftOut};
+use super::LeftOut;
 use crate::api::{Credentials, FilePart, Version, attributes};
 use crate::bucket_rules::FileFacts;
 use crate::error::Error;
@@ -345,6 +345,21 @@ impl Manifest {
         };
         self.faults.iter().map(failed).collect()
     }
+}
+
+/// A file of a backup that is not restored.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct FailedFile {
+    /// Its name.
+    pub name: String,
+    /// The reason.
+    #[serde(serialize_with = "as_text")]
+    pub error: Error,
+}
+
+fn as_text<S: Serializer>(error: &Error, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_str(error)
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@
 //! The backup of a custom state machine is one [file](machine_file), which a node [writes and
 //! reads](machine).
 
-pub(crate) mod archive;
 mod buckets;
 mod capacity;
 mod credentials;
@@ -28,17 +27,18 @@ mod one_piece;
 pub(crate) mod plan;
 pub(crate) mod remote;
 mod restore;
-mod source;
+pub(crate) mod source;
+pub(crate) mod tar;
 
-pub use archive::Archive;
 pub use credentials::RestoredCredentials;
-pub use folder::{Names, ReadFolder, WriteFolder};
+pub use directory::{Names, ReadFolder, WriteFolder};
 pub use left_out::LeftOut;
 pub use machine_file::{FrameReader, FrameWriter, MachineBackup, MachineSource};
 use manifest::Manifest;
-pub use manifest::{Backup, BackupEntry};
+pub use manifest::{Backup, BackupEntry, FailedFile};
 pub use restore::{Loss, RestoreReport, RestoreSummary};
-pub use source::{BackupSource, FailedFile, Verification};
+pub use source::{BackupSource, Verification};
+pub use tar::Archive;
 
 use super::download::Download;
 use super::error::Error;

@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::panic::RefUnwindSafe;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use jangada_files::internal::ArchivedFile;
@@ -13,24 +11,10 @@ use uuid::Uuid;
 
 use super::left_out::changed_limits;
 use super::manifest::Saved;
-use super::source::Place;
+use super::source::{Place, RemoteContents};
 use super::{BackupSource, LeftOut, Manifest};
+use crate::Content;
 use crate::api::{Credentials, FilePart};
-use crate::{Content, Error};
-
-type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
-
-/// Fetches the contents of a backup.
-pub trait RemoteContents: std::fmt::Debug + Send + Sync + RefUnwindSafe {
-    /// Fetches and verifies the content of the file with this name.
-    fn fetch<'a>(&'a self, name: &'a str) -> Pending<'a, Content>;
-
-    /// Fails if a fault that is already known has cost the file with this name.
-    fn probe<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
-
-    /// Deletes any temporary copy of the file with this name.
-    fn release(&self, name: &str);
-}
 
 /// What a store has besides its files.
 pub struct StoreSettings {

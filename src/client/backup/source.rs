@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::panic::RefUnwindSafe;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use jangada_files::{Bucket, Timestamp};
-use serde::{Serialize, Serializer};
 
-use super::remote::RemoteContents;
+use super::manifest::FailedFile;
 use super::{Backup, BackupEntry, Manifest, ReadFolder};
 use crate::content::Content;
 use crate::error::Error;
@@ -42,17 +43,6 @@ pub struct Verification {
     pub damaged: Vec<FailedFile>,
     /// Set if the manifest or the archive may not be what was written, and says why.
     pub doubt: Option<String>,
-}
-
-/// A file of a backup that is not restored.
-#[derive(Debug, Serialize)]
-#[non_exhaustive]
-pub struct FailedFile {
-    /// Its name.
-    pub name: String,
-    /// The reason.
-    #[serde(serialize_with = "as_text")]
-    pub error: Error,
 }
 
 impl BackupSource {
@@ -132,6 +122,16 @@ pub(super) fn find(contents: &Offsets, hash: &str) -> Option<(u64, u64)> {
     contents.get(blake3::Hash::from_hex(hash).ok()?.as_bytes()).copied()
 }
 
-fn as_text<S: Serializer>(error: &Error, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_str(error)
+type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
+
+/// Fetches the contents of a backup.
+pub trait RemoteContents: std::fmt::Debug + Send + Sync + RefUnwindSafe {
+    /// Fetches and verifies the content of the file with this name.
+    fn fetch<'a>(&'a self, name: &'a str) -> Pending<'a, Content>;
+
+    /// Fails if a fault that is already known has cost the file with this name.
+    fn probe<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
+
+    /// Deletes any temporary copy of the file with this name.
+    fn release(&self, name: &str);
 }

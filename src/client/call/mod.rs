@@ -2,8 +2,11 @@
 //! attempt, and move to the next server if the attempt fails. All attempts at a change carry the
 //! same idempotency key. `retry.rs` decides when to give up.
 
+pub(crate) mod answer;
+mod bootstrap_id;
 mod directory;
-mod founding;
+pub(crate) mod request;
+mod retry;
 
 use std::fmt;
 use std::future::pending;
@@ -28,21 +31,24 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use uuid::Uuid;
 
 use self::directory::Directory;
-pub(super) use self::founding::OTHER_CLUSTER;
-use super::answer::Answer;
 use super::api::SERVERS;
-use super::body::{AttemptState, RequestBody, UploadBody};
 use super::concurrent::locked;
-use super::connection::ResponseBody;
-use super::connector::{self, Connector};
 use super::endpoint::Endpoint;
 use super::environment::{Environment, OperatingSystem};
 use super::error::{Error, FailureKind, RefusalExt};
-use super::pool::Pool;
-use super::probe::{self, Prober};
-use super::request::Body;
-pub(super) use super::request::{Idempotency, Media, Request};
-use super::retry::{AttemptError, RetryState};
+use crate::transport::body::{AttemptState, RequestBody, UploadBody};
+use crate::transport::connection::ResponseBody;
+use crate::transport::connector::Connector;
+use crate::transport::pool::Pool;
+use crate::transport::probe::Prober;
+use crate::transport::{connector, probe};
+use answer::Answer;
+pub(super) use bootstrap_id::OTHER_CLUSTER;
+use request::Body;
+pub(super) use request::{Idempotency, Media, Request};
+use retry::{AttemptError, RetryState};
+
+pub(super) const PAGE: usize = 500;
 
 /// The options of a [`Client`]. `Debug` does not show the token.
 #[derive(Clone)]
@@ -93,7 +99,7 @@ pub struct Client {
     /// The lock that its changes depend on.
     pub(super) fence: Option<LockToken>,
     /// The founding of the cluster that its answers must come from, if that matters.
-    founding: Option<founding::Expected>,
+    founding: Option<bootstrap_id::Expected>,
     shared: Arc<Shared>,
     activity: Arc<Activity>,
 }
@@ -194,7 +200,7 @@ impl Client {
             environment,
         });
         let (next_server, activity) = (Arc::default(), Arc::default());
-        let (page_size, fence, founding) = (super::list::PAGE, None, None);
+        let (page_size, fence, founding) = (PAGE, None, None);
         Ok(Self {
             pool,
             directory: Arc::new(Mutex::new(Directory::new(&endpoints))),
@@ -233,7 +239,7 @@ impl Client {
     pub(super) async fn pinned_to_one(&self) -> Result<Self, Error> {
         let first = self.call(Request::get("/v1/files?limit=1&consistency=stale")).await?;
         // A server that has yet to join names no founding, and begins to at any moment.
-        let is_joining = founding::is_before_founding(&first);
+        let is_joining = bootstrap_id::is_before_founding(&first);
         Ok(Self {
             founding: self.founding.clone().filter(|_| !is_joining),
             ..self.with_endpoints(&[first.endpoint])

@@ -1,6 +1,7 @@
 //! Collects a health report (a *checkup*) from every member of a cluster, and reports current and
 //! upcoming problems. The rules are in `rules.rs`.
 
+pub(crate) mod exposure;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -11,9 +12,9 @@ use tokio::time::Instant;
 
 use super::Endpoint;
 use super::api::{CHECKUP, Checkup, LIMITS};
-use super::call::{Client, Request};
+use super::call::Client;
 use super::error::Error;
-
+use crate::call::request::Request;
 pub use rules::layout_warnings;
 pub(crate) use rules::secrets_exposed;
 

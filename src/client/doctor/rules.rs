@@ -11,6 +11,7 @@ use crate::api::{
 };
 use crate::error::Error;
 use crate::members::{Roster, host_of};
+use crate::procedure::PREFIX;
 
 const MAX_CLOCK_OFFSET_MS: i64 = 2000;
 pub(super) const MIN_CERTIFICATE_DAYS: i64 = 30;
@@ -532,7 +533,7 @@ pub(super) fn of_bucket(Bucket { name, bytes, settings, .. }: Bucket) -> Option<
 
 /// Reports the marker of a command that runs, or was interrupted.
 pub(super) fn unfinished(marker: &str) -> Finding {
-    if let Some(removed) = crate::exposure::server_of(marker) {
+    if let Some(removed) = server_of(marker) {
         return secrets_exposed(removed, marker);
     }
     let what = marker.trim_start_matches(crate::procedure::PREFIX).replace('-', " ");
@@ -595,4 +596,9 @@ fn named(servers: &[u64]) -> String {
 
 fn reason(why: Option<&str>) -> String {
     why.map(|why| format!(": {why}")).unwrap_or_default()
+}
+
+/// Returns the removed server, if [`record_exposure`] has left this marker.
+pub(crate) fn server_of(marker: &str) -> Option<u64> {
+    marker.strip_prefix(PREFIX)?.strip_prefix("wipe-of-S")?.strip_suffix("-disk")?.parse().ok()
 }

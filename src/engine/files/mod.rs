@@ -13,7 +13,7 @@
 
 mod admission;
 pub(crate) mod client;
-mod damage;
+mod corruption;
 mod expiry;
 pub(crate) mod hooks;
 mod identity;
@@ -25,7 +25,7 @@ pub use client::{
     Client, ClientError, ClientResponse, Holder, Lock, LockRequest, Loss, Renewal, Source, Staged,
     Tenure,
 };
-pub use damage::{find_damage, recover_files};
+pub use corruption::{find_damage, recover_files};
 pub(crate) use hooks::choose_seam;
 pub use identity::claim_disk;
 #[cfg(feature = "tcp")]

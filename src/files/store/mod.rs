@@ -17,7 +17,6 @@ pub(crate) mod expiry;
 mod listing;
 mod locks;
 mod multipart;
-mod put;
 mod queries;
 
 use std::cell::RefCell;

@@ -8,7 +8,8 @@ pub(crate) mod why;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use jangada_archive::internal::Progress as ArchiveProgress;
@@ -33,9 +34,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::founding::level;
-use crate::http::admin::{Admin, AdminFuture, HealthResult, Leader, MachineAdmin};
-use crate::http::problem::{Code, Problem, unanswered};
+use crate::bootstrap::level;
+use crate::http::admin::{Admin, AdminFuture, HealthResult, MachineAdmin};
+use crate::http::problem::{Code, Leader, Problem, unanswered};
 use crate::members::relay::{self, Declined, Relay};
 use crate::monitoring::audit::AuditLog;
 use crate::monitoring::health::HealthMonitor;

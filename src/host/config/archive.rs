@@ -9,8 +9,10 @@ use easy_ext::ext;
 use jangada_archive::internal::{Archive, Credentials, Key, Location, Plan, Retention, Retrying};
 use jangada_text::{duration, months_or_minutes, trim};
 
+use super::file::read_text;
+use super::layers::Layers;
 use super::values::{is_word, path, scrub_period};
-use super::{ConfigError, ConfigErrorExt, Layers, read_text};
+use super::{ConfigError, ConfigErrorExt};
 use crate::environment::{Environment, FileStatus};
 
 pub(super) const DEFAULT_KEEP: &str = "all for 1d, 1h for 7d, 1d for 90d";

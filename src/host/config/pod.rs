@@ -7,9 +7,11 @@ use std::path::Path;
 use jangada_raft::ServerId;
 use jangada_text::trim;
 
+use super::file::read_text;
+use super::layers::Layers;
 use super::peers::{PeerAddresses, parse_address};
 use super::values::path;
-use super::{ConfigError, ConfigErrorExt, Layers, read_text};
+use super::{ConfigError, ConfigErrorExt};
 use crate::environment::{Environment, FileSystem};
 
 /// Each pod has an address of its own, so all have the same ports.

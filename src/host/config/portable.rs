@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf, absolute};
 
 use jangada_text::{boolean, expand_home, name, resolve};
 
+use super::file::is_stream;
+use super::keys::KEYS;
+use super::layers::Layers;
 use super::peers::server_id;
-use super::{KEYS, Layers, is_stream};
 use crate::environment::Environment;
 
 impl Layers {

@@ -6,7 +6,10 @@ use std::path::Path;
 
 use uuid::{Builder, Uuid};
 
-use super::{ConfigError, KEYS, Layers, hint};
+use super::ConfigError;
+use super::file::hint;
+use super::keys::KEYS;
+use super::layers::Layers;
 
 /// The origin of what a program has set.
 const PROGRAM: &str = "set by the program";

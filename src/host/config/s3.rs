@@ -8,9 +8,10 @@ use jangada_net::internal::is_host;
 use jangada_net::tls::IdentityFiles;
 use jangada_text::list;
 
+use super::ConfigError;
+use super::layers::Layers;
 use super::peers::parse_address;
 use super::values::{is_word, path, positive_u32};
-use super::{ConfigError, Layers};
 
 /// The settings of the S3 port.
 #[derive(Clone, PartialEq, Debug)]

@@ -7,7 +7,8 @@ use std::path::Path;
 use jangada_text::{list, trim};
 
 use super::archive::months_warnings;
-use super::{KEYS, Layers};
+use super::keys::KEYS;
+use super::layers::Layers;
 
 /// A size without a unit that is below this was probably meant in a larger unit.
 const PLAUSIBLE_BYTES: u64 = 1024;

@@ -11,11 +11,10 @@ use jangada_client::internal::api::{
     ChangeMembers, Checkup, ClusterLevel, MachineVersions, Restored, Status,
 };
 use jangada_engine::{Consistency, ReplicaHandle};
-use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
-use super::problem::Problem;
+use super::problem::{Leader, Problem};
 use crate::members::goal::Missed;
 use crate::monitoring::audit::AuditLog;
 
@@ -116,17 +115,6 @@ pub trait Admin: Send + Sync + 'static {
 
 /// The result of a health check: every reason why it failed.
 pub type HealthResult = Result<(), Vec<String>>;
-
-/// The leader.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Leader {
-    /// The number of the server.
-    pub id: u64,
-    /// The address of its HTTP server, if it is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) address: Option<String>,
-}
 
 /// What the admin port asks of a program's own machine. No method blocks, and each channel is
 /// closed if the server ends.

@@ -16,8 +16,6 @@ use jangada_engine::{ClientError, NotDone};
 use jangada_raft::Refusal;
 use serde::{Deserialize, Serialize};
 
-use super::admin::Leader;
-
 /// Defines `Code` from entries of the form `/// what it means` `Name: HTTP_STATUS;`.
 macro_rules! codes {
     ($(
@@ -523,6 +521,17 @@ fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
 /// outcome is never unknown.
 pub(crate) fn unanswered() -> Problem {
     Problem::new(Code::Unavailable, "the server is shutting down: try another server")
+}
+
+/// The leader.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Leader {
+    /// The number of the server.
+    pub id: u64,
+    /// The address of its HTTP server, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) address: Option<String>,
 }
 
 #[cfg(test)]

@@ -9,9 +9,9 @@ use jangada_client::internal::api::{ChangeMembers, Checkup, ClusterLevel, Status
 use jangada_files::FeatureLevel;
 use jangada_raft::ServerId;
 
-use super::admin::{Admin, AdminFuture, HealthResult, Leader};
+use super::admin::{Admin, AdminFuture, HealthResult};
 use super::config::HttpConfig;
-use super::problem::{Code, Problem};
+use super::problem::{Code, Leader, Problem};
 use super::worker::shared::Shared;
 use crate::config::limits::Limits;
 use crate::environment::Environment;

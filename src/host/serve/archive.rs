@@ -17,13 +17,13 @@ use tokio::task::LocalSet;
 use tokio::time::{sleep, timeout};
 
 use super::credentials::Credentials;
-use super::sole_founder::is_called;
+use super::sole_member::is_called;
 use crate::admin::AdminService;
+use crate::bootstrap;
 use crate::config::archive::{ArchiveSettingsExt, OpenArchive};
 use crate::config::{Config, ConfigError};
 use crate::environment::Environment;
 use crate::error::ServerError;
-use crate::founding;
 use crate::hosted::Hosted;
 
 /// This file of the data directory has a hash of the URL and the key that have worked. With those, a
@@ -105,7 +105,7 @@ impl Archiving {
         let cluster = directory.identity().cluster;
         let may_start = has_run
             || is_outage
-                && (!founding::is_empty(directory)
+                && (!bootstrap::is_empty(directory)
                     || directory.founders().is_empty()
                     || is_called(environment, config, credentials, machine, cluster).await?);
         if !may_start {

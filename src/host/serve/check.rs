@@ -8,10 +8,10 @@ use super::archive::Archiving;
 use super::credentials::Credentials;
 use super::listeners::check_listeners;
 use super::replica::warn_if_shared;
+use crate::bootstrap::cluster_of;
 use crate::config::{Config, ConfigError};
 use crate::environment::Environment;
 use crate::error::ServerError;
-use crate::founding::cluster_of;
 use crate::hosted::Hosted;
 
 impl Config {

@@ -10,7 +10,8 @@ use jangada_net::tls::Tls;
 use uuid::Uuid;
 
 use super::addresses::Reachability;
-use crate::config::{Config, ConfigError, ConfigErrorExt, Settings, read_text};
+use crate::config::file::read_text;
+use crate::config::{Config, ConfigError, ConfigErrorExt, Settings};
 use crate::environment::FileSystem;
 use crate::environment::network::Network;
 use crate::error::ServerError;

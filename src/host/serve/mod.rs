@@ -13,7 +13,7 @@ mod reload;
 mod replica;
 mod replicated_tokens;
 mod setup_report;
-mod sole_founder;
+mod sole_member;
 #[cfg(test)]
 mod tests;
 
@@ -40,10 +40,11 @@ use tokio::time::Instant;
 use crate::admin::jobs::{self, Job, run_jobs};
 use crate::admin::why::initial_members;
 use crate::admin::{AdminService, Links};
+use crate::bootstrap;
+use crate::bootstrap::{PreVoteGate, level};
 use crate::config::{Config, ConfigError, Settings};
 use crate::environment::Environment;
 use crate::error::{ServerError, unexpected_end};
-use crate::founding::{self, PreVoteGate, level};
 use crate::hosted::{Hosted, Services};
 use crate::http::server::HttpAddresses;
 use crate::members::address_book::AddressBook;
@@ -114,12 +115,12 @@ impl Process {
             return Err(ConfigError(why).into());
         }
         if let Some(name) = own_machine
-            && sole_founder::hears_from_cluster(&environment, &config, name).await?
+            && sole_member::hears_from_cluster(&environment, &config, name).await?
         {
             config.founders.clear();
         }
         let mut archiving = Archiving::load(&environment, &config, &machine)?;
-        founding::create_if_missing(files, &config)?;
+        bootstrap::create_if_missing(files, &config)?;
         let directory = open_directory(files, &settings, machine.name(), seed)?;
         let cluster = directory.identity().cluster;
         let watched = WatchedFiles::of(&environment, &config);
@@ -147,7 +148,7 @@ impl Process {
         let (acceptor, http) = listen_for_http(network, &settings, HttpAddresses { api, s3 })?;
         let mut registry = Registry::with_prefix("jangada");
         let (name, own_founding) =
-            (machine.name(), founding::of_directory(&environment, &directory)?);
+            (machine.name(), bootstrap::of_directory(&environment, &directory)?);
         let server =
             start_server(&environment, &settings, &directory, machine, seed, &mut registry)?;
         observe(server.events());
@@ -166,7 +167,7 @@ impl Process {
         let mut of_peers = peers_config(network, &settings, &directory, &credentials);
         of_peers.advertise.http = Some(own_http.clone());
         of_peers.seed = seed;
-        let (later, timing) = (founding::later_replicas(&config, &directory), settings.timing);
+        let (later, timing) = (bootstrap::later_replicas(&config, &directory), settings.timing);
         let inbound = PreVoteGate::guard(server.handle(), &directory, &later, timing);
         let inbound =
             native_clients::guard(own_machine.is_none(), credentials.tokens.clone(), inbound);
@@ -201,7 +202,7 @@ impl Process {
         });
         if !later.is_empty() {
             let (handle, peers) = (server.handle(), peers.clone());
-            actix_rt::spawn(founding::ask_whether_empty(later, handle, peers, timing));
+            actix_rt::spawn(bootstrap::ask_whether_empty(later, handle, peers, timing));
         }
         server.connect(Arc::new(peers.clone()));
         let own_peer = peers.local_address().map(|address| address.to_string());

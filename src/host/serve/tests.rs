@@ -24,10 +24,10 @@ use tokio_rustls::rustls::ClientConfig;
 use uuid::Uuid;
 
 use super::Process;
+use crate::bootstrap::data_directory::bootstrap;
 use crate::config::{Config, Settings};
 use crate::environment::network::{Acceptor, ClientSocket, Network, Workers};
 use crate::environment::{Environment, FileStatus, FileSystem, Threads, Trigger};
-use crate::founding::bootstrap::bootstrap;
 use crate::hosted::Hosted;
 use crate::http::access::tokens::hash_token;
 use crate::http::admin::Admin;

@@ -5,8 +5,8 @@
 //! that: right before the next take, or before the call that finds it lost. Expiries therefore need
 //! no place of their own in the order, and neither do releases of unknown outcome.
 
+use crate::history::lock_calls::{LockCall, LockOperation, LockOutcome, token_text};
 use crate::history::{Call, Content, Outcome};
-use crate::lock_calls::{LockCall, LockOperation, LockOutcome, token_text};
 
 /// The state of a lock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]

@@ -1,6 +1,8 @@
 //! The monitor learns about locks through [`LockFact`] values. This module tracks which locks are
 //! held, and checks the properties `fencing` and `never_early` against them.
 
+mod never_early;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -8,8 +10,8 @@ use jangada_raft::{Index, ServerId, Time};
 use uuid::Uuid;
 
 use super::fencing;
-use super::never_early::{Moment, NeverEarly};
 use super::violation::Check;
+use never_early::{Moment, NeverEarly};
 
 /// Something that bears on locks. Unlike a [`Fact`](crate::fact::Fact), it is reported with its true
 /// time. A token is given as its index.

@@ -10,7 +10,6 @@
 //! `layout` positions them, `svg` writes the result.
 
 mod layout;
-mod redundancy;
 mod svg;
 mod timeline;
 mod trace;

@@ -20,14 +20,50 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_engine::Recorder;
 use jangada_engine::internal::RecorderExt;
+use jangada_engine::{Consistency, Recorder};
 use jangada_machine::internal::Blueprint;
 use jangada_machine::internal::wire::{self, Item, Items, Message};
-use jangada_raft::{Index, Payload, ServerId};
+use jangada_raft::{Index, Payload, ServerId, Time};
 use jangada_script::internal::pluralize;
 
-use crate::run::MachineCall;
+/// A command that was applied, with its reply.
+#[derive(Clone)]
+pub(crate) struct Answered {
+    pub(crate) command: Bytes,
+    pub(crate) reply: Bytes,
+    pub(crate) index: Index,
+    pub(crate) time: Duration,
+}
+
+/// A `propose` or a `query`, as its client saw it.
+#[derive(Clone, Debug)]
+pub(crate) struct MachineCall {
+    pub(crate) client: u64,
+    /// Its line.
+    pub(crate) text: String,
+    pub(crate) request: Bytes,
+    /// The consistency of a query; a command has none.
+    pub(crate) read: Option<Consistency>,
+    /// Ticks of one counter, which order the calls even within one moment of virtual time.
+    pub(crate) began: u64,
+    pub(crate) ended: Option<u64>,
+    /// When it began.
+    pub(crate) at: Time,
+    pub(crate) outcome: MachineOutcome,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum MachineOutcome {
+    /// It has not ended, or may have been applied.
+    Unknown,
+    NotApplied,
+    /// The index is that of the command's entry, or of the last one that the answer includes.
+    Answered {
+        index: Index,
+        reply: Bytes,
+    },
+}
 
 /// The most bytes of the log that are kept.
 const MAX_LOG_BYTES: usize = 256 << 20;

@@ -8,7 +8,7 @@ use jangada_machine::internal::Blueprint;
 use jangada_raft::Index;
 
 use super::replay::Execution;
-use crate::run::{MachineCall, MachineOutcome};
+use super::{MachineCall, MachineOutcome};
 
 /// How many commands an answered call has seen, including its own.
 #[derive(Clone, Copy)]

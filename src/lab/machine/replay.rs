@@ -12,8 +12,7 @@ use jangada_machine::internal::Blueprint;
 use jangada_machine::internal::wire::{self, Items, Message, Outcome};
 use jangada_raft::{Index, ServerId};
 
-use super::{CommittedLog, ServerState, values};
-use crate::run::{MachineCall, MachineOutcome};
+use super::{CommittedLog, MachineCall, MachineOutcome, ServerState, values};
 
 /// A command that reached the machine.
 pub(super) struct Execution<'a> {

@@ -8,8 +8,7 @@ use jangada_machine::internal::wire;
 use jangada_raft::Time;
 use serde::{Deserialize, Serialize};
 
-use super::*;
-use crate::run::MachineOutcome;
+use super::{MachineOutcome, *};
 
 #[derive(Default, Serialize, Deserialize)]
 struct Sum(u8);

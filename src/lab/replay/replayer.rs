@@ -23,10 +23,9 @@ use super::played::{Ending, Played};
 use super::replay_screen::ReplayScreen;
 use super::timeline::{LONGEST, Step, Timeline};
 use super::trace_sink::{TraceListener, TraceSink};
-use crate::confinement;
 use crate::run::holders::Standing;
 use crate::run::shown_calls::ShownCall;
-use crate::run::{Failure, Flow, Runner, RunnerExt, Screen};
+use crate::run::{Failure, Flow, Runner, RunnerExt, Screen, confinement};
 
 /// A sandbox in virtual time, and how far it has followed its timeline.
 pub struct Replayer {

@@ -11,7 +11,7 @@ use jangada_files::{ByteSize, CHUNK_BYTES, Limits};
 use tempfile::NamedTempFile;
 use tokio::sync::mpsc;
 
-use crate::confinement;
+use super::confinement;
 
 /// Why a file on the host cannot be used.
 pub(super) struct HostError(pub(super) String);

@@ -19,7 +19,7 @@ use jangada_script::{LineError, Scenario, Step};
 use super::caller::Caller;
 use super::programs::Programs;
 use super::{Failure, Runner};
-use crate::machine::CommittedLog;
+use crate::machine::{Answered, CommittedLog, MachineCall, MachineOutcome};
 
 /// The most bytes of calls that are kept for `expect linearizable`.
 const MAX_HISTORY_BYTES: usize = 256 << 20;
@@ -29,44 +29,6 @@ const RAISE_ATTEMPTS: usize = 3;
 const WOKEN_WITHIN: Duration = Duration::from_secs(5);
 /// How often `expect woken` checks, and by how much an alarm may be overdue then.
 const WOKEN_POLL: Duration = Duration::from_millis(100);
-
-/// A `propose` or a `query`, as its client saw it.
-#[derive(Clone, Debug)]
-pub(crate) struct MachineCall {
-    pub(crate) client: u64,
-    /// Its line.
-    pub(crate) text: String,
-    pub(crate) request: Bytes,
-    /// The consistency of a query; a command has none.
-    pub(crate) read: Option<Consistency>,
-    /// Ticks of one counter, which order the calls even within one moment of virtual time.
-    pub(crate) began: u64,
-    pub(crate) ended: Option<u64>,
-    /// When it began.
-    pub(crate) at: Time,
-    pub(crate) outcome: MachineOutcome,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum MachineOutcome {
-    /// It has not ended, or may have been applied.
-    Unknown,
-    NotApplied,
-    /// The index is that of the command's entry, or of the last one that the answer includes.
-    Answered {
-        index: Index,
-        reply: Bytes,
-    },
-}
-
-/// A command that was applied, with its reply.
-#[derive(Clone)]
-pub(crate) struct Answered {
-    pub(crate) command: Bytes,
-    pub(crate) reply: Bytes,
-    pub(crate) index: Index,
-    pub(crate) time: Duration,
-}
 
 /// Decides what the calls of a scenario are when their lines are reached.
 pub(crate) trait Drawer {

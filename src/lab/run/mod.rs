@@ -6,13 +6,12 @@
 //! Commands in the background report their outcome when they end; `wait jobs` and the end of a
 //! scenario wait for them, and fail if one of them failed.
 
-mod all_commands;
 mod as_typed;
 mod attributes;
 mod call_history;
 mod caller;
 mod cluster;
-mod contenders;
+pub(crate) mod confinement;
 mod expectations;
 mod failure;
 pub(crate) mod flow;
@@ -46,11 +45,12 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+pub(crate) use crate::machine::Answered;
 pub use cluster::Cluster;
 use easy_ext::ext;
 pub use failure::{Failure, UnmetExpectation};
 pub(crate) use flow::Flow;
-pub(crate) use machine::{Answered, Drawer, MachineCall, MachineOutcome, check_line};
+pub(crate) use machine::{Drawer, check_line};
 pub(crate) use record::{readable, waits};
 pub(crate) use references::{paths_read_by, relocate};
 pub use scenario_file::read_scenario;
@@ -62,7 +62,6 @@ use shown_calls::ShownCall;
 use self::call_history::CallHistory;
 pub(crate) use self::call_history::CallTally;
 use self::caller::Caller;
-pub(crate) use self::contenders::LOCKS;
 use self::expectations::followed_leader;
 use self::holders::Holders;
 use self::jobs::Jobs;
@@ -84,6 +83,7 @@ use jangada_script::internal::{
     Value, Variables, Wait, help, help_for, parse, with_remarks,
 };
 use jangada_script::{LineError, Scenario};
+pub(crate) use workload::contenders::LOCKS;
 
 /// Returns the error for a setting that is typed when the cluster is already running.
 fn misplaced_setting(setting: Setting) -> Failure {

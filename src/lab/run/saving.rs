@@ -32,7 +32,7 @@ impl<C: Cluster> Runner<C> {
     /// Returns the path of a new file on the host. Fails if it exists.
     fn new_file(&self, path: &str) -> Result<PathBuf, Failure> {
         let path = self.host_path(path);
-        crate::confinement::check_write(&path).map_err(Failure::Host)?;
+        super::confinement::check_write(&path).map_err(Failure::Host)?;
         if path.exists() {
             let message = format!("{} exists; choose another name, or remove it", path.display());
             return Err(Failure::Other(message));

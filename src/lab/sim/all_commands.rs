@@ -11,7 +11,7 @@ use jangada_script::internal::{Clients, MAX_DURATION, Statement, Workload};
 
 use super::Fault;
 use super::faults::{ScenarioBuilder, leases_hold};
-use super::world::{SimRng, ms};
+use super::random::{SimRng, ms};
 
 /// Only the worlds whose seed leaves `REMAINDER` when divided by `EVERY` have these clients. None
 /// of them has locks, which could not be taken while the clients have lowered the limits.

@@ -11,7 +11,7 @@ use jangada_storage::DiskFault;
 
 use super::Fault;
 use super::faults::{FaultInjector, on_disk};
-use super::world::ms;
+use super::random::ms;
 
 /// The most clients in bursts at a time, because the number of background jobs is limited.
 const MAX_BURST_CLIENTS: u64 = 48;

@@ -14,7 +14,7 @@ use jangada_script::internal::{Clients, Statement, Wait};
 use jangada_storage::DiskFault;
 
 use super::Fault;
-use super::world::SimRng;
+use super::random::SimRng;
 
 /// Builds a scenario from statements and their times.
 #[derive(Default)]

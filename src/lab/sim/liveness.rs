@@ -21,7 +21,7 @@ use jangada_raft::ServerId;
 use jangada_script::internal::{Clients, ClusterState, Expectation, Statement, Wait, Workload};
 use jangada_storage::DiskFault;
 
-use super::world::{SimRng, ms};
+use super::random::{SimRng, ms};
 use super::{Fault, locks};
 
 /// The usual time limit of an expectation.

@@ -11,7 +11,7 @@ use jangada_script::internal::{
 
 use super::Fault;
 use super::faults::ScenarioBuilder;
-use super::world::{SimRng, ms};
+use super::random::{SimRng, ms};
 use crate::run::LOCKS;
 
 /// Only the worlds whose seed leaves `REMAINDER` when divided by `EVERY` have locks, so that the

@@ -25,14 +25,15 @@
 
 mod all_commands;
 mod batch;
+pub(crate) mod custom_machine;
 mod deposed;
 mod faults;
 mod liveness;
 mod locks;
 mod operator;
-pub(crate) mod own_machine;
 pub(crate) mod parallel;
 mod profile;
+mod random;
 mod run;
 pub(crate) mod shrink;
 mod tally;
@@ -41,7 +42,7 @@ mod tests;
 mod world;
 
 pub use batch::{Batch, FailedWorld, Report};
-pub use own_machine::{Counterexample, Coverage, Exchange, Past, Random, Simulation, Step};
+pub use custom_machine::{Counterexample, Coverage, Exchange, Past, Random, Simulation, Step};
 pub use profile::{Fault, Profile};
 pub use run::{Outcome, Violation, run, run_scenario};
 pub use shrink::{PassesWithoutBug, Shrunk, shrink};

@@ -12,7 +12,7 @@ use jangada_script::Scenario;
 use jangada_script::internal::{ClusterState, ScenarioExt, Setting, Statement, Wait};
 
 use super::faults::{FaultInjector, ScenarioBuilder};
-use super::world::SimRng;
+use super::random::SimRng;
 use super::*;
 use crate::run::Failure;
 

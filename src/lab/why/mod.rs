@@ -17,7 +17,6 @@ mod cause;
 pub(crate) mod explanation;
 pub(crate) mod failure;
 pub(crate) mod live;
-mod restage;
 pub(crate) mod trace;
 mod trial;
 

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::context::{Setting, index_at};
-use crate::machine::AnyMachine;
-use crate::shape::{Examples, Shapes};
+use crate::machine::any::AnyMachine;
+use crate::machine::context::{Setting, index_at};
+use crate::machine::shapes::Shapes;
+use crate::shape::Examples;
 
 /// The maximum size of a description as JSON, chosen so that it fits into one chunk of a snapshot.
 const MAX_BYTES: usize = 1000 << 10;

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 use super::description::Description;
-use super::messages::{Question, parse_answer};
+use crate::wire::backup::{Question, parse_answer};
 
 /// An export that has begun. A state machine has one at a time, and keeps it until it is
 /// [ended](Self::end).

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::description::Description;
-use super::messages::{Question, Step, parse_answer};
+use crate::wire::backup::{Question, Step, parse_answer};
 use crate::wire::{self, Outcome};
 
 /// How long an entry may take, and how long a member may be down. Whatever waits for work on the

@@ -28,7 +28,6 @@
 mod description;
 mod export;
 mod import;
-mod messages;
 mod portable;
 mod spool;
 mod staging;
@@ -37,5 +36,4 @@ mod tests;
 
 pub use export::Export;
 pub use import::{ImportError, Imported, abandon_stalled_imports, import};
-pub(crate) use messages::{describe_step, is_step};
 pub(crate) use portable::{Portable, Replaceable};

@@ -14,13 +14,13 @@ use uuid::Uuid;
 
 use super::Imported;
 use super::description::Description;
-use super::messages::{Question, Step, answer, is_of_import};
 use super::spool::Spool;
 use super::staging::{Progress, Staging, clean_up};
-use crate::context::Setting;
 use crate::instance::Instance;
-use crate::machine::AnyMachine;
-use crate::recipe::{Recipe, TemporaryFiles};
+use crate::machine::any::AnyMachine;
+use crate::machine::context::Setting;
+use crate::machine::recipe::{Recipe, TemporaryFiles};
+use crate::wire::backup::{Question, Step, answer, is_of_import};
 use crate::wire::{self, Outcome};
 
 const IS_THERE: &str = "invariant: a machine is dropped after any error";

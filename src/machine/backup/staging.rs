@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 use super::description::Description;
 use super::portable::{Home, Replaceable};
 use super::spool::Spool;
-use crate::context::Setting;
-use crate::recipe::Recipe;
+use crate::machine::context::Setting;
+use crate::machine::recipe::Recipe;
 use crate::{value, wire};
 
 const MAGIC: &[u8] = b"jangada import\n";

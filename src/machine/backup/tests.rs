@@ -15,12 +15,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-use super::messages::{Question, Step, parse_answer};
 use super::*;
-use crate::recipe::Recipe;
+use crate::machine::recipe::Recipe;
 use crate::tests::formats::assert_golden;
 use crate::unopened::Unopened;
 use crate::value::{decode, encode};
+use crate::wire::backup::{Question, Step, parse_answer};
 use crate::wire::{self, Item, Outcome};
 use crate::{AnyMachine, Client, Context, DiskMachine, DiskResult, Machine, OnDisk, Since};
 

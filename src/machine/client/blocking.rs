@@ -11,7 +11,7 @@ use super::driver::Kind;
 use super::watch::{ChangeOf, is_last};
 use super::{Client, Watch};
 use crate::error::Error;
-use crate::machine::AnyMachine;
+use crate::machine::any::AnyMachine;
 
 /// A [`Client`] whose calls block the calling thread, created by [`Client::blocking`]. It also
 /// works inside an async runtime, but blocks the other tasks on that thread.

@@ -34,8 +34,8 @@ use waiters::Topic;
 pub use watch::{Change, ChangeKind, Watch};
 
 use crate::error::Error;
-use crate::machine::AnyMachine;
-use crate::shape::is_suspect;
+use crate::machine::any::AnyMachine;
+use crate::machine::shapes::is_suspect;
 use crate::value::{check_readable, decode, encode_request};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 use super::DEFAULT_TIMEOUT;
 use super::reads::Reader;
-use crate::error::Error;
-use crate::value::{MAX_VALUE_BYTES, check_size};
+use crate::error::{Error, MAX_VALUE_BYTES};
+use crate::value::check_size;
 use crate::wire::{self, Item, Items, Outcome};
 
 /// Sends encoded commands, each of which is applied once, and encoded queries. A session has one

@@ -18,7 +18,7 @@ use super::driver::Kind;
 use super::waiters::Topic;
 use crate::error::Error;
 use crate::instance::history::{self, Content, Cursor, Page, Piece};
-use crate::machine::AnyMachine;
+use crate::machine::any::AnyMachine;
 use crate::value::decode;
 
 /// A change that was applied to a state machine with the command type `C` and the reply type `R`.

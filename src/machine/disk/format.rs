@@ -15,9 +15,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::context::Setting;
+use crate::machine::context::Setting;
+use crate::sessions::SavedSession;
 use crate::snapshot::{FORMAT, decode_head, encode_head};
-use crate::table::SavedSession;
 
 const MAGIC: &[u8] = b"jangada disk machine\n";
 

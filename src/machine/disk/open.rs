@@ -17,13 +17,13 @@ use super::directory::Directory;
 use super::format::{self, Head, SavedCheckpoint};
 use super::scan::Scan;
 use super::stream::{Chunks, Frames, LENGTH_BYTES};
-use super::{DiskMachine, DiskResult, OnDisk};
 use crate::backup::{Portable, Replaceable};
-use crate::context::Setting;
 use crate::error::with_causes;
 use crate::fields::as_of;
 use crate::instance::{Instance, Stop};
-use crate::recipe::Recipe;
+use crate::machine::context::Setting;
+use crate::machine::disk::{DiskMachine, DiskResult, OnDisk};
+use crate::machine::recipe::Recipe;
 use crate::value;
 
 /// An import commits after this many bytes, because a transaction may be kept in memory.

@@ -3,9 +3,9 @@
 
 use jangada_files::internal::checksum::mix;
 
-use super::{DiskMachine, DiskResult};
 use crate::fields::as_of;
 use crate::hash::StateHash;
+use crate::machine::disk::{DiskMachine, DiskResult};
 
 /// The cost of one step: about 16,000 values, or 512 KiB of strings.
 const STEP_COST: u64 = 1 << 14;

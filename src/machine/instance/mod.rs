@@ -15,13 +15,13 @@ use jangada_engine::internal::panic_text;
 use jangada_raft::Index;
 
 use self::history::History;
-use crate::context::{Context, Setting};
 use crate::describe;
-use crate::disk::DiskResult;
-use crate::machine::AnyMachine;
-use crate::recipe::Recipe;
+use crate::machine::any::AnyMachine;
+use crate::machine::context::{Context, Setting};
+use crate::machine::disk::DiskResult;
+use crate::machine::recipe::Recipe;
+use crate::sessions::{SavedSession, SessionTable};
 use crate::skips::Skip;
-use crate::table::{SavedSession, SessionTable};
 use crate::value::decode;
 use crate::wire::{self, Item, Items, Message, Outcome};
 

@@ -8,9 +8,9 @@ use jangada_engine::internal::{DetachedQuery, panic_text};
 use jangada_raft::Index;
 
 use super::Instance;
-use crate::disk::DiskResult;
 use crate::error::with_causes;
-use crate::machine::AnyMachine;
+use crate::machine::any::AnyMachine;
+use crate::machine::disk::DiskResult;
 use crate::value::{decode, encode_checked};
 use crate::wire::{self, Item, Message, Outcome};
 

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use super::{Member, Part, Shape};
 
 /// The first thing in which two shapes differ.
-pub(super) struct Difference {
-    pub(super) text: String,
+pub(crate) struct Difference {
+    pub(crate) text: String,
     kind: Kind,
 }
 
@@ -28,7 +28,7 @@ enum Kind {
 impl Difference {
     /// Says how to make this change to the state safely. `next` is the version after the one in
     /// force.
-    pub(super) fn advice_for_state(&self, next: u32) -> String {
+    pub(crate) fn advice_for_state(&self, next: u32) -> String {
         let change = match self.kind {
             Kind::Added => format!("give the field the type `Since<{next}, _>`"),
             Kind::Dropped => format!("keep the field with the type `Before<{next}, _>`"),
@@ -43,7 +43,7 @@ impl Difference {
         format!("this change needs `VERSION` {next} of the state machine: {change}")
     }
 
-    pub(super) fn advice_for_message(&self) -> &'static str {
+    pub(crate) fn advice_for_message(&self) -> &'static str {
         match self.kind {
             Kind::Moved => {
                 "fields are stored by position, so put the fields back in their previous order"
@@ -72,7 +72,7 @@ struct Comparison<'a> {
 
 impl Shape {
     /// Checks that this shape reads what `old` has written. `what` names the value in an error.
-    pub(super) fn check_reads(&self, old: &Self, what: &str) -> Result<(), Difference> {
+    pub(crate) fn check_reads(&self, old: &Self, what: &str) -> Result<(), Difference> {
         let mut comparison = Comparison { new: self, old, seen: BTreeSet::new() };
         let compared = comparison.parts(&self.root, &old.root, "its type");
         compared.map_err(|it| Difference { text: format!("in {what}, {}", it.text), ..it })

@@ -13,7 +13,6 @@ use jangada_net::internal::lock;
 
 use super::{Part, Shape};
 use crate::fields::as_of;
-use crate::machine::AnyMachine;
 use crate::wire::{Item, Message};
 
 /// The most examples of a machine, and the most bytes of each.
@@ -56,17 +55,7 @@ impl Examples {
         is_known || is_added
     }
 
-    /// Returns a collector for the commands of `M`.
-    pub fn in_commands<M: AnyMachine>(&self) -> Collector {
-        self.collector(Shape::within::<M, M::Command>, M::VERSION)
-    }
-
-    /// Returns a collector for the state or the records, as they are stored in this version.
-    pub fn in_states<M: AnyMachine>(&self, version: u32) -> Collector {
-        self.collector(M::stored_shape, version)
-    }
-
-    pub(super) fn collector(&self, trace: fn(&[Vec<u8>]) -> Shape, version: u32) -> Collector {
+    pub(crate) fn collector(&self, trace: fn(&[Vec<u8>]) -> Shape, version: u32) -> Collector {
         let shape = as_of(version, || trace(&self.all()));
         let has_gap =
             has_unknown(&shape.root) || shape.types.iter().any(|it| has_unknown(&it.part));

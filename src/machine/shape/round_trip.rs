@@ -4,46 +4,20 @@
 //! The values are pseudo-random, and the same in every run. They have empty and filled options and
 //! collections, and the defaults of fields, because `skip_serializing_if` tests for those.
 
-use std::any::{TypeId, type_name};
-use std::collections::BTreeMap;
+use std::any::type_name;
 use std::marker::PhantomData;
-use std::sync::Mutex;
 
 use jangada_engine::internal::catch_panics;
-use jangada_net::internal::lock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::sample::{Dice, Sample};
-use crate::fields::as_of;
-use crate::machine::AnyMachine;
 use crate::value::{NOT_SELF_DESCRIBING, encode, encode_checked};
 
 /// How many values are attempted without defaults, and as many with them. After `MAX_REFUSALS` in a
 /// row, a value is given up.
 const ATTEMPTS: usize = 1000;
 const MAX_REFUSALS: usize = 200;
-
-/// Checks the types of `M` whose values cannot be refused one by one: the state and the reply.
-///
-/// # Errors
-/// Which type does not survive its encoding, and what to do.
-pub fn check_encoding<M: AnyMachine>() -> Result<(), String> {
-    if !M::CHECKS_TYPES {
-        return Ok(());
-    }
-    let named =
-        |what| move |reason| format!("the {what} of `{}` cannot be stored: {reason}", M::NAME);
-    as_of(M::VERSION, M::check_stored_type).map_err(named("state"))?;
-    check_type::<M::Reply>().map_err(named("reply"))
-}
-
-/// Whether some values of a type of `M` do not survive their encoding.
-pub(crate) fn is_suspect<M: AnyMachine, T: Serialize + DeserializeOwned + 'static>() -> bool {
-    static KNOWN: Mutex<BTreeMap<TypeId, bool>> = Mutex::new(BTreeMap::new());
-    M::CHECKS_TYPES
-        && *lock(&KNOWN).entry(TypeId::of::<T>()).or_insert_with(|| check_type::<T>().is_err())
-}
 
 /// Checks that made-up values of a type are read back unchanged.
 pub(crate) fn check_type<T: Serialize + DeserializeOwned>() -> Result<(), String> {

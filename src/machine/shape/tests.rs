@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use super::*;
+use crate::fields::as_of;
 use crate::{Before, Since, value};
 
 /// Defines a module for each version of some types.
@@ -188,9 +189,9 @@ fn a_machine_that_does_not_check_its_types_never_has_them_fail() {
             query
         }
     }
-    let checked = super::Shapes::of::<Careless<true>>(1);
+    let checked = crate::machine::shapes::Shapes::of::<Careless<true>>(1);
     assert_ne!(ERRORS.take(), 0);
-    let unchecked = super::Shapes::of::<Careless<false>>(1);
+    let unchecked = crate::machine::shapes::Shapes::of::<Careless<false>>(1);
     assert_eq!(checked.check_read_by::<Careless<false>>(1), Ok(()));
     super::Examples::default().in_commands::<Careless<false>>().look_at(&[]);
     assert_eq!(ERRORS.take(), 0);

@@ -14,7 +14,6 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as 
 
 use super::sample::{SAMPLES, Sample};
 use super::{Definition, Member, Part, Shape};
-use crate::machine::AnyMachine;
 
 /// What is nested more deeply than this is unknown.
 const MAX_DEPTH: usize = 64;
@@ -59,13 +58,8 @@ struct Tracer<'a> {
 }
 
 impl Shape {
-    /// Traces a type of the machine `M`. The shape is unknown unless `M` has its types checked.
-    pub(crate) fn within<M: AnyMachine, T: DeserializeOwned>(examples: &[Vec<u8>]) -> Self {
-        if M::CHECKS_TYPES { Self::of::<T>(examples) } else { Self::default() }
-    }
-
     /// Traces a type. The `examples` are encoded values, for elements that accept no sample.
-    pub(super) fn of<T: DeserializeOwned>(examples: &[Vec<u8>]) -> Self {
+    pub(crate) fn of<T: DeserializeOwned>(examples: &[Vec<u8>]) -> Self {
         Self::traced::<T>(examples, cfg!(panic = "abort"))
     }
 

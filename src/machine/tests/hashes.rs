@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::*;
 use crate::StateHash;
 use crate::hash::LastHash;
-use crate::table::SessionTable;
+use crate::sessions::SessionTable;
 
 #[test]
 fn the_order_of_hash_maps_and_sets_does_not_count() {

@@ -17,22 +17,22 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
+use super::bootstrap::{LinkFounding, OtherFounding};
 use super::caller::{Origin, Proof};
 use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
-use super::founding::{LinkFounding, OtherFounding};
 use super::level::{LevelTooLow, LinkLevel, NEWEST_LEVEL};
 use super::machine::OtherMachine;
 use super::outbox::Outbox;
-use super::transport::{ByteStream, Listener};
+use super::transport::Listener;
 use super::{CONNECT_TIMEOUT, Caller, Delivery, Peer, Security, Shared, lock};
 use crate::charter::{FoundingStatus, Stage};
-use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
+use crate::frame::{ByteStream, FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
 use crate::handshake::{
     Appendix, Claim, ConnectionRefused, FIRST_LEVEL, HandshakeError, Hello, Lane, OLDEST_VERSION,
-    Reply, Role, Welcome, encode_reply,
+    Reply, Role, WIRE_VERSION, Welcome, encode_reply,
 };
 use crate::hosts::host_of;
-use crate::packet::{Packet, WIRE_VERSION};
+use crate::packet::Packet;
 use crate::tls::{certificate_name, explain};
 
 /// The most connections whose handshake is pending; more are not accepted until one of these is

@@ -12,14 +12,13 @@ use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
-use super::founding::{LinkFounding, OtherFounding};
+use super::bootstrap::{LinkFounding, OtherFounding};
 use super::level::{LevelTooLow, LinkLevel};
 use super::load::{FrameWatch, LinkLoad, is_notice};
 use super::outbox::Outbox;
 use super::stats::Counters;
-use super::transport::ByteStream;
 use crate::CallError;
-use crate::frame::{FrameReader, MAX_FRAME, write_frame, write_frame_front};
+use crate::frame::{ByteStream, FrameReader, MAX_FRAME, write_frame, write_frame_front};
 use crate::packet::{Frame, Packet, PacketError};
 
 /// How often each end sends a ping.

@@ -8,15 +8,14 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 
 use super::backoff::{Backoff, TRIGGERED_DELAY};
+use super::bootstrap::OtherFounding;
 use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
-use super::founding::OtherFounding;
 use super::level::{LevelTooLow, NEWEST_LEVEL};
 use super::log_limiter::LogLimiter;
 use super::machine::OtherMachine;
-use super::transport::ByteStream;
 use super::{CONNECT_TIMEOUT, Delivery, Peer, Security, Shared, lock};
 use crate::charter::{FoundingStatus, Stage};
-use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
+use crate::frame::{ByteStream, FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
 use crate::handshake::{
     Appendix, Claim, ConnectionRefused, HandshakeError, Lane, Role, decode_reply_with_appendix,
 };

@@ -15,8 +15,8 @@ use super::connection::KEEPALIVE_TIMEOUT;
 use super::date::ToldDate;
 use super::retention::RetentionReport;
 use super::roster::{ReceivedRoster, Roster};
+use crate::free_space::Room;
 use crate::mutex::lock;
-use crate::room::Room;
 
 /// Marks a ping as a notice. The other bits are the nanoseconds for which the link counts as busy.
 const NOTICE: u64 = 1 << 63;

@@ -24,11 +24,11 @@
 
 mod accept;
 mod backoff;
+mod bootstrap;
 pub(crate) mod caller;
 mod connection;
 mod date;
 mod dial;
-mod founding;
 mod level;
 mod load;
 mod log_limiter;
@@ -52,13 +52,13 @@ use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+pub use bootstrap::{Founding, FoundingError};
 pub use caller::Caller;
-pub use founding::{Founding, FoundingError};
 pub use level::{Levels, NEWEST_LEVEL};
 pub use log_limiter::LogLimiter;
 pub use machine::Machines;
 pub use stats::PeerStats;
-pub use transport::{BoxFuture, ByteStream, Listener, Tcp, Transport};
+pub use transport::{BoxFuture, Listener, Tcp, Transport};
 
 use jangada_raft::{MachineName, Message, ServerId};
 
@@ -73,7 +73,7 @@ use super::mutex::lock;
 use super::packet::{Packet, PacketExt};
 use super::tls::Tls;
 use super::{Attachment, Audit, CallError, Request, Response};
-use crate::room::Room;
+use crate::free_space::Room;
 use date::ToldDate;
 
 /// The most servers that one process has connections with.

@@ -17,8 +17,8 @@ use rcgen::{
 use tokio_rustls::rustls::pki_types::{CertificateDer, DnsName, UnixTime};
 use uuid::Uuid;
 
-use super::chain::{has_signed, parse};
-use super::files::{self, IdentityFiles, TlsFiles};
+use super::chain::has_signed;
+use super::files::{self, IdentityFiles, TlsFiles, parse};
 use super::{TlsError, certificate_name};
 use crate::handshake::Role;
 

@@ -5,10 +5,10 @@
 use std::path::PathBuf;
 
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
-use x509_parser::prelude::{FromDer, X509Certificate, X509Error};
+use x509_parser::prelude::{X509Certificate, X509Error};
 
 use super::TlsError;
-use super::files::{self, Identity, SECONDS_OF_A_DAY, common_name};
+use super::files::{self, Identity, SECONDS_OF_A_DAY, common_name, parse, seconds};
 use super::verifier::MAX_INTERMEDIATES;
 
 /// A certificate and its issuers, as far as the files have them. Other certificates in the files,
@@ -171,10 +171,6 @@ impl Link {
     }
 }
 
-pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
-    X509Certificate::from_der(certificate).ok().map(|(_, parsed)| parsed)
-}
-
 /// Whether `issuer` has signed the certificate. Comparing names is not enough: the old and the new
 /// authority of a cluster have the same name.
 pub(super) fn has_signed(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
@@ -183,8 +179,4 @@ pub(super) fn has_signed(issuer: &X509Certificate<'_>, certificate: &X509Certifi
             certificate.verify_signature(Some(issuer.public_key())),
             Ok(()) | Err(X509Error::SignatureUnsupportedAlgorithm)
         )
-}
-
-pub(super) fn seconds(time: UnixTime) -> i64 {
-    i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
 }

@@ -10,9 +10,8 @@ use easy_ext::ext;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use uuid::Uuid;
-use x509_parser::prelude::{GeneralName, X509Name};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Name};
 
-use super::chain::{parse, seconds};
 use super::{TlsError, cluster_in};
 use crate::handshake::Role;
 
@@ -236,4 +235,12 @@ impl fmt::Display for CertificateInfo {
             days => write!(f, "valid to    {not_after} ({days} days left)"),
         }
     }
+}
+
+pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    X509Certificate::from_der(certificate).ok().map(|(_, parsed)| parsed)
+}
+
+pub(super) fn seconds(time: UnixTime) -> i64 {
+    i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
 }

@@ -11,10 +11,10 @@ use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
-use super::chain::{self, Chain};
+use super::chain::Chain;
 use super::files::IdentityFiles;
 use super::verifier::AnyServer;
-use super::{Certified, Tls, TlsError, certificate_name, has_name, only_tls13};
+use super::{Certified, Tls, TlsError, certificate_name, files, has_name, only_tls13};
 use crate::mutex::lock;
 
 /// What a server presents to HTTPS clients, and how it is a client of the other servers.
@@ -157,7 +157,7 @@ fn read(files: &IdentityFiles) -> Result<Arc<Certified>, TlsError> {
     let chain = Chain::new(&identity, ("", &[]), now)?;
     let certified = Certified::new(&identity, chain)?;
     certified.chain.outdated(now, None).map_or(Ok(()), Err)?;
-    let own = chain::parse(&identity.certificates[0]);
+    let own = files::parse(&identity.certificates[0]);
     let usage = own.as_ref().and_then(|own| own.extended_key_usage().ok().flatten());
     if usage.is_some_and(|usage| !usage.value.server_auth) {
         let reason = "it lacks the extended key usage serverAuth, so clients refuse it".to_owned();

@@ -44,7 +44,7 @@ use jangada_raft::ServerId;
 
 use super::handshake::Role;
 use super::mutex::lock;
-use super::peers::ByteStream;
+use crate::frame::ByteStream;
 use chain::Chain;
 use files::{Identity, LoadedFiles};
 use verifier::ShortChains;
@@ -399,7 +399,7 @@ fn is_outdated(error: &rustls::Error) -> bool {
 
 /// Formats a time as a date, as `jangada cert show` does.
 fn date(time: UnixTime) -> String {
-    match x509_parser::time::ASN1Time::from_timestamp(chain::seconds(time)) {
+    match x509_parser::time::ASN1Time::from_timestamp(files::seconds(time)) {
         Ok(date) => date.to_string(),
         Err(_) => "an invalid date".to_owned(),
     }

@@ -13,8 +13,7 @@ use jangada_raft::ServerId;
 use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
 use tokio_rustls::rustls::{self, ClientConnection, Connection, ServerConnection, Stream};
 
-use super::chain::parse;
-use super::files::LoadedFiles;
+use super::files::{LoadedFiles, parse};
 use super::{Certified, Current, Tls, TlsError, files, has_name};
 use crate::mutex::lock;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::statement::Error;
 use super::{Rows, Schema, SqlError, Sqlite, Statement};
 use crate::Client;
 
@@ -17,21 +18,6 @@ const LAST_RETRY: Duration = Duration::from_millis(250);
 pub struct Database<S: Schema> {
     client: Client<Sqlite<S>>,
     timeout: Duration,
-}
-
-/// Why a call of a [`Database`] has failed.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum Error {
-    /// The statement has failed, and its transaction has changed nothing.
-    #[error(transparent)]
-    Sql(#[from] SqlError),
-    /// The cluster has not responded. The error says whether the transaction may have been applied.
-    #[error(transparent)]
-    Cluster(#[from] crate::Error),
-    /// A row does not fit the type that it was to be [decoded](Rows::decode) to.
-    #[error("{0}")]
-    Decode(String),
 }
 
 impl<S: Schema> Database<S> {

@@ -14,7 +14,7 @@ use rusqlite::types::{ToSqlOutput, Value, ValueRef};
 use rusqlite::{Connection, Error, Result, params_from_iter};
 
 use super::math;
-use super::session::MAX_VALUE_BYTES;
+use super::value::MAX_VALUE_BYTES;
 
 /// The date functions, each with the original that it calls, and the place of its time argument.
 const DATE_FUNCTIONS: [(&str, &str, usize); 10] = [

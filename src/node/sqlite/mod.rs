@@ -58,9 +58,9 @@ mod tests;
 mod value;
 mod wal;
 
-pub use database::{Database, Error};
+pub use database::Database;
 pub use machine::SqliteMachine;
-pub use statement::{Rows, SqlError, Statement, sql};
+pub use statement::{Error, Rows, SqlError, Statement, sql};
 pub use value::Value;
 
 /// The name and the schema of a database.

@@ -13,10 +13,9 @@ use tokio::time::Instant;
 
 use super::functions::{self, Sources};
 use super::rules::{self, Access};
+use super::value::MAX_VALUE_BYTES;
 use super::{Rows, SqlError, Statement, Value};
 
-/// The most bytes of a value or a row.
-pub(super) const MAX_VALUE_BYTES: usize = 16 << 20;
 /// The most bytes of the results of one call, which must fit into a reply.
 const MAX_RESULT_BYTES: usize = crate::MAX_VALUE_BYTES - 1024;
 /// SQLite reports its progress after this many of its instructions.

@@ -9,7 +9,6 @@ use serde::de::value::{self, MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Visitor};
 use serde::{Deserialize, Serialize};
 
-use super::Error;
 use super::value::{Column, Value};
 
 /// One SQL statement with its parameters. [`sql`] creates it.
@@ -191,8 +190,10 @@ impl SqlError {
 
     /// Whether the statement and the data are the cause, and not this node's disk or memory.
     pub(super) fn is_same_on_all_nodes(&self) -> bool {
-        use ffi::{SQLITE_AUTH, SQLITE_CONSTRAINT, SQLITE_ERROR, SQLITE_INTERRUPT};
-        use ffi::{SQLITE_MISMATCH, SQLITE_RANGE, SQLITE_TOOBIG};
+        use ffi::{
+            SQLITE_AUTH, SQLITE_CONSTRAINT, SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_MISMATCH,
+            SQLITE_RANGE, SQLITE_TOOBIG,
+        };
         let of_data = [SQLITE_CONSTRAINT, SQLITE_MISMATCH, SQLITE_TOOBIG, SQLITE_INTERRUPT];
         [SQLITE_ERROR, SQLITE_AUTH, SQLITE_RANGE]
             .iter()
@@ -231,4 +232,19 @@ impl SqlError {
             other => Self::new(ffi::SQLITE_ERROR, other),
         }
     }
+}
+
+/// Why a call of a [`Database`] has failed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The statement has failed, and its transaction has changed nothing.
+    #[error(transparent)]
+    Sql(#[from] SqlError),
+    /// The cluster has not responded. The error says whether the transaction may have been applied.
+    #[error(transparent)]
+    Cluster(#[from] crate::Error),
+    /// A row does not fit the type that it was to be [decoded](Rows::decode) to.
+    #[error("{0}")]
+    Decode(String),
 }

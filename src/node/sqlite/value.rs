@@ -7,6 +7,9 @@ use serde::de::value::{Error, SeqDeserializer};
 use serde::de::{Deserializer, IntoDeserializer, Visitor};
 use serde::{Deserialize, Serialize};
 
+/// The most bytes of a value or a row.
+pub(super) const MAX_VALUE_BYTES: usize = 16 << 20;
+
 /// A value of one of SQLite's five storage classes.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]

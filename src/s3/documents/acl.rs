@@ -5,7 +5,8 @@ use jangada_files::BucketChange;
 
 use crate::codes::{S3Result, s3_error};
 use crate::gate::Head;
-use crate::response::{OWNER, Response, document, write_owner};
+use crate::gate::admission::OWNER;
+use crate::response::{Response, document, write_owner};
 use crate::xml::Node;
 
 const EVERYBODY: &str = "http://acs.amazonaws.com/groups/global/AllUsers";

@@ -2,22 +2,20 @@
 //! have a policy and its signature. Once both are verified, the fields become the headers of an
 //! ordinary `PutObject`, and only then is the file read.
 
-mod parser;
 mod policy;
 
 use http02::{HeaderMap, HeaderName, StatusCode};
 use jangada_files::internal::MAX_TAGS;
 
-use self::parser::Fields;
-pub(crate) use self::parser::FormBody;
 pub(crate) use self::policy::Policy;
 use crate::codes::{S3Result, s3_error};
 use crate::documents::tagging;
+use crate::gate::signature::verify_policy;
 use crate::gate::{Head, split_credential};
 use crate::host::RequestBody;
 use crate::operations::is_stored;
+use crate::payload::form_body::{Fields, FormBody};
 use crate::response::{Response, WithHeader, empty, of_xml};
-use crate::signature::verify_policy;
 use crate::text::url_encode;
 use crate::xml::Xml;
 
@@ -32,11 +30,6 @@ const MAX_NAMES: usize = 32;
 
 /// The fields of a form.
 pub(crate) struct Form(Fields);
-
-pub(crate) fn is_form(head: &Head) -> bool {
-    let kind = head.header("content-type").and_then(|kind| kind.split(';').next());
-    kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("multipart/form-data"))
-}
 
 impl Form {
     /// Reads a form up to its file, and puts its key into `head`.

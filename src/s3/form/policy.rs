@@ -8,8 +8,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
 
-use super::parser::Fields;
 use crate::codes::{S3Error, S3Result, s3_error};
+use crate::payload::form_body::Fields;
 use crate::text::{number, parse_date};
 
 /// The fields that a policy cannot cover, because they sign it.

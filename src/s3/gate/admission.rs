@@ -11,7 +11,9 @@ use super::names::{Names, contains};
 use super::{Head, Operation, is_subresource};
 use crate::codes::{S3Error, S3Result, s3_error};
 use crate::error::no_versions;
-use crate::response::OWNER;
+
+/// The owner of every bucket and object.
+pub(crate) const OWNER: &str = "jangada";
 
 /// The headers that any write may have. Either they say how it is sent, or they mean nothing to an
 /// operation that does not read them: clients use one set of headers for all steps of an upload.

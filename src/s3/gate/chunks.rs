@@ -9,8 +9,8 @@ use std::mem;
 use bytes::{Buf, Bytes};
 use ring::digest::{Context, SHA256};
 
+use super::signature::Chain;
 use crate::codes::{S3Error, S3Result, s3_error};
-use crate::signature::Chain;
 
 /// The longest line before a chunk, and the most bytes after the last one.
 const MAX_TEXT: usize = 1024;

@@ -2,12 +2,13 @@
 //! [`Head`], finds the bucket, the key, the operation and the signature, and refuses what is
 //! ambiguous or not supported.
 
-mod admission;
+pub(crate) mod admission;
 mod chunks;
 mod claim;
 mod names;
 mod operation;
 mod setting;
+pub(crate) mod signature;
 
 use std::collections::BTreeMap;
 

@@ -67,7 +67,7 @@ impl Operation {
             ("PUT", "versioning") => Self::PutBucketVersioning,
             ("PUT", "acl") => Self::PutBucketAcl,
             ("PUT", _) if is_setting() => Self::PutBucketSetting,
-            ("POST", "") if crate::form::is_form(head) => Self::PostObject,
+            ("POST", "") if is_form(head) => Self::PostObject,
             ("POST", "delete") => Self::DeleteObjects,
             ("DELETE", "") => Self::DeleteBucket,
             ("DELETE", _) if is_setting() => Self::DeleteBucketSetting,
@@ -118,4 +118,9 @@ impl Operation {
     pub(crate) fn name(self) -> &'static str {
         OPERATIONS[self as usize]
     }
+}
+
+pub(crate) fn is_form(head: &Head) -> bool {
+    let kind = head.header("content-type").and_then(|kind| kind.split(';').next());
+    kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("multipart/form-data"))
 }

@@ -14,8 +14,8 @@ use jangada_museum::internal::is_on;
 
 use super::conditions::Conditions;
 use super::get::{checksum_of, unsatisfiable};
+use super::idempotency::{Change, unexpected};
 use super::multipart::{Plan, part_number};
-use super::once::{Change, unexpected};
 use super::{Call, attributes, file_name, seconds};
 use crate::checksum::{Algorithm, Checksum, Hasher, Kind};
 use crate::codes::{S3Result, s3_error};

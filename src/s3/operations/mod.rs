@@ -3,17 +3,17 @@
 
 mod attributes;
 mod bucket;
+mod cache;
 mod conditions;
 mod copy;
 mod delete;
 mod download;
 mod get;
+mod idempotency;
 mod list;
 mod multipart;
 mod object_settings;
-mod once;
 mod put;
-mod remembered;
 mod settings;
 
 use std::time::Duration;
@@ -24,13 +24,13 @@ use jangada_files::internal::Author;
 use jangada_files::{Access, AccessKey, FileName, NameError, Timestamp, Via};
 
 pub(crate) use self::attributes::is_stored;
-pub(crate) use self::remembered::Remembered;
 use crate::codes::{S3ErrorCode, S3Result, s3_error};
 use crate::error::{not_implemented, overloaded};
 use crate::gate::{Head, Operation};
 use crate::host::{Direction, Host, MAX_RESERVATION, Reservation};
 use crate::payload::{Payload, Wire};
 use crate::response::Response;
+pub(crate) use cache::Remembered;
 
 /// The largest XML body, in bytes. That of 10,000 parts with their checksums has half as many.
 const MAX_XML: usize = 4 << 20;

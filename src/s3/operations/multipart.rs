@@ -11,7 +11,7 @@ use jangada_files::{
 use uuid::Uuid;
 
 use super::conditions::{Conditions, unquoted};
-use super::once::{Change, Received, answer, unexpected};
+use super::idempotency::{Change, Received, answer, unexpected};
 use super::{Call, attributes, seconds};
 use crate::checksum::{Algorithm, Checksum, Kind, md5};
 use crate::codes::{S3ErrorCode, S3Result, s3_error};

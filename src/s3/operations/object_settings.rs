@@ -5,7 +5,7 @@ use jangada_files::internal::MAX_TAGS;
 use jangada_files::{Access, Attributes, Command, Tags};
 
 use super::Call;
-use super::once::Change;
+use super::idempotency::Change;
 use crate::codes::{S3Result, s3_error};
 use crate::documents::{acl, tagging};
 use crate::error::OrS3;

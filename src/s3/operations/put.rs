@@ -5,9 +5,9 @@ use jangada_engine::internal::{ClientBucketsExt, ClientExt, ClientStagedExt};
 use jangada_engine::{Client, ClientError, Staged};
 use jangada_files::{Access, Answer, Attributes, Command, Refusal, Test};
 
+use super::cache::PATIENCE;
 use super::conditions::Conditions;
-use super::once::{Outcome, Received, unexpected};
-use super::remembered::PATIENCE;
+use super::idempotency::{Outcome, Received, unexpected};
 use super::{Call, attributes};
 use crate::checksum::{Checksum, Kind};
 use crate::codes::{S3Result, s3_error};

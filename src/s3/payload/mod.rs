@@ -1,8 +1,10 @@
 //! Reads the content of a request, and verifies its length, hashes and checksums. The stream ends
 //! without an error only if all of them match, so corrupted content is never committed.
 
+pub(crate) mod form_body;
 mod wire;
 
+use std::future::poll_fn;
 use std::{io, mem};
 
 use base64::Engine;
@@ -13,12 +15,13 @@ use jangada_engine::Source;
 use jangada_files::CHUNK_BYTES;
 
 use wire::Encoding;
-pub(crate) use wire::{Wire, receive};
+pub(crate) use wire::Wire;
 
 use crate::checksum::{Algorithm, Checksum, Digests, Hasher};
 use crate::codes::{S3Error, S3Result, s3_error};
 use crate::error::{custom, failed};
 use crate::gate::{Head, Operation};
+use crate::host::RequestBody;
 
 /// About the most memory that an upload takes: 4 MiB of chunks in flight, and the one being read.
 const UPLOAD_MEMORY: u64 = 20 * CHUNK_BYTES as u64;
@@ -211,4 +214,17 @@ fn missing(header: &str) -> S3Error {
 
 fn wrong_length(announced: u64) -> S3Error {
     s3_error!(IncompleteBody, "the body does not have the {announced} bytes that were announced")
+}
+
+/// Returns the next piece of a body, and drops the body at its end.
+pub(crate) async fn receive(body: &mut Option<RequestBody>) -> S3Result<Option<Bytes>> {
+    let Some(pieces) = body else { return Ok(None) };
+    let piece = poll_fn(|context| pieces.as_mut().poll_next(context)).await;
+    if piece.is_none() {
+        *body = None;
+    }
+    piece.transpose().map_err(|error| match error.kind() {
+        io::ErrorKind::TimedOut => s3_error!(RequestTimeout, "{error}"),
+        _ => s3_error!(IncompleteBody, "{error}"),
+    })
 }

@@ -1,16 +1,14 @@
 //! Extracts the content from the body of a request, which is either plain or framed in chunks, as
 //! the header `x-amz-content-sha256` says.
 
-use std::future::poll_fn;
-use std::io;
-
 use bytes::Bytes;
 
+use super::form_body::FormBody;
+use super::receive;
 use crate::codes::{S3Result, s3_error};
-use crate::form::FormBody;
+use crate::gate::signature::Chain;
 use crate::gate::{Chunks, Head};
 use crate::host::RequestBody;
-use crate::signature::Chain;
 use crate::text::unhex;
 
 /// How a body is protected and framed, as `x-amz-content-sha256` says.
@@ -81,17 +79,4 @@ impl Wire {
             _ => Ok(None),
         }
     }
-}
-
-/// Returns the next piece of a body, and drops the body at its end.
-pub(crate) async fn receive(body: &mut Option<RequestBody>) -> S3Result<Option<Bytes>> {
-    let Some(pieces) = body else { return Ok(None) };
-    let piece = poll_fn(|context| pieces.as_mut().poll_next(context)).await;
-    if piece.is_none() {
-        *body = None;
-    }
-    piece.transpose().map_err(|error| match error.kind() {
-        io::ErrorKind::TimedOut => s3_error!(RequestTimeout, "{error}"),
-        _ => s3_error!(IncompleteBody, "{error}"),
-    })
 }

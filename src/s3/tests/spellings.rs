@@ -73,7 +73,7 @@ fn the_signatures_in_amazons_examples_are_valid() {
         let head = crate::gate::Head::parse(parts, &domains).unwrap();
         let claim = crate::gate::Claim::of(&head, now).unwrap();
         let secret = || "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".to_owned();
-        crate::signature::Verifier::default().verify(&head, &claim, secret).is_ok()
+        crate::gate::signature::Verifier::default().verify(&head, &claim, secret).is_ok()
     };
     let authorization = "AWS4-HMAC-SHA256 \
         Credential=EXAMPLE/20130524/us-east-1/s3/aws4_request,\

@@ -16,7 +16,8 @@ use super::volume::LOCK;
 use super::writer::RESERVE;
 use super::{DataDirError, DataPath, ExpectedIdentity, LOG, NEW_LOG, lock_existing, node_files};
 use crate::StorageError;
-use crate::segments::{Identity, Options, SegmentLog};
+use crate::identity::Identity;
+use crate::segments::{Options, SegmentLog};
 
 /// The prefix of logs that were moved aside.
 const DAMAGED: &str = "damaged-";

@@ -51,18 +51,18 @@ use uuid::Uuid;
 
 use super::label::Label;
 use super::salvage::Salvage;
-use super::segments::{Identity, Options, SegmentLog};
+use super::segments::{Options, SegmentLog};
 use super::{DiskUsage, Reserve, Storage, StorageError, TornTail};
+use crate::identity::Identity;
 use disk::FileDisk;
-use identity_file::{Founders, Levels};
-use machine::DirectoryLabel;
-use presence::Presence;
-
 pub use error::DataDirError;
 pub use identity_file::NEWEST_FORMAT;
+use identity_file::{Founders, Levels};
 pub use inspect::{Inspection, inspect};
+use machine::DirectoryLabel;
 pub use metrics::DiskMetrics;
 pub use path::{DataPath, DiskJob, Simulator};
+use presence::Presence;
 pub use volume::{Access, DirectoryLock, Metadata, Volume, VolumeFile};
 
 /// The directory of the log.

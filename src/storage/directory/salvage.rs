@@ -12,8 +12,9 @@ use super::disk::{InlineDisk, ReadOnlyDisk};
 use super::identity_file::{self, Founders, Levels};
 use super::reader::Reader;
 use super::{DataDirError, DataPath, ExpectedIdentity, LOG, NEW_LOG, lock_existing, node_files};
+use crate::identity::Identity;
 use crate::salvage::{Salvage, SalvageError, copy_to_new_cluster, flush_log, salvaged_state};
-use crate::segments::{Identity, SegmentLog};
+use crate::segments::SegmentLog;
 use crate::{Storage, StorageError};
 
 impl DataPath {

@@ -37,33 +37,27 @@ mod batches;
 mod compaction;
 mod disk_full;
 mod extents;
-#[cfg(any(test, feature = "fuzzing"))]
-mod fuzzing;
+mod free_space;
 mod packs;
 mod payload;
 mod payload_index;
-mod record;
+pub(crate) mod record;
 mod recovery;
-mod room;
-mod summary;
+pub(crate) mod summary;
 #[cfg(test)]
 mod tests;
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
-use std::fmt;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use uuid::Uuid;
 
 use compaction::Segments;
 use disk_full::Purpose;
 use extents::Extents;
-#[cfg(any(test, feature = "fuzzing"))]
-pub use fuzzing::log_recovery;
 use packs::Packs;
 pub(super) use packs::single_copy_chunks;
 use payload::SnapshotRecord;
@@ -87,12 +81,13 @@ use super::disk::{Change, Disk, Outcome};
 use super::internal::read_in_batches;
 use super::label::Label;
 use super::memory_log::MemoryLog;
-use super::server_disk::DiskUsage;
 use super::snapshots::Snapshots;
 use super::{
     ChunkReader, ChunkWrite, Durable, FileId, Recovered, Reserve, Snapshot, Storage, StorageError,
     TornTail, WriteId,
 };
+use crate::disk::DiskUsage;
+use crate::identity::Identity;
 
 /// How long the log has to be idle before the sync mark is written.
 const MARK_DELAY: Duration = Duration::from_millis(50);
@@ -104,15 +99,6 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Entries of more bytes than this are divided among two segments if they do not fit into one, so
 /// that no more than this, or one entry, stays unused at its end.
 const MAX_UNUSED_BYTES: usize = 256 << 10;
-
-/// The owner of a log. A log is only ever opened with the identity that it was formatted with.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Identity {
-    /// The cluster, the same for all its servers.
-    pub cluster: Uuid,
-    /// The server.
-    pub server: ServerId,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Options {
@@ -237,12 +223,6 @@ impl Default for Options {
             list_length: 3,
             salt: 0,
         }
-    }
-}
-
-impl fmt::Display for Identity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of cluster {}", self.server, self.cluster)
     }
 }
 

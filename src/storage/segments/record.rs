@@ -42,8 +42,8 @@ use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_raft::{Index, Position, ServerId, Term};
 
-use super::Identity;
 use crate::FileId;
+use crate::identity::Identity;
 
 /// The bytes of a record before its payload.
 pub(super) const HEAD: usize = 24;
@@ -53,7 +53,7 @@ pub(super) const FORMAT: u32 = 1;
 /// The size of a header's payload: magic, format, salt, cluster, server, file, size, and where the
 /// log begins: file, sequence number, term, index.
 const HEADER_PAYLOAD: usize = 8 + 8 + 16 + 8 + 8 + 8 + 8 + 8 + 16;
-pub(super) const HEADER_BYTES: usize = HEAD + HEADER_PAYLOAD;
+pub(crate) const HEADER_BYTES: usize = HEAD + HEADER_PAYLOAD;
 /// The size of a link, whose payload is the number of a file.
 pub(super) const LINK_BYTES: usize = HEAD + 8;
 
@@ -82,7 +82,7 @@ pub(crate) enum RecordKind {
 
 /// The initial value of checksums, which depends on the owner and the file of the records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct CrcSeed {
+pub(crate) struct CrcSeed {
     crc: u32,
     /// The offset in the file at which the bytes begin that are read.
     start: u64,
@@ -140,7 +140,7 @@ pub(super) enum ParsedHeader {
 
 impl CrcSeed {
     /// Returns the seed for the records of a file, except for the header.
-    pub(super) fn new(identity: &Identity, file: FileId) -> Self {
+    pub(crate) fn new(identity: &Identity, file: FileId) -> Self {
         let mut crc = Hasher::new();
         crc.update(identity.cluster.as_bytes());
         crc.update(&identity.server.0.to_le_bytes());
@@ -205,7 +205,7 @@ pub(super) fn size(length: usize) -> usize {
 }
 
 /// Appends a record to `out`. Its offset in the file will be `at`.
-pub(super) fn write(
+pub(crate) fn write(
     out: &mut Vec<u8>,
     crc_seed: CrcSeed,
     at: u64,
@@ -311,7 +311,7 @@ impl Header {
 
 impl Record {
     /// Returns the record at `at`, if there is a valid one.
-    pub(super) fn read(file: &[u8], at: usize, crc_seed: CrcSeed) -> Option<Self> {
+    pub(crate) fn read(file: &[u8], at: usize, crc_seed: CrcSeed) -> Option<Self> {
         let (record, crc) = Self::parse_unverified(file, at)?;
         if is_on(Bug::ChecksNoSums) {
             return Some(record);

@@ -6,12 +6,13 @@ use std::ops::RangeInclusive;
 
 use jangada_raft::{Entries, Index, Payload, Position, Term};
 
+use super::Options;
 use super::packs::Packs;
 use super::payload::{SnapshotRecord, Vote, decode_entries};
 use super::record::{FORMAT, Record, RecordKind};
 use super::recovery::{DamagedLog, Hole, LogFiles, Step, recover};
-use super::{Identity, Options};
 use crate::disk::DiskFiles;
+use crate::identity::Identity;
 use crate::lists::is_list;
 use crate::{FileId, Snapshot, StorageError, TornTail};
 

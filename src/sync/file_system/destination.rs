@@ -11,12 +11,11 @@ use jangada_files::Timestamp;
 use rustix::fs::{AtFlags, CWD, futimens, linkat};
 use tempfile::TempPath;
 
-use super::real::{MODE_BITS, timestamps};
+use super::attributes::{MODE_BITS, TimeAndMode, timestamps};
 use super::{Metadata, NewFile};
-use crate::attributes::TimeAndMode;
 
 /// The temporary names of downloads begin with this.
-pub(super) const TEMPORARY_PREFIX: &str = ".jangada-";
+pub(crate) const TEMPORARY_PREFIX: &str = ".jangada-";
 /// The folder with a link to each open file of this process.
 const OPEN_FILES: &str = "/dev/fd";
 /// The flag of `open` that creates a file without a name.

@@ -1,8 +1,8 @@
 //! Defines the local file system operations that a transfer needs. Commands use the real file
 //! system, and the simulation uses an in-memory one.
 
-mod destination;
-pub(crate) mod extract;
+pub(crate) mod attributes;
+pub(crate) mod destination;
 mod real;
 
 use std::ffi::OsString;

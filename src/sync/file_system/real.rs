@@ -9,18 +9,15 @@ use std::path::{Path, PathBuf};
 
 use jangada_client::{Content, Error};
 use jangada_files::Timestamp;
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, utimensat};
+use rustix::fs::{AtFlags, CWD, utimensat};
 use rustix::process::geteuid;
 
+use super::attributes::{MODE_BITS, NANOS, timestamps};
 use super::destination::{Destination, TEMPORARY_PREFIX, folder_of};
 use super::{Child, FileSystem, Kind, Metadata, NewFile};
 
 /// The file system of this machine.
 pub struct RealFileSystem;
-
-/// The bits of an `st_mode` that do not tell its type.
-pub(super) const MODE_BITS: u32 = 0o7777;
-const NANOS: i64 = 1_000_000_000;
 
 impl FileSystem for RealFileSystem {
     fn user(&self) -> u32 {
@@ -129,14 +126,6 @@ impl From<fs::Metadata> for Metadata {
             group: found.gid(),
         }
     }
-}
-
-/// The argument that sets the modification time of a file, and keeps its access time.
-pub(super) fn timestamps(modified: Timestamp) -> Timestamps {
-    let nanos = modified.nanos();
-    let (tv_sec, tv_nsec) = (nanos.div_euclid(NANOS), nanos.rem_euclid(NANOS) as _);
-    let last_access = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
-    Timestamps { last_access, last_modification: Timespec { tv_sec, tv_nsec } }
 }
 
 fn temporary_name() -> tempfile::Builder<'static, 'static> {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use jangada_client::Error;
 
 use super::{Route, Run, Step};
-use crate::attributes::TimeAndMode;
+use crate::file_system::attributes::TimeAndMode;
 use crate::local::LocalFolder;
 use crate::plan::{Compare, Difference};
 use crate::reporter::Action;

@@ -6,8 +6,8 @@ use std::io;
 use jangada_client::Error;
 
 use super::{Route, Run, Step};
-use crate::attributes::TimeAndMode;
 use crate::file_system::Kind;
+use crate::file_system::attributes::TimeAndMode;
 use crate::local::LocalFolder;
 use crate::plan::{self, Difference, Obstacle};
 use crate::reporter::Action;

@@ -21,8 +21,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use self::choice::{Choice, Source};
-use super::backup::{files, progress_on};
+use super::backup::progress_on;
 use super::failure::{FAILED, NOT_FOUND};
+use super::screen::files;
 use super::{ClientCommand, Failure, Fenced, Screen, WithOptions, print_error};
 
 #[derive(Subcommand)]

@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 
 use self::machine::Input;
 use super::options::ConsistencyArguments;
+use super::screen::files;
 use super::transfer::{is_standard_output, is_stream};
 use super::{ClientCommand, Failure, Screen, buckets, print_error};
 use crate::cli::bootstrap::file;
@@ -400,9 +401,4 @@ pub(super) fn progress_on(bar: &ProgressBar) -> impl Fn(usize, usize) {
         bar.set_length(of as u64);
         bar.set_position(done as u64);
     }
-}
-
-/// Formats a number of files, as in `1 file` or `2 files`.
-pub(super) fn files(count: usize) -> String {
-    format!("{count} file{}", if count == 1 { "" } else { "s" })
 }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::super::buckets::describe_settings;
 use super::super::failure::{FAILED, UNAVAILABLE, code_of};
 use super::super::{Failure, Screen, print_error};
-use super::files;
+use crate::cli::remote::screen::files;
 
 /// How many names a message has. JSON has all of them.
 const EXAMPLES: usize = 3;

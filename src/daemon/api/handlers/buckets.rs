@@ -8,7 +8,7 @@ use jangada_files::{Answer, BucketSettings, Command, Condition, FeatureLevel, Fi
 use jangada_host::internal::{Body, Call, Code, Problem, Token, json, parse_json, query};
 use serde::Deserialize;
 
-use super::writes::{Sender, unexpected};
+use super::sender::{Sender, unexpected};
 use crate::api::FileApi;
 use crate::api::headers::fence;
 use crate::api::headers::prefer::with_wait;

@@ -11,7 +11,7 @@ use jangada_files::{Access, Command};
 use jangada_host::internal::{AuthContext, Code, Problem, json, parse_json};
 use uuid::Uuid;
 
-use super::writes::Sender;
+use super::sender::Sender;
 use crate::api::FileApi;
 use crate::api::answers::refuse_or_replay;
 use crate::s3::S3Port;

@@ -10,7 +10,7 @@ use jangada_files::{Answer, ByteSize, CHUNK_BYTES, Command, FeatureLevel, Query,
 use jangada_host::internal::{AuthContext, Code, Problem, json, parse_json};
 use jangada_raft::Refusal::DiskFull;
 
-use super::writes::{Sender, unexpected};
+use super::sender::{Sender, unexpected};
 use crate::api::FileApi;
 use crate::api::headers::prefer::with_wait;
 

@@ -24,13 +24,14 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use uuid::Uuid;
 
-use super::writes::{By, Sender, file_reference, unexpected};
+use super::sender::{Sender, unexpected};
+use super::writes::{By, file_reference};
 use crate::api::FileApi;
 use crate::api::answers::to_refusal;
 use crate::api::headers::fence;
 use crate::api::headers::prefer::with_wait;
+use crate::api::watch::feed::subscription::Subscription;
 use crate::api::watch::freshness::NOTHING;
-use crate::api::watch::subscription::Subscription;
 
 /// A request for a lock.
 ///

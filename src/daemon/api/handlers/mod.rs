@@ -8,6 +8,7 @@ pub(crate) mod limits;
 pub(crate) mod locks;
 mod overview;
 pub(crate) mod reads;
+mod sender;
 mod tokens;
 pub(crate) mod uploads;
 pub(crate) mod writes;

@@ -9,7 +9,7 @@ use jangada_files::{Answer, Excerpt, Query};
 use jangada_host::internal::{AuthContext, Problem, Role, Token, json, query};
 use serde::Deserialize;
 
-use super::writes::unexpected;
+use super::sender::unexpected;
 use crate::api::FileApi;
 use crate::api::headers::prefer::with_wait;
 

@@ -31,7 +31,8 @@ use jangada_museum::internal::is_on;
 use serde::{Deserialize, Serialize};
 
 use super::locks::query_with_locks;
-use super::writes::{By, INDEX, file_reference, insert_version_headers, unexpected};
+use super::sender::unexpected;
+use super::writes::{By, INDEX, file_reference, insert_version_headers};
 use crate::api::FileApi;
 use crate::api::download::{PagedBody, in_blocks};
 use crate::api::headers::attributes;

@@ -9,7 +9,7 @@ use jangada_host::internal::{
     AuthContext, Call, Code, Problem, Token, TokensExt, json, parse_json,
 };
 
-use super::writes::unexpected;
+use super::sender::unexpected;
 use crate::api::FileApi;
 
 impl FileApi {

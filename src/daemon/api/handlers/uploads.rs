@@ -19,7 +19,8 @@ use uuid::Uuid;
 
 use super::limits::Growth;
 use super::reads::page_size;
-use super::writes::{By, ChangeHeaders, Fenced, Sender, file_reference, unexpected, written};
+use super::sender::{Sender, unexpected};
+use super::writes::{By, ChangeHeaders, Fenced, file_reference, written};
 use crate::api::FileApi;
 use crate::api::answers::{or_earlier_refusal, refuse_content_or_replay};
 use crate::api::headers::prefer::with_wait;

@@ -16,7 +16,7 @@ use jangada_engine::internal::{ClientExt, ClientStagedExt};
 use jangada_engine::{Client, ClientResponse};
 use jangada_files::{
     Answer, Attributes, CHUNK_BYTES, Command, Deletion, FeatureLevel, FileName, IdempotencyKey,
-    LockToken, MAX_BATCH, MAX_DELETIONS, Removal, Test,
+    MAX_BATCH, MAX_DELETIONS, Removal, Test,
 };
 use jangada_host::internal::{
     AuthContext, Body, Code, MemoryPermits, Problem, Token, attributed, checked_name, json,
@@ -28,9 +28,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::limits::Growth;
+use super::sender::{Sender, unexpected};
 use crate::api::FileApi;
 use crate::api::answers::{or_earlier_refusal, refuse_content_or_replay, refuse_or_replay};
-use crate::api::headers::idempotency::RequestId;
 use crate::api::headers::preconditions::Preconditions;
 use crate::api::headers::prefer::with_wait;
 use crate::api::headers::{attributes, fence};
@@ -67,15 +67,6 @@ struct ContentChange {
 pub(crate) struct ChangeHeaders {
     pub(crate) conditions: Preconditions,
     pub(crate) sender: Sender,
-}
-
-/// Who makes a change.
-#[derive(Clone, Copy)]
-pub(crate) struct Sender {
-    /// The identity that the header `Idempotency-Key` gives the request, if it has one.
-    pub(crate) request_id: Option<RequestId>,
-    /// The lock that it must hold.
-    fence: Option<LockToken>,
 }
 
 /// The revision of a file, as in its ETag.
@@ -170,25 +161,6 @@ impl FileApi {
             conditions.if_unmodified_since = None;
         }
         Ok(ChangeHeaders { conditions, sender })
-    }
-}
-
-impl Sender {
-    pub(crate) fn of(
-        request: &HttpRequest,
-        auth: &AuthContext,
-        fence: Option<LockToken>,
-    ) -> Result<Self, Problem> {
-        let request_id = RequestId::from_headers(request.headers(), auth.owner())?;
-        Ok(Self { request_id: request_id.map(|it| it.fenced_by(fence)), fence })
-    }
-
-    /// Wraps a command so that it is applied only if the lock is held at that time.
-    pub(crate) fn guard(self, command: Command) -> Command {
-        match self.fence {
-            Some(token) => command.if_lock(token),
-            None => command,
-        }
     }
 }
 
@@ -682,9 +654,4 @@ pub(crate) fn insert_version_headers(
     response.insert_header((ETAG, etag(version)));
     response.insert_header((HeaderName::from_static(REVISION), HeaderValue::from(version.1)));
     response.insert_header((HeaderName::from_static(INDEX), HeaderValue::from(index)));
-}
-
-/// Returns the problem for an answer of the cluster that does not match the query or command.
-pub(crate) fn unexpected() -> Problem {
-    Problem::new(Code::Internal, "the cluster returned an unexpected response")
 }

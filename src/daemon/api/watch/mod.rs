@@ -13,7 +13,6 @@
 pub(super) mod feed;
 pub(super) mod freshness;
 mod start;
-pub(super) mod subscription;
 
 use std::convert::Infallible;
 use std::fmt::Write;

@@ -19,8 +19,8 @@ use jangada_museum::internal::is_on;
 use uuid::Uuid;
 
 use self::joining::Joining;
+use super::execute::put::written;
 use super::execute::{Entry, Files, extended_name};
-use super::put::written;
 use crate::content::Content;
 use crate::protocol::attributes::{Attributes, check_text};
 use crate::protocol::command::Command;

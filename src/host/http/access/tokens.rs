@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
 use easy_ext::ext;
@@ -16,7 +17,7 @@ use ring::digest::{SHA256, digest};
 use tokio::sync::Semaphore;
 use tokio::time::{Duration, Instant};
 
-use crate::http::worker::shared::MEMORY_UNIT;
+use crate::http::message::response::MEMORY_UNIT;
 
 /// What a token allows. `Read` includes `Metrics`; otherwise no role includes another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -11,8 +11,14 @@ use actix_web::{HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
 use jangada_files::CHUNK_BYTES;
 use serde::Serialize;
+use tokio::sync::OwnedSemaphorePermit;
 
-use crate::http::worker::shared::MemoryPermits;
+/// Memory for a body: from the total, from the share of requests or responses, and from that of its
+/// token.
+pub type MemoryPermits = (OwnedSemaphorePermit, OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
+
+/// The bytes that one permit for memory stands for.
+pub(crate) const MEMORY_UNIT: usize = 1024;
 
 /// The most bytes of a content that a download fetches together with its metadata.
 pub(crate) const PAGE_BYTES: u64 = CHUNK_BYTES as u64;

@@ -16,12 +16,12 @@ use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::http::admin::{HealthResult, Leader};
+use crate::http::admin::HealthResult;
 use crate::http::message::body::Body;
 use crate::http::message::prefer::preferred_wait;
 use crate::http::message::query::{self, parse_json};
 use crate::http::message::response::json;
-use crate::http::problem::{Code, Problem};
+use crate::http::problem::{Code, Leader, Problem};
 use crate::http::worker::Worker;
 use crate::http::worker::audit::ReadBody;
 

@@ -5,8 +5,7 @@ use actix_web::HttpRequest;
 use actix_web::http::header::ORIGIN;
 
 use super::Worker;
-use crate::http::admin::Leader;
-use crate::http::problem::{Code, Problem};
+use crate::http::problem::{Code, Leader, Problem};
 
 impl Worker {
     /// Redirects the client to the leader if it asked for that (`redirect`) and this server does

@@ -15,7 +15,7 @@ use crate::config::limits::Limits;
 use crate::http::access::tokens::{MAX_BODY_MEMORY, MAX_WATCHES, RateLimiter, Token};
 use crate::http::admin::Admin;
 use crate::http::config::HttpConfig;
-use crate::http::message::response::{BufferedBody, PAGE_BYTES};
+use crate::http::message::response::{BufferedBody, MEMORY_UNIT, MemoryPermits, PAGE_BYTES};
 use crate::http::metrics::HttpMetrics;
 use crate::http::problem::{Code, Problem};
 
@@ -46,10 +46,6 @@ pub struct Shared {
     response_memory: Arc<Semaphore>,
 }
 
-/// Memory for a body: from the total, from the share of requests or responses, and from that of its
-/// token.
-pub type MemoryPermits = (OwnedSemaphorePermit, OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
-
 /// Counts a watch towards the total, and towards those of its token.
 pub type WatchPermits = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
@@ -62,8 +58,6 @@ pub enum Wait {
     Change,
 }
 
-/// The bytes that one permit for memory stands for.
-pub(crate) const MEMORY_UNIT: usize = 1024;
 /// Responses up to this size are not counted: actix-web has as large a buffer per connection.
 const UNCOUNTED: usize = 32 * 1024;
 /// With more requests in flight than this, each fetches only [`UNCOUNTED`] bytes at first.

@@ -3,8 +3,8 @@
 
 use super::*;
 use crate::history::HistoryExt;
-use crate::lock_calls::LockOutcome::{LockLost, Other, Token};
-use crate::lock_calls::{LockAnswer, LockCall, LockOperation, LockOutcome};
+use crate::history::lock_calls::LockOutcome::{LockLost, Other, Token};
+use crate::history::lock_calls::{LockAnswer, LockCall, LockOperation, LockOutcome};
 
 const DONE: LockOutcome = Other(Outcome::Done);
 const BUSY: LockOutcome = Other(Outcome::NameExists);

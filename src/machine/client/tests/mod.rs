@@ -23,7 +23,7 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Change, ChangeKind, Watch};
-use crate::recipe::Recipe;
+use crate::machine::recipe::Recipe;
 use crate::value::{decode, encode};
 use crate::{AnyMachine, Client, Context, DiskMachine, DiskResult, Error, Machine, OnDisk, wire};
 

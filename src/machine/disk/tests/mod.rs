@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::open::Opener;
-use super::{DiskMachine, DiskResult, OnDisk};
+use crate::machine::disk::{DiskMachine, DiskResult, OnDisk};
 use crate::tests::formats::assert_golden;
 use crate::value::{decode, encode};
 use crate::wire::{self, Item, Outcome};
@@ -152,7 +152,7 @@ async fn work_of(server: &Proposer) -> Work {
 const CLUSTER: Uuid = Uuid::from_u128(7);
 
 fn open(directory: &Path) -> Box<dyn OpenMachine> {
-    Opener::<Journal>(crate::recipe::Recipe::default()).open(directory, CLUSTER).unwrap()
+    Opener::<Journal>(crate::machine::recipe::Recipe::default()).open(directory, CLUSTER).unwrap()
 }
 
 /// Opens a new journal, and commits these lines, from entry 2 on.
@@ -198,7 +198,7 @@ fn machine_that_has_lost_its_files_is_empty() {
 fn state_of_another_cluster_is_refused_and_kept() {
     let directory = tempfile::tempdir().unwrap();
     drop(filled(directory.path(), &["a".to_owned()]));
-    let refusal = Opener::<Journal>(crate::recipe::Recipe::default())
+    let refusal = Opener::<Journal>(crate::machine::recipe::Recipe::default())
         .open(directory.path(), Uuid::nil())
         .err()
         .unwrap();

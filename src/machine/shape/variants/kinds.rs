@@ -8,27 +8,10 @@
 use std::collections::BTreeSet;
 
 use super::number;
-use crate::shape::{Member, Part, Shape, Shapes};
+use crate::shape::{Member, Part, Shape};
 
 /// How many variants a kind has at most. An enum may contain itself.
 const MAX_DEPTH: usize = 4;
-
-impl Shapes {
-    /// Returns the shape of the state machine's commands.
-    pub fn command(&self) -> &Shape {
-        &self.command
-    }
-
-    /// Returns the shape of the state machine's replies.
-    pub fn reply(&self) -> &Shape {
-        &self.reply
-    }
-
-    /// Returns the shape of the state, or of a record if the state machine is on disk.
-    pub fn state(&self) -> &Shape {
-        &self.state
-    }
-}
 
 impl Shape {
     /// Returns all kinds that a value can have.

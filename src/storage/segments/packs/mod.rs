@@ -26,15 +26,14 @@ use std::ops::Range;
 use bytes::Bytes;
 use jangada_raft::ChunkId;
 
-use super::Identity;
 use super::disk_full::SHORT_FILE_PART;
 use super::payload::{CHUNK_NAME, ChunkInLog, encode_chunk, encode_list, list_length};
 use super::payload_index::LogLocation;
 use super::record::{self, CrcSeed, HEAD, Record, RecordKind};
 use crate::disk::{Buffer, Change, DiskError, DiskFiles};
+use crate::identity::Identity;
 use crate::lists::{is_list, listed, matches_id};
 use crate::{ChunkWrite, FileId, Snapshot, StorageError};
-
 use chunks::Chunks;
 use files::{Files, Pack};
 #[cfg(test)]

@@ -14,12 +14,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use jangada_raft::ChunkId;
 
+use super::super::Options;
 use super::super::payload::{CHUNK_NAME, decode_chunk_header, decode_chunk_id, decode_list};
 use super::super::record::{CrcSeed, Record};
 use super::super::recovery::{RecoveredLog, recover};
-use super::super::{Identity, Options};
 use super::{CHUNK_HEAD, Pack, Packs, Place};
 use crate::disk::{DiskError, DiskFiles};
+use crate::identity::Identity;
 use crate::lists::{is_list, listed, matches_id};
 use crate::{FileId, Snapshot, StorageError};
 

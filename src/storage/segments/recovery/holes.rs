@@ -10,7 +10,7 @@ use jangada_raft::Index;
 
 use super::tolerant_reader::TolerantReader;
 use super::{LogEnd, LogFile, LogFiles};
-use crate::segments::Identity;
+use crate::identity::Identity;
 use crate::segments::payload::{SnapshotRecord, VOTE_LENGTH, unverified_entries};
 use crate::segments::record::{self, HEAD, HEADER_BYTES, Record, RecordKind};
 use crate::{DiskFiles, FileId, StorageError, TornTail};

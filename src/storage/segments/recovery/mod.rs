@@ -39,6 +39,7 @@ use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_raft::{Entries, Index, Position, Term};
 
+use super::Options;
 use super::compaction::SegmentFile;
 use super::extents::Extents;
 use super::payload::{ChunkInLog, SnapshotRecord, Vote, decode_entries};
@@ -47,11 +48,10 @@ use super::record::{
     self, Beginning, CrcSeed, HEADER_BYTES, Header, LINK_BYTES, ParsedHeader, PayloadReader,
     Record, RecordKind,
 };
-use super::{Identity, Options};
 use crate::disk::is_zeroed;
+use crate::identity::Identity;
 use crate::memory_log::MemoryLog;
 use crate::{DiskError, DiskFiles, FileId, Snapshot, StorageError, TornTail};
-
 pub(super) use holes::{DamagedLog, Hole, Step};
 
 /// How much is read of a file without a header: a segment of the usual size.

@@ -22,13 +22,14 @@ use jangada_raft::{Entries, Index, Position, Term};
 use super::holes::{Content, DamagedLog, Hole, Step};
 use super::{LogFiles, RecoveredLog, recover};
 use crate::disk::Disk;
+use crate::identity::Identity;
 use crate::memory_log::MemoryLog;
 use crate::segments::compaction::SegmentFile;
 use crate::segments::extents::Extents;
 use crate::segments::payload::{SnapshotRecord, Vote, decode_entries};
 use crate::segments::payload_index::PayloadIndex;
 use crate::segments::record::{Record, RecordKind};
-use crate::segments::{Identity, Options, SegmentLog};
+use crate::segments::{Options, SegmentLog};
 use crate::{DiskFiles, FileId, StorageError};
 
 impl<D: Disk> SegmentLog<D> {

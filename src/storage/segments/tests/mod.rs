@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use jangada_raft::{Configuration, Payload};
+use uuid::Uuid;
 
 use super::*;
 use crate::{DiskError, DiskFiles};

@@ -1,0 +1,36 @@
+//! A [`PackId`] names a pack, and its metadata copy.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Names a pack within its series. No name is used twice.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct PackId {
+    /// The term of the leader that has written it.
+    pub(crate) term: u64,
+    /// A random number of that leader.
+    pub(crate) writer: u32,
+    pub(crate) number: u32,
+}
+
+impl PackId {
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let [term, writer, number] = name.split('-').collect::<Vec<_>>()[..] else { return None };
+        Some(Self {
+            term: term.parse().ok()?,
+            writer: writer.parse().ok()?,
+            number: number.parse().ok()?,
+        })
+    }
+
+    pub(crate) fn name_in(self, series: &str) -> String {
+        format!("packs/{series}/{self}")
+    }
+}
+
+impl fmt::Display for PackId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-{}", self.term, self.writer, self.number)
+    }
+}

@@ -1,0 +1,277 @@
+//! A leader takes over the series of its cluster, and publishes its catalogues.
+
+mod compaction;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use jangada_client::Error;
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+use jangada_raft::Index;
+use tokio::time::Instant;
+
+use super::inventory::Inventory;
+use super::majority::Stopwatch;
+use super::succession::{self, RIVAL};
+use super::{Archiver, unavailable};
+use crate::Result;
+use crate::format::catalogue::Catalogue;
+use crate::format::key::SALT_BYTES;
+use crate::format::pack_id::PackId;
+use crate::format::{COPIES, MAX_OBJECT_BYTES, Version};
+use crate::store::PARALLEL;
+use compaction::Compaction;
+
+/// A series, as the leader of one term has it.
+pub(super) struct Series<'a> {
+    pub(super) archiver: &'a Archiver,
+    pub(super) name: String,
+    /// The next catalogue.
+    pub(super) catalogue: Catalogue,
+    /// Whether that has changes that no confirmed catalogue has.
+    pub(super) is_dirty: bool,
+    /// Whether the series has been [taken over](Self::take_over).
+    pub(super) is_taken_over: bool,
+    /// The last catalogue of this term, with its bytes.
+    pub(super) version: Version,
+    sealed: Option<Bytes>,
+    /// Whether that is known to be stored.
+    is_stored: bool,
+    /// The names and the salts of the first and the last catalogue that this leader has stored.
+    witnesses: Vec<(String, Vec<u8>)>,
+    /// The catalogues that were listed when the last one was confirmed.
+    pub(super) listed: BTreeSet<Version>,
+    pub(super) inventory: Inventory,
+    pub(super) compaction: Compaction,
+    next_pack: PackId,
+    stopwatch: &'a Stopwatch,
+    /// What the stopwatch showed when the series was opened, and the elapsed time of the series then.
+    opened: (Duration, u64),
+    /// Whether a majority had this leader's retention settings when points were last retired.
+    pub(super) is_retention_agreed: bool,
+    /// When the packs were last listed.
+    pub(super) surveyed: Option<Instant>,
+    /// The packs that were missing then, and have not been sent again in full.
+    pub(super) missing: Vec<PackId>,
+    /// The index up to which a program's own machine is known to be archived.
+    pub(super) exported: Option<Index>,
+    /// Whether the machine has been exported in this round.
+    pub(super) has_exported: bool,
+    /// Another series of this cluster, if this one is old enough to do without it.
+    pub(super) obsolete_series: Option<String>,
+    /// Whether this leader must neither write to it nor delete from it any more.
+    pub(super) is_abandoned: bool,
+}
+
+impl<'a> Series<'a> {
+    /// Reads the latest catalogue.
+    pub(super) async fn open(
+        archiver: &'a Archiver,
+        term: u64,
+        stopwatch: &'a Stopwatch,
+    ) -> Result<Self> {
+        let (name, latest) = succession::find(archiver, term, stopwatch.elapsed()).await?;
+        let mut next_pack = PackId { term, writer: (archiver.random)().as_fields().0, number: 0 };
+        if is_on(Bug::PackNamesRepeat) {
+            next_pack = PackId::default();
+        }
+        let machine = archiver.machine.as_ref().map(|it| it.0.clone());
+        let catalogue = Catalogue { machine, ..latest.unwrap_or_default() };
+        let series = Self {
+            archiver,
+            name,
+            stopwatch,
+            opened: (stopwatch.elapsed(), catalogue.elapsed),
+            is_retention_agreed: false,
+            compaction: Compaction::new(catalogue.elapsed),
+            catalogue,
+            is_dirty: true,
+            is_taken_over: false,
+            version: Version { term, sequence: 0 },
+            sealed: None,
+            is_stored: true,
+            witnesses: Vec::new(),
+            listed: BTreeSet::new(),
+            inventory: Inventory::default(),
+            next_pack,
+            surveyed: None,
+            missing: Vec::new(),
+            exported: None,
+            has_exported: false,
+            obsolete_series: None,
+            is_abandoned: false,
+        };
+        series.report_last_point();
+        Ok(series)
+    }
+
+    /// Reads the indexes of the packs that the next point may use.
+    pub(super) async fn take_over(&mut self) -> Result {
+        if self.is_taken_over {
+            return Ok(());
+        }
+        let (archive, name) = (&self.archiver.archive, self.name.clone());
+        let read = async |pack: PackId| (pack, archive.pack_index(&pack.name_in(&name)).await);
+        let usable = self.catalogue.packs_of(self.catalogue.next_number());
+        let mut indexes = stream::iter(usable).map(&read).buffered(PARALLEL);
+        while let Some((pack, index)) = indexes.next().await {
+            match index {
+                Err(Error::Damaged(_)) => self.note_lost(pack),
+                index => self.inventory.add_pack(pack, index?),
+            }
+        }
+        self.is_taken_over = true;
+        Ok(())
+    }
+
+    /// Returns the time by which ages are measured.
+    pub(super) fn elapsed(&self) -> u64 {
+        self.opened.1 + (self.stopwatch.elapsed() - self.opened.0).as_millis() as u64
+    }
+
+    pub(super) fn new_pack_id(&mut self) -> PackId {
+        let id = self.next_pack;
+        self.next_pack.number += 1;
+        id
+    }
+
+    /// Returns for how long this leader has had the series open.
+    pub(super) fn time_open(&self) -> Duration {
+        self.stopwatch.elapsed() - self.opened.0
+    }
+
+    /// Makes sure that the store has the last catalogue, which an idle cluster would not notice.
+    /// Unless the check `is_thorough`, it reads only the salt.
+    pub(super) async fn resume(&mut self, is_thorough: bool) -> Result {
+        let Some(sealed) = self.sealed.clone().filter(|_| self.is_stored) else {
+            return self.publish().await;
+        };
+        let (archive, name) = (&self.archiver.archive, self.version.name_in(&self.name));
+        let length = if is_thorough { sealed.len() + 1 } else { SALT_BYTES };
+        if self.begins_with(&name, length, &sealed[..length.min(sealed.len())]).await? {
+            return Ok(());
+        }
+        let is_corrupted = match archive.catalogue(&name).await {
+            Ok(Some(_)) => return self.abandon(RIVAL),
+            Ok(None) => false,
+            Err(Error::Damaged(_)) => true,
+            Err(error) => return Err(error),
+        };
+        (self.is_stored, self.is_dirty, self.surveyed) = (false, true, None);
+        match self.store().await {
+            // A write-once bucket keeps the corrupted object, and the next catalogue supersedes it.
+            Err(Error::Conflict(_) | Error::InvalidRequest(_)) if is_corrupted => {
+                self.is_stored = true;
+                Ok(())
+            }
+            stored => stored,
+        }
+    }
+
+    /// Whether the first `length` bytes of an object can be read, and are the `expected` ones.
+    async fn begins_with(&self, name: &str, length: usize, expected: &[u8]) -> Result<bool> {
+        match self.archiver.archive.bucket.get(name, 0..length as u64).await {
+            Err(Error::Damaged(_)) => Ok(false),
+            found => Ok(found?.is_some_and(|it| it == expected)),
+        }
+    }
+
+    /// Sends the last catalogue until it is stored. An attempt that has failed may still arrive, so
+    /// its name can be neither skipped nor given to another.
+    async fn store(&mut self) -> Result {
+        let Some(sealed) = self.sealed.clone().filter(|_| !self.is_stored) else { return Ok(()) };
+        if !self.is_same_store().await? {
+            // A successor may have deleted those catalogues.
+            self.archiver.confirm(self.version.term).await?;
+            return self.abandon("the object store has been emptied or replaced");
+        }
+        let (name, salt) = (self.version.name_in(&self.name), sealed[..SALT_BYTES].to_vec());
+        self.archiver.archive.bucket.put(&name, sealed).await?;
+        self.is_stored = true;
+        self.witnesses.truncate(1);
+        self.witnesses.push((name, salt));
+        Ok(())
+    }
+
+    /// Whether the store is still the one that the series was read from. In another, such as a disk
+    /// that was mounted late, this leader's catalogue would replace points that it does not know.
+    async fn is_same_store(&self) -> Result<bool> {
+        for (name, salt) in &self.witnesses {
+            if self.begins_with(name, SALT_BYTES, salt).await? {
+                return Ok(true);
+            }
+        }
+        Ok(self.witnesses.is_empty())
+    }
+
+    /// Stores and confirms the next catalogue, if it differs from the last.
+    pub(super) async fn publish(&mut self) -> Result {
+        if !self.is_dirty {
+            return Ok(());
+        }
+        self.store().await?;
+        self.catalogue.elapsed = self.elapsed();
+        let archive = &self.archiver.archive;
+        for _ in 0..COPIES {
+            let next = Version { sequence: self.version.sequence + 1, ..self.version };
+            let name = next.name_in(&self.name);
+            if self.is_abandoned || archive.has(&name).await? {
+                return self.abandon(RIVAL);
+            }
+            let sealed = archive.seal_catalogue(&name, (self.archiver.random)(), &self.catalogue);
+            if sealed.len() as u64 > MAX_OBJECT_BYTES {
+                return Err(unavailable(
+                    "the archive has too many restore points: shorten `archive-keep`",
+                ));
+            }
+            (self.version, self.sealed, self.is_stored) = (next, Some(sealed), false);
+            self.store().await?;
+        }
+        let listed = archive.bucket.list(&format!("catalogues/{}", self.name)).await?;
+        self.archiver.confirm(self.version.term).await?;
+        self.listed = listed.keys().filter_map(|it| Version::parse(it)).collect();
+        if self.listed.last() > Some(&self.version) {
+            return self.abandon(RIVAL);
+        }
+        self.is_dirty = false;
+        self.report_last_point();
+        Ok(())
+    }
+
+    fn abandon(&mut self, why: &str) -> Result {
+        log::warn!("reopening the archive, because {why}");
+        self.is_abandoned = true;
+        Err(unavailable(why))
+    }
+
+    fn report_last_point(&self) {
+        let last = self.catalogue.points.last().map(|it| it.describe(&self.name));
+        self.archiver.progress.report(|status| status.last_point = last);
+    }
+
+    /// Keeps later points from using a pack.
+    pub(super) fn close(&mut self, pack: PackId) {
+        let next = self.catalogue.next_number();
+        self.catalogue.packs.entry(pack).and_modify(|life| _ = life.end.get_or_insert(next));
+        self.is_dirty = true;
+        if is_on(Bug::ReusesDyingPack) {
+            return;
+        }
+        self.inventory.remove_pack(pack);
+    }
+
+    /// Has the next point send again what the store has lost. The inventory must have no
+    /// references.
+    pub(super) fn note_lost(&mut self, pack: PackId) {
+        let name = pack.name_in(&self.name);
+        log::warn!(
+            "{name} is missing from the archive; uploading again the chunks that the cluster \
+             still has"
+        );
+        (self.catalogue.checksum, self.exported) = (None, None);
+        self.close(pack);
+    }
+}

@@ -1,0 +1,227 @@
+//! Reads the response to one attempt at a request. A proxy or a login page may respond in place of
+//! a server, so the type, the size and the transfer rate of the body are checked before anybody
+//! trusts it.
+
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http::{Response, StatusCode};
+use tokio::time::{Instant, timeout_at};
+
+use super::Media;
+use crate::api::blocks;
+use crate::endpoint::Endpoint;
+use crate::error::{Error, Refusal};
+use crate::transport::connection::ResponseBody;
+
+/// A response. Callers get only successful ones.
+pub(crate) struct Answer {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) status: StatusCode,
+    /// The hash of the body that was sent.
+    pub(crate) sent: blake3::Hash,
+    silence: Duration,
+    /// Since when the caller has waited for the next bytes of the body.
+    waiting_since: Option<Instant>,
+    /// Why the body broke off behind the bytes that were returned last.
+    broken: Option<String>,
+    /// Its body, unless the caller reads it.
+    body: BytesMut,
+    response: Response<ResponseBody>,
+}
+
+/// The largest response body that is not a content, in bytes.
+const MAX_ANSWER: usize = 8 << 20;
+/// The lowest rate at which such a body may arrive, in bytes per second. Otherwise a byte now and
+/// then could keep the client waiting for weeks.
+const MIN_RATE: u64 = 1024;
+
+impl Answer {
+    pub(super) fn new(
+        endpoint: Endpoint,
+        response: Response<ResponseBody>,
+        sent: blake3::Hash,
+        silence: Duration,
+    ) -> Self {
+        let (status, body) = (response.status(), BytesMut::new());
+        Self { endpoint, status, sent, silence, waiting_since: None, broken: None, body, response }
+    }
+
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+        self.response.headers().get(name)?.to_str().ok()
+    }
+
+    pub(crate) fn number(&self, name: &str) -> Option<u64> {
+        self.header(name)?.parse().ok()
+    }
+
+    /// The error for a response that no jangada server would send.
+    pub(crate) fn invalid(&self, reason: impl Into<String>) -> Error {
+        Error::InvalidResponse { endpoint: self.endpoint.clone(), reason: reason.into() }
+    }
+
+    /// Checks that the body is what was asked for, as far as the headers tell.
+    pub(super) fn check_media(&self, wanted: Media) -> Result<(), Error> {
+        if matches!(self.status, StatusCode::ACCEPTED | StatusCode::NO_CONTENT)
+            && wanted == Media::Json
+        {
+            return Ok(());
+        }
+        if let Some(coding) = self.header("content-encoding").filter(|it| *it != "identity") {
+            return Err(self.invalid(format!(
+                "the response is encoded with {coding}, which the client did not ask for"
+            )));
+        }
+        // JSON is parsed and a content is hashed, but anything could pass for text.
+        let (expected, may_be_missing) = match wanted {
+            Media::Json => ("application/json", true),
+            Media::Content => ("application/octet-stream", true),
+            Media::Text => ("text/plain", false),
+            Media::Events => ("text/event-stream", false),
+        };
+        match self.header("content-type").and_then(|it| it.split(';').next()).map(str::trim) {
+            Some(found) if found.eq_ignore_ascii_case(expected) => Ok(()),
+            Some(blocks::MEDIA_TYPE) if wanted == Media::Content => Ok(()),
+            None if may_be_missing => Ok(()),
+            found => {
+                let found = found.unwrap_or("of no type");
+                Err(self.invalid(format!("its response is {found}, but should be {expected}")))
+            }
+        }
+    }
+
+    /// Reads the next bytes of the body; `None` at its end. If the future is dropped, the next one
+    /// continues to wait: a program that does something else every second must notice a server that
+    /// hangs, too.
+    ///
+    /// # Errors
+    /// If the connection breaks, or nothing arrives for `silence`.
+    pub(crate) async fn chunk(&mut self, silence: Duration) -> Result<Option<Bytes>, String> {
+        let since = *self.waiting_since.get_or_insert_with(Instant::now);
+        let next = timeout_at(since + silence, self.response.body_mut().next()).await;
+        self.waiting_since = None;
+        next.unwrap_or_else(|_| Err(format!("it sent nothing for {} s", silence.as_secs_f64())))
+    }
+
+    /// Returns the next bytes like [`chunk`](Self::chunk), and adds what else has arrived, until
+    /// there are `enough` bytes, which the body must have. A single read may bring too little to
+    /// hash or write fast.
+    pub(crate) async fn chunks(
+        &mut self,
+        silence: Duration,
+        enough: usize,
+    ) -> Result<Option<Bytes>, String> {
+        self.broken.take().map_or(Ok(()), Err)?;
+        let Some(first) = self.chunk(silence).await? else { return Ok(None) };
+        let (mut length, mut all) = (first.len(), vec![first]);
+        // The next call to `chunk` leaves a waker.
+        let context = &mut Context::from_waker(Waker::noop());
+        while length < enough && self.broken.is_none() {
+            match self.response.body_mut().poll_next(context) {
+                Poll::Ready(Ok(Some(bytes))) => {
+                    length += bytes.len();
+                    all.push(bytes);
+                }
+                Poll::Ready(Err(reason)) => self.broken = Some(reason),
+                Poll::Ready(Ok(None)) => self.broken = Some("it ended early".to_owned()),
+                Poll::Pending => break,
+            }
+        }
+        Ok(if all.len() == 1 { all.pop() } else { Some(all.concat().into()) })
+    }
+
+    /// Reads the whole body, which must be small.
+    pub(super) async fn receive(&mut self) -> Result<(), String> {
+        let began = Instant::now();
+        while let Some(bytes) = self.chunk(self.silence).await? {
+            let body = &mut self.body;
+            if body.len() + bytes.len() > MAX_ANSWER {
+                return Err(format!("the response has more than {MAX_ANSWER} bytes"));
+            }
+            body.extend_from_slice(&bytes);
+            if began.elapsed() > self.silence + Duration::from_secs(body.len() as u64 / MIN_RATE) {
+                return Err(format!(
+                    "the response arrives at less than {MIN_RATE} bytes per second: check the \
+                     network's bandwidth"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, Error> {
+        serde_json::from_slice(&self.body).map_err(|error| self.invalid(error.to_string()))
+    }
+
+    /// Checks that this is how a server answers a request that returns nothing. Something else at
+    /// its address, such as the login page of a network, may answer any request with 200.
+    pub(crate) fn without_content(self) -> Result<(), Error> {
+        match self.status {
+            StatusCode::ACCEPTED | StatusCode::NO_CONTENT => Ok(()),
+            status => Err(self
+                .invalid(format!("its response has status {status}, but should have 202 or 204"))),
+        }
+    }
+
+    pub(crate) fn text(&self) -> String {
+        String::from_utf8_lossy(&self.body).into_owned()
+    }
+
+    /// Reads an error response.
+    ///
+    /// # Errors
+    /// If a server's refusal breaks off, so that its code is lost. The page of a proxy has no code,
+    /// and any part of it will do.
+    pub(super) async fn refusal(mut self) -> Result<Refusal, String> {
+        let received = self.receive().await;
+        if self.header("content-type") == Some("application/problem+json") {
+            received?;
+        }
+        let mut refusal =
+            Refusal::with_headers(self.status.as_u16(), self.response.headers(), &self.body);
+        let path = self.endpoint.path();
+        if refusal.code == "no_such_route" && !path.is_empty() {
+            refusal.detail = format!(
+                "the server has no such path: configure the proxy to strip the prefix `{path}`, \
+                 or, if there is no proxy, remove the path from the endpoint"
+            );
+        }
+        if refusal.code == "bad_parameter" && refusal.detail.contains("unknown field `fenced`") {
+            refusal.detail =
+                "the server is too old to support locks and fencing: upgrade it".into();
+        }
+        Ok(refusal)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio::time::{pause, timeout};
+
+    use super::*;
+    use crate::transport::connection::Connection;
+
+    const SILENCE: Duration = Duration::from_secs(8);
+
+    #[tokio::test]
+    async fn silence_is_noticed_by_a_caller_that_waits_again_and_again() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut server, _) = listener.accept().await.unwrap();
+        // It has arrived before the request is sent, as the refusal of a busy server may.
+        server.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n").await.unwrap();
+        socket.readable().await.unwrap();
+        let request = http::Request::new(Bytes::new());
+        let response = Connection::plain(Box::new(socket)).send(request).await.unwrap();
+        pause();
+        let mut answer = Answer::new("a:1".parse().unwrap(), response, blake3::hash(b""), SILENCE);
+        let mut waits = 0;
+        while timeout(Duration::from_secs(1), answer.chunk(SILENCE)).await.is_err() {
+            waits += 1;
+            assert!(waits < 10, "it waits for ever");
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Describes a request independently of the server that it will go to: its target, its body, the
+//! response that it expects, and whether it is safe to repeat.
+
+use std::fmt::Write;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use http::Method;
+use http::header::{CONTENT_TYPE, HeaderName, IF_MATCH};
+use jangada_engine::Consistency;
+use jangada_files::LockToken;
+use tokio::time::Instant;
+
+use crate::api::{IF_LOCK, Version, encode, etag, without_verbatim};
+use crate::concurrent::locked;
+use crate::content::Content;
+use crate::error::Error;
+use crate::transport::body::{AttemptState, Meter};
+
+/// A request, for any server.
+pub(crate) struct Request {
+    pub(crate) method: Method,
+    /// The path and the query.
+    target: Mutex<String>,
+    pub(crate) headers: Vec<(HeaderName, String)>,
+    pub(crate) body: Body,
+    pub(crate) idempotency: Idempotency,
+    /// It continues an interrupted response. It is retried even if no server can be reached,
+    /// because the one that sent the beginning may be restarting.
+    pub(crate) begun: bool,
+    /// Until when the server is to hold its answer back, if what it waits for does not happen.
+    pub(crate) waits_until: Option<Instant>,
+    pub(crate) wanted: Media,
+    /// The server may have to read all of the content before it answers.
+    pub(crate) wants_hash: bool,
+    /// The server may work for long before it answers.
+    pub(crate) is_slow: bool,
+    /// Its content waits for `100 Continue`.
+    asks_first: AtomicBool,
+}
+
+/// What a response is to be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Media {
+    Json,
+    Text,
+    /// The bytes of a file, which the caller reads piece by piece.
+    Content,
+    /// Server-sent events, which the caller reads, too.
+    Events,
+}
+
+pub(crate) enum Body {
+    Nothing,
+    Text(String),
+    Content(Content, Meter),
+}
+
+/// Whether a request can safely be repeated.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Idempotency {
+    /// Yes: it changes nothing.
+    ReadOnly,
+    /// Yes: it has an idempotency key.
+    Keyed,
+    /// Yes: twice has the same effect as once.
+    Inherent,
+    /// No: it may be carried out twice.
+    Unkeyed,
+}
+
+/// A larger content is sent with `Expect: 100-continue`.
+const LARGE_BODY: u64 = 1 << 20;
+
+impl Request {
+    fn new(method: Method, target: String, idempotency: Idempotency) -> Self {
+        Self {
+            method,
+            target: Mutex::new(target),
+            headers: Vec::new(),
+            body: Body::Nothing,
+            idempotency,
+            begun: false,
+            waits_until: None,
+            wanted: Media::Json,
+            wants_hash: false,
+            is_slow: false,
+            asks_first: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn get(target: impl Into<String>) -> Self {
+        Self::new(Method::GET, target.into(), Idempotency::ReadOnly)
+    }
+
+    /// A read of something else than JSON.
+    pub(crate) fn read(wanted: Media, target: impl Into<String>) -> Self {
+        Self { wanted, ..Self::get(target) }
+    }
+
+    /// Asks for the hash of the bytes in the response.
+    pub(crate) fn with_hash(self) -> Self {
+        Self { wants_hash: true, ..self }
+    }
+
+    /// Lets a server that answers probes take the whole timeout, and any time once it has a
+    /// content.
+    pub(crate) fn slow(self) -> Self {
+        Self { is_slow: true, ..self }
+    }
+
+    /// Sets whether this continues a response that has `begun`.
+    pub(crate) fn continuing(self, begun: bool) -> Self {
+        Self { begun, ..self }
+    }
+
+    /// A change with an idempotency key, which is made once, however often it is retried.
+    pub(crate) fn keyed(method: Method, target: impl Into<String>) -> Self {
+        Self::new(method, target.into(), Idempotency::Keyed)
+    }
+
+    /// A `POST` that is not retried once a server may have received it.
+    pub(crate) fn unkeyed(target: impl Into<String>) -> Self {
+        Self::new(Method::POST, target.into(), Idempotency::Unkeyed)
+    }
+
+    /// A `POST` that has the same effect if it is repeated.
+    pub(crate) fn idempotent(target: impl Into<String>) -> Self {
+        Self::new(Method::POST, target.into(), Idempotency::Inherent)
+    }
+
+    /// Lets the server wait this long for a lock, or its holder. The timeout begins after that.
+    pub(crate) fn waiting(self, wait: Duration) -> Self {
+        Self { waits_until: (!wait.is_zero()).then(|| Instant::now() + wait), ..self }
+    }
+
+    pub(crate) fn if_lock(self, token: LockToken) -> Self {
+        self.header(HeaderName::from_static(IF_LOCK), token.to_string())
+    }
+
+    pub(crate) fn if_match(self, version: Version) -> Self {
+        self.header(IF_MATCH, etag(version))
+    }
+
+    /// The path and the query for an attempt that begins now.
+    pub(crate) fn current_target(&self) -> String {
+        let left = self.waits_until.map(|until| until.saturating_duration_since(Instant::now()));
+        let wait = left.map(|left| format!("{}ms", left.as_millis()));
+        with_query(&locked(&self.target), &[("wait", wait)])
+    }
+
+    pub(crate) fn header(mut self, name: HeaderName, value: impl Into<String>) -> Self {
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    pub(crate) fn json(self, body: &impl serde::Serialize) -> Self {
+        let body = serde_json::to_string(body).expect("invariant: requests serialize");
+        Self { body: Body::Text(body), ..self }.header(CONTENT_TYPE, "application/json")
+    }
+
+    pub(crate) fn text(self, text: &str) -> Self {
+        Self { body: Body::Text(text.to_owned()), ..self }.header(CONTENT_TYPE, "text/plain")
+    }
+
+    pub(crate) fn content(self, content: &Content, meter: &Meter) -> Self {
+        let asks_first = AtomicBool::new(content.size() > LARGE_BODY);
+        Self { body: Body::Content(content.clone(), meter.clone()), asks_first, ..self }
+    }
+
+    /// Whether its content waits for `100 Continue`.
+    pub(crate) fn asks_first(&self) -> bool {
+        self.asks_first.load(Ordering::Relaxed)
+    }
+
+    /// Sends the content without waiting for `100 Continue` from now on. Returns whether it had
+    /// waited so far.
+    pub(crate) fn stop_asking(&self) -> bool {
+        self.asks_first.swap(false, Ordering::Relaxed)
+    }
+
+    pub(crate) fn size(&self) -> u64 {
+        match &self.body {
+            Body::Content(content, _) => content.size(),
+            _ => 0,
+        }
+    }
+
+    /// Whether its content is so large that it is sent with `Expect: 100-continue`.
+    pub(crate) fn is_large(&self) -> bool {
+        self.size() > LARGE_BODY
+    }
+
+    /// Whether a server has begun to take its large content: it has answered `100 Continue`.
+    pub(crate) fn is_taken(&self, state: &AttemptState) -> bool {
+        self.asks_first() && state.sent() > 0
+    }
+
+    /// Changes the request after an error that is about its form. Returns whether it has.
+    pub(crate) fn adapt_to(&self, error: &Error) -> bool {
+        match error.code() {
+            // From a server that is older than `verbatim`.
+            "bad_parameter" | "method_not_allowed" => {
+                let older = without_verbatim(&locked(&self.target));
+                older.map(|older| *locked(&self.target) = older).is_some()
+            }
+            "http_417" => self.stop_asking(),
+            _ => false,
+        }
+    }
+
+    /// Whether a part of its content has not been sent.
+    pub(crate) fn is_cut_short(&self, state: &AttemptState) -> bool {
+        matches!(&self.body, Body::Content(content, _) if state.sent() < content.size())
+    }
+}
+
+pub(crate) fn consistency_parameter(consistency: Consistency) -> (&'static str, Option<String>) {
+    let word = match consistency {
+        Consistency::Linearizable => None,
+        Consistency::Lease => Some("lease"),
+        Consistency::Stale => Some("stale"),
+    };
+    ("consistency", word.map(str::to_owned))
+}
+
+/// Adds the parameters that have a value to a target.
+pub(crate) fn with_query(target: &str, parameters: &[(&str, Option<String>)]) -> String {
+    let mut target = target.to_owned();
+    for (name, value) in parameters {
+        if let Some(value) = value {
+            let mark = if target.contains('?') { '&' } else { '?' };
+            let _ = write!(target, "{mark}{name}={}", encode(value));
+        }
+    }
+    target
+}

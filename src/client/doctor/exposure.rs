@@ -1,0 +1,32 @@
+//! Tracks the shared secrets that a removed server still has on its disk.
+//!
+//! The members reject a removed server's certificate and token file by themselves. They cannot void
+//! `s3-secret` while applications sign with keys derived from it, and only the object store can
+//! revoke the archive's credentials. So a removal is a [`Procedure`] that stays unfinished until the
+//! operator has wiped the disk or rotated these secrets.
+
+use std::time::Duration;
+
+use crate::call::Client;
+use crate::doctor::{Finding, secrets_exposed};
+use crate::members::ClientMembersExt;
+use crate::procedure::{PREFIX, Procedure};
+
+/// Long enough for the election that follows the removal of a leader.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Makes `doctor` report that a removed server has the cluster's secrets, and returns that finding.
+///
+/// Returns `None` if the cluster has neither an S3 port nor an archive. If no server says which, the
+/// secrets count as exposed.
+pub async fn record_exposure(client: &Client, removed: u64) -> Option<Finding> {
+    if let Ok(checkup) = client.with_timeout(TIMEOUT).checkup().await {
+        let is_on = |setting| checkup.shared_settings.get(setting).is_some_and(|it| it != "off");
+        if !is_on("s3-secret") && !is_on("archive") {
+            return None;
+        }
+    }
+    let name = format!("wipe-of-S{removed}-disk");
+    Procedure::with_timeout(client, &name, TIMEOUT).begin().await;
+    Some(secrets_exposed(removed, &format!("{PREFIX}{name}")))
+}

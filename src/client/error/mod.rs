@@ -1,0 +1,258 @@
+//! The errors of the client. Each tells the caller whether a change may have been made. A failed
+//! attempt is also classified here, which decides whether the request is retried.
+
+pub(crate) mod proxy;
+
+use std::io;
+use std::time::Duration;
+
+use easy_ext::ext;
+use http::header::HeaderMap;
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+use serde::Deserialize;
+
+use super::endpoint::Endpoint;
+
+/// Why a request failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The cluster or a server refused it. Nothing was changed.
+    #[error("{0}")]
+    Refused(Refusal),
+    /// No server could do it: they are unreachable, know no leader, or are overloaded. Nothing was
+    /// changed, and it may work later.
+    #[error("{0}")]
+    Unavailable(String),
+    /// A server received it and did not answer in time. Nothing was changed.
+    #[error(
+        "{endpoint} received the request, but did not respond within {:.1} s",
+        .within.as_secs_f64()
+    )]
+    Timeout {
+        /// The server that was tried last.
+        endpoint: Endpoint,
+        /// How long the client waited.
+        within: Duration,
+    },
+    /// The outcome is unknown: a server may have received the change, and did not answer. It may
+    /// have been made, or may still be.
+    #[error("it is not known whether this was done: {0}")]
+    Unknown(String),
+    /// The request, or the options of the client, are invalid. Nothing was sent.
+    #[error("{0}")]
+    InvalidRequest(String),
+    /// Something else is there already, in the cluster or on this disk. Nothing was changed.
+    #[error("{0}")]
+    Conflict(String),
+    /// What was received or stored differs from the original content.
+    #[error("{0}")]
+    Damaged(String),
+    /// A response is not of the kind that was asked for, or cannot be parsed.
+    #[error("{endpoint} does not respond like a jangada server: {reason}")]
+    InvalidResponse {
+        /// The server.
+        endpoint: Endpoint,
+        /// What is wrong with the response.
+        reason: String,
+    },
+    /// A local file cannot be read or written.
+    #[error("{what}: {error}")]
+    Local {
+        /// The file.
+        what: String,
+        /// The system's error.
+        error: io::Error,
+    },
+    /// The next changes are gone from the history, so the watch would have a gap.
+    #[error(
+        "the servers no longer keep the changes before log index {first}: read the files again, \
+         then watch from {first}"
+    )]
+    Gone {
+        /// The index after which changes are available.
+        first: u64,
+    },
+}
+
+/// An error response of a server (RFC 9457).
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize, thiserror::Error)]
+#[error("{detail}")]
+pub struct Refusal {
+    /// The HTTP status.
+    pub status: u16,
+    /// The stable code, as in docs/http.md.
+    pub code: String,
+    /// What happened, and what to do next.
+    pub detail: String,
+    /// The seconds after which to retry, if that may help.
+    #[serde(default)]
+    pub retry_after: Option<u64>,
+}
+
+/// How an attempt failed, which decides what to do next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FailureKind {
+    /// The server cannot be reached: try another.
+    Unreachable,
+    /// The server rejects the client, or is no jangada server: try another. Its tokens may be
+    /// outdated, or the address wrong.
+    Unauthorized,
+    /// Nothing was changed: retry.
+    NotApplied,
+    /// The change may have been made: retry only under the same key.
+    MaybeApplied,
+    /// A retry does not help.
+    Permanent,
+}
+
+impl Error {
+    pub(super) fn local(what: &std::path::Path, error: io::Error) -> Self {
+        Self::Local { what: what.display().to_string(), error }
+    }
+
+    /// The code of a refusal; empty for everything else.
+    pub fn code(&self) -> &str {
+        match self {
+            Self::Refused(refusal) => &refusal.code,
+            _ => "",
+        }
+    }
+
+    /// Whether the cluster is down or did not answer, so that the same request may succeed later.
+    /// That is not so if an address has the wrong scheme, or a certificate is not trusted.
+    pub fn is_outage(&self) -> bool {
+        match self {
+            Self::Unavailable(reason) => !MISTAKES.iter().any(|mistake| reason.contains(mistake)),
+            _ => matches!(self, Self::Unknown(_) | Self::Timeout { .. }),
+        }
+    }
+
+    /// Converts the error to [`Unknown`](Self::Unknown) if it is `in_doubt` whether the change was
+    /// made.
+    pub(super) fn or_unknown(self, in_doubt: bool) -> Self {
+        if in_doubt { Self::Unknown(self.to_string()) } else { self }
+    }
+
+    /// Whether the request needs history that the server no longer has.
+    pub(super) fn is_history_gone(&self) -> bool {
+        matches!(self, Self::Gone { .. }) || self.code() == "history_gone"
+    }
+}
+
+impl Refusal {
+    pub(super) fn with_headers(status: u16, headers: &HeaderMap, body: &[u8]) -> Self {
+        serde_json::from_slice(body).unwrap_or_else(|_| {
+            let detail = proxy::explain(status, headers, body);
+            Self { status, code: format!("http_{status}"), detail, retry_after: None }
+        })
+    }
+
+    /// Returns the refusal that a server would give, for a request that is not worth sending.
+    pub(super) fn predicted(status: u16, code: &str, detail: impl Into<String>) -> Error {
+        Error::Refused(Self {
+            status,
+            code: code.to_owned(),
+            detail: detail.into(),
+            retry_after: None,
+        })
+    }
+
+    /// Whether the cluster itself has rejected the change. Then no earlier attempt was applied
+    /// either, as its answer would have been returned instead. `store_full` is not among them,
+    /// because full disks cannot record a refusal. Nor are `too_large` and `needs_upgrade`, which
+    /// an older server says before it looks for an earlier attempt.
+    pub(super) fn is_final(&self) -> bool {
+        let code = self.code.as_str();
+        if is_on(Bug::RefusalSettlesDoubt) && code == "store_full" {
+            return true;
+        }
+        [
+            "no_such_file",
+            "name_exists",
+            "precondition_failed",
+            "changed",
+            "lock_held",
+            "lock_lost",
+            "no_such_upload",
+            "no_such_part",
+        ]
+        .contains(&code)
+    }
+}
+
+/// The methods of [`Refusal`] that are for the other crates, and not for programs.
+#[ext(RefusalExt)]
+pub impl Refusal {
+    /// Parses an error response. If it does not have problem details, it comes from something in
+    /// between, such as a proxy, and its code is `http_STATUS`.
+    fn of(status: u16, body: &[u8]) -> Self {
+        Self::with_headers(status, &HeaderMap::new(), body)
+    }
+
+    /// Sorts the refusal by what a caller can do about it.
+    fn kind(&self) -> FailureKind {
+        match (self.code.as_str(), self.status) {
+            ("outcome_unknown", _) => FailureKind::MaybeApplied,
+            // A full store stays full for a while. `not_ready` answers a readiness check.
+            ("store_full" | "damaged" | "internal" | "not_ready", _) => FailureKind::Permanent,
+            // From a proxy: a server may have received the request.
+            (code, 500 | 502..=504 | 520..=524) if code.starts_with("http_") => {
+                FailureKind::MaybeApplied
+            }
+            // The port for servers and native clients answers with 421.
+            (_, 401 | 403 | 421) => FailureKind::Unauthorized,
+            (_, 408 | 429 | 502 | 503 | 504) => FailureKind::NotApplied,
+            // From a website, or from a proxy that does not pass the request on.
+            (code, 300..=499 | 501) if code.starts_with("http_") => FailureKind::Unauthorized,
+            _ => FailureKind::Permanent,
+        }
+    }
+}
+
+/// The reasons for a failed connection that waiting does not remove. The last is that of rustls.
+pub(super) const MISTAKES: [&str; 6] =
+    [NO_TLS, NO_HTTP, NO_AUTHORITY, EXPIRED, NOT_VALID_YET, "invalid peer certificate"];
+
+pub(crate) const EXPIRED: &str = "the server's TLS certificate expired on";
+
+pub(crate) const NOT_VALID_YET: &str = "the server's TLS certificate is not valid until";
+
+pub(crate) const NO_TLS: &str = "it does not speak TLS; should its address begin with `http://`?";
+
+pub(super) const NO_HTTP: &str = "it does not speak HTTP; should its address begin with `https://`? Also check that the port is \
+     the HTTP port (3000 + ID by default), and not the native port";
+
+pub(crate) const NO_AUTHORITY: &str = "its certificate is signed by an unknown certificate authority (CA); \
+                            pass the CA's certificate, such as the cluster's ca.pem, with --cacert";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeout_message_rounds_the_duration() {
+        let endpoint = "http://a:1".parse().unwrap();
+        let within = Duration::from_nanos(3_006_185_477);
+        let text = Error::Timeout { endpoint, within }.to_string();
+        assert!(text.ends_with("within 3.0 s"), "{text}");
+    }
+
+    #[test]
+    fn parses_problem_or_blames_a_proxy() {
+        let problem = br#"{"type":"urn:x","title":"t","status":503,"code":"no_leader",
+                           "detail":"nobody leads","leader":null,"retry_after":1,"new":[]}"#;
+        let refusal = Refusal::of(503, problem);
+        assert_eq!((refusal.code.as_str(), refusal.retry_after), ("no_leader", Some(1)));
+        assert_eq!(refusal.kind(), FailureKind::NotApplied);
+        let refusal = Refusal::of(502, b"<html>\nBad gateway");
+        assert_eq!(
+            (refusal.code.as_str(), refusal.kind()),
+            ("http_502", FailureKind::MaybeApplied)
+        );
+        let refusal = Refusal::of(404, b"");
+        assert_eq!(refusal.kind(), FailureKind::Unauthorized);
+        assert!(refusal.to_string().contains("not a jangada server"), "{refusal}");
+    }
+}

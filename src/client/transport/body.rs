@@ -1,0 +1,216 @@
+//! Sends the body of a request. A content is streamed and hashed piece by piece, and its progress
+//! is recorded, so that the client can tell a slow upload from a server that hangs.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http::StatusCode;
+use http_body::{Body, Frame, SizeHint};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::concurrent::locked;
+use crate::content::Content;
+use crate::endpoint::Endpoint;
+
+/// How many bytes of a content are sent at a time. It is small because a server counts as silent
+/// while a piece is being sent, and eight uploads may share a slow link.
+pub(super) const PIECE: usize = 32 * 1024;
+
+/// The progress of one attempt at a request.
+pub(crate) struct AttemptState {
+    /// The server it is sent to.
+    pub(crate) endpoint: Endpoint,
+    /// When a piece of the body was last sent; at first, when the attempt began.
+    last_activity: Mutex<Instant>,
+    /// The hash of the bytes that have been sent.
+    hasher: Mutex<blake3::Hasher>,
+    /// The error, if the content cannot be read.
+    failure: Mutex<Option<io::Error>>,
+}
+
+/// Counts the bytes that a call has sent. It stands in for the caller's closure, with which no
+/// request would be `Send`.
+#[derive(Clone, Default)]
+pub(crate) struct Meter {
+    total: Arc<AtomicU64>,
+    /// The bytes before those that this one counts.
+    offset: u64,
+}
+
+/// The body of a request.
+pub enum RequestBody {
+    /// The unsent rest of a body that is in memory.
+    Small(Bytes),
+    /// A content.
+    Upload(UploadBody),
+}
+
+/// A content, as one attempt sends it.
+pub struct UploadBody {
+    content: Content,
+    state: Arc<AttemptState>,
+    meter: Meter,
+    /// Where `100 Continue` is reported, as long as the content waits for it.
+    go_ahead: Option<mpsc::Receiver<()>>,
+}
+
+impl AttemptState {
+    pub(crate) fn new(endpoint: Endpoint) -> Arc<Self> {
+        Arc::new(Self {
+            endpoint,
+            last_activity: Mutex::new(Instant::now()),
+            hasher: Mutex::default(),
+            failure: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn last_activity(&self) -> Instant {
+        *locked(&self.last_activity)
+    }
+
+    /// The number of bytes sent of the body.
+    pub(crate) fn sent(&self) -> u64 {
+        locked(&self.hasher).count()
+    }
+
+    pub(crate) fn hash(&self) -> blake3::Hash {
+        locked(&self.hasher).finalize()
+    }
+
+    pub(crate) fn failure(&self) -> Option<io::Error> {
+        locked(&self.failure).take()
+    }
+}
+
+impl Meter {
+    /// Returns a meter with the same total, for a part that begins at `offset`.
+    pub(crate) fn after(&self, offset: u64) -> Self {
+        Self { total: Arc::clone(&self.total), offset }
+    }
+
+    pub(crate) fn set(&self, sent: u64) {
+        self.total.store(self.offset + sent, Ordering::Relaxed);
+    }
+
+    /// Awaits a call, and tells `progress` of each new count. A call sends only while it is polled.
+    pub(crate) async fn report<F: Future>(&self, progress: impl Fn(u64), call: F) -> F::Output {
+        let (mut call, mut reported) = (pin!(call), 0);
+        poll_fn(move |context| {
+            let (outcome, total) =
+                (call.as_mut().poll(context), self.total.load(Ordering::Relaxed));
+            if std::mem::replace(&mut reported, total) != total {
+                progress(total);
+            }
+            outcome
+        })
+        .await
+    }
+}
+
+impl UploadBody {
+    pub(crate) fn new(content: Content, state: Arc<AttemptState>, meter: Meter) -> Self {
+        Self { content, state, meter, go_ahead: None }
+    }
+
+    /// Holds the content back until this request is answered with `100 Continue`.
+    pub(crate) fn wait_for_continue<B>(&mut self, request: &mut http::Request<B>) {
+        let (say, go_ahead) = mpsc::channel(1);
+        self.go_ahead = Some(go_ahead);
+        hyper::ext::on_informational(request, move |response| {
+            if response.status() == StatusCode::CONTINUE {
+                // The channel is full if the server has sent `100 Continue` before.
+                let _ = say.try_send(());
+            }
+        });
+    }
+
+    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
+        if let Some(go_ahead) = &mut self.go_ahead
+            && ready!(go_ahead.poll_recv(context)).is_none()
+        {
+            // The final response has come instead. An error would keep its body from being read.
+            return Poll::Pending;
+        }
+        self.go_ahead = None;
+        let Self { content, state, meter, .. } = self;
+        *locked(&state.last_activity) = Instant::now();
+        let piece = content.read(state.sent(), PIECE).and_then(|piece| {
+            let mut hasher = locked(&state.hasher);
+            if content.is_pinned() && hasher.count() + piece.len() as u64 == content.size() {
+                // The piece does not count as sent unless this holds.
+                content.check_pass(hasher.clone().update(&piece).finalize())?;
+            }
+            meter.set(hasher.update(&piece).count());
+            Ok(piece)
+        });
+        Poll::Ready(piece.map_err(|error| {
+            let kind = error.kind();
+            *locked(&state.failure) = Some(error);
+            kind.into()
+        }))
+    }
+}
+
+impl RequestBody {
+    /// The number of bytes that have not been sent.
+    pub(crate) fn left(&self) -> u64 {
+        match self {
+            Self::Small(bytes) => bytes.len() as u64,
+            Self::Upload(upload) => upload.content.size() - upload.state.sent(),
+        }
+    }
+}
+
+impl From<Bytes> for RequestBody {
+    fn from(bytes: Bytes) -> Self {
+        Self::Small(bytes)
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let piece = match self.get_mut() {
+            body if body.is_end_stream() => return Poll::Ready(None),
+            Self::Small(bytes) => Ok(std::mem::take(bytes)),
+            Self::Upload(upload) => ready!(upload.poll_piece(context)),
+        };
+        Poll::Ready(Some(piece.map(Frame::data)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.left() == 0
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.left())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+
+    /// At 10 KiB/s, it has 8 s for it.
+    #[test]
+    fn a_slow_link_sends_a_piece_before_the_server_counts_as_silent() {
+        let state = AttemptState::new("http://a:1".parse().unwrap());
+        let content = Content::from_bytes(vec![7; 1 << 20]);
+        let mut body = UploadBody::new(content, Arc::clone(&state), Meter::default());
+        assert!(body.poll_piece(&mut Context::from_waker(Waker::noop())).is_ready());
+        assert!((1..80 << 10).contains(&state.sent()), "{}", state.sent());
+    }
+}

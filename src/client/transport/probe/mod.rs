@@ -1,0 +1,94 @@
+//! Detects early that a server hangs, or that its host is down. Otherwise a request would wait
+//! until it times out: the kernel still accepts connections for a hung server, and a host that is
+//! down does not refuse them.
+
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::endpoint::Endpoint;
+use crate::environment::{Environment, Socket};
+
+/// Nearly all answers of a server that works come within this time.
+pub(crate) const PROMPT: Duration = Duration::from_millis(400);
+
+/// Sends probes, each over a connection of its own.
+#[derive(Clone)]
+pub(crate) struct Prober(pub(crate) Arc<dyn Environment>);
+
+impl Prober {
+    /// Whether a server answers a probe in time.
+    pub(crate) async fn answers(&self, endpoint: &Endpoint, within: Duration) -> bool {
+        let answer = async { self.ask(endpoint).await?.read_u8().await };
+        matches!(timeout(within, answer).await, Ok(Ok(_)))
+    }
+
+    /// Whether a server accepts a connection but does not answer a probe, while another does.
+    pub(crate) async fn hangs(&self, endpoint: &Endpoint, endpoints: &[Endpoint]) -> bool {
+        // Without a connection, the request itself fails soon, and certainly has no effect.
+        let Ok(mut connection) = self.ask(endpoint).await else { return false };
+        let others = endpoints.iter().filter(|other| *other != endpoint).cloned().collect();
+        tokio::select! {
+            biased;
+            _ = connection.read_u8() => false,
+            answers = self.another_answers(others) => answers,
+        }
+    }
+
+    /// Whether the machine of a server neither accepts nor refuses a connection, while
+    /// another server answers a probe.
+    pub(crate) async fn is_off(&self, endpoint: &Endpoint, endpoints: &[Endpoint]) -> bool {
+        let others = endpoints
+            .iter()
+            .filter(|other| other.authority() != endpoint.authority())
+            .cloned()
+            .collect();
+        tokio::select! {
+            biased;
+            _ = self.connect(endpoint) => false,
+            answers = self.another_answers(others) => answers,
+        }
+    }
+
+    /// Gives a server time to answer, then returns whether one of the others does. If all are
+    /// slow, it is the network, the load or this machine.
+    async fn another_answers(&self, others: Vec<Endpoint>) -> bool {
+        sleep(PROMPT).await;
+        // Ask them at the same time, because several may hang.
+        let mut probes: JoinSet<bool> = others
+            .into_iter()
+            .map(|other| {
+                let this = self.clone();
+                async move { this.answers(&other, PROMPT).await }
+            })
+            .collect();
+        while let Some(answered) = probes.join_next().await {
+            if matches!(answered, Ok(true)) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Sends a request that needs no token. An HTTPS server rejects it with a TLS alert, which is an
+    /// answer, too.
+    async fn ask(&self, endpoint: &Endpoint) -> io::Result<Box<dyn Socket>> {
+        let (host, path) = (endpoint.authority(), endpoint.path());
+        let mut connection = self.connect(endpoint).await?;
+        let request =
+            format!("GET {path}/livez HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+        connection.write_all(request.as_bytes()).await?;
+        Ok(connection)
+    }
+
+    async fn connect(&self, to: &Endpoint) -> io::Result<Box<dyn Socket>> {
+        self.0.connect(self.0.resolve(to.host(), to.port()).await?).await
+    }
+}

@@ -1,0 +1,126 @@
+//! Opens the terminal of a session in real or virtual time, and turns its outcome into an exit
+//! code.
+
+use std::io;
+use std::io::{IsTerminal, Write};
+use std::process::ExitCode;
+use std::rc::Rc;
+
+use jangada_engine::ClockKind;
+use jangada_lab::internal::Flow;
+use jangada_lab::run::Failure;
+use rustyline::ExternalPrinter;
+
+use super::helper::{LineHelper, SharedContext};
+use super::notices::NoticeSender;
+use super::paint::Color;
+use super::prompt::{Lines, Prompt};
+use super::screen::{NoticeSink, SharedProgressBar, Terminal};
+use super::{SessionOptions, prompt};
+
+/// The exit status after a line that could not be carried out.
+pub(super) const EXIT_FAILED: u8 = 1;
+
+/// The exit status after a line that does not parse.
+pub(super) const EXIT_PARSE_ERROR: u8 = 2;
+
+/// Returns the exit code of a session that ended with this result.
+pub(super) fn exit_code(status: io::Result<u8>) -> ExitCode {
+    match status {
+        Ok(status) => ExitCode::from(status),
+        // The reader of the output has closed it.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(EXIT_FAILED),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            let _ = writeln!(io::stderr(), "{error}");
+            ExitCode::from(EXIT_PARSE_ERROR)
+        }
+        Err(error) => {
+            // There is nowhere left to report that this failed.
+            let _ =
+                writeln!(io::stderr(), "jangada: the console stopped because of an error: {error}");
+            ExitCode::from(EXIT_FAILED)
+        }
+    }
+}
+
+/// Ends the line with this number, and shows why it failed. Returns whether the session continues.
+pub(super) fn end_line(
+    screen: &Terminal,
+    done: Result<Flow, Failure>,
+    number: usize,
+    options: SessionOptions,
+    status: &mut u8,
+) -> io::Result<Flow> {
+    if let Err(failure) = &done {
+        screen.report_failure(failure, (!screen.terminal).then_some(number));
+    }
+    screen.end_line()?;
+    Ok(match done {
+        Ok(flow) => flow,
+        Err(_) if screen.terminal => Flow::Next,
+        Err(_) if options.keep_going => {
+            *status = EXIT_FAILED;
+            Flow::Next
+        }
+        Err(failure) => {
+            *status = if failure.is_parse_error() { EXIT_PARSE_ERROR } else { EXIT_FAILED };
+            Flow::Quit
+        }
+    })
+}
+
+/// Whether a person types the lines, and reads the output.
+pub(super) fn is_interactive() -> bool {
+    io::stdin().is_terminal() && io::stdout().is_terminal()
+}
+
+/// Opens the input and the output of a session, and greets a person who types.
+pub(super) fn open_terminal(
+    clock_kind: ClockKind,
+    options: SessionOptions,
+    context: &SharedContext,
+    prompt: &Prompt,
+    greeting: &str,
+) -> io::Result<(Lines, Rc<Terminal>)> {
+    let interactive = is_interactive();
+    let output = options.color.paint(io::stdout().is_terminal());
+    let errors = options.color.paint(io::stderr().is_terminal());
+    let bar = SharedProgressBar::default();
+    let mut notice_sink = match clock_kind {
+        ClockKind::Virtual => NoticeSink::Inline,
+        ClockKind::Real => NoticeSink::Stderr,
+    };
+    let lines = if interactive {
+        let name = output.paint(Color::Bold, concat!("jangada ", env!("CARGO_PKG_VERSION")));
+        writeln!(io::stdout(), "{name}: {greeting}\n")?;
+        let helper = LineHelper::new(context.clone(), output);
+        let mut editor = prompt::editor(helper, output.is_on()).map_err(io::Error::other)?;
+        if clock_kind == ClockKind::Real {
+            // A terminal that cannot move its cursor has no such printer.
+            let printer = editor.create_external_printer().ok();
+            let notices = NoticeSender::start(notice_printer(printer, bar.clone()));
+            notice_sink = NoticeSink::AbovePrompt(notices);
+        }
+        prompt::interactive_lines(editor, prompt.clone())
+    } else {
+        prompt::piped_lines()
+    };
+    Ok((lines, Rc::new(Terminal::new(output, errors, interactive, notice_sink, bar))))
+}
+
+/// Returns a function that prints above the line that is being typed, or above the progress bar.
+fn notice_printer(
+    mut printer: Option<impl ExternalPrinter + Send + 'static>,
+    bar: SharedProgressBar,
+) -> impl FnMut(String) + Send + 'static {
+    move |text| {
+        if bar.print_above(&text) {
+            return;
+        }
+        // A terminal that is gone shows no notices.
+        let _ = match &mut printer {
+            Some(printer) => printer.print(text).map_err(io::Error::other),
+            None => io::stderr().write_all(text.as_bytes()),
+        };
+    }
+}

@@ -1,0 +1,40 @@
+//! Sends the changes of one request to the file store.
+
+use actix_web::HttpRequest;
+use jangada_files::{Command, LockToken};
+use jangada_host::internal::{AuthContext, Code, Problem};
+
+use crate::api::headers::idempotency::RequestId;
+
+/// Who makes a change.
+#[derive(Clone, Copy)]
+pub(crate) struct Sender {
+    /// The identity that the header `Idempotency-Key` gives the request, if it has one.
+    pub(crate) request_id: Option<RequestId>,
+    /// The lock that it must hold.
+    fence: Option<LockToken>,
+}
+
+impl Sender {
+    pub(crate) fn of(
+        request: &HttpRequest,
+        auth: &AuthContext,
+        fence: Option<LockToken>,
+    ) -> Result<Self, Problem> {
+        let request_id = RequestId::from_headers(request.headers(), auth.owner())?;
+        Ok(Self { request_id: request_id.map(|it| it.fenced_by(fence)), fence })
+    }
+
+    /// Wraps a command so that it is applied only if the lock is held at that time.
+    pub(crate) fn guard(self, command: Command) -> Command {
+        match self.fence {
+            Some(token) => command.if_lock(token),
+            None => command,
+        }
+    }
+}
+
+/// Returns the problem for an answer of the cluster that does not match the query or command.
+pub(crate) fn unexpected() -> Problem {
+    Problem::new(Code::Internal, "the cluster returned an unexpected response")
+}

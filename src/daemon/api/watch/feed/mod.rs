@@ -1,0 +1,132 @@
+//! One task of each worker polls the store for changes, and keeps the latest ones in a [`Feed`].
+//! All watches of the worker read from there, so more watches cause no additional queries.
+
+pub(crate) mod subscription;
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use jangada_engine::internal::watch;
+use jangada_engine::{ClientError, Consistency};
+use jangada_files::{Answer, Attribution, Change, MAX_PAGE, Query, Refusal};
+use tokio::time::{sleep, timeout};
+
+use super::freshness;
+use crate::api::FileApi;
+use subscription::Subscribers;
+
+/// The latest changes, shared by the watches of one worker.
+#[derive(Default)]
+pub(crate) struct Feed {
+    /// The latest changes, in contiguous pages.
+    pages: RefCell<VecDeque<Rc<ChangePage>>>,
+    pub(super) head: watch::Sender<Head>,
+    pub(super) subscribers: Subscribers,
+}
+
+/// How far a feed has come.
+#[derive(Clone, Default)]
+pub(super) struct Head {
+    /// The index up to which changes are known.
+    pub(super) index: u64,
+    /// Why no more will come, once that is so.
+    pub(super) end: Option<String>,
+}
+
+/// The changes after index `after`, up to and including `next`.
+pub(super) struct ChangePage {
+    pub(super) after: u64,
+    pub(super) next: u64,
+    pub(super) changes: Vec<Change>,
+    pub(super) attributions: Vec<Attribution>,
+}
+
+/// How often the server is polled for changes, unless it had a whole page of them.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a feed that ends may take to fetch the last changes.
+const LAST_POLLS: Duration = Duration::from_millis(500);
+/// The most pages kept for watches that are a little behind, each with 500 changes at the most, and
+/// the rest of those of one entry.
+const MAX_PAGES: usize = 64;
+
+impl Feed {
+    /// The feed of a worker. If it has none, one begins at `index`, and runs as long as it has
+    /// subscribers and the server is current.
+    pub(super) fn of(api: &Rc<FileApi>, index: u64) -> Rc<Self> {
+        let start = || {
+            let feed = Rc::<Self>::default();
+            feed.head.send_modify(|head| head.index = index);
+            actix_web::rt::spawn(Rc::clone(&feed).run(Rc::clone(api)));
+            feed
+        };
+        Rc::clone(api.feed.borrow_mut().get_or_insert_with(start))
+    }
+
+    async fn run(self: Rc<Self>, api: Rc<FileApi>) {
+        let poll = async {
+            while self.head.receiver_count() > 0 {
+                if !self.poll_changes(&api).await {
+                    sleep(POLL_INTERVAL).await;
+                }
+            }
+        };
+        let lost = tokio::select! {
+            biased;
+            () = poll => None,
+            problem = freshness::until_lost(&api) => Some(problem),
+        };
+        api.feed.take();
+        if let Some(problem) = lost {
+            // After a restart, the server knows no changes from before its snapshot. So watches
+            // must end at an index that is not older than that.
+            let _ = timeout(LAST_POLLS, async { while self.poll_changes(&api).await {} }).await;
+            self.head.send_modify(|head| head.end = Some(problem.detail.clone()));
+            self.subscribers.wake_all();
+        }
+    }
+
+    /// Fetches the next page of changes. Returns whether the server has more already.
+    async fn poll_changes(&self, api: &FileApi) -> bool {
+        let after = self.head.borrow().index;
+        let query = Query::AttributedChanges { after, limit: MAX_PAGE as u64 };
+        match api.store.reader(Consistency::Stale).query(query).await {
+            Ok(done) => {
+                let Answer::AttributedChanges { changes, attributions, next } = done.answer else {
+                    return false;
+                };
+                if next > after {
+                    self.push(ChangePage { after, next, changes, attributions });
+                }
+                after < next && next < done.index.0
+            }
+            Err(ClientError::Refused(Refusal::HistoryGone { first })) => {
+                // The server has discarded the next changes. Let each watch query for itself.
+                self.pages.borrow_mut().clear();
+                self.head.send_modify(|head| head.index = first);
+                self.subscribers.wake_all();
+                false
+            }
+            // The server is busy. If that lasts, it is not current.
+            Err(_) => false,
+        }
+    }
+
+    pub(super) fn push(&self, page: ChangePage) {
+        self.head.send_modify(|head| head.index = page.next);
+        self.subscribers.wake(&page.changes);
+        let pages = &mut *self.pages.borrow_mut();
+        if pages.len() == MAX_PAGES {
+            pages.pop_front();
+        }
+        pages.push_back(Rc::new(page));
+    }
+
+    /// The page with the first changes after `position`, if it is among the latest.
+    pub(super) fn page_after(&self, position: u64) -> Option<Rc<ChangePage>> {
+        let pages = self.pages.borrow();
+        let page = pages.partition_point(|page| page.next <= position);
+        pages.get(page).filter(|page| page.after <= position).cloned()
+    }
+}

@@ -1,0 +1,74 @@
+//! Lets a request wait until one name changes, as for the next holder of a lock. Unlike a watch, a
+//! subscription costs nothing while other files change.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use jangada_engine::Consistency;
+use jangada_engine::internal::watch;
+use jangada_files::{Change, ChangeKind, FileName};
+use jangada_host::internal::{Code, Problem};
+
+use super::{Feed, Head};
+use crate::api::FileApi;
+use crate::api::watch::freshness::NOTHING;
+
+/// Those who wait, by name.
+#[derive(Default)]
+pub(crate) struct Subscribers(RefCell<BTreeMap<FileName, watch::Sender<()>>>);
+
+pub(crate) struct Subscription {
+    feed: Rc<Feed>,
+    name: FileName,
+    changes: watch::Receiver<()>,
+    /// Keeps the feed running.
+    head: watch::Receiver<Head>,
+}
+
+impl Subscribers {
+    pub(super) fn wake(&self, changes: &[Change]) {
+        let by_name = self.0.borrow();
+        for change in changes {
+            let before = match &change.kind {
+                ChangeKind::Renamed { from } => by_name.get(from),
+                _ => None,
+            };
+            before.into_iter().chain(by_name.get(&change.name)).for_each(|it| it.send_replace(()));
+        }
+    }
+
+    pub(super) fn wake_all(&self) {
+        self.0.borrow().values().for_each(|it| it.send_replace(()));
+    }
+}
+
+impl Subscription {
+    /// Subscribes to the changes of a name that a later linearizable read does not include.
+    pub(crate) async fn new(api: &Rc<FileApi>, name: &FileName) -> Result<Self, Problem> {
+        let applied = api.store.reader(Consistency::Stale).query(NOTHING).await?.index.0;
+        let feed = Feed::of(api, applied);
+        let changes = feed.subscribers.0.borrow_mut().entry(name.clone()).or_default().subscribe();
+        Ok(Self { head: feed.head.subscribe(), feed, name: name.clone(), changes })
+    }
+
+    /// Waits until the name may have changed.
+    ///
+    /// # Errors
+    /// If the server is no longer current.
+    pub(crate) async fn changed(&mut self) -> Result<(), Problem> {
+        // Cannot fail: the feed keeps the sender.
+        let _ = self.changes.changed().await;
+        let end = self.head.borrow().end.clone();
+        end.map_or(Ok(()), |reason| Err(Problem::new(Code::Unavailable, reason)))
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let by_name = &mut *self.feed.subscribers.0.borrow_mut();
+        if by_name.get(&self.name).is_some_and(|it| it.receiver_count() == 1) {
+            by_name.remove(&self.name);
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! A [`Check`] runs a program through the scenarios of a stage, and shrinks the first that fails.
+
+mod shrink;
+
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use jangada_lab::internal::run_seeds;
+use jangada_net::internal::lock;
+use jangada_raft::ServerId;
+use jangada_script::Scenario;
+use serde_json::Value;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::finding::Finding;
+use crate::process::PATIENCE;
+use crate::program::Program;
+use crate::referee::rules;
+use crate::sandbox;
+use crate::server::Exchange;
+use crate::stage::{Mode, Stage, Trial};
+use shrink::shrink;
+
+/// The real time that the answers of a stage may take for each of its runs, and besides.
+const TIME_PER_RUN: Duration = Duration::from_secs(2);
+const TIME_PER_STAGE: Duration = Duration::from_secs(60);
+/// How often a run is tried while the host may be the reason why it gets no answer.
+const MAX_TRIES: usize = 3;
+/// The most steps that are compared between two runs.
+const MAX_COMPARED_STEPS: usize = 20_000;
+/// The most bytes of a line that a report shows, and of an answer that a step keeps.
+const MAX_SHOWN_BYTES: usize = 600;
+const MAX_KEPT_BYTES: usize = 2048;
+
+/// The check of one stage.
+#[derive(Clone)]
+pub struct Check {
+    program: Arc<Program>,
+    mode: Mode,
+    time_left: Arc<Mutex<Duration>>,
+}
+
+/// A mistake, and a run that shows it.
+pub struct Failure {
+    /// The situation or the seed that has failed first.
+    pub origin: String,
+    /// The mistake, as it happens in `scenario`.
+    pub finding: Finding,
+    /// The shortest run with this mistake that was found.
+    pub scenario: Scenario,
+}
+
+/// What one run of a scenario has shown.
+#[derive(Default)]
+struct Record {
+    finding: Option<Finding>,
+    /// The first steps, and the number of all.
+    steps: Vec<Step>,
+    step_count: usize,
+    /// The real time of all answers before the last, and that of the last.
+    took: (Duration, Duration),
+}
+
+/// One event of a run, with the beginnings of its two lines.
+struct Step {
+    at: Duration,
+    server: ServerId,
+    input: String,
+    output: String,
+    /// The hash of the whole answer, if `output` is only a part of it. Other answers are hashed on
+    /// demand, because hashing parses them, and most are never compared.
+    hash: Option<u64>,
+}
+
+impl Step {
+    fn new(at: Duration, server: ServerId, input: &str, output: &str) -> Self {
+        let hash = (output.len() > MAX_KEPT_BYTES).then(|| hash_of(output));
+        let (input, output) = (prefix(input, MAX_SHOWN_BYTES), prefix(output, MAX_KEPT_BYTES));
+        Self { at, server, input, output, hash }
+    }
+
+    fn has_same_answer(&self, other: &Self) -> bool {
+        let hash = |it: &Self| it.hash.unwrap_or_else(|| hash_of(&it.output));
+        (self.hash, &self.output) == (other.hash, &other.output) || hash(self) == hash(other)
+    }
+}
+
+fn prefix(line: &str, max_bytes: usize) -> String {
+    line[..line.floor_char_boundary(max_bytes)].trim_end().to_owned()
+}
+
+impl Check {
+    fn new(program: &Arc<Program>, mode: Mode, runs: u64) -> Self {
+        let time_left = Arc::new(Mutex::new(TIME_PER_STAGE + TIME_PER_RUN * runs as u32));
+        Self { program: program.clone(), mode, time_left }
+    }
+
+    /// Runs a teacher's own scenario, under the rules of a stage. A failure is not shrunk.
+    pub fn run_own(
+        program: &Arc<Program>,
+        mode: Mode,
+        origin: &str,
+        scenario: &Scenario,
+    ) -> io::Result<Option<Failure>> {
+        let (origin, scenario) = (origin.to_owned(), scenario.clone());
+        let trial = Trial { origin, scenario, closing: None, is_repeated: true };
+        let check = Self::new(program, mode, 1);
+        let mut finding = check.attempt(&trial)?;
+        finding.iter_mut().try_for_each(|it| check.verify_advice(it, &trial.scenario))?;
+        Ok(finding.map(|finding| Failure {
+            origin: trial.origin,
+            finding,
+            scenario: trial.scenario,
+        }))
+    }
+
+    /// Runs the situations of a stage and so many `seeds` on `jobs` threads. The failure is that of
+    /// the earliest run, however many threads there are. `found` is told of it before it is shrunk.
+    pub fn run(
+        program: &Arc<Program>,
+        mode: Mode,
+        seeds: u64,
+        jobs: usize,
+        found: impl FnOnce(&str, &Finding),
+    ) -> io::Result<Option<Failure>> {
+        let runs = mode.stage.situations().len() as u64 + seeds;
+        let check = Self::new(program, mode, runs);
+        let (shared, mut failed) = (check.clone(), Vec::new());
+        let attempt = move |number| shared.attempt(&mode.trial(number));
+        run_seeds(0..runs, jobs, Duration::MAX, attempt, |number, finding| {
+            failed.extend(finding.map(|it| (number, it)));
+            failed.is_empty()
+        })?;
+        let first = failed.into_iter().min_by_key(|(number, _)| *number);
+        let failure = first
+            .map(|(number, it)| {
+                let trial = mode.trial(number);
+                found(&trial.origin, &it);
+                let mut failure = check.shrink(trial, it)?;
+                let relaxed = Mode { is_relaxed: true, ..mode }.trial(number);
+                check.verify_advice(&mut failure.finding, &relaxed.scenario)?;
+                Ok(failure)
+            })
+            .transpose();
+        program.end_idle_processes();
+        failure
+    }
+
+    /// Runs a trial, and perhaps again to see that it repeats. A failure must do so in new
+    /// processes.
+    fn attempt(&self, trial: &Trial) -> io::Result<Option<Finding>> {
+        let Record { finding, steps: first, .. } = self.run_despite_load(&trial.scenario)?;
+        match &finding {
+            Some(finding) if is_final(finding) => return Ok(Some(finding.clone())),
+            Some(_) => {}
+            None if trial.is_repeated => {}
+            None => return Ok(None),
+        }
+        let check = if finding.is_some() { self.anew() } else { self.clone() };
+        let Record { finding: again, steps: second, .. } =
+            check.run_despite_load(&trial.scenario)?;
+        Ok(again.filter(is_final).or_else(|| difference(&first, &second)).or(finding))
+    }
+
+    /// Runs a scenario, and repeats it in new processes if an answer is missing. That is the
+    /// program's fault only if it happens at the same event twice in a row, on a host that lets the
+    /// program answer all earlier events promptly.
+    fn run_despite_load(&self, scenario: &Scenario) -> io::Result<Record> {
+        let (mut record, mut stuck_at) = (self.run_once(scenario)?, None);
+        for tries in 1.. {
+            let Some(finding) = record.finding.as_mut().filter(|it| it.may_be_due_to_load()) else {
+                break;
+            };
+            // At the first event, only a program that has promptly read it counts as hanging.
+            let has_started = record.step_count > 1 || finding.is(rules::HANG);
+            let step = Some(record.step_count)
+                .filter(|_| has_started && !finding.is(rules::BUSY) && record.took.0 < PATIENCE);
+            if step.is_some() && step == stuck_at {
+                break;
+            }
+            if tries == MAX_TRIES || !has_started {
+                (finding.name, finding.rule) = (rules::BUSY.name.to_owned(), rules::BUSY.text);
+                break;
+            }
+            (record, stuck_at) = (self.anew().run_once(scenario)?, step);
+        }
+        Ok(record)
+    }
+
+    /// Withdraws the advice to use `--relaxed` if the scenario fails the relaxed check, too.
+    fn verify_advice(&self, finding: &mut Finding, scenario: &Scenario) -> io::Result<()> {
+        if finding.design.is_some() {
+            let relaxed = Self::new(&self.program, Mode { is_relaxed: true, ..self.mode }, 1);
+            if relaxed.run_despite_load(scenario)?.finding.is_some_and(|it| !it.is_error()) {
+                finding.design = None;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the same check with other processes.
+    fn anew(&self) -> Self {
+        Self { program: self.program.anew(), ..self.clone() }
+    }
+
+    fn run_once(&self, scenario: &Scenario) -> io::Result<Record> {
+        let (record, check) = (Rc::new(RefCell::new(Record::default())), self.clone());
+        let recorded = record.clone();
+        let watch = move |at, server, Exchange { input, output, took, .. }: &Exchange| {
+            let record = &mut *recorded.borrow_mut();
+            if record.steps.len() < MAX_COMPARED_STEPS {
+                record.steps.push(Step::new(at, server, input, output));
+            }
+            record.step_count += 1;
+            record.took = (record.took.0 + record.took.1, *took);
+            let time_left = &mut *lock(&check.time_left);
+            *time_left = time_left.saturating_sub(*took);
+            time_left.is_zero().then(|| Finding::new(rules::SLOW, at, "the program is too slow"))
+        };
+        let finding = sandbox::run(&self.program, scenario, self.mode, Box::new(watch))?;
+        // In the stages before `figure-8`, a run ends without a verdict where it comes to that figure.
+        let counts = |it: &Finding| self.mode.stage >= Stage::Figure8 || !it.is(rules::OLD_TERM);
+        Ok(Record { finding: finding.filter(counts), ..record.take() })
+    }
+
+    fn shrink(&self, trial: Trial, finding: Finding) -> io::Result<Failure> {
+        let mut failure = Failure { origin: trial.origin, finding, scenario: trial.scenario };
+        if failure.finding.can_be_watched() {
+            let run = |it: &Scenario| self.run_once(it).map(|it| (it.finding, it.step_count));
+            shrink(&mut failure, trial.closing, &run)?;
+        }
+        Ok(failure)
+    }
+}
+
+/// Whether another run would take too long, or tell nothing.
+fn is_final(finding: &Finding) -> bool {
+    finding.is_costly() || finding.is(rules::OUTPUT) || !finding.can_be_watched()
+}
+
+/// Hashes an answer. Some languages write the fields of an object in a random order.
+fn hash_of(answer: &str) -> u64 {
+    let sorted = serde_json::from_str(answer).map(|mut json: Value| {
+        json.sort_all_objects();
+        json.to_string()
+    });
+    xxh3_64(sorted.as_deref().unwrap_or(answer).as_bytes())
+}
+
+/// Finds the first answer in which two runs of one scenario differ.
+fn difference(first: &[Step], second: &[Step]) -> Option<Finding> {
+    let (one, other) = first.iter().zip(second).find(|(one, other)| !one.has_same_answer(other))?;
+    let what = format!(
+        "{} is not deterministic: it responded differently to the same events in two runs",
+        one.server
+    );
+    let facts = [("event", &one.input), ("once", &one.output), ("then", &other.output)];
+    let shown =
+        |text: &str| prefix(if text.is_empty() { "no answer" } else { text }, MAX_SHOWN_BYTES);
+    let facts = facts.map(|(label, text)| (label, shown(text))).into();
+    Some(Finding { facts, ..Finding::new(rules::REPEATABLE, one.at, what) })
+}

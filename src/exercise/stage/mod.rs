@@ -1,0 +1,202 @@
+//! Each [`Stage`] has classic situations, and further scenarios from seeds. None of them asks for
+//! more than the paper does, or for anything from a later stage.
+
+mod random;
+
+use jangada_script::Scenario;
+
+use random::generate;
+
+/// A part of the exercise.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Stage {
+    /// No client calls, and no server restarts.
+    Election,
+    /// Clients send commands.
+    Replication,
+    /// Servers restart.
+    Persistence,
+    /// A leader must not commit an entry of an earlier term by counting its copies.
+    Figure8,
+    /// Servers compact their logs, and send each other snapshots.
+    Snapshots,
+    /// Clients call a key-value service, and retry.
+    Kv,
+}
+
+/// The rules by which a run is judged.
+#[derive(Clone, Copy)]
+pub struct Mode {
+    /// The stage whose rules apply, with those of the stages before it.
+    pub stage: Stage,
+    /// Whether only safety, durability and progress count, and not the steps of figure 2.
+    pub is_relaxed: bool,
+}
+
+/// One run of a stage.
+pub(crate) struct Trial {
+    pub(crate) origin: String,
+    pub(crate) scenario: Scenario,
+    /// How many of the last lines heal the cluster and expect progress, if no others expect any.
+    pub(crate) closing: Option<usize>,
+    /// Whether it is run twice, to see that the program is deterministic.
+    pub(crate) is_repeated: bool,
+}
+
+macro_rules! situations {
+    ($($name:literal),*) => {
+        &[$(($name, include_str!(concat!("situations/", $name, ".jangada")))),*]
+    };
+}
+
+impl Stage {
+    /// All stages, in their order.
+    pub const ALL: [Self; 6] = [
+        Self::Election,
+        Self::Replication,
+        Self::Persistence,
+        Self::Figure8,
+        Self::Snapshots,
+        Self::Kv,
+    ];
+
+    /// The stages of a folder that declares none.
+    pub(crate) const DEFAULT: &[Self] = Self::ALL.split_at(4).0;
+
+    /// Returns its name on the command line.
+    pub fn name(self) -> &'static str {
+        ["election", "replication", "persistence", "figure-8", "snapshots", "kv"][self as usize]
+    }
+
+    /// Returns the stage with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|stage| stage.name().eq_ignore_ascii_case(name))
+    }
+
+    /// Returns the name and the text of each of its situations.
+    pub fn situations(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Self::Election => situations![
+                "first-election",
+                "leader-crash",
+                "split-vote",
+                "old-leader",
+                "no-majority",
+                "late-votes"
+            ],
+            Self::Replication => {
+                situations![
+                    "agreement",
+                    "minority",
+                    "catch-up",
+                    "conflict",
+                    "late-entries",
+                    "late-replies",
+                    "many-refusals",
+                    "late-refusal",
+                    "leads-twice",
+                    "stale-successes",
+                    "unconfirmed-entry",
+                    "overtaken-reply"
+                ]
+            }
+            Self::Persistence => situations!["remembered-vote", "power-failure"],
+            Self::Figure8 => situations!["figure-8"],
+            Self::Snapshots => situations![
+                "compaction",
+                "snapshot-restart",
+                "install-snapshot",
+                "conflicting-snapshot",
+                "partial-snapshot",
+                "late-snapshots",
+                "committed-snapshot",
+                "compacted-entries",
+                "compacted-refusal",
+                "vote-after-snapshot",
+                "late-snapshot-reply",
+                "long-log"
+            ],
+            Self::Kv => situations![
+                "put-and-get",
+                "lost-reply",
+                "double-proposal",
+                "late-retry",
+                "stale-read",
+                "lost-write",
+                "early-read",
+                "retry-after-snapshot",
+                "read-after-install",
+                "retry-after-install",
+                "retried-read",
+                "superseded-request",
+                "late-heartbeat-replies"
+            ],
+        }
+    }
+}
+
+impl Mode {
+    /// Returns the mode for a scenario. A comment in its first line may name a stage in backticks,
+    /// and `--relaxed`. Without a stage, the scenario needs the service if it has clients, and
+    /// otherwise gets all rules of Raft that the `declared` stages have.
+    pub fn of_scenario(text: &str, declared: &[Stage]) -> Self {
+        let comment = text.lines().next().filter(|line| line.starts_with('#')).unwrap_or_default();
+        let is_call = |line: &str| {
+            let command = line.split('#').next().unwrap_or_default().to_lowercase();
+            command.split_whitespace().skip_while(|it| *it != "request").any(|it| it == "client")
+        };
+        let implied = if text.lines().any(is_call) {
+            Stage::Kv
+        } else if declared.iter().any(|stage| *stage >= Stage::Snapshots) {
+            Stage::Snapshots
+        } else {
+            Stage::Figure8
+        };
+        let stage = comment.split('`').nth(1).and_then(Stage::named).unwrap_or(implied);
+        Self { stage, is_relaxed: comment.contains("--relaxed") }
+    }
+
+    pub(crate) fn has_service(self) -> bool {
+        self.stage == Stage::Kv
+    }
+
+    /// Returns one run of the stage: first the situations, and then the seeds from 1 on.
+    pub(crate) fn trial(self, number: u64) -> Trial {
+        let (situations, closing) = (self.stage.situations(), self.closing());
+        let seed = (number + 1).saturating_sub(situations.len() as u64);
+        let (origin, text, fixed) = match situations.get(number as usize) {
+            Some((name, text)) => (format!("the situation {name}"), (*text).to_owned(), None),
+            None => {
+                (format!("seed {seed}"), generate(self.stage, seed), Some(closing.lines().count()))
+            }
+        };
+        let scenario = Scenario::parse((text + &closing).as_bytes());
+        let scenario = scenario.expect("invariant: the scenarios of the stages are valid");
+        Trial { origin, scenario, closing: fixed, is_repeated: seed.is_multiple_of(10) }
+    }
+
+    /// Returns the lines that end all faults, and expect the cluster to work.
+    fn closing(self) -> String {
+        // Without the rules of figure 2, equal logs do not show that a command was applied.
+        let probes = if self.is_relaxed { Stage::Replication } else { Stage::Snapshots };
+        let parts = [
+            (Stage::Persistence, "try recover all\n"),
+            (
+                Stage::Election,
+                "heal\ntimer all run\nresume all\nexpect leader within 10s for 400ms\n",
+            ),
+            (Stage::Replication, "request leader\nexpect logs equal within 20s for 150ms\n"),
+            (probes, "expect progress within 20s\n"),
+        ];
+        parts.into_iter().filter(|(from, _)| *from <= self.stage).map(|(_, lines)| lines).collect()
+    }
+}
+
+/// Returns the scenario of a situation as the check runs it.
+pub fn situation(name: &str, is_relaxed: bool) -> Option<String> {
+    Stage::ALL.into_iter().find_map(|stage| {
+        let (_, text) = stage.situations().iter().find(|(known, _)| *known == name)?;
+        let (name, closing) = (stage.name(), Mode { stage, is_relaxed }.closing());
+        Some(format!("# This is of the stage `{name}`.\n{text}\n# All faults end.\n{closing}"))
+    })
+}

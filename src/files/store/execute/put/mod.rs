@@ -1,0 +1,149 @@
+//! Executes the commands that write a file together with its attributes: put, copy, move, and
+//! setting the attributes alone.
+
+use uuid::Uuid;
+
+use super::{Entry, Files, extended_name};
+use crate::content::Content;
+use crate::protocol::attributes::{Attributes, Written};
+use crate::protocol::change::ChangeKind;
+use crate::protocol::refusal::Refusal;
+use crate::protocol::reply::{Answer, Reply};
+use crate::protocol::tags::Tags;
+use crate::tables::attributes::PackedAttributes;
+use crate::tables::file::File;
+use crate::tables::history::{Before, ChangeRecord};
+
+/// The file that a command is to create.
+#[derive(Clone, Copy)]
+pub(crate) struct Target<'a> {
+    pub(crate) uuid: Uuid,
+    pub(crate) name: &'a str,
+    pub(crate) replace: bool,
+}
+
+impl Files {
+    pub(crate) fn put(
+        &mut self,
+        entry: Entry<'_>,
+        Target { uuid, name, replace }: Target<'_>,
+        size: u64,
+        upload: Option<Uuid>,
+        attributes: Attributes,
+    ) -> Reply {
+        let name = extended_name(name)?;
+        attributes.check()?;
+        let freed = self.check_new_file(uuid, &name, size, replace)?;
+        self.check_quota(&name, size, freed)?;
+        let content = self.take_content(entry, Content::default(), size, upload, freed)?;
+        let attributes = PackedAttributes::new(attributes, entry.time);
+        let file = self.new_file(entry, name, content).with(attributes);
+        Ok(self.write(uuid, file))
+    }
+
+    pub(crate) fn copy(
+        &mut self,
+        entry: Entry<'_>,
+        source: &str,
+        Target { uuid, name, replace }: Target<'_>,
+        attributes: Option<Attributes>,
+    ) -> Reply {
+        let (_, source) = self.catalogue.resolve(source)?;
+        let name = extended_name(name)?;
+        attributes.as_ref().map_or(Ok(()), Attributes::check)?;
+        let freed = self.check_new_file(uuid, &name, source.size(), replace)?;
+        self.check_quota(&name, source.size(), freed)?;
+        self.check_free_bytes(source.size().saturating_sub(freed))?;
+        let content = source.content().for_copy(&self.cache);
+        let attributes = match attributes {
+            Some(attributes) => source.attributes.replaced(attributes, entry.time),
+            None => source.attributes.at(entry.time),
+        };
+        Ok(self.write(uuid, File::new(name, content, entry.index).with(attributes)))
+    }
+
+    /// Adds a file that was [checked](Self::check_new_file).
+    pub(crate) fn write(&mut self, uuid: Uuid, file: File) -> Answer {
+        let (modified, etag) = (file.attributes.modified, file.etag(uuid));
+        let (file, replaced) = self.add_file(uuid, file);
+        Answer::Written(Written { file, modified, etag, replaced })
+    }
+
+    pub(crate) fn move_file(
+        &mut self,
+        entry: Entry<'_>,
+        file: &str,
+        name: &str,
+        replace: bool,
+    ) -> Reply {
+        let (uuid, file) = self.catalogue.resolve(file)?;
+        let (name, revision) = (extended_name(name)?, file.revision());
+        match self.catalogue.named(name.as_str()) {
+            Some((uuid, _)) if !replace => return Err(Refusal::NameExists { name, uuid }),
+            Some((holder, _)) if holder == uuid => {
+                return Ok(Answer::Renamed { uuid, from: name.clone(), name, revision });
+            }
+            Some((holder, replaced)) => {
+                self.check_quota_for_rename((&file.name, &name), file.size(), replaced.size())?;
+                self.remove(entry.index, holder)?;
+            }
+            None => self.check_quota_for_rename((&file.name, &name), file.size(), 0)?,
+        }
+        self.rename_to(entry.index, uuid, name)
+    }
+
+    pub(crate) fn set_attributes(
+        &mut self,
+        entry: Entry<'_>,
+        file: &str,
+        attributes: Attributes,
+    ) -> Reply {
+        let (uuid, file) = self.catalogue.resolve(file)?;
+        attributes.check()?;
+        let (before, index) = (Before::changed(file), entry.index);
+        let attributes = file.attributes.replaced(attributes, entry.time);
+        let file = self.catalogue.change(uuid, |file| file.set_attributes(attributes, index))?;
+        self.changes.push(ChangeRecord::new(index, uuid, file, ChangeKind::AttributesSet, before));
+        Ok(written(uuid, file))
+    }
+
+    /// Changes some attributes of a file, and keeps its time and its ETag.
+    pub(crate) fn amend(
+        &mut self,
+        entry: Entry<'_>,
+        reference: &str,
+        change: impl FnOnce(&mut Attributes) -> Result<(), Refusal>,
+    ) -> Reply {
+        let (uuid, file) = self.catalogue.resolve(reference)?;
+        // An ETag that is not stored would change with the revision.
+        let mut attributes = Attributes { etag: Some(file.etag(uuid)), ..file.attributes.unpack() };
+        change(&mut attributes)?;
+        self.set_attributes(Entry { time: None, ..entry }, reference, attributes)
+    }
+
+    /// Returns the attributes that a [`CopyObject`](crate::Command::CopyObject) gives to the copy;
+    /// `None` if it can share those of the original.
+    pub(crate) fn attributes_of_copy(
+        &self,
+        source: &str,
+        given: Option<Attributes>,
+        tags: Option<Tags>,
+        is_public: bool,
+    ) -> Result<Option<Attributes>, Refusal> {
+        let (_, source) = self.catalogue.resolve(source)?;
+        let original = Attributes { modified: None, ..source.attributes.unpack() };
+        let mut attributes = given.unwrap_or_else(|| original.clone());
+        attributes.set_tags(&tags.unwrap_or_else(|| original.tags()))?;
+        attributes.set_public_acl(is_public);
+        Ok((attributes != original).then_some(attributes))
+    }
+}
+
+/// Describes a file that was there before the command.
+pub(crate) fn written(uuid: Uuid, file: &File) -> Answer {
+    let (modified, etag) = (file.attributes.modified, file.etag(uuid));
+    Answer::Written(Written { file: file.info(uuid), modified, etag, replaced: None })
+}
+
+#[cfg(test)]
+mod tests;

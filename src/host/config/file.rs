@@ -1,0 +1,85 @@
+//! Reads a configuration file, and explains the mistakes that people make in TOML.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use jangada_text::{name, plain_blanks};
+
+use super::ConfigError;
+use super::keys::KEYS;
+use super::keys::Key;
+use crate::environment::{Environment, FileSystem};
+use crate::config::ConfigErrorExt;
+
+/// The largest configuration file.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// The quotes that word processors make.
+const CURLY: [char; 5] = ['“', '”', '„', '‘', '’'];
+
+/// Reads the configuration file, with each value as a flag would give it.
+pub(super) fn read_file(
+    files: &dyn FileSystem,
+    path: &Path,
+) -> Result<BTreeMap<String, (String, String)>, ConfigError> {
+    let text = plain_blanks(&read_text(files, path, MAX_FILE_BYTES)?);
+    let table: toml::Table = toml::from_str(&text).map_err(|error| {
+        let is_curly = |line: &str| line.split('#').next().is_some_and(|it| it.contains(CURLY));
+        let hint = if text.lines().any(is_curly) { "quotes must be straight: \" or '" } else { "" };
+        ConfigError::in_file(path, format!("{error}{hint}"))
+    })?;
+    let mut values = BTreeMap::new();
+    for (key, value) in table {
+        let key = key.to_ascii_lowercase().replace('_', "-");
+        if !KEYS.iter().any(|known| known.name == key) {
+            let reason = format!("unknown setting `{key}`{}", hint(&key));
+            return Err(ConfigError::in_file(path, reason));
+        }
+        let text = plain(&value).ok_or_else(|| {
+            let wanted = "a string, a whole number, true, false, or a list of these";
+            ConfigError::in_file(path, format!("`{key}` must be {wanted}"))
+        })?;
+        if values.insert(key.clone(), (text, name(path).into_owned())).is_some() {
+            return Err(ConfigError::in_file(path, format!("`{key}` is set twice")));
+        }
+    }
+    Ok(values)
+}
+
+/// Reads a text file of at most `limit` bytes that a setting names.
+pub fn read_text(files: &dyn FileSystem, path: &Path, limit: u64) -> Result<String, ConfigError> {
+    files
+        .read_text(path, limit)
+        .map_err(|error| ConfigError(format!("cannot read {}: {error}", name(path))))
+}
+
+/// Whether this is standard input, a pipe or a device, which can be read only once.
+pub fn is_stream(path: &Path) -> bool {
+    Environment::system().files.is_stream(path)
+}
+
+/// Formats a value as a flag would give it: lists separated by commas, tables (of `peers`) as
+/// `key=value`.
+fn plain(value: &toml::Value) -> Option<String> {
+    let several = |values: Option<Vec<String>>| values.map(|values| values.join(","));
+    match value {
+        toml::Value::String(text) => Some(text.clone()),
+        toml::Value::Integer(number) => Some(number.to_string()),
+        toml::Value::Boolean(on) => Some(on.to_string()),
+        toml::Value::Array(values) => several(values.iter().map(plain).collect()),
+        toml::Value::Table(table) => {
+            let pair = |(key, value): (&String, _)| Some(format!("{key}={}", plain(value)?));
+            several(table.iter().map(pair).collect())
+        }
+        toml::Value::Float(_) | toml::Value::Datetime(_) => None,
+    }
+}
+
+pub(super) fn hint(unknown: &str) -> String {
+    let similar = |key: &Key| (strsim::jaro_winkler(unknown, key.name), key.name);
+    let best = KEYS.iter().map(similar).max_by(|a, b| a.0.total_cmp(&b.0));
+    match best {
+        Some((similarity, name)) if similarity > 0.8 => format!("; did you mean `{name}`?"),
+        _ => "; `jangada config show` lists the settings".to_owned(),
+    }
+}

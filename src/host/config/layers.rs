@@ -1,0 +1,318 @@
+//! [`Layers`] holds the text of each setting from flags, environment variables and the file, and
+//! parses it into a [`Config`].
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+
+use jangada_engine::SnapshotPolicy;
+use jangada_net::Role;
+use jangada_net::tls::{IdentityFiles, TlsFiles};
+use jangada_raft::{ServerId, Timing};
+use jangada_script::parse_duration;
+use jangada_storage::{DataDirError, ExpectedIdentity};
+use jangada_text::boolean;
+
+use super::file::read_file;
+use super::keys::KEYS;
+use super::keys::Key;
+use super::keys::env_var_name;
+use super::limits::Limits;
+use super::peers::{PeerAddresses, parse_address, server_id, server_ids};
+use super::values::{
+    blackbox_bytes, hosts, is_word, log_filter, log_format, origins, path, positive,
+    positive_duration, positive_u32, scrub_period, size, timeouts, toml_string, uuid, whole,
+    workers,
+};
+use super::{Config, ConfigError, HttpSettings, Settings, archive};
+use crate::environment::{Environment, FileSystem};
+
+/// The effective value of every setting that has one, with its origin.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Layers(pub(super) BTreeMap<&'static str, (String, String)>);
+
+impl Layers {
+    /// Merges the layers: flags, environment variables (`variables` returns their values), the
+    /// file, and the defaults. An empty variable counts as not set. `RUST_LOG` also sets `log`,
+    /// with less precedence than `JANGADA_LOG`.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or has an unknown key.
+    pub fn new(
+        flags: &BTreeMap<&'static str, String>,
+        variables: impl Fn(&str) -> Option<String>,
+        file: Option<&Path>,
+    ) -> Result<Self, ConfigError> {
+        Self::read(&*Environment::system().files, flags, variables, file)
+    }
+
+    /// Merges the layers as [`new`](Self::new) does, and looks for the file in this file system.
+    pub fn read(
+        files: &dyn FileSystem,
+        flags: &BTreeMap<&'static str, String>,
+        variables: impl Fn(&str) -> Option<String>,
+        file: Option<&Path>,
+    ) -> Result<Self, ConfigError> {
+        let source = file;
+        let mut file = file.map(|path| read_file(files, path)).transpose()?.unwrap_or_default();
+        let value = |key: &Key| {
+            let flag = flags.get(key.name).map(|value| (value.clone(), format!("--{}", key.name)));
+            let by_variable = || {
+                let name = env_var_name(key.name);
+                let value = variables(&name).filter(|value| !value.is_empty())?;
+                Some((value, name))
+            };
+            // Other programs read this variable, too: an invalid value may be meant for them.
+            let by_rust_log = || {
+                let makes_sense = |value: &String| key.name == "log" && log_filter(value).is_ok();
+                let value = variables("RUST_LOG").filter(makes_sense)?;
+                Some((value, "RUST_LOG".to_owned()))
+            };
+            let by_default = || Some((key.default?.to_owned(), "default".to_owned()));
+            let file = file.remove(key.name);
+            // `jangada cluster env` sets this variable for readers of the archive. It must not make
+            // a copy of a server write there.
+            let off = file.clone().filter(|(it, _)| key.name == "archive" && is_word(it, "off"));
+            let said = flag.or(off).or_else(by_variable).or_else(by_rust_log).or(file);
+            let found = said.or_else(by_default)?;
+            Some((key.name, found))
+        };
+        let mut layers = Self(KEYS.iter().filter_map(value).collect());
+        if let Some(source) = source {
+            layers.resolve_beside(source, variables("STATE_DIRECTORY").as_deref());
+        }
+        layers.add_pod_defaults();
+        if let Some(Ok(id)) = layers.id_on_disk() {
+            layers.0.insert("id", (id.0.to_string(), "from the data directory".to_owned()));
+        }
+        layers.add_default_addresses();
+        if layers.0.contains_key("https-cert") && layers.0["https"].1 == "default" {
+            layers.0.insert("https", ("true".to_owned(), "from `https-cert`".to_owned()));
+        }
+        Ok(layers)
+    }
+
+    /// The number that the data directory has, if one is set, and `id` is not.
+    fn id_on_disk(&self) -> Option<Result<ServerId, DataDirError>> {
+        let data = self.get("data", path).ok()?.filter(|_| !self.0.contains_key("id"))?;
+        Some(
+            Environment::system()
+                .files
+                .locate(&data)
+                .identify(ExpectedIdentity::default())
+                .map(|found| found.server),
+        )
+    }
+
+    /// Adds the addresses to listen on, unless they are set, or the server's number is not valid.
+    fn add_default_addresses(&mut self) {
+        let Ok(id) = self.required("id", server_id) else { return };
+        let local = |base: u64| (format!("127.0.0.1:{}", base + id.0), "default".to_owned());
+        // The other servers look for this one at its address in `peers`.
+        let peers = self.get("peers", str::parse::<PeerAddresses>).ok().flatten();
+        let own = peers.and_then(|mut peers| peers.0.remove(&id));
+        let own = own.map(|address| (address, "from `peers`".to_owned()));
+        self.0.entry("listen").or_insert_with(|| own.unwrap_or_else(|| local(4000)));
+        self.0.entry("http").or_insert_with(|| local(3000));
+    }
+
+    /// Parses the values.
+    ///
+    /// # Errors
+    /// If a value is invalid or missing, or contradicts another.
+    pub fn config(&self) -> Result<Config, ConfigError> {
+        self.pod()?;
+        let settings = self.basic_settings()?;
+        let replicas_file = self.get("replicas-file", path)?;
+        let founders = self.get("founders", server_ids)?.unwrap_or_default();
+        let (audit_log, archive) = (self.get("audit-log", path)?, self.archive()?);
+        self.required("portable", boolean)?;
+        let (secure, s3) = (settings.http_settings.secure, self.s3()?);
+        let why = match (self.get("https-cert", path)?, self.get("https-key", path)?) {
+            (None, None) if secure && settings.tls.is_none() => {
+                return Err(ConfigError::https_without_certificate());
+            }
+            (None, None) => {
+                return Ok(Config {
+                    founders,
+                    replicas_file,
+                    s3,
+                    audit_log,
+                    archive,
+                    ..settings.into()
+                });
+            }
+            (Some(certificate), Some(key)) if secure => {
+                let https = Some(IdentityFiles { certificate, key });
+                return Ok(Config {
+                    https,
+                    founders,
+                    replicas_file,
+                    s3,
+                    audit_log,
+                    archive,
+                    ..settings.into()
+                });
+            }
+            (Some(_), Some(_)) => "`https-cert` is set, but `https` is off: remove one of them",
+            _ => "`https-cert` and `https-key` must be given together",
+        };
+        Err(ConfigError(why.to_owned()))
+    }
+
+    /// Parses the values, for a program that needs no more than [`Settings`].
+    ///
+    /// # Errors
+    /// If [`config`](Self::config) would fail, or if something is set that only [`Config`] has.
+    pub fn settings(&self) -> Result<Settings, ConfigError> {
+        let config = self.config()?;
+        if config.creates_directory() {
+            let why = "this binary does not support `founders` and `replicas-file`";
+            return Err(ConfigError(why.to_owned()));
+        }
+        let unsupported = match (config.https, config.s3) {
+            (None, None) if config.audit_log.is_some() => "audit-log",
+            (None, None) if config.archive.is_some() => "archive",
+            (None, None) => return Ok(config.settings),
+            (Some(_), _) => "https-cert",
+            (_, Some(_)) => "s3",
+        };
+        Err(ConfigError(format!("this binary does not support `{unsupported}`")))
+    }
+
+    fn basic_settings(&self) -> Result<Settings, ConfigError> {
+        let id = self.required("id", server_id).map_err(|error| match self.id_on_disk() {
+            Some(Err(why)) => ConfigError(format!("{error}. It cannot be read either: {why}")),
+            _ => error,
+        })?;
+        let (min, max) = self.required("election-timeout", timeouts)?;
+        let heartbeat = self.required("heartbeat", parse_duration)?;
+        let timing = Timing { election_timeout_min: min, election_timeout_max: max, heartbeat };
+        if heartbeat.is_zero() || heartbeat * 2 > min {
+            return Err(ConfigError(format!(
+                "`heartbeat` ({}) must be at most half the shortest `election-timeout` ({})",
+                self.shown("heartbeat"),
+                self.shown("election-timeout")
+            )));
+        }
+        let entries = self.required("snapshot-entries", positive)?;
+        let bytes = self.required("snapshot-bytes", size)?;
+        Ok(Settings {
+            id,
+            data: self.required("data", path)?,
+            cluster: self.get("cluster", uuid)?,
+            listen: self.required("listen", parse_address)?,
+            http: self.required("http", parse_address)?,
+            advertise: self.get("advertise", parse_address)?,
+            advertise_http: self.get("advertise-http", parse_address)?,
+            peers: self.required("peers", str::parse)?,
+            tls: self.tls(id)?,
+            tokens: self.get("tokens", path)?,
+            http_settings: self.http_settings()?,
+            timing,
+            leases: self.required("leases", boolean)?,
+            snapshots: SnapshotPolicy { entries, bytes },
+            kept_entries: self.required("snapshot-keep", whole)?,
+            scrub_period: self.required("scrub", scrub_period)?,
+            black_box: self.required("blackbox", blackbox_bytes)?,
+            shutdown_timeout: self.required("shutdown-timeout", parse_duration)?,
+            chaos: self.required("chaos", boolean)?,
+            log: self.required("log", log_filter)?,
+            log_format: self.required("log-format", log_format)?,
+        })
+    }
+
+    fn http_settings(&self) -> Result<HttpSettings, ConfigError> {
+        Ok(HttpSettings {
+            secure: self.required("https", boolean)?,
+            open: self.required("http-open", boolean)?,
+            hosts: self.required("http-hosts", hosts)?,
+            origins: self.required("http-origins", origins)?,
+            workers: self.required("http-workers", workers)?,
+            limits: Limits {
+                connections: self.required("http-connections", positive_u32)? as usize,
+                rate: self.get("http-rate", positive_u32)?,
+                body: self.required("http-body", size)?,
+                header_timeout: self.required("http-headers-timeout", positive_duration)?,
+                silence: self.required("http-silence", positive_duration)?,
+                ..Limits::default()
+            },
+        })
+    }
+
+    fn tls(&self, id: ServerId) -> Result<Option<TlsFiles>, ConfigError> {
+        let insecure = self.required("insecure", boolean)?;
+        let directory = self.get("tls", path)?;
+        let directory = directory.map(|it| TlsFiles::in_directory(&it, &Role::Server(id)));
+        let (authority, own) = directory.map(|files| (files.authority, files.identity)).unzip();
+        let (certificate, key) = own.flatten().map(|own| (own.certificate, own.key)).unzip();
+        let authority = self.get("tls-ca", path)?.or(authority);
+        let certificate = self.get("tls-cert", path)?.or(certificate);
+        let key = self.get("tls-key", path)?.or(key);
+        let why = match (insecure, authority, certificate, key) {
+            (true, None, None, None) => return Ok(None),
+            (true, ..) => "certificates cannot be combined with `insecure`: remove one of them",
+            (false, None, None, None) => {
+                "no certificates are configured: pass --tls DIR (`jangada cert` creates the \
+                 directory). Alternatively, pass --insecure, but then anyone who can reach the \
+                 native port can read and change everything"
+            }
+            (false, Some(authority), Some(certificate), Some(key)) => {
+                let identity = Some(IdentityFiles { certificate, key });
+                return Ok(Some(TlsFiles { authority, identity }));
+            }
+            (false, ..) => {
+                "without `tls`, all of `tls-ca`, `tls-cert` and `tls-key` must be given together"
+            }
+        };
+        Err(ConfigError(why.to_owned()))
+    }
+
+    pub(super) fn shown(&self, key: &str) -> String {
+        self.0.get(key).map_or_else(String::new, |(value, origin)| format!("{value}, {origin}"))
+    }
+
+    pub(super) fn get<T>(
+        &self,
+        key: &'static str,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, ConfigError> {
+        let Some((value, origin)) = self.0.get(key) else { return Ok(None) };
+        let shown = archive::without_secret(key, value);
+        let invalid = |why: String| ConfigError(format!("`{key}` = `{shown}` ({origin}): {why}"));
+        parse(value).map(Some).map_err(invalid)
+    }
+
+    pub(super) fn required<T>(
+        &self,
+        key: &'static str,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Result<T, ConfigError> {
+        self.get(key, parse)?.ok_or_else(|| {
+            let variable = env_var_name(key);
+            ConfigError(format!(
+                "`{key}` is not set: use --{key}, the environment variable {variable}, or `{key}` \
+                 in the configuration file"
+            ))
+        })
+    }
+}
+
+/// Formats the effective values, with their origins, as a configuration file that gives the same.
+impl fmt::Display for Layers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for key in KEYS {
+            let Some((value, origin)) = self.0.get(key.name) else {
+                writeln!(f, "# {} is not set", key.name)?;
+                continue;
+            };
+            let value = &archive::without_secret(key.name, value);
+            let is_number = value.parse::<i64>().is_ok_and(|number| number.to_string() == *value);
+            let is_bare = is_number || key.value.is_none() && value.parse::<bool>().is_ok();
+            let value = if is_bare { value.clone() } else { toml_string(value) };
+            // The name of a file may have anything in it.
+            writeln!(f, "{} = {value}  # {}", key.name, origin.replace(char::is_control, "?"))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,30 @@
+//! A [`Link`] is the monitor's record of one log entry.
+
+use jangada_raft::{Index, Term};
+
+use super::fact::EntryDigest;
+
+/// An entry, identified together with all entries before it. The default is the link before the
+/// first entry.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct Link {
+    pub(super) term: Term,
+    pub(super) chain: u64,
+}
+
+impl Link {
+    /// The entry at `index` of a log that begins at index 1; for index 0, the link before the first
+    /// entry.
+    pub(super) fn find(log: &[Self], index: Index) -> Option<Self> {
+        match index.0.checked_sub(1) {
+            None => Some(Self::default()),
+            Some(place) => log.get(place as usize).copied(),
+        }
+    }
+
+    /// Appends an entry to a log that begins at index 1.
+    pub(super) fn push(log: &mut Vec<Self>, entry: EntryDigest) {
+        let before = log.last().copied().unwrap_or_default();
+        log.push(Self { term: entry.term, chain: entry.chain(before.chain) });
+    }
+}

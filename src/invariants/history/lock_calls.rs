@@ -1,0 +1,149 @@
+//! A history may contain calls on locks beside those on files. A [`LockCall`] records one of them,
+//! with the response that the client received.
+//!
+//! An expiry is not a call: a lock may expire at any moment after it was taken. Whether it did so
+//! too early is a matter of clocks, not of order ([`Property::NeverEarly`](crate::Property)).
+
+use serde::{Deserialize, Serialize};
+
+use super::{Answer, Call, Content, Operation, Outcome};
+
+/// A client's request that involves a lock. Each token comes from the answer to an earlier take.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LockOperation {
+    /// Takes the lock, unless it is held.
+    Take {
+        /// The name of the lock.
+        lock: String,
+    },
+    /// Restarts the lock's time to live.
+    Renew {
+        /// The name of the lock.
+        lock: String,
+        /// The token with which the client has taken the lock.
+        token: u64,
+    },
+    /// Releases the lock.
+    Release {
+        /// The name of the lock.
+        lock: String,
+        /// The token with which the client has taken the lock.
+        token: u64,
+    },
+    /// Makes a change if the lock still has this token, atomically.
+    Fenced {
+        /// The name of the lock.
+        lock: String,
+        /// The token with which the client has taken the lock.
+        token: u64,
+        /// The operation on files that depends on the lock.
+        change: Operation,
+    },
+}
+
+/// The result of a call on a lock, as far as the client knows.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LockOutcome {
+    /// The lock was taken, with this token.
+    Token(u64),
+    /// Refused because the token is not, or no longer, that of the lock.
+    LockLost,
+    /// An outcome that calls on files can have, too. A take of a lock that is held has
+    /// [`Outcome::NameExists`].
+    #[serde(untagged)]
+    Other(Outcome),
+}
+
+/// The response to a call on a lock.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LockAnswer {
+    /// When the client received it, in nanoseconds since the beginning of the history.
+    pub at: u64,
+    /// The result that the client was told.
+    pub outcome: LockOutcome,
+}
+
+/// A call on a lock. The fields are those of a [`Call`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LockCall {
+    /// The number of the client that made the call.
+    pub client: u64,
+    /// What the client asked for.
+    pub operation: LockOperation,
+    /// When the call was invoked, in nanoseconds since the beginning of the history.
+    pub invoked: u64,
+    /// The response. Without one, the outcome is unknown.
+    pub answer: Option<LockAnswer>,
+}
+
+impl LockOperation {
+    /// The names of the operations in JSON.
+    pub(super) const NAMES: [&str; 4] = ["take", "renew", "release", "fenced"];
+
+    /// The change that the operation fences, if any.
+    pub fn change(&self) -> Option<&Operation> {
+        match self {
+            Self::Fenced { change, .. } => Some(change),
+            _ => None,
+        }
+    }
+
+    fn lock(&self) -> &str {
+        match self {
+            Self::Take { lock }
+            | Self::Renew { lock, .. }
+            | Self::Release { lock, .. }
+            | Self::Fenced { lock, .. } => lock,
+        }
+    }
+}
+
+impl LockCall {
+    /// The outcome, as far as the client knows.
+    pub fn outcome(&self) -> &LockOutcome {
+        let unknown = &LockOutcome::Other(Outcome::Unknown);
+        self.answer.as_ref().map_or(unknown, |answer| &answer.outcome)
+    }
+
+    /// Expresses this call as a call on the file `NAME (lock)`, whose content is the token. The
+    /// checker's errors can show only calls on files.
+    pub(crate) fn on_lock_file(&self) -> Call {
+        use LockOperation::{Fenced, Release, Renew, Take};
+        let name = format!("{} (lock)", self.operation.lock());
+        let create = |name, content| Operation::Create { name, content, replace: false };
+        let (operation, outcome) = match (&self.operation, self.outcome()) {
+            (_, LockOutcome::Token(token)) => (create(name, token_text(*token)), Outcome::Done),
+            (Take { .. }, LockOutcome::Other(it)) => (create(name, Content::default()), it.clone()),
+            (Take { .. }, _) => (create(name, Content::default()), Outcome::NoSuchFile),
+            (Release { .. }, LockOutcome::Other(it)) => (Operation::Delete { name }, it.clone()),
+            (_, LockOutcome::Other(Outcome::Unknown)) => {
+                (Operation::Read { name }, Outcome::Unknown)
+            }
+            (Renew { token, .. } | Fenced { token, .. }, LockOutcome::Other(_)) => {
+                (Operation::Read { name }, Outcome::Observed(token_text(*token)))
+            }
+            (Renew { token, .. } | Release { token, .. } | Fenced { token, .. }, _) => {
+                let (holds, content) = (token_text(*token), Content::default());
+                (Operation::AppendIf { name, holds, content }, Outcome::NotDone)
+            }
+        };
+        self.as_call(operation, outcome)
+    }
+
+    /// A call by the same client at the same times.
+    pub(crate) fn as_call(&self, operation: Operation, outcome: Outcome) -> Call {
+        let answer = self.answer.as_ref().map(|it| Answer { at: it.at, outcome });
+        Call { client: self.client, operation, invoked: self.invoked, answer }
+    }
+}
+
+/// The content of a lock's file in an error.
+pub(crate) fn token_text(token: u64) -> Content {
+    Content::from(format!("token {token}").as_str())
+}

@@ -1,0 +1,117 @@
+//! Most lines of a trace say nothing new. This module finds those that a diagram folds away:
+//! heartbeats without new information, and pre-votes with the same outcome as the previous one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jangada_raft::{Index, RoleKind, ServerId, Term};
+
+use super::Transmission;
+use crate::diagram::trace::{Content, Event, Line};
+
+/// The redundant messages and lines.
+#[derive(Default)]
+pub(super) struct Redundant {
+    messages: BTreeSet<u64>,
+    /// The positions of lines about a server.
+    lines: BTreeSet<usize>,
+}
+
+/// The content of the latest message on each link, and whether it was lost.
+#[derive(Default)]
+pub(super) struct LinkHistory(BTreeMap<(ServerId, ServerId, bool), (Term, Index, bool)>);
+
+/// A server's request for pre-votes.
+struct Attempt {
+    line: usize,
+    term: Term,
+    /// The requests and their replies.
+    messages: Vec<u64>,
+    /// For each other server, and for request and reply, the label of the message or the reason for
+    /// its loss.
+    outcome: BTreeMap<(ServerId, bool), String>,
+}
+
+impl Redundant {
+    pub(super) fn contains(&self, place: usize, content: &Content) -> bool {
+        match content {
+            Content::Sent { number, .. } | Content::Ended { number, .. } => {
+                self.messages.contains(number)
+            }
+            Content::Server { .. } => self.lines.contains(&place),
+            Content::Order(_) | Content::Refusal(_) | Content::Violation(_) | Content::Note(_) => {
+                false
+            }
+        }
+    }
+}
+
+impl LinkHistory {
+    /// Records a message, and returns whether it is worth showing. A heartbeat or the reply to one
+    /// is redundant if the previous message on the same link had the same content and the same
+    /// outcome.
+    pub(super) fn record(&mut self, transmission: &Transmission) -> bool {
+        let Transmission { from, to, message, lost, .. } = transmission;
+        let Some(index) = message.reported_index else { return true };
+        let content = (message.term, index, lost.is_some());
+        let before = self.0.insert((*from, *to, message.is_reply), content);
+        !message.is_heartbeat || before != Some(content)
+    }
+}
+
+/// Finds the redundant events in these lines, given the `history` before them.
+pub(super) fn find(
+    lines: &[Line],
+    transmissions: &BTreeMap<u64, Transmission>,
+    mut history: LinkHistory,
+) -> Redundant {
+    let mut redundant = Redundant::default();
+    let mut attempts: BTreeMap<ServerId, (Attempt, Option<Attempt>)> = BTreeMap::new();
+    for (place, line) in lines.iter().enumerate() {
+        match &line.content {
+            Content::Sent { number, from, to, message } => {
+                let transmission = &transmissions[number];
+                if !history.record(transmission) {
+                    redundant.messages.insert(*number);
+                }
+                if message.is_pre_vote {
+                    let (asking, other) = if message.is_reply { (to, from) } else { (from, to) };
+                    if let Some((attempt, _)) = attempts.get_mut(asking) {
+                        let lost = transmission.lost.as_ref();
+                        let outcome = lost.unwrap_or(&message.label).clone();
+                        attempt.messages.push(*number);
+                        attempt.outcome.insert((*other, message.is_reply), outcome);
+                    }
+                }
+            }
+            Content::Server { id, event: Event::Became { role, term, .. } } => {
+                let ended = attempts.remove(id);
+                if *role == RoleKind::PreCandidate {
+                    let (messages, outcome) = (Vec::new(), BTreeMap::new());
+                    let attempt = Attempt { line: place, term: *term, messages, outcome };
+                    let before = ended.map(|ended| redundant.settle(ended));
+                    attempts.insert(*id, (attempt, before));
+                }
+                // An attempt that ends in another role is shown, because it had a result.
+            }
+            Content::Server { id, event: Event::Crashed | Event::Stopped | Event::Failed(_) } => {
+                attempts.remove(id);
+            }
+            _ => {}
+        }
+    }
+    redundant
+}
+
+impl Redundant {
+    /// Completes an attempt that is followed by another. It is redundant if it went like the
+    /// previous one.
+    fn settle(&mut self, (attempt, before): (Attempt, Option<Attempt>)) -> Attempt {
+        let same =
+            |before: &Attempt| (before.term, &before.outcome) == (attempt.term, &attempt.outcome);
+        if before.as_ref().is_some_and(same) {
+            self.lines.insert(attempt.line);
+            self.messages.extend(&attempt.messages);
+        }
+        attempt
+    }
+}

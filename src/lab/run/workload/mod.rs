@@ -1,0 +1,177 @@
+//! The statement `clients` starts simulated clients, which use a few shared files at random for a
+//! given time.
+//!
+//! Their commands are generated from the seed. Every line that they append is unique, so that a
+//! history reveals more. They retry, give up early, ask servers that do not lead, and send requests
+//! twice. It does not matter whether they are refused, only that the responses are correct.
+
+mod all_commands;
+pub(super) mod contenders;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_engine::internal::ClientExt;
+use jangada_engine::{Consistency, Recorder};
+use jangada_files::CHUNK_BYTES;
+use jangada_raft::{ServerId, Time};
+use jangada_script::internal::{Clients, Workload};
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::caller::Caller;
+use super::failure::Failure;
+use super::{Cluster, Runner};
+use all_commands::AllCommands;
+use contenders::Contender;
+
+/// The files that the clients share.
+const NAMES: [&str; 5] = ["ants", "bees", "cats", "dogs", "eels"];
+/// A file of several chunks, which is always replaced as a whole.
+const LARGE: &str = "flock";
+/// A random number below 1000 that is in this range reads a file with the given consistency.
+const READS: Range<u64> = 450..750;
+const LINEARIZABLE: Consistency = Consistency::Linearizable;
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(4);
+
+pub(super) struct WorkloadClient {
+    pub(super) caller: Caller,
+    pub(super) recorder: Recorder,
+    rng: ChaCha8Rng,
+    servers: u64,
+    /// Whether it contacts one server only.
+    pinned: bool,
+    ends_at: Time,
+    every: Duration,
+    pub(super) reading: Consistency,
+}
+
+impl<C: Cluster> Runner<C> {
+    pub(super) fn start_clients(&mut self, clients: &Clients) -> Result<(), Failure> {
+        let (clock, servers) = (self.cluster.clock(), self.founders);
+        let at = self.resolve_one(clients.at)?;
+        let model = (clients.workload == Workload::All).then(|| self.model()).transpose()?;
+        self.jobs.extend_clients_end(clock.now() + clients.time);
+        for _ in 0..clients.count {
+            let number = self.jobs.register()?;
+            let mut client = self.cluster.client();
+            client.set_timeout(COMMAND_TIMEOUT);
+            client.duplicate_requests();
+            if let Some(server) = at {
+                client = client.at(server);
+            }
+            let mut rng = ChaCha8Rng::seed_from_u64(!self.cluster.seed());
+            rng.set_stream(number);
+            let client = WorkloadClient {
+                caller: Caller { client, number, ..self.caller(None)? },
+                recorder: self.cluster.events().clone(),
+                rng,
+                servers,
+                pinned: at.is_some(),
+                ends_at: clock.now() + clients.time,
+                every: clients.every,
+                reading: clients.reading,
+            };
+            match (clients.workload, model.clone()) {
+                (_, Some(model)) => self.jobs.spawn(AllCommands::new(client, model).run()),
+                (Workload::Locks(ttl), _) => self.jobs.spawn(Contender::new(client, ttl).run()),
+                _ => self.jobs.spawn(client.run()),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl WorkloadClient {
+    async fn run(mut self) {
+        for turn in 0_u64.. {
+            if !self.pause().await {
+                return;
+            }
+            let timeout = self.random_patience();
+            let command = self.run_random_command(turn);
+            let _ = tokio::time::timeout(timeout, command).await;
+        }
+    }
+
+    /// Waits before the next command. Returns whether its time is not over yet.
+    pub(super) async fn pause(&mut self) -> bool {
+        // Twice the average at most, so that the clients do not run in lockstep.
+        let range = 2 * self.every.as_nanos() as u64 + 1;
+        let pause = Duration::from_nanos(self.rng.next_u64() % range);
+        self.caller.clock.sleep(pause).await;
+        self.caller.clock.now() < self.ends_at
+    }
+
+    /// Returns how long it waits for the answer to the next command.
+    pub(super) fn random_patience(&mut self) -> Duration {
+        match self.random_below(16) {
+            0 => Duration::from_millis(self.random_below(30)),
+            // Each command ends by itself. `wait jobs` fails if one does not.
+            _ => Duration::MAX,
+        }
+    }
+
+    /// Returns its caller, which sometimes asks only one server, whether that leads or not.
+    pub(super) fn random_caller(&mut self) -> Caller {
+        match self.random_below(4) {
+            0 if !self.pinned => {
+                let server = ServerId(1 + self.random_below(self.servers));
+                Caller { client: self.caller.client.at(server), ..self.caller.clone() }
+            }
+            _ => self.caller.clone(),
+        }
+    }
+
+    async fn run_random_command(&mut self, turn: u64) {
+        let file = self.random_name();
+        let replace = self.random_below(2) == 0;
+        let other = self.random_name();
+        let kind = match self.random_below(1000) {
+            // Every other pinned client only reads, because a write to a deposed leader would keep
+            // it waiting.
+            _ if self.pinned && self.caller.number.is_multiple_of(2) => READS.start,
+            kind => kind,
+        };
+        let line = Bytes::from(format!("{}.{turn}\n", self.caller.number));
+        let caller = self.random_caller();
+        // The results are in the history.
+        match kind {
+            0..380 => drop(caller.append_data(file, line.into()).await),
+            380..420 => {
+                if let Ok(seen) = self.caller.read(file, LINEARIZABLE, |_| Ok(())).await {
+                    drop(caller.append_if(&seen, line).await);
+                }
+            }
+            420..450 if file != other => drop(caller.append_both([file, other], &line).await),
+            420..450 => {}
+            kind if READS.contains(&kind) => {
+                let seen = caller.read(file, self.reading, |_| Ok(())).await;
+                if let (Ok(seen), Consistency::Stale) = (seen, self.reading) {
+                    self.caller.check_stale(&seen).await;
+                }
+            }
+            750..850 => drop(caller.create(file, line.into(), replace).await),
+            850..900 => drop(caller.delete(file).await),
+            900..950 if file != other => drop(caller.rename(file, other).await),
+            900..998 => drop(caller.client.list().await),
+            998 => drop(caller.read(LARGE, LINEARIZABLE, |_| Ok(())).await),
+            _ => {
+                // No two versions share a chunk, so a torn read matches neither.
+                let size = CHUNK_BYTES + 1 + line.len();
+                let mut content = line.repeat(size.div_ceil(line.len()));
+                content.truncate(size);
+                drop(caller.create(LARGE, Bytes::from(content).into(), true).await);
+            }
+        }
+    }
+
+    fn random_name(&mut self) -> &'static str {
+        NAMES[self.random_below(NAMES.len() as u64) as usize]
+    }
+
+    pub(super) fn random_below(&mut self, limit: u64) -> u64 {
+        self.rng.next_u64() % limit
+    }
+}

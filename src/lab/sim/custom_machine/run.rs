@@ -1,0 +1,217 @@
+//! This module runs one scenario on a custom state machine. It reports a failure in the program's
+//! terms, as a panic, a broken invariant or property, or a mistake in an upgrade.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use jangada_engine::EventKind;
+use jangada_engine::internal::{Panic, catch_panics};
+use jangada_machine::DiskResult;
+use jangada_machine::internal::Blueprint;
+use jangada_machine::internal::specimen::{self, Input};
+use jangada_raft::Index;
+use jangada_script::Scenario;
+use jangada_storage::StorageError;
+
+use super::past::{NewDrawer, SharedRecord};
+use super::upgrade::Upgrade;
+use crate::machine::MachineOutcome;
+use crate::run::{Failure, Runner};
+use crate::sim::run::{Setup, run_and_inspect};
+use crate::sim::{Fault, Outcome, Tally, Violation};
+
+/// How the panic of a broken invariant begins, and the name of its property.
+pub(super) const INVARIANT: &str = "the invariant ";
+/// How that panic ends.
+pub(super) const IS_BROKEN: &str = " is broken";
+/// How the name of a property of the program's own begins.
+pub(super) const PROPERTY: &str = "the property ";
+/// How the name of a mistake in an upgrade begins.
+pub(super) const UPGRADE: &str = "upgrade: ";
+/// How the property of any other panic begins. Its location follows.
+pub(super) const PANIC: &str = "panic at ";
+/// The property that a machine on disk violates by returning an error.
+pub(super) const ERROR: &str = "machine_error";
+
+/// How much real time passes before a new copy of the machine applies the log. A machine that reads
+/// the clock must find another time there than the servers did.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Pause {
+    /// A pause that a clock in milliseconds, or a finer one, notices.
+    Short,
+    /// A pause that a clock in seconds notices.
+    UntilNextSecond,
+}
+
+/// The commands, times and raises that a log gives a machine, each with its index.
+pub(super) type Inputs<'a> = [(Index, Input<'a>)];
+
+/// What is wrong with what a machine does with a log.
+pub(super) struct Finding {
+    pub(super) property: String,
+    pub(super) text: String,
+}
+
+/// Looks at what the machine does with the log of a run.
+pub(super) type Review = Arc<dyn Fn(&Inputs<'_>) -> DiskResult<Option<Finding>> + Send + Sync>;
+
+/// A machine with its invariants and properties.
+#[derive(Clone)]
+pub(super) struct Subject {
+    pub(super) blueprint: Blueprint,
+    /// Whether panics are not printed.
+    pub(super) is_quiet: bool,
+    /// The further checks of each run that has had no violation.
+    pub(super) reviews: Vec<Review>,
+    pub(super) upgrade: Option<Upgrade>,
+    /// Draws numbered lines, if there is a record to keep them in.
+    pub(super) new_drawer: NewDrawer,
+    pub(super) record: Option<SharedRecord>,
+}
+
+impl Finding {
+    pub(super) fn at(self, at: Duration) -> Violation {
+        Violation { property: self.property, text: self.text, at }
+    }
+}
+
+impl Pause {
+    #[expect(clippy::disallowed_methods, reason = "only a faulty machine notices real time")]
+    fn pass(self) {
+        let left = match self {
+            Self::Short => 0,
+            Self::UntilNextSecond => {
+                1000 - UNIX_EPOCH.elapsed().map_or(0, |now| now.subsec_millis())
+            }
+        };
+        std::thread::sleep(Duration::from_millis(u64::from(left) + 2));
+    }
+}
+
+impl Subject {
+    /// Returns a copy that draws the calls of numbered lines, and keeps them in this record.
+    pub(super) fn drawing(&self, record: &SharedRecord) -> Self {
+        Self { record: Some(record.clone()), ..self.clone() }
+    }
+
+    /// Runs a scenario. `faults_by_step` are those of its world, if they are to be counted.
+    pub(super) fn run(
+        &self,
+        scenario: &Scenario,
+        faults_by_step: BTreeMap<usize, Fault>,
+        pause: Pause,
+    ) -> io::Result<Outcome> {
+        self.run_and_inspect(scenario, faults_by_step, pause, |_| {})
+    }
+
+    /// Runs a scenario, and passes the runner to `inspect` at the end.
+    pub(super) fn run_and_inspect(
+        &self,
+        scenario: &Scenario,
+        faults_by_step: BTreeMap<usize, Fault>,
+        pause: Pause,
+        inspect: impl FnOnce(&Runner),
+    ) -> io::Result<Outcome> {
+        let machine = Some(self.blueprint.clone());
+        let drawer = self.record.clone().map(&*self.new_drawer);
+        let before_check: Box<dyn Fn()> = Box::new(move || pause.pass());
+        let setup = Setup { faults_by_step, machine, drawer, before_check: Some(before_check) };
+        let (mut log, mut is_upgrade) = (Vec::new(), false);
+        let (done, panic) = catch_panics(self.is_quiet, || {
+            run_and_inspect(scenario, setup, |runner, failure| {
+                inspect(runner);
+                (log, is_upgrade) = (runner.machine_log(), runner.is_upgrade());
+                (count_calls(runner), failure.and_then(difference), error_of(runner))
+            })
+        });
+        let Some(done) = done else {
+            let violation = panic.map(|panic| violation_of(panic, Duration::ZERO));
+            let violation = violation.ok_or_else(|| io::Error::other("the simulation panicked"))?;
+            let tally = Tally { seeds: 1, ..Tally::default() };
+            return Ok(Outcome { tally, violation: Some(violation) });
+        };
+        let (mut outcome, (calls, difference, error)) = done?;
+        outcome.tally.add(&calls);
+        // The panic of a query stops no server, and is a fault of the machine all the same.
+        let contained = || panic.clone().map(|panic| violation_of(panic, Duration::ZERO));
+        outcome.violation = outcome.violation.or_else(contained).map(|violation| {
+            match (panic, error, difference) {
+                (_, Some(text), _) => Violation { property: ERROR.to_owned(), text, ..violation },
+                (Some(panic), ..) => violation_of(panic, violation.at),
+                (.., Some(text)) if violation.is_difference() => Violation { text, ..violation },
+                _ => violation,
+            }
+        });
+        let inputs = specimen::inputs(log.iter().map(|(index, entry)| (*index, &entry[..])));
+        let review = |review: &Review| self.review(review, &inputs, outcome.tally.virtual_time);
+        let upgrade = self.upgrade.as_ref().filter(|_| is_upgrade);
+        // A mistake in an upgrade is the cause of whatever the servers have noticed.
+        outcome.violation = match upgrade.and_then(|it| review(&it.compare)) {
+            Some(mistake) if mistake.property.starts_with(UPGRADE) => Some(mistake),
+            other => outcome.violation.or(other).or_else(|| self.reviews.iter().find_map(review)),
+        };
+        Ok(outcome)
+    }
+
+    fn review(&self, review: &Review, inputs: &Inputs<'_>, at: Duration) -> Option<Violation> {
+        match catch_panics(self.is_quiet, || review(inputs)) {
+            (Some(Ok(finding)), _) => finding.map(|it| it.at(at)),
+            (Some(Err(error)), _) => {
+                Some(Violation { property: ERROR.to_owned(), text: error.to_string(), at })
+            }
+            (None, panic) => panic.map(|panic| violation_of(panic, at)),
+        }
+    }
+}
+
+fn count_calls(runner: &Runner) -> Tally {
+    let mut tally = Tally::default();
+    for call in runner.machine_calls() {
+        match (call.outcome, call.read) {
+            (MachineOutcome::Answered { .. }, None) => tally.writes += 1,
+            (MachineOutcome::Answered { .. }, Some(_)) => tally.reads += 1,
+            (MachineOutcome::Unknown, _) => tally.unknown += 1,
+            (MachineOutcome::NotApplied, _) => {}
+        }
+    }
+    tally
+}
+
+/// Returns what an expectation has found, without the events of the servers.
+fn difference(failure: &Failure) -> Option<String> {
+    match failure {
+        Failure::AtLine { cause, .. } => difference(cause),
+        Failure::UnmetExpectation(unmet) => Some(unmet.found.clone()),
+        _ => None,
+    }
+}
+
+/// Returns the first error of a machine on disk.
+fn error_of(runner: &Runner) -> Option<String> {
+    runner.cluster().events().latest(usize::MAX).into_iter().find_map(|event| match event.kind {
+        EventKind::Failed { error: StorageError::Machine(reason), .. } => Some(reason),
+        _ => None,
+    })
+}
+
+fn violation_of(Panic { location, message }: Panic, at: Duration) -> Violation {
+    let property = match message.strip_suffix(IS_BROKEN) {
+        Some(invariant) if invariant.starts_with(INVARIANT) => invariant.to_owned(),
+        _ => format!("{PANIC}{location}"),
+    };
+    Violation { property, text: message, at }
+}
+
+impl Violation {
+    /// Whether two copies of the machine have different results. It is a matter of chance whether
+    /// two servers notice that first, or the check at the end.
+    pub(super) fn is_difference(&self) -> bool {
+        matches!(self.property.as_str(), "linearizable" | "state_hash")
+    }
+
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        self.property == other.property || self.is_difference() && other.is_difference()
+    }
+}

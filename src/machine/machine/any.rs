@@ -1,0 +1,111 @@
+//! [`AnyMachine`] is what this crate needs from a state machine, whether that is in memory or on
+//! disk.
+
+use std::sync::Arc;
+
+use jangada_engine::StateMachine;
+use jangada_engine::internal::MachineOpener;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tempfile::TempDir;
+
+use super::context::Context;
+use super::disk::DiskResult;
+use super::recipe::Recipe;
+use crate::hash::StateHash;
+use crate::shape::Shape;
+
+/// The trait that clients, nodes and simulations are generic over. It is implemented for every
+/// [`Machine`] and for `OnDisk`. You cannot implement it directly.
+pub trait AnyMachine: Sealed + Sized + 'static {
+    /// The name of the state machine. See [`Machine::NAME`].
+    const NAME: &'static str;
+    /// The newest version that this binary supports. See [`Machine::VERSION`].
+    const VERSION: u32;
+    /// Whether entries carry the leader's time. See [`Machine::USES_TIME`].
+    const USES_TIME: bool;
+    /// Whether incompatible changes to the types are detected. See [`Machine::CHECKS_TYPES`].
+    const CHECKS_TYPES: bool;
+    #[doc(hidden)]
+    const IS_ON_DISK: bool;
+
+    /// The state that commands are applied to.
+    type State: 'static;
+    /// A request that changes the state.
+    type Command: Serialize + DeserializeOwned + Send + 'static;
+    /// The result of a command.
+    type Reply: Serialize + DeserializeOwned + Send + 'static;
+    /// A request that reads the state without changing it.
+    type Query: Serialize + DeserializeOwned + Send + 'static;
+    /// The result of a query.
+    type Answer: Serialize + DeserializeOwned + Send + 'static;
+
+    /// Builds an empty state machine that needs no directory.
+    #[doc(hidden)]
+    fn build(recipe: Recipe<Self>) -> Box<dyn StateMachine>;
+
+    /// Returns what opens the state machine on a thread of its own.
+    #[doc(hidden)]
+    fn opener(recipe: Recipe<Self>) -> Arc<dyn MachineOpener>;
+
+    /// Returns the shape of what snapshots consist of.
+    #[doc(hidden)]
+    fn stored_shape(examples: &[Vec<u8>]) -> Shape;
+
+    /// Checks that the type of what snapshots consist of survives its encoding.
+    #[doc(hidden)]
+    fn check_stored_type() -> Result<(), String>;
+
+    /// Returns a hash of the migration to each version, if the state machine has them as text.
+    #[doc(hidden)]
+    fn migration_hashes() -> Vec<u64> {
+        Vec::new()
+    }
+
+    /// Returns how a simulation makes and reads a state outside any server.
+    #[doc(hidden)]
+    fn handling() -> Handling<Self::State>;
+
+    #[doc(hidden)]
+    fn call_apply(
+        state: &mut Self::State,
+        command: Self::Command,
+        context: &mut Context<Self>,
+    ) -> DiskResult<Self::Reply>;
+
+    #[doc(hidden)]
+    fn call_query(state: &Self::State, query: Self::Query) -> DiskResult<Self::Answer>;
+
+    #[doc(hidden)]
+    fn call_long_query(state: &Self::State, query: Self::Query) -> DiskResult<Rest<Self::Answer>>;
+
+    #[doc(hidden)]
+    fn call_wake(state: &mut Self::State, context: &mut Context<Self>) -> DiskResult;
+
+    #[doc(hidden)]
+    fn call_migrate(
+        state: &mut Self::State,
+        context: &mut Context<Self>,
+        recipe: &Recipe<Self>,
+    ) -> DiskResult;
+}
+
+/// Completes a long query.
+pub(crate) type Rest<A> = Box<dyn FnOnce() -> DiskResult<A> + Send>;
+
+/// Keeps other crates from implementing [`AnyMachine`].
+pub trait Sealed {}
+
+/// A state, and the directory of one that is on disk. They are dropped in this order.
+pub(crate) type Housed<S> = (S, Option<TempDir>);
+
+/// The hashes and the encodings of what a snapshot would have: the state, or each of its records.
+pub type Stored = Vec<(StateHash, Vec<u8>)>;
+
+/// What differs between a state in memory and one on disk.
+#[derive(Debug)]
+pub struct Handling<S> {
+    pub(crate) open: fn() -> DiskResult<Housed<S>>,
+    pub(crate) stored: fn(&mut S, u32) -> DiskResult<Stored>,
+    pub(crate) restored: fn(&mut S, u32) -> DiskResult<Housed<S>>,
+}

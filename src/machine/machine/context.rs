@@ -1,0 +1,150 @@
+//! A state machine must be deterministic, so it cannot ask its environment for the time or the
+//! version. [`Context`] gives it both from the log, with the index of the entry, and lets it set an
+//! alarm.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use jangada_files::internal::checksum::mix;
+use jangada_raft::Index;
+use serde::{Deserialize, Serialize};
+
+use crate::machine::any::AnyMachine;
+
+/// Tells a state machine which version is active, which entry it applies, and what time it is. All
+/// of that comes from the log, so it is the same on every server and in every replay.
+pub struct Context<M> {
+    pub(crate) setting: Setting,
+    pub(crate) index: Index,
+    pub(crate) place: usize,
+    /// Why the current migration was refused, if it was.
+    pub(crate) refusal: Option<String>,
+    machine: PhantomData<fn() -> M>,
+}
+
+/// The part of the context that lasts from one entry to the next, and is therefore in snapshots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Setting {
+    /// The version in force.
+    pub(crate) version: u32,
+    /// The latest time in the log, in milliseconds since the Unix epoch.
+    pub(crate) time: u64,
+    /// When the machine is to be woken.
+    pub(crate) alarm: Option<u64>,
+    /// What [`Context::index`] adds to the log index. Only format 3 stores it, after the rest.
+    #[serde(skip)]
+    pub(crate) offset: u64,
+}
+
+/// Returns the number from which [`Context::index`] continues after a restore or a salvage at this
+/// time. It is above all numbers of an earlier cluster that has logged fewer than 1,024 entries per
+/// millisecond, even those that were lost, and below 2<sup>53</sup> until the year 2248.
+pub(crate) fn index_at(since_epoch: Duration) -> u64 {
+    milliseconds(since_epoch).min(1 << 50) << 10
+}
+
+impl Default for Setting {
+    fn default() -> Self {
+        Self { version: 1, time: 0, alarm: None, offset: 0 }
+    }
+}
+
+impl Setting {
+    /// Mixes the setting into the hash of a state. For a machine without versions and alarms, the
+    /// hash stays what release 0.1.0 (2026-12-26) computes.
+    pub(crate) fn mix_into(self, hash: u64) -> u64 {
+        let hash = if self.offset == 0 { hash } else { mix(hash, self.offset) };
+        match (self.version, self.alarm) {
+            (1, None) => hash,
+            (version, alarm) => mix(mix(hash, version.into()), alarm.unwrap_or(0)),
+        }
+    }
+}
+
+impl<M> Context<M> {
+    pub(crate) fn of(setting: Setting) -> Self {
+        Self { setting, index: Index(0), place: 0, refusal: None, machine: PhantomData }
+    }
+}
+
+impl<M: AnyMachine> Context<M> {
+    /// Returns a context for a unit test of a state machine, with the given active version and
+    /// time.
+    pub fn for_test(version: u32, time: Duration) -> Self {
+        Self::of(Setting { version, time: milliseconds(time), ..Setting::default() })
+    }
+
+    /// The active version of the state machine. It is below the binary's own
+    /// [`VERSION`](crate::Machine::VERSION) until the cluster's version is raised, and whenever
+    /// entries from before the raise are replayed.
+    pub fn version(&self) -> u32 {
+        self.setting.version
+    }
+
+    /// The number of the entry, which only increases. Commands that were proposed together share
+    /// an entry, so only the index and the [place](Self::place) together identify a command.
+    ///
+    /// This is the entry's index in the log, until a backup is restored or the cluster is salvaged.
+    /// The number then jumps ahead, to about a thousand times the Unix time in milliseconds, so that
+    /// it repeats no number of the earlier cluster. Store it in 64 bits.
+    pub fn index(&self) -> u64 {
+        self.index.0.saturating_add(self.setting.offset)
+    }
+
+    /// Cancels the version change during [`migrate`](crate::Machine::migrate), because the data does
+    /// not allow it. The cluster keeps serving at its previous version, and `raise_version` fails
+    /// with this reason. Outside `migrate`, the call has no effect.
+    ///
+    /// `migrate` must leave the state unchanged, and the decision must depend only on the state.
+    pub fn refuse_migration(&mut self, reason: impl fmt::Display) {
+        self.refusal = Some(format!("{:.1000}", reason.to_string()));
+    }
+
+    /// The position of the command in its log entry, starting at 0.
+    pub fn place(&self) -> usize {
+        self.place
+    }
+
+    /// The time since the Unix epoch at which the leader logged the entry, to the millisecond.
+    ///
+    /// The time never decreases. If the previous leader's clock was ahead, the time stays constant
+    /// until the new leader's clock has caught up. An application that calls this does not compile
+    /// unless its state machine sets [`USES_TIME`](crate::Machine::USES_TIME).
+    pub fn time(&self) -> Duration {
+        const { assert!(M::USES_TIME, "add `const USES_TIME: bool = true;` to the state machine") };
+        Duration::from_millis(self.setting.time)
+    }
+
+    /// Sets an alarm: [`wake`](crate::Machine::wake) is called as soon as the log's
+    /// [time](Self::time) reaches `time`. The call comes before the first command with that time or
+    /// a later one. If no command arrives, the leader appends an entry to trigger it.
+    ///
+    /// A state machine has one alarm, which is the earliest time that it has asked for since it was
+    /// last woken. So `wake` must set the alarm again for the next deadline.
+    pub fn wake_at(&mut self, time: Duration) {
+        // The alarm is at least a millisecond ahead, so that a machine that keeps asking to be
+        // woken cannot fill the log.
+        let time = milliseconds(time.max(self.time())).max(self.setting.time.saturating_add(1));
+        self.setting.alarm = Some(self.setting.alarm.map_or(time, |earlier| earlier.min(time)));
+    }
+
+    /// The time at which the state machine is to be woken, if it has [asked](Self::wake_at) for
+    /// that.
+    pub fn alarm(&self) -> Option<Duration> {
+        self.setting.alarm.map(Duration::from_millis)
+    }
+}
+
+/// Rounds up, so that nothing is woken early.
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}
+
+impl<M> fmt::Debug for Context<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut context = f.debug_struct("Context");
+        context.field("index", &self.index.0).field("version", &self.setting.version);
+        context.finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,119 @@
+//! A server creates a new state for its state machine at each start and each restore. A [`Recipe`]
+//! holds what it needs for that: the application's constructor and setup function, the controls,
+//! and the observer that a simulation may add.
+
+use std::borrow::Borrow;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use jangada_engine::internal::{Spawner, TemporaryFile, spawn_thread};
+
+use super::controls::Controls;
+use crate::machine::any::AnyMachine;
+use crate::machine::disk::DiskResult;
+
+/// A function that is called with the state after each command and each restore.
+pub(crate) type Observer<S> = Arc<dyn Fn(&S) + Send + Sync>;
+/// Makes the state that a machine begins with. One on disk is given its directory.
+type Make<S> = Arc<dyn Fn(&Path) -> DiskResult<S> + Send + Sync>;
+type Setup<S> = Arc<dyn Fn(&mut S) + Send + Sync>;
+/// Returns a clone of a state, which another thread may have.
+type Cloner<S> = fn(&S) -> Box<dyn Borrow<S> + Send>;
+/// Creates a temporary file for the machine with this directory.
+pub(crate) type TemporaryFiles =
+    Arc<dyn Fn(&Path) -> io::Result<Box<dyn TemporaryFile>> + Send + Sync>;
+
+/// The functions that an application has supplied for creating the states of its state machine.
+pub struct Arguments<S> {
+    /// Takes the place of `Default::default` or `DiskMachine::open`.
+    pub make: Option<Make<S>>,
+    /// Called for each state that was created or restored.
+    pub setup: Option<Setup<S>>,
+    /// Lets a state machine in memory continue while a clone of its state is encoded.
+    pub cloner: Option<Cloner<S>>,
+}
+
+/// Everything that one server needs to create its state machine. Clones share the controls.
+pub struct Recipe<M: AnyMachine> {
+    /// What the state machine shares with the thread of its server.
+    pub controls: Arc<Controls>,
+    /// Whether a state machine on disk begins from the snapshot, as one in memory does, so that its
+    /// replay can be compared with what was acknowledged.
+    pub rebuilds: bool,
+    /// Starts the threads that encode and check snapshots. Without it, the state machine does that
+    /// itself.
+    pub spawner: Option<Spawner>,
+    /// Creates the files in which an import is collected.
+    pub temporary_files: TemporaryFiles,
+    pub(crate) arguments: Arguments<M::State>,
+    pub(crate) observer: Option<Observer<M::State>>,
+}
+
+impl<M: AnyMachine> Recipe<M> {
+    /// Returns a recipe with new controls and no observer.
+    pub fn new(arguments: Arguments<M::State>) -> Self {
+        Self {
+            controls: Controls::of::<M>(),
+            rebuilds: false,
+            spawner: Some(spawn_thread),
+            temporary_files: Arc::new(temporary_file),
+            arguments,
+            observer: None,
+        }
+    }
+
+    /// Makes a state as the program says, or else by `default`.
+    pub(crate) fn make(
+        &self,
+        directory: &Path,
+        default: impl FnOnce() -> DiskResult<M::State>,
+    ) -> DiskResult<M::State> {
+        let made = self.arguments.make.as_ref().map_or_else(default, |make| make(directory));
+        made.map(|state| self.set_up(state))
+    }
+
+    pub(crate) fn set_up(&self, mut state: M::State) -> M::State {
+        self.arguments.setup.iter().for_each(|setup| setup(&mut state));
+        state
+    }
+
+    #[inline]
+    pub(crate) fn observe(&self, state: &M::State) {
+        if let Some(observer) = &self.observer {
+            observer(state);
+        }
+    }
+}
+
+/// Creates a temporary file on the same disk as a machine's directory, which need not exist.
+fn temporary_file(directory: &Path) -> io::Result<Box<dyn TemporaryFile>> {
+    let folder = directory.ancestors().find(|it| it.is_dir());
+    Ok(Box::new(folder.map_or_else(tempfile::tempfile, tempfile::tempfile_in)?))
+}
+
+impl<S> Default for Arguments<S> {
+    fn default() -> Self {
+        Self { make: None, setup: None, cloner: None }
+    }
+}
+
+impl<S> Clone for Arguments<S> {
+    fn clone(&self) -> Self {
+        Self { make: self.make.clone(), setup: self.setup.clone(), cloner: self.cloner }
+    }
+}
+
+impl<M: AnyMachine> Default for Recipe<M> {
+    fn default() -> Self {
+        Self::new(Arguments::default())
+    }
+}
+
+impl<M: AnyMachine> Clone for Recipe<M> {
+    fn clone(&self) -> Self {
+        let (controls, arguments) = (self.controls.clone(), self.arguments.clone());
+        let (temporary_files, observer) = (self.temporary_files.clone(), self.observer.clone());
+        Self { controls, temporary_files, arguments, observer, ..*self }
+    }
+}

@@ -1,0 +1,106 @@
+//! Encodes a state machine in memory for a snapshot or a backup, and checks that it is read back
+//! unchanged. As much of that as possible happens on another thread, while the state machine applies
+//! further commands.
+
+use std::iter;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::mpsc::{self, TryRecvError};
+
+use bytes::Bytes;
+use jangada_engine::internal::{ExportedChunks, Spawner, catch_panics, panic_text};
+
+use crate::fields::as_of;
+use crate::machine::Machine;
+use crate::machine::recipe::Arguments;
+use crate::memory::{Replicated, cannot_be_stored, read_back};
+use crate::snapshot::Snapshot;
+
+/// A larger state is read back on another thread.
+const READ_BACK_AT_ONCE: usize = 1 << 20;
+
+/// Returns the chunks of a snapshot. They end only when the check has passed, so the log is kept
+/// until then.
+pub(crate) fn export<M: Machine>(machine: &Replicated<M>) -> Result<ExportedChunks, String> {
+    let (recipe, version) = (&machine.instance.recipe, machine.instance.setting().version);
+    let (controls, arguments) = (recipe.controls.clone(), recipe.arguments.clone());
+    let collect_examples =
+        move |state: &[u8]| controls.examples.in_states::<M>(version).look_at(state);
+    if let Some(cloner) = recipe.arguments.cloner {
+        let clone = recipe.controls.pause_for(|| cloner(&machine.instance.state));
+        let encode = machine.encoder();
+        return meanwhile(recipe.spawner, move || {
+            let (snapshot, state) = encode((*clone).borrow())?;
+            let hash = hash_of::<M>((*clone).borrow(), version);
+            drop(clone);
+            collect_examples(&state);
+            check(&state, version, hash, &arguments).map(|()| Some(snapshot))
+        });
+    }
+    let (mut snapshot, state) = machine.encode()?;
+    recipe.controls.pause_for(|| collect_examples(&state));
+    let spawner = recipe.spawner.filter(|_| state.len() > READ_BACK_AT_ONCE);
+    let hash = machine.whole_hash();
+    let check = move || check(&state, version, hash, &arguments).map(|()| None);
+    let chunks = iter::from_fn(move || snapshot.next_bytes().map(Ok));
+    Ok(match spawner {
+        Some(_) => Box::new(chunks.chain(meanwhile(spawner, check)?)),
+        None => check().map(|_| Box::new(chunks))?,
+    })
+}
+
+fn hash_of<M: Machine>(state: &M, version: u32) -> u64 {
+    as_of(version, || state.state_hash()).value()
+}
+
+/// Checks that an encoded state is restored with the `expected` hash. Otherwise the node would fail
+/// the verification of its next start.
+fn check<M: Machine>(
+    state: &[u8],
+    version: u32,
+    expected: u64,
+    arguments: &Arguments<M>,
+) -> Result<(), String> {
+    let mut copy = read_back::<M>(state, version)?;
+    let has_hash = |copy: &M| catch_panics(true, || hash_of(copy, version)).0 == Some(expected);
+    if has_hash(&copy) {
+        return Ok(());
+    }
+    // The setup may have side effects, so it is called only if the hash may depend on it.
+    arguments.setup.iter().for_each(|setup| setup(&mut copy));
+    has_hash(&copy).then_some(()).ok_or_else(|| {
+        cannot_be_stored::<M>(
+            &"the restored state has another hash, as when a float is stored as text (serde_json \
+              needs its feature `float_roundtrip`)",
+        )
+    })
+}
+
+/// Does work on another thread. Returns empty chunks until that has ended, and then the chunks that
+/// it has made, if any. Without threads, it does the work when the first chunk is asked for.
+fn meanwhile(
+    spawner: Option<Spawner>,
+    work: impl FnOnce() -> Result<Option<Snapshot>, String> + Send + 'static,
+) -> Result<ExportedChunks, String> {
+    let (done, outcome) = mpsc::sync_channel(1);
+    let mut work = Some(move || drop(done.send(catch_unwind(AssertUnwindSafe(work)))));
+    if let Some(spawn) = spawner
+        && let Some(work) = work.take()
+    {
+        spawn("jangada-export", Box::new(work))
+            .map_err(|error| format!("cannot start a thread for the snapshot: {error}"))?;
+    }
+    let mut made = None;
+    Ok(Box::new(iter::from_fn(move || {
+        match outcome.try_recv() {
+            Err(TryRecvError::Empty) => {
+                work.take().into_iter().for_each(|work| work());
+                return Some(Ok(Bytes::new()));
+            }
+            Ok(Ok(Ok(snapshot))) => made = snapshot,
+            Ok(Ok(Err(reason))) => return Some(Err(reason)),
+            Ok(Err(panic)) => return Some(Err(panic_text(&*panic))),
+            Err(TryRecvError::Disconnected) => {}
+        }
+        made.as_mut()?.next_bytes().map(Ok)
+    })))
+}

@@ -1,0 +1,340 @@
+//! [`Replicated`] adapts a [`Machine`] in memory to the byte-level state machine that a server
+//! drives. It adds snapshots and state hashes to the instance that applies the entries.
+
+mod export;
+pub(crate) mod threaded;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use jangada_engine::internal::{MachineControls, MachineOpener};
+use jangada_engine::{StateMachine, StateRestorer, StateSnapshot};
+use jangada_files::internal::checksum;
+use jangada_raft::{ChunkId, Index};
+
+use crate::fields::as_of;
+use crate::hash::{LastHash, StateHash};
+use crate::instance::{Instance, Stop, check_version};
+use crate::machine::Machine;
+use crate::machine::any::{AnyMachine, Handling, Rest, Sealed};
+use crate::machine::context::Context;
+use crate::machine::disk::DiskResult;
+use crate::machine::recipe::Recipe;
+use crate::shape::{Shape, check_type};
+use crate::snapshot::{self, Head, Snapshot};
+use crate::{describe, memory, value};
+
+/// Returns an empty `M` with its sessions, for
+/// [`SandboxOptions::with_state_machine`](jangada_engine::SandboxOptions::with_state_machine) and
+/// for a `Replica`. Its commands come from a [`Client`](crate::Client).
+pub fn state_machine<M: Machine>() -> impl StateMachine {
+    Replicated::<M>::new(Recipe::default())
+}
+
+pub(crate) struct Replicated<M: Machine> {
+    pub(crate) instance: Instance<M>,
+    hash: LastHash,
+    /// Whether `hash` is of the current state.
+    is_hash_current: bool,
+}
+
+/// Collects the chunks of a snapshot.
+pub(crate) struct Restorer<M: Machine> {
+    bytes: Vec<u8>,
+    recipe: Recipe<M>,
+}
+
+impl<M: Machine> Replicated<M> {
+    pub(crate) fn new(recipe: Recipe<M>) -> Self {
+        let instance = Instance::new(initial_state(&recipe), recipe);
+        Self { instance, hash: LastHash::default(), is_hash_current: false }
+    }
+
+    /// Applies an entry, and returns its outcome.
+    ///
+    /// # Errors
+    /// Why the server must stop.
+    pub(crate) fn execute(&mut self, index: Index, entry: &[u8]) -> Result<&[u8], String> {
+        let version = self.instance.setting().version;
+        let calls = self.instance.apply(index, entry).map_err(|stop| match stop {
+            Stop::Foreign(reason) => reason,
+            Stop::Failed(error) => format!("{error}{}", self.instance.explain(entry, false)),
+        })?;
+        if self.instance.setting().version != version {
+            self.begin_version(version == 1 && calls == 0);
+        }
+        if calls > 0 {
+            self.is_hash_current = self.hash.advance(calls, || hash_of(&self.instance));
+        }
+        Ok(self.instance.outcome())
+    }
+
+    /// Resets the hash after the version was raised, or the cluster was founded at a version above
+    /// 1.
+    #[cold]
+    fn begin_version(&mut self, is_founding: bool) {
+        // The hash is due at once, so that a migration which is not deterministic shows before a
+        // snapshot.
+        (self.hash, self.is_hash_current) = Default::default();
+        if is_founding {
+            // The state may be from a snapshot of version 1, which lacks the `Since` fields.
+            self.instance.state = initial_state(&self.instance.recipe);
+        }
+    }
+
+    /// Returns the hash of the whole state as it is now, which may take as long as a snapshot.
+    pub(crate) fn whole_hash(&self) -> u64 {
+        if self.is_hash_current { self.hash.value() } else { hash_of(&self.instance).value() }
+    }
+
+    pub(crate) fn running_hash(&self) -> u64 {
+        let hash = checksum::mix(self.hash.value(), self.instance.sessions.checksum());
+        self.instance.setting().mix_into(hash)
+    }
+
+    /// Returns a snapshot, and the encoded state in it. The caller must [read that state
+    /// back](read_back) before the log is dropped, or an unreadable snapshot would show too late.
+    pub(crate) fn encode(&self) -> Result<(Snapshot, Bytes), String> {
+        self.instance.recipe.controls.pause_for(|| self.encoder()(&self.instance.state))
+    }
+
+    /// Returns what [encodes](Self::encode) the present state, or later a clone of it.
+    pub(crate) fn encoder(
+        &self,
+    ) -> impl FnOnce(&M) -> Result<(Snapshot, Bytes), String> + Send + use<M> {
+        let (hash, setting) = (self.hash, self.instance.setting());
+        let sessions = self.instance.sessions.save_all();
+        move |state| {
+            let state = Bytes::from(write(state, setting.version)?);
+            let (machine, state_bytes) = (M::NAME.to_owned(), state.len() as u64);
+            let head = Head { machine, hash, sessions, state_bytes };
+            Ok((Snapshot::new(&head, setting, state.clone()), state))
+        }
+    }
+
+    pub(crate) fn restorer(&self) -> Restorer<M> {
+        Restorer { bytes: Vec::new(), recipe: self.instance.recipe.clone() }
+    }
+}
+
+fn initial_state<M: Machine>(recipe: &Recipe<M>) -> M {
+    let state = recipe.make(Path::new(""), || Ok(M::default()));
+    state.expect("invariant: a state in memory is made without an error")
+}
+
+fn hash_of<M: Machine>(instance: &Instance<M>) -> StateHash {
+    let hash = || as_of(instance.setting().version, || instance.state.state_hash());
+    instance.recipe.controls.pause_for(hash)
+}
+
+fn write<M: Machine>(state: &M, version: u32) -> Result<Vec<u8>, String> {
+    as_of(version, || state.snapshot()).map_err(|reason| cannot_be_stored::<M>(&reason))
+}
+
+/// Decodes a state that this program has just encoded.
+pub(crate) fn read_back<M: Machine>(bytes: &[u8], version: u32) -> Result<M, String> {
+    as_of(version, || M::restore(bytes)).map_err(|reason| cannot_be_stored::<M>(&reason))
+}
+
+/// Returns a state as it would be restored while this version is in force.
+pub(crate) fn as_stored<M: Machine>(state: &M, version: u32) -> Result<M, String> {
+    read_back(&write(state, version)?, version)
+}
+
+pub(crate) fn cannot_be_stored<M: Machine>(reason: &dyn std::fmt::Display) -> String {
+    format!(
+        "the state of `{}` cannot be written and read back: {reason}; change its type, or \
+         implement `Machine::snapshot` and `restore`. No data is lost",
+        M::NAME
+    )
+}
+
+/// Panics on an error, which is how a state machine stops its server.
+fn or_panic<T>(result: Result<T, String>) -> T {
+    result.unwrap_or_else(|reason| panic!("{reason}"))
+}
+
+impl<M: Machine> StateMachine for Replicated<M> {
+    fn name(&self) -> Option<&str> {
+        Some(M::NAME)
+    }
+
+    fn controls(&self) -> Option<Arc<dyn MachineControls>> {
+        Some(self.instance.recipe.controls.clone())
+    }
+
+    fn apply(&mut self, index: Index, entry: &Bytes) -> Bytes {
+        Bytes::copy_from_slice(or_panic(self.execute(index, entry)))
+    }
+
+    fn apply_without_reply(&mut self, index: Index, entry: &Bytes) {
+        or_panic(self.execute(index, entry));
+    }
+
+    fn query(&self, query: &Bytes) -> Bytes {
+        self.instance.query(query)
+    }
+
+    fn digest(&self) -> [u8; 32] {
+        let (Instance { state, sessions, .. }, setting) = (&self.instance, self.instance.setting());
+        let state = as_of(setting.version, || StateHash::of(state));
+        let mut digest = [0; 32];
+        digest[..8].copy_from_slice(&setting.mix_into(state.value()).to_le_bytes());
+        digest[8..16].copy_from_slice(&sessions.checksum().to_le_bytes());
+        digest
+    }
+
+    fn last_executed(&self) -> Option<(u64, u64)> {
+        self.instance.last_executed()
+    }
+
+    fn state_hash(&self) -> Option<u64> {
+        Some(self.running_hash())
+    }
+
+    fn describe(&self, entry: &Bytes) -> String {
+        describe::entry::<M>(entry)
+    }
+
+    fn is_refusal(&self, outcome: &Bytes) -> bool {
+        describe::is_refusal(outcome)
+    }
+
+    fn snapshot(&self) -> Option<Box<dyn StateSnapshot>> {
+        let (snapshot, state) = or_panic(self.encode());
+        or_panic(read_back::<M>(&state, self.instance.setting().version));
+        Some(Box::new(snapshot))
+    }
+
+    fn restore(&self) -> Option<Box<dyn StateRestorer>> {
+        Some(Box::new(self.restorer()))
+    }
+}
+
+impl<M: Machine> Restorer<M> {
+    pub(crate) fn add(&mut self, chunk: &[u8]) -> Result<(), String> {
+        self.bytes.extend_from_slice(chunk);
+        // Refuse a foreign snapshot at its first chunk: a file store's may not fit into memory.
+        snapshot::check_beginning(M::NAME, &self.bytes).map(|_| ())
+    }
+
+    pub(crate) fn build(self) -> Result<Replicated<M>, String> {
+        let (head, setting, state) = snapshot::parse(M::NAME, &self.bytes)?;
+        check_version::<M>(setting.version)?;
+        let state = as_of(setting.version, || M::restore(state)).map_err(|reason| {
+            format!(
+                "this binary cannot read the state of `{}` in a snapshot of version {} \
+                 ({reason}). Its types may lack a variant, a `Since` or a `Before`: start the \
+                 binary that wrote the snapshot",
+                M::NAME,
+                setting.version
+            )
+        })?;
+        let mut instance = Instance::new(self.recipe.set_up(state), self.recipe);
+        instance.resume(setting, head.sessions)?;
+        instance.recipe.observe(&instance.state);
+        Ok(Replicated { instance, hash: head.hash, is_hash_current: false })
+    }
+}
+
+impl<M: Machine> StateRestorer for Restorer<M> {
+    fn feed(&mut self, _: ChunkId, chunk: &Bytes) -> Result<(), String> {
+        self.add(chunk)
+    }
+
+    fn finish(self: Box<Self>, index: Index) -> Result<Box<dyn StateMachine>, String> {
+        let mut machine = self.build()?;
+        machine.instance.history.begin_after(index);
+        Ok(Box::new(machine))
+    }
+}
+
+impl<M: Machine> Sealed for M {}
+
+impl<M: Machine> AnyMachine for M {
+    const NAME: &'static str = <M as Machine>::NAME;
+    const VERSION: u32 = <M as Machine>::VERSION;
+    const USES_TIME: bool = <M as Machine>::USES_TIME;
+    const CHECKS_TYPES: bool = <M as Machine>::CHECKS_TYPES;
+    const IS_ON_DISK: bool = false;
+
+    type State = M;
+    type Command = <M as Machine>::Command;
+    type Reply = <M as Machine>::Reply;
+    type Query = <M as Machine>::Query;
+    type Answer = <M as Machine>::Answer;
+
+    fn build(recipe: Recipe<M>) -> Box<dyn StateMachine> {
+        Box::new(Replicated::new(recipe))
+    }
+
+    fn opener(recipe: Recipe<M>) -> Arc<dyn MachineOpener> {
+        Arc::new(threaded::Opener(recipe))
+    }
+
+    /// The shape is unknown if the machine encodes its snapshots itself, and is then not compared.
+    fn stored_shape(examples: &[Vec<u8>]) -> Shape {
+        if uses_postcard::<M>() { Shape::within::<M, M>(examples) } else { Shape::default() }
+    }
+
+    fn check_stored_type() -> Result<(), String> {
+        if uses_postcard::<M>() { check_type::<M>() } else { Ok(()) }
+    }
+
+    fn handling() -> Handling<M> {
+        Handling::in_memory()
+    }
+
+    #[inline]
+    fn call_apply(
+        state: &mut M,
+        command: Self::Command,
+        context: &mut Context<M>,
+    ) -> DiskResult<Self::Reply> {
+        Ok(state.apply_with(command, context))
+    }
+
+    fn call_query(state: &M, query: Self::Query) -> DiskResult<Self::Answer> {
+        Ok(state.query(query))
+    }
+
+    fn call_long_query(state: &M, query: Self::Query) -> DiskResult<Rest<Self::Answer>> {
+        let rest = state.long_query(query);
+        Ok(Box::new(move || Ok(rest())))
+    }
+
+    fn call_wake(state: &mut M, context: &mut Context<M>) -> DiskResult {
+        state.wake(context);
+        Ok(())
+    }
+
+    /// Passes the state through a snapshot before and after the migration. A server that has
+    /// restarted lacks the fields that are not stored, so all others must lose them too.
+    fn call_migrate(state: &mut M, context: &mut Context<M>, recipe: &Recipe<M>) -> DiskResult {
+        *state = recipe.set_up(memory::as_stored(state, context.version() - 1)?);
+        state.migrate(context);
+        let version = context.version() - u32::from(context.refusal.is_some());
+        *state = recipe.set_up(memory::as_stored(state, version)?);
+        Ok(())
+    }
+}
+
+/// Whether the snapshots of `M` are the default ones.
+fn uses_postcard<M: Machine>() -> bool {
+    let empty = M::default();
+    empty.snapshot().ok() == value::encode(&empty).ok()
+}
+
+impl<M: Machine> Handling<M> {
+    pub(crate) fn in_memory() -> Self {
+        Self {
+            open: || Ok((M::default(), None)),
+            stored: |state, version| {
+                let bytes = as_of(version, || state.snapshot()).map_err(|it| it.to_string())?;
+                Ok(vec![(as_of(version, || state.state_hash()), bytes)])
+            },
+            restored: |state, version| Ok((crate::memory::as_stored(state, version)?, None)),
+        }
+    }
+}

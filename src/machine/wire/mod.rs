@@ -1,0 +1,384 @@
+//! This module defines the bytes that the clients of a state machine send, and that its servers
+//! return. Entries are kept in logs, and outcomes in snapshots.
+//!
+//! Format 2 adds entries for times and versions, and all else keeps format 1. So binaries of
+//! release 0.1.0 (2026-12-26) understand a state machine that uses neither, and stop at the first
+//! entry of one that does.
+//!
+//! ```text
+//! message = 0x7f, 1,      ( 0, name                     an entry that opens a session
+//!                         | 1, session, serial, item*   an entry with commands
+//!                         | 2, name, item?, 0?          a query; with the 0, a long one
+//!                         | 3, ...                      a question to a node, not to its machine
+//!                         | 4, ...                      a long poll, answered by the server
+//!                         | 5, ...                      a query for a page of the history
+//!                         | 6, ...                      a probe for the progress of a query
+//!                         | 7                           an entry at which nodes hash their records )
+//!         | 0x7f, 2,      ( 0, milliseconds, message    an entry with the time of its leader
+//!                         | 1, 0                        an entry for the sake of that time
+//!                         | 2, version                  an entry that raises the version
+//!                         | 3, version, name            opens a session; if it is the first, the
+//!                                                       cluster begins at that version
+//!                         | 4, number, message          an entry from which `Context::index` is at
+//!                                                       least that number )
+//! outcome = 0x7f, 1,      ( 0, index, item*             replies, or the answer; or a session's id
+//!                         | 1                           the session has expired
+//!                         | 2                           another machine
+//!                         | 3, text?                    not understood, or a refused migration )
+//! item    = 0                     a command or query that the server could not read
+//!         | 1                     a reply or answer that is too large
+//!         | 2                     one that postcard could not write. If a value follows, it is
+//!                                 the text of a query's panic; of its error, if a 0 follows too;
+//!                                 or of the reason why its answer is lost, if a 1 does
+//!         | 3 + length, bytes     a value, by postcard
+//! name    = length, bytes
+//! ```
+//!
+//! Numbers are postcard's varints. No command or answer of the file store begins with 0x7f.
+
+pub(crate) mod backup;
+
+use bytes::Bytes;
+use jangada_raft::Index;
+use serde::Serialize;
+
+use crate::error::MAX_VALUE_BYTES;
+use crate::value;
+
+const MAGIC: u8 = 0x7f;
+const FORMAT: u8 = 1;
+const SECOND_FORMAT: u8 = 2;
+/// The entry that a leader proposes when the alarm of its machine is due.
+pub(crate) const TICK: Bytes = Bytes::from_static(&[MAGIC, SECOND_FORMAT, 1, 0]);
+/// The entry at which nodes hash their records, to compare them. It changes no state, so earlier
+/// releases may ignore it.
+pub const AUDIT: Bytes = Bytes::from_static(&[MAGIC, FORMAT, 7]);
+/// The prefix of the queries that nodes send each other. The state machine does not handle them.
+pub const FOR_THE_NODE: [u8; 3] = [MAGIC, FORMAT, 3];
+/// The most bytes before the first item of an entry or an outcome.
+pub(crate) const MAX_HEAD_BYTES: usize = 23;
+/// The most bytes that an item has beside its value.
+pub(crate) const MAX_ITEM_HEAD_BYTES: usize = 4;
+
+/// An entry or a query.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Message<'a> {
+    /// An entry that opens a session.
+    Open {
+        /// The name of the client's state machine.
+        machine: &'a [u8],
+        /// The version at which the cluster begins, if this is its first session.
+        founds_at: Option<u32>,
+    },
+    /// An entry with commands.
+    Request {
+        /// The ID of the client's session.
+        session: u64,
+        /// The number of the request in its session. A retry has the same.
+        serial: u64,
+        /// The commands, in the order in which they are applied.
+        commands: Items<'a>,
+    },
+    /// A read, which is not logged.
+    Query {
+        /// The name of the client's state machine.
+        machine: &'a [u8],
+        /// The query, or no item if the client only checks that it can read.
+        query: Items<'a>,
+    },
+    /// An entry that only carries the leader's time, so that a due alarm wakes the state machine.
+    Tick,
+    /// An entry that raises the active version to this one.
+    Raise(u32),
+}
+
+/// A server's response.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Outcome<'a> {
+    /// The request was carried out. There is a reply for each command that was applied; any further
+    /// commands were not.
+    Done {
+        /// The entry at which the request was first applied; 0 for a query.
+        index: Index,
+        /// The replies, or the answer to a query.
+        results: Items<'a>,
+    },
+    /// The session of the request no longer exists.
+    Expired,
+    /// The message names another state machine than the server's.
+    WrongMachine,
+    /// The server cannot parse the message, or the session has gone on to a later request.
+    NotUnderstood,
+}
+
+/// One command, reply, query or answer in a message, or the reason why it is missing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Item<'a> {
+    /// The command or query could not be decoded, or was struck out or skipped.
+    Unreadable,
+    /// The result exceeds the size limit.
+    TooLarge,
+    /// The result could not be encoded.
+    Unwritable,
+    /// The encoded value.
+    Value(&'a [u8]),
+}
+
+/// Encoded items. One that is malformed is the last, and unreadable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Items<'a>(&'a [u8]);
+
+impl<'a> Message<'a> {
+    /// Returns the message, without its time and its new index.
+    pub fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let bytes = split_index(bytes).map_or(bytes, |(_, message)| message);
+        let bytes = split_time(bytes).map_or(bytes, |(_, message)| message);
+        let [MAGIC, format, kind, body @ ..] = bytes else { return None };
+        let (first, rest) = take_number(body)?;
+        let version = || u32::try_from(first).ok();
+        match (*format, kind) {
+            (FORMAT, 0) => {
+                take_name(body).map(|(machine, _)| Self::Open { machine, founds_at: None })
+            }
+            (FORMAT, 1) => take_number(rest).map(|(serial, commands)| Self::Request {
+                session: first,
+                serial,
+                commands: Items(commands),
+            }),
+            (FORMAT, 2) => {
+                take_name(body).map(|(machine, query)| Self::Query { machine, query: Items(query) })
+            }
+            (SECOND_FORMAT, 1) => Some(Self::Tick),
+            (SECOND_FORMAT, 2) => version().map(Self::Raise),
+            (SECOND_FORMAT, 3) => {
+                Some(Self::Open { machine: take_name(rest)?.0, founds_at: Some(version()?) })
+            }
+            _ => None,
+        }
+    }
+}
+
+fn take_name(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = take_number(bytes)?;
+    rest.split_at_checked(usize::try_from(length).ok()?)
+}
+
+#[inline]
+fn split_time(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let [MAGIC, SECOND_FORMAT, 0, rest @ ..] = bytes else { return None };
+    take_number(rest)
+}
+
+/// Splits an entry that makes `Context::index` jump into the new index and the rest.
+#[inline]
+pub(crate) fn split_index(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let [MAGIC, SECOND_FORMAT, 4, rest @ ..] = bytes else { return None };
+    take_number(rest)
+}
+
+/// Returns an entry from which `Context::index` is at least `index`.
+pub(crate) fn renumbered(index: u64, entry: &[u8]) -> Bytes {
+    second(4, index, entry)
+}
+
+/// Returns the reason in the outcome of a migration that was refused.
+pub fn refusal_of(outcome: &[u8]) -> Option<&str> {
+    str::from_utf8(outcome.strip_prefix(&[MAGIC, FORMAT, 3])?).ok().filter(|it| !it.is_empty())
+}
+
+/// Returns the time of an entry, in milliseconds since the Unix epoch, if it has one.
+#[inline]
+pub fn time_of(entry: &[u8]) -> Option<u64> {
+    split_time(entry).map(|(time, _)| time)
+}
+
+/// Returns an entry with a time.
+pub fn timed(milliseconds: u64, entry: &[u8]) -> Bytes {
+    second(0, milliseconds, entry)
+}
+
+/// Returns the entry that raises the active version.
+pub fn raise(version: u32) -> Bytes {
+    second(2, version.into(), &[])
+}
+
+/// Returns the entry that opens a session, and puts a cluster that has had none at this version.
+pub(crate) fn found(machine: &[u8], version: u32) -> Bytes {
+    let mut name = Vec::new();
+    put_number(machine.len() as u64, &mut name);
+    name.extend_from_slice(machine);
+    second(3, version.into(), &name)
+}
+
+fn second(kind: u8, number: u64, rest: &[u8]) -> Bytes {
+    // Allocate the exact size, so that `Bytes` can take the vector over without allocating again.
+    let digits = (u64::BITS - (number | 1).leading_zeros()).div_ceil(7) as usize;
+    let mut bytes = Vec::with_capacity(3 + digits + rest.len());
+    bytes.extend([MAGIC, SECOND_FORMAT, kind]);
+    put_number(number, &mut bytes);
+    bytes.extend_from_slice(rest);
+    bytes.into()
+}
+
+/// Whether bytes that cannot be parsed are a message of a later release.
+pub(crate) fn is_newer(bytes: &[u8]) -> bool {
+    matches!(bytes, [MAGIC, format, ..] if *format > FORMAT)
+}
+
+/// Returns the entry that opens a session, whose ID is the index of that entry.
+pub fn open(machine: &str) -> Bytes {
+    named(0, machine).into()
+}
+
+/// Returns an entry with commands.
+pub fn request<'a>(
+    session: u64,
+    serial: u64,
+    commands: impl Iterator<Item = Item<'a>> + Clone,
+) -> Bytes {
+    let length = |item| if let Item::Value(value) = item { value.len() } else { 0 };
+    let length: usize = commands.clone().map(|item| MAX_ITEM_HEAD_BYTES + length(item)).sum();
+    let mut bytes = Vec::with_capacity(MAX_HEAD_BYTES + length);
+    bytes.extend([MAGIC, FORMAT, 1]);
+    put_number(session, &mut bytes);
+    put_number(serial, &mut bytes);
+    commands.for_each(|command| command.put(&mut bytes));
+    bytes.into()
+}
+
+/// Returns a query; without a value, one that only shows that reading is possible.
+pub fn query(machine: &str, query: Option<&[u8]>) -> Bytes {
+    let mut bytes = named(2, machine);
+    if let Some(query) = query {
+        Item::Value(query).put(&mut bytes);
+    }
+    bytes.into()
+}
+
+/// Returns a query that is to run on a thread of its own.
+pub(crate) fn long_query(machine: &str, value: &[u8]) -> Bytes {
+    [&query(machine, Some(value))[..], &[0]].concat().into()
+}
+
+/// Whether a query is [long](long_query).
+pub(crate) fn is_long(query: &[u8]) -> bool {
+    query.ends_with(&[0])
+        && matches!(Message::parse(query), Some(Message::Query { query, .. }) if query.count() > 1)
+}
+
+fn named(kind: u8, machine: &str) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(64);
+    bytes.extend([MAGIC, FORMAT, kind]);
+    put_number(machine.len() as u64, &mut bytes);
+    bytes.extend_from_slice(machine.as_bytes());
+    bytes
+}
+
+impl<'a> Outcome<'a> {
+    /// Returns the outcome that these bytes encode, if they are one.
+    pub fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let [MAGIC, FORMAT, kind, rest @ ..] = bytes else { return None };
+        match kind {
+            0 => take_number(rest)
+                .map(|(index, rest)| Self::Done { index: Index(index), results: Items(rest) }),
+            1 => Some(Self::Expired),
+            2 => Some(Self::WrongMachine),
+            3 => Some(Self::NotUnderstood),
+            _ => None,
+        }
+    }
+
+    /// Returns the outcome of something that is done, to which results can be appended.
+    pub(crate) fn done(index: Index) -> Self {
+        Self::Done { index, results: Items::default() }
+    }
+
+    pub(crate) fn put(self, bytes: &mut Vec<u8>) {
+        bytes.extend([MAGIC, FORMAT]);
+        match self {
+            Self::Done { index, results } => {
+                bytes.push(0);
+                put_number(index.0, bytes);
+                bytes.extend_from_slice(results.0);
+            }
+            Self::Expired => bytes.push(1),
+            Self::WrongMachine => bytes.push(2),
+            Self::NotUnderstood => bytes.push(3),
+        }
+    }
+}
+
+impl Item<'_> {
+    #[inline]
+    pub(crate) fn put(self, bytes: &mut Vec<u8>) {
+        match self {
+            Self::Unreadable => bytes.push(0),
+            Self::TooLarge => bytes.push(1),
+            Self::Unwritable => bytes.push(2),
+            Self::Value(value) => {
+                put_number(3 + value.len() as u64, bytes);
+                bytes.extend_from_slice(value);
+            }
+        }
+    }
+}
+
+/// Appends a reply or an answer as an item.
+pub(crate) fn put_result(result: &impl Serialize, bytes: &mut Vec<u8>) {
+    let start = bytes.len();
+    // Most lengths take one byte, so that the value can be written in its place.
+    bytes.push(0);
+    let written = value::append(result, bytes).map(|()| bytes.len() - start - 1);
+    let failure = match written {
+        Ok(length @ ..125) => return bytes[start] = 3 + length as u8,
+        Ok(length @ ..=MAX_VALUE_BYTES) => {
+            let mut head = Vec::new();
+            put_number(3 + length as u64, &mut head);
+            return drop(bytes.splice(start..=start, head));
+        }
+        Ok(_) => Item::TooLarge,
+        Err(_) => Item::Unwritable,
+    };
+    bytes.truncate(start);
+    failure.put(bytes);
+}
+
+impl<'a> Iterator for Items<'a> {
+    type Item = Item<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Item<'a>> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let taken = take_number(self.0).and_then(|(number, rest)| match number {
+            0 => Some((Item::Unreadable, rest)),
+            1 => Some((Item::TooLarge, rest)),
+            2 => Some((Item::Unwritable, rest)),
+            _ => {
+                let (value, rest) = rest.split_at_checked(usize::try_from(number - 3).ok()?)?;
+                Some((Item::Value(value), rest))
+            }
+        });
+        let (item, rest) = taken.unwrap_or((Item::Unreadable, &[]));
+        self.0 = rest;
+        Some(item)
+    }
+}
+
+#[inline]
+fn put_number(mut number: u64, bytes: &mut Vec<u8>) {
+    while number >= 0x80 {
+        bytes.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    bytes.push(number as u8);
+}
+
+#[inline]
+fn take_number(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    match bytes {
+        [small @ ..0x80, rest @ ..] => Some((u64::from(*small), rest)),
+        _ => postcard::take_from_bytes(bytes).ok(),
+    }
+}

@@ -1,0 +1,389 @@
+//! If a cluster is bootstrapped a second time, for example after the loss of its disks, servers of
+//! the first cluster may still exist. This module keeps the servers and clients of the two clusters
+//! apart.
+//!
+//! A cluster that is bootstrapped again has the same uuid, and its log has the same indexes and
+//! terms: Raft would mistake one log for the other. So the initial members agree on a [`Charter`]
+//! before the first vote ([`agreement`]), from which the *bootstrap ID* is derived (*founding* in
+//! identifiers). Every other server records the charter before it accepts its first entry, and a
+//! client when it gets its first response.
+//!
+//! Both ends of a connection announce their [`FoundingStatus`] in the handshake. A status is *open*
+//! while its charter may still change, and each change is announced in a frame of its own, ahead of
+//! whatever is sent after it. Ends with different final IDs refuse each other. An end with an open
+//! status is connected to everybody, but only pre-votes pass, by which Raft finds out whether the
+//! cluster exists.
+//!
+//! A server of an older release announces no status, and counts as a member of a cluster without an
+//! ID.
+//!
+//! [`Charter`]: crate::charter::Charter
+
+mod agreement;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use jangada_raft::{Message, PersistentState, ServerId};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use self::agreement::Agreement;
+use super::MAX_PEERS;
+use super::connection::ConnectionError;
+use crate::charter::{Charter, FoundingStatus, OLD_DISK, Record, Stage};
+use crate::handshake::{ConnectionRefused, Role};
+use crate::mutex::lock;
+use crate::packet::Packet;
+
+/// The first byte of a frame that announces a founding status.
+const NOTICE: u8 = 11;
+/// For how long a refused server is remembered. One that runs tries again every second.
+const REFUSAL_RETENTION: Duration = Duration::from_secs(10);
+
+/// The founding that a process belongs to, and the servers that it has refused for belonging to
+/// another.
+pub struct Founding {
+    is_client: bool,
+    /// The id, once it has been found to be final. Every answer over HTTP asks for it.
+    id: OnceLock<Option<Uuid>>,
+    state: Mutex<State>,
+}
+
+struct State {
+    agreement: Agreement,
+    /// How many connections there are with each server.
+    links: BTreeMap<ServerId, usize>,
+    refused: BTreeMap<ServerId, (Instant, OtherFounding)>,
+    /// The absent founders about which a warning has been logged already.
+    awaited: BTreeSet<ServerId>,
+}
+
+/// Why a server does not know its founding.
+#[derive(Debug)]
+pub enum FoundingError {
+    /// The record on the server's disk is not valid.
+    Unreadable,
+    /// The record cannot be written, for this reason.
+    Unrecorded(String),
+}
+
+/// The other end is of another founding.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(super) struct OtherFounding {
+    own: Option<Uuid>,
+    other: Option<Uuid>,
+    /// Whether the other end has announced no status.
+    is_unannounced: bool,
+    is_client: bool,
+}
+
+/// What one connection knows of the founding at its other end.
+pub(super) struct LinkFounding {
+    founding: Arc<Founding>,
+    /// The server at the other end; `None` for a client.
+    peer: Option<ServerId>,
+    /// Whether both ends have the same final id, and know it. Only requests for votes are checked
+    /// then.
+    is_settled: AtomicBool,
+    ends: Mutex<Ends>,
+}
+
+struct Ends {
+    /// The status that was last announced to the other end.
+    told: Arc<FoundingStatus>,
+    other: Arc<FoundingStatus>,
+}
+
+impl Founding {
+    /// Creates the founding of a server with a disk. `empty` is the server's state if its log has
+    /// no entries. `persist` durably stores a record, and `record` is the last one that it stored.
+    ///
+    /// Before the first is stored, `record` is `new` for a founder, and `salvaged` for the only
+    /// server of a cluster that begins with a log. It is missing for all others, and in the
+    /// directories of older releases.
+    ///
+    /// # Errors
+    /// If the record is not valid, or cannot be written.
+    pub fn of_server(
+        server: ServerId,
+        empty: Option<&PersistentState>,
+        record: Option<&str>,
+        new_uuid: impl FnOnce() -> Uuid,
+        mut persist: impl FnMut(&str) -> Result<(), String> + Send + 'static,
+    ) -> Result<Arc<Self>, FoundingError> {
+        let founders = match (record, empty) {
+            (Some("salvaged"), _) => vec![server],
+            (_, Some(state)) => state.snapshot.configuration.voters(),
+            (_, None) => Vec::new(),
+        };
+        let founds = founders.contains(&server);
+        let (disk, charter) = match record {
+            // The disk's number is drawn only now, because a directory that never ran may have been
+            // copied.
+            Some("new" | "salvaged") => (founds.then(new_uuid), None),
+            Some(text) => {
+                let Record { disk, charter } = text.parse().or(Err(FoundingError::Unreadable))?;
+                (disk, Some(charter))
+            }
+            None => (founds.then_some(OLD_DISK), None),
+        };
+        let own = if founds {
+            let charter = charter.filter(|it| disk.is_some_and(|disk| it.names(disk)));
+            FoundingStatus { disk, charter, stage: Stage::Open }
+        } else if empty.is_some() {
+            FoundingStatus::default()
+        } else {
+            FoundingStatus {
+                disk,
+                charter: charter.or(Some(Charter::default())),
+                stage: Stage::Final,
+            }
+        };
+        let mut agreement = Agreement::new(own, Box::new(move |it| persist(&it.to_string())));
+        if founds {
+            let has_voted = empty.is_some_and(|state| !state.recovering);
+            agreement
+                .become_founder(server, founders, has_voted)
+                .map_err(FoundingError::Unrecorded)?;
+        }
+        Ok(Self::new(agreement, false))
+    }
+
+    /// Creates the founding of a client, or of a server that keeps no record. Such a server acts
+    /// like one of an older release, until it meets a server that has an id: then it takes that for
+    /// its own.
+    pub(super) fn in_memory(role: &Role) -> Arc<Self> {
+        let is_client = matches!(role, Role::Client(_));
+        let own = if is_client { FoundingStatus::default() } else { FoundingStatus::unannounced() };
+        Self::new(Agreement::new(own, Box::new(|_| Ok(()))), is_client)
+    }
+
+    fn new(agreement: Agreement, is_client: bool) -> Arc<Self> {
+        let (links, refused, awaited) = Default::default();
+        let state = State { agreement, links, refused, awaited };
+        Arc::new(Self { is_client, id: OnceLock::new(), state: Mutex::new(state) })
+    }
+
+    /// The founding id, once it is final. A cluster that an older release has founded has none.
+    pub fn id(&self) -> Option<Uuid> {
+        if let Some(id) = self.id.get() {
+            return *id;
+        }
+        let own = Some(self.status()).filter(|own| own.stage == Stage::Final)?;
+        *self.id.get_or_init(|| own.id())
+    }
+
+    /// The servers that were refused lately for being of another founding, each with the reason.
+    pub fn refused_servers(&self) -> Vec<(ServerId, String)> {
+        let refused = &lock(&self.state).refused;
+        let recent = refused.iter().filter(|(_, (at, _))| at.elapsed() < REFUSAL_RETENTION);
+        recent.map(|(id, (_, why))| (*id, why.to_string())).collect()
+    }
+
+    /// Whether this server was refused lately for being of another founding.
+    pub fn has_refused(&self, id: ServerId) -> bool {
+        lock(&self.state).refused.get(&id).is_some_and(|(at, _)| at.elapsed() < REFUSAL_RETENTION)
+    }
+
+    pub(super) fn status(&self) -> Arc<FoundingStatus> {
+        lock(&self.state).agreement.own().clone()
+    }
+
+    /// Checks that the other end's status does not conflict with this end's, and returns this
+    /// end's. A server that conflicts is remembered as refused.
+    pub(super) fn compare(
+        &self,
+        peer: Option<ServerId>,
+        other: &FoundingStatus,
+    ) -> Result<Arc<FoundingStatus>, OtherFounding> {
+        let State { agreement, refused, .. } = &mut *lock(&self.state);
+        if peer.is_some() {
+            agreement.adopt_id_of(other);
+        }
+        let own = agreement.own();
+        if !own.conflicts_with(other) {
+            return Ok(own.clone());
+        }
+        let (is_unannounced, is_client) =
+            (other.stage == Stage::Unannounced, self.is_client || peer.is_none());
+        let why = OtherFounding { own: own.id(), other: other.id(), is_unannounced, is_client };
+        refused.retain(|_, (at, _)| at.elapsed() < REFUSAL_RETENTION);
+        // Servers that are refused never become peers, and so need a limit of their own.
+        if let Some(id) = peer.filter(|id| refused.len() < MAX_PEERS || refused.contains_key(id)) {
+            refused.insert(id, (Instant::now(), why));
+        }
+        Err(why)
+    }
+
+    /// Admits a connection to an end whose status is `other`, and to which this end has announced
+    /// the status `told`.
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        peer: Option<ServerId>,
+        told: Arc<FoundingStatus>,
+        other: FoundingStatus,
+    ) -> Result<LinkFounding, OtherFounding> {
+        self.compare(peer, &other)?;
+        let other = Arc::new(other);
+        if let Some(id) = peer {
+            let state = &mut *lock(&self.state);
+            *state.links.entry(id).or_default() += 1;
+            state.refused.remove(&id);
+            state.observe(id, Some(other.clone()));
+        }
+        let (is_settled, ends) = (AtomicBool::new(false), Mutex::new(Ends { told, other }));
+        Ok(LinkFounding { founding: self.clone(), peer, is_settled, ends })
+    }
+}
+
+impl State {
+    fn observe(&mut self, id: ServerId, status: Option<Arc<FoundingStatus>>) {
+        if let Err(why) = self.agreement.observe(id, status) {
+            log::error!("this server cannot take part in bootstrapping the cluster: {why}");
+        }
+        let awaited = self.agreement.awaited();
+        if awaited.iter().any(|id| !self.awaited.contains(id)) {
+            let names = awaited.iter().map(ServerId::to_string).collect::<Vec<_>>().join(", ");
+            log::warn!(
+                "this server has voted in the first election of the cluster, and waits for \
+                 {names} to learn its outcome. There may be no leader until then. Start {names} \
+                 again, with a new data directory if the old one is lost, or fix the network"
+            );
+            self.awaited.extend(awaited);
+        }
+    }
+}
+
+impl LinkFounding {
+    /// The status that is announced to the other end in the handshake.
+    pub(super) fn told(&self) -> FoundingStatus {
+        FoundingStatus::clone(&lock(&self.ends).told)
+    }
+
+    /// Whether both ends have a final status, which is the same as long as the connection lasts.
+    pub(super) fn is_joined(&self) -> bool {
+        self.is_settled.load(Relaxed)
+            || !lock(&self.ends).other.is_open() && !self.founding.status().is_open()
+    }
+
+    /// Returns the frame that has to precede whatever has been queued so far, if any.
+    pub(super) fn notice(&self) -> Result<Option<Vec<u8>>, ConnectionError> {
+        if self.is_settled.load(Relaxed) {
+            return Ok(None);
+        }
+        let Ends { told, other } = &mut *lock(&self.ends);
+        let own = self.founding.compare(self.peer, other)?;
+        let before = std::mem::replace(told, own.clone());
+        self.is_settled.store(own.stage == Stage::Final && !other.is_open(), Relaxed);
+        if before == own {
+            return Ok(None);
+        }
+        if before.stage == Stage::Unannounced {
+            return Err(ConnectionError::Founded);
+        }
+        let frame = || postcard::to_extend(&*own, vec![NOTICE]).expect("invariant: a vector grows");
+        Ok((other.stage != Stage::Unannounced).then(frame))
+    }
+
+    /// Handles a frame from the other end if it announces a status. Returns whether it did.
+    pub(super) fn take_notice(&self, frame: &[u8]) -> Result<bool, ConnectionError> {
+        let [NOTICE, status @ ..] = frame else { return Ok(false) };
+        let other = &mut lock(&self.ends).other;
+        let is_due = other.is_open() && frame.len() <= crate::frame::MAX_HANDSHAKE_FRAME;
+        let Some(Ok(status)) = is_due.then(|| postcard::from_bytes(status)) else {
+            return Err(ConnectionError::Forbidden(
+                "it sent a bootstrap message that is malformed, or sent one after it had finished \
+                 bootstrapping",
+            ));
+        };
+        *other = Arc::new(status);
+        self.founding.compare(self.peer, other)?;
+        self.peer.inspect(|id| lock(&self.founding.state).observe(*id, Some(other.clone())));
+        Ok(true)
+    }
+
+    /// Whether a packet from the other end may be delivered.
+    pub(super) fn may_deliver(&self, packet: &Packet) -> Result<bool, ConnectionError> {
+        let asks_for_vote =
+            matches!(packet, Packet::Message { message: Message::RequestVote(_), .. });
+        if self.is_settled.load(Relaxed) && !asks_for_vote {
+            return Ok(true);
+        }
+        let other = lock(&self.ends).other.clone();
+        let own = self.founding.compare(self.peer, &other)?;
+        let agreement = &mut lock(&self.founding.state).agreement;
+        // On a runtime with several threads, another connection may have been quicker.
+        if agreement.own().conflicts_with(&other) {
+            return Err(ConnectionError::Founded);
+        }
+        let passes = match (packet, self.peer) {
+            (Packet::Message { message, .. }, Some(id)) => {
+                agreement.may_deliver((id, &other), message)
+            }
+            (Packet::Audit(_), _) => Ok(!own.is_open() && !other.is_open()),
+            // By the time that the call is carried out, this server may be of another founding.
+            (Packet::Call { .. }, _) => Ok(!own.is_open() || other.stage != Stage::Final),
+            // An answer may open a session, which means something in this founding only.
+            (Packet::Answer { answer: Ok(_), .. }, _) => {
+                agreement.adopt_final_charter(&other).map(|_| true)
+            }
+            _ => Ok(true),
+        };
+        passes.map_err(ConnectionError::FoundingNotRecorded)
+    }
+}
+
+impl Drop for LinkFounding {
+    fn drop(&mut self) {
+        let Some(id) = self.peer else { return };
+        let state = &mut *lock(&self.founding.state);
+        let links = state.links.entry(id).or_insert(1);
+        *links -= 1;
+        if *links == 0 {
+            state.links.remove(&id);
+            state.observe(id, None);
+        }
+    }
+}
+
+impl OtherFounding {
+    /// Returns the refusal to send. The founding status follows it, but older releases show only
+    /// the refusal.
+    pub(super) fn refusal(&self, cluster: Uuid) -> ConnectionRefused {
+        ConnectionRefused::Cluster(self.own.unwrap_or(cluster))
+    }
+}
+
+impl fmt::Display for OtherFounding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = |id: Option<Uuid>| {
+            id.map_or("no bootstrap ID".to_owned(), |id| format!("bootstrap ID {id}"))
+        };
+        let (own, other) = (name(self.own), name(self.other));
+        if self.is_unannounced && !self.is_client {
+            return write!(
+                f,
+                "it does not report a bootstrap ID, but this process has {own}: upgrade it"
+            );
+        }
+        write!(
+            f,
+            "the cluster was bootstrapped twice: the other end has {other}, but this process has \
+             {own}. "
+        )?;
+        f.write_str(match self.is_client {
+            true => "The client's sessions are not valid in the other cluster: restart the client",
+            false => {
+                "Keep the servers that have the data that you need. Stop the others, move their \
+                 data directories away, and create new ones with `jangada join`"
+            }
+        })
+    }
+}

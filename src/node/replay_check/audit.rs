@@ -1,0 +1,221 @@
+//! The *audit* compares the records of the nodes' `DiskMachine`s. Servers compare only replies all
+//! the time, so they would not notice a column with `DEFAULT CURRENT_TIMESTAMP`, or a corrupted row.
+//!
+//! The leader logs an entry, at which every node commits and begins to hash its export. Nodes learn
+//! each other's hashes from the polls of [`rollout`](super::rollout), and each judges itself.
+//!
+//! A scan takes at most half of the state machine's thread while it runs. The pause between two
+//! scans is a multiple of their duration, so scans take about 1 % of that thread's time, and 10 %
+//! during a rolling upgrade or a series of restarts.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use jangada_engine::ReplicaHandle;
+use jangada_engine::internal::{Gate, ReplicaHandleExt};
+use jangada_machine::internal::wire;
+use jangada_net::internal::lock;
+use jangada_raft::ServerId;
+use jangada_raft::internal::{ServerIdExt, majority};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::testimony::{Question, Scan, ask};
+use super::{NEW_RULE, Proof};
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// The least pause between two audits, and the same as a multiple of the last one's duration: if
+/// commands were applied, and if a node has restarted or the binaries differ.
+const USUAL_PAUSE: (Duration, u32) = (Duration::from_secs(10), 50);
+const URGENT_PAUSE: (Duration, u32) = (Duration::from_secs(2), 4);
+/// The pause if nothing has changed, in which only the disk can have.
+const IDLE_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// What the threads of a node share about the audit.
+#[derive(Default)]
+pub(super) struct Audit {
+    pub(super) own: Mutex<Scan>,
+    /// Why the latest scan has failed, if it has.
+    pub(super) scan_error: Mutex<Option<String>>,
+    /// The scans of the voters that have responded to the last poll.
+    pub(super) others: Mutex<BTreeMap<ServerId, Scan>>,
+    /// Why this node must stop.
+    pub(super) failure: OnceLock<String>,
+    /// Why it is not ready: it cannot read its records, or they differ from those of the leader and
+    /// no majority can decide.
+    pub(super) warning: Mutex<Option<String>>,
+}
+
+/// How a node's records compare with those of the others.
+#[derive(PartialEq, Eq, Debug)]
+enum Verdict {
+    Agrees,
+    /// These nodes run the previous binary, and all of them differ.
+    Refuted(Vec<ServerId>),
+    /// This majority has other records.
+    Outvoted(Vec<ServerId>),
+    /// These nodes differ, and no majority is known.
+    Disputed(Vec<ServerId>),
+}
+
+/// Judges the hash `own` by the `others`. A node does not yield to nodes that have all replaced
+/// its binary, because they yield to it instead.
+fn judge(
+    own: u64,
+    others: &BTreeMap<ServerId, u64>,
+    voters: usize,
+    is_elder: impl Fn(ServerId) -> bool,
+    is_successor: impl Fn(ServerId) -> bool,
+) -> Verdict {
+    let those = |test: &dyn Fn(ServerId, u64) -> bool| -> Vec<_> {
+        others.iter().filter(|(id, hash)| test(**id, **hash)).map(|(id, _)| *id).collect()
+    };
+    let elders = those(&|id, _| is_elder(id));
+    if !elders.is_empty() && elders.iter().all(|id| others[id] != own) {
+        return Verdict::Refuted(elders);
+    }
+    let differing = those(&|id, hash| hash != own && !is_successor(id));
+    let camps = differing.iter().map(|it| those(&|_, hash| hash == others[it]));
+    match camps.max_by_key(Vec::len) {
+        Some(camp) if camp.len() >= majority(voters) => Verdict::Outvoted(camp),
+        Some(_) if those(&|_, hash| hash == own).len() + 1 < majority(voters) => {
+            Verdict::Disputed(differing)
+        }
+        _ => Verdict::Agrees,
+    }
+}
+
+/// Runs this node's scans, judges their results, and starts audits while it is the leader.
+pub(super) async fn audit(proof: Arc<Proof>, handle: ReplicaHandle, machine: &'static str) {
+    let (mut ended, mut took) = (Instant::now(), Duration::ZERO);
+    loop {
+        sleep(LOOK_EVERY).await;
+        let began = Instant::now();
+        while lock(&proof.audit.own).is_running {
+            let step = Instant::now();
+            if ask(&handle, handle.id(), Question::Scan).await.is_none() {
+                sleep(LOOK_EVERY).await;
+            }
+            (ended, took) = (Instant::now(), began.elapsed());
+            sleep(step.elapsed()).await;
+        }
+        let Some(seen) = handle.observe().await else { return };
+        let (cluster, leader) = (&seen.raft.configuration, seen.raft.leader);
+        compare(&proof, &handle, machine, cluster.voters().len(), leader);
+        let can_start = leader == Some(handle.id()) && cluster.members().len() > 1;
+        if can_start && proof.is_open() && is_due(&proof, ended.elapsed(), took) {
+            let _ = timeout(USUAL_PAUSE.0, handle.proposer(handle.id()).propose(wire::AUDIT)).await;
+            ended = Instant::now();
+        }
+    }
+}
+
+/// Whether an audit is due, this long after one that `took` this long.
+fn is_due(proof: &Proof, since: Duration, took: Duration) -> bool {
+    let (own, others) = (*lock(&proof.audit.own), lock(&proof.audit.others));
+    let (last_command, is_over) =
+        (proof.rollout.last_command(), |(least, times): (Duration, u32)| {
+            since >= least.max(took * times)
+        });
+    let has_changed = last_command > own.index;
+    let is_urgent = has_changed && !proof.rollout.is_uniform()
+        || others.values().chain([&own]).any(|it| it.index == 0);
+    last_command > 0
+        && !others.is_empty()
+        && !others.values().any(|it| it.is_running)
+        && (is_urgent && is_over(URGENT_PAUSE)
+            || has_changed && is_over(USUAL_PAUSE)
+            || since >= IDLE_PAUSE)
+}
+
+fn compare(
+    proof: &Proof,
+    handle: &ReplicaHandle,
+    machine: &str,
+    voters: usize,
+    leader: Option<ServerId>,
+) {
+    let Proof { audit, rollout, .. } = proof;
+    let Scan { index, hash: own, is_running: false } = *lock(&audit.own) else { return };
+    let mut others = lock(&audit.others).clone();
+    others.retain(|_, it| it.index == index);
+    if others.is_empty() || others.values().any(|it| it.is_running) {
+        return;
+    }
+    let others: BTreeMap<_, _> =
+        others.into_iter().filter_map(|(id, it)| Some((id, it.hash?))).collect();
+    let warn = |warning: String| {
+        if lock(&audit.warning).replace(warning.clone()).as_ref() != Some(&warning) {
+            log::error!(server = handle.id().0; "{warning}");
+        }
+    };
+    let Some(own) = own else {
+        let error = lock(&audit.scan_error).clone().filter(|_| !others.is_empty());
+        return error.into_iter().for_each(|error| {
+            warn(format!(
+                "{error}. Other nodes can read all their records, so this database may be \
+                 corrupted. Stop the node, move `machine/` out of its data directory, and restart \
+                 it, so that it builds another"
+            ));
+        });
+    };
+    let differ = |ids: &[ServerId]| {
+        let ids = ServerId::comma_separated(ids);
+        format!("after entry {index}, the records of `{machine}` differ from those of {ids}")
+    };
+    let is_elder = |id| rollout.yields_to(id);
+    let failure = match judge(own, &others, voters, is_elder, |id| rollout.is_successor(id)) {
+        Verdict::Refuted(elders) => format!(
+            "{}, with the previous binary: this binary has changed a rule or its export without a \
+             version. Roll back to the previous binary. {NEW_RULE}",
+            differ(&elders)
+        ),
+        Verdict::Outvoted(camp) => format!(
+            "{}: this node's database is corrupted, or `apply` is not deterministic. Restart the \
+             node, which keeps the database in `machine/kept/` and builds another. If it fails \
+             again, run `jangada snapshot`, and then start this node with an empty data directory",
+            differ(&camp)
+        ),
+        Verdict::Disputed(ids) if leader.is_some_and(|it| ids.contains(&it)) => {
+            let advice = match others.len() + 1 < voters {
+                true => {
+                    "Do not remove any data. Start the voters that are down, so that a majority \
+                    can decide which node is right"
+                }
+                false => {
+                    "`apply` or `migrate` may use a clock or a random number, or the records \
+                    may need `DiskMachine::normalize`. Fix that, transfer the leadership to the \
+                    node whose data you trust, and run `jangada snapshot`. Then start each follower \
+                    in turn with an empty data directory, so that it copies the leader's state. \
+                    Keep the old directories until you have checked the result"
+                }
+            };
+            return warn(format!("{}, and no majority agrees. {advice}", differ(&ids)));
+        }
+        Verdict::Agrees | Verdict::Disputed(_) => return *lock(&audit.warning) = None,
+    };
+    audit.failure.get_or_init(|| failure);
+    handle.request_state_check();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_yields_to_its_elders_and_to_a_majority_but_not_to_later_binaries() {
+        let both = || vec![ServerId(2), ServerId(3)];
+        let verdict = |hashes: [u64; 2], elders: &[u64], are_peers: bool| {
+            let others = both().into_iter().zip(hashes).collect();
+            judge(1, &others, 3, |id| elders.contains(&id.0), |_| !are_peers)
+        };
+        assert_eq!(verdict([1, 2], &[], true), Verdict::Agrees);
+        assert_eq!(verdict([2, 2], &[], true), Verdict::Outvoted(both()));
+        assert_eq!(verdict([2, 3], &[], true), Verdict::Disputed(both()));
+        assert_eq!(verdict([2, 2], &[], false), Verdict::Agrees);
+        assert_eq!(verdict([1, 2], &[3], true), Verdict::Refuted(vec![ServerId(3)]));
+        assert_eq!(verdict([1, 2], &[2, 3], true), Verdict::Agrees);
+        let others = both().into_iter().zip([2, 2]).collect();
+        assert_eq!(judge(1, &others, 3, |_| false, |id| id.0 == 2), Verdict::Outvoted(both()));
+    }
+}

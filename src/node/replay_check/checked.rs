@@ -1,0 +1,346 @@
+//! [`Checked`] wraps a node's state machine on its thread. During the replay, it compares the state
+//! machine's hashes with the journal and with the evidence of other nodes. If they agree, it lets
+//! the node serve client calls, and from then on writes the journal.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+
+use bytes::Bytes;
+use jangada_engine::internal::{
+    Checkpoint, DetachedQuery, ExportedChunks, Gate, MachineOpener, OpenMachine, Rebuild,
+    panic_text,
+};
+use jangada_machine::AnyMachine;
+use jangada_machine::internal::{Recipe, wire};
+use jangada_net::internal::lock;
+use jangada_raft::Index;
+use uuid::Uuid;
+
+use super::Proof;
+use super::difference::{NEW_RULE, other_records};
+use super::journal::{Journal, Mark};
+use super::program::fingerprint;
+use super::records::Records;
+use super::testimony::{Question, Scan, Testimony};
+use super::whole_hash::Marker;
+
+pub(super) struct Opener<M: AnyMachine> {
+    recipe: Recipe<M>,
+    proof: Arc<Proof>,
+}
+
+struct Checked<M> {
+    inner: Box<dyn OpenMachine>,
+    records: Records<M>,
+}
+
+impl<M: AnyMachine> Opener<M> {
+    pub(super) fn new(recipe: Recipe<M>, proof: Arc<Proof>) -> Self {
+        Self { recipe, proof }
+    }
+}
+
+impl<M: AnyMachine> MachineOpener for Opener<M> {
+    fn open(&self, directory: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String> {
+        let records = Records::<M>::load(&self.recipe.controls, &self.proof);
+        self.proof.loaded.send_replace(Some(records.as_ref().map(drop).map_err(String::clone)));
+        let (records, mut recipe) = (records?, self.recipe.clone());
+        recipe.rebuilds = !records.expected.is_empty()
+            && records
+                .program
+                .as_ref()
+                .is_some_and(|it| it.fingerprint != fingerprint::<M>(&self.proof.environment));
+        let is_new_binary = recipe.rebuilds;
+        let mut checked = Checked { records, inner: M::opener(recipe).open(directory, cluster)? };
+        if is_new_binary && M::IS_ON_DISK {
+            checked.warn_of_uncommitted()?;
+        }
+        checked.restored(checked.inner.checkpoint().index)?;
+        Ok(Box::new(checked))
+    }
+
+    fn temporary_directory(&self) -> Result<Box<dyn AsRef<Path>>, String> {
+        M::opener(self.recipe.clone()).temporary_directory()
+    }
+
+    fn gate(&self) -> Option<Arc<dyn Gate>> {
+        Some(self.proof.clone())
+    }
+}
+
+impl<M: AnyMachine> Checked<M> {
+    fn is_open(&self) -> bool {
+        self.records.proof.is_open()
+    }
+
+    /// Warns if the previous binary has acknowledged commands that its database does not have.
+    fn warn_of_uncommitted(&mut self) -> Result<(), String> {
+        let committed = match self.inner.compare_rebuild(Index(0))? {
+            Rebuild::Awaits(index) => index,
+            _ => self.inner.checkpoint().index,
+        };
+        if let Some(last) = self.records.expected.keys().last().filter(|it| **it > committed.0) {
+            log::warn!(
+                "the previous binary was not stopped cleanly, so this one applies entries {} to \
+                 {last} again. It can verify only their replies, until it compares its records \
+                 with those of other nodes. Call `Node::stop` before an upgrade",
+                committed.next()
+            );
+        }
+        Ok(())
+    }
+
+    /// Hashes some more records for the audit.
+    fn scan(&self) {
+        let (step, audit) = (self.inner.continue_scan(), &self.records.proof.audit);
+        *lock(&audit.scan_error) = step.clone().and_then(Result::err);
+        let own = &mut *lock(&audit.own);
+        (own.is_running, own.hash) = (step == Some(Ok(None)), step.and_then(Result::ok).flatten());
+    }
+
+    fn restored(&mut self, index: Index) -> Result<(), String> {
+        let records = &mut self.records;
+        (records.at, records.same_until, records.last_entry) = (index.0, index.0, None);
+        records.marker = Marker::new();
+        self.advance(index.0)
+    }
+
+    /// Returns the mark of the state. It has the hash of the whole if that `is_needed`, or there is
+    /// time.
+    fn mark(&mut self, is_needed: bool) -> Mark {
+        let Records { marker, proof, at, .. } = &mut self.records;
+        let mark = marker.mark(&*self.inner, *at, is_needed);
+        proof.is_incomplete.store(!marker.covers(*at), SeqCst);
+        mark
+    }
+
+    /// Follows the state to this entry. If the gate is open, this records the hash. Otherwise it
+    /// compares the hash, and opens the gate once the proof is complete.
+    fn advance(&mut self, applied: u64) -> Result<(), String> {
+        if self.is_open() {
+            self.record(false);
+            return Ok(());
+        }
+        let has_enough = self.records.take_evidence()?;
+        self.compare(applied)?;
+        let awaited = match self.inner.compare_rebuild(Index(applied))? {
+            Rebuild::Differs(index) => {
+                return Err(other_records(M::NAME, index, self.records.proof.folder().path()));
+            }
+            Rebuild::Awaits(index) => Some(index.0),
+            Rebuild::Done => None,
+        };
+        if let Some(last) = self.records.expected.keys().last().copied().max(awaited) {
+            return self.records.check_reachable(last);
+        }
+        if has_enough && lock(&self.records.proof.inquiry).has_replayed(applied) {
+            self.record(false);
+            self.records.proof.is_open.store(true, SeqCst);
+        }
+        Ok(())
+    }
+
+    /// Compares the state with the marks that it has reached. Those before its last command were
+    /// passed by a snapshot, or have come too late.
+    fn compare(&mut self, applied: u64) -> Result<(), String> {
+        while let Some(next) = self.records.expected.first_entry().filter(|it| *it.key() <= applied)
+        {
+            for (expected, hash_source) in next.remove() {
+                if expected.index < self.records.at {
+                    continue;
+                }
+                let mut later = self.records.expected.values().flatten();
+                let is_last = expected.whole.is_some() && !later.any(|(it, _)| it.whole.is_some());
+                let own = self.mark(is_last);
+                if own.contradicts(&expected) {
+                    return Err(self.records.difference_from(hash_source).to_string());
+                }
+                if own.whole.and(expected.whole).is_some() {
+                    self.records.same_until = self.records.at;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Brings the directory up to date with a proven state.
+    fn record(&mut self, needs_whole: bool) {
+        let mark = self.mark(needs_whole);
+        let records = &mut self.records;
+        if let Some(journal) = records.journal.as_ref().filter(|_| mark.index > 0) {
+            records.proof.is_unsynced.store(true, SeqCst);
+            if let Err(error) = journal.write(mark) {
+                records.journal = None;
+                log::warn!(
+                    "cannot write to {}: {error}; this node records no more state hashes until it \
+                     restarts, so only the other nodes can verify the entries that it applies. \
+                     Check the disk, then restart the node",
+                    records.proof.folder().path().display()
+                );
+            }
+        }
+        records.proof.rollout.applied(mark);
+        if !records.proof.is_open() || records.are_types_outdated() {
+            records.write_program();
+        }
+        if records.is_salvaged && !records.controls.is_renumbering() {
+            records.is_salvaged = false;
+            Journal::forget_salvage(&records.proof.folder());
+        }
+    }
+
+    fn testify(&self, question: Question) -> Testimony {
+        let Records { controls, proof, journal, program, types, at, marker, .. } = &self.records;
+        let marks = match question {
+            Question::Version => Vec::new(),
+            Question::Scan => {
+                self.scan();
+                Vec::new()
+            }
+            Question::State(id) => {
+                proof.rollout.expect_a_new_program(id);
+                marker.testify(&*self.inner, *at)
+            }
+            Question::Hash(index) => {
+                let noted = journal.as_ref().and_then(|journal| journal.read(index));
+                let current = || (index == *at).then(|| marker.at_hand(&*self.inner, *at));
+                noted.or_else(current).into_iter().collect()
+            }
+        };
+        Testimony {
+            version: M::VERSION,
+            in_force: controls.effective_version(),
+            is_proven: true,
+            fingerprint: program.as_ref().and_then(|it| it.fingerprint.clone()),
+            predecessor: program.as_ref().and_then(|it| it.predecessor.clone()),
+            migrations: M::migration_hashes(),
+            marks,
+            types: types.as_ref().filter(|_| matches!(question, Question::State(_))).cloned(),
+            skips: controls.skips.all(),
+            scan: Some(*lock(&proof.audit.own)),
+        }
+    }
+}
+
+/// Runs a part of an export, and reports its error or panic.
+fn exporting<T>(proof: &Proof, work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    let done = catch_unwind(AssertUnwindSafe(work));
+    let done =
+        done.unwrap_or_else(|it| Err(format!("the export has panicked: {}", panic_text(&*it))));
+    done.map_err(|reason| proof.note_failed_snapshot(&reason))
+}
+
+impl<M: AnyMachine> OpenMachine for Checked<M> {
+    fn checkpoint(&self) -> Checkpoint {
+        self.inner.checkpoint()
+    }
+
+    fn apply(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
+        if !self.is_open() {
+            self.advance(index.previous().0)?;
+            lock(&self.records.proof.inquiry).is_state_as_stored = false;
+            self.records.last_entry = Some(entry.clone());
+        }
+        let Records { controls, commands, expected, .. } = &mut self.records;
+        controls.skips.set_applied_before(!expected.is_empty());
+        commands.look_at_entry(entry);
+        self.records.proof.applying.store(index.0, Relaxed);
+        let outcome = self.inner.apply(index, entry)?;
+        self.records.proof.applying.store(0, Relaxed);
+        self.records.at = index.0;
+        if M::IS_ON_DISK && *entry == wire::AUDIT && self.is_open() {
+            self.inner.begin_scan(index)?;
+            *lock(&self.records.proof.audit.own) =
+                Scan { index: index.0, is_running: true, hash: None };
+        }
+        self.advance(index.0).map(|()| outcome)
+    }
+
+    fn check_state(&mut self, applied: Index) -> Result<(), String> {
+        if let Some((index, elder)) = self.records.proof.rollout.refuted.get() {
+            self.inner.mark_diverged();
+            return Err(format!(
+                "after entry {index}, its state or its replies differ from those of {elder}, \
+                 which runs the previous binary: this binary has changed a rule without a \
+                 version. Roll back to the previous binary. {NEW_RULE}"
+            ));
+        }
+        if let Some(failure) = self.records.proof.audit.failure.get() {
+            self.inner.mark_diverged();
+            return Err(failure.clone());
+        }
+        let is_complete = !self.records.proof.is_incomplete.load(SeqCst);
+        match self.is_open() {
+            _ if self.records.is_importing => Ok(()),
+            true if is_complete && !self.records.are_types_outdated() => Ok(()),
+            _ => self.advance(applied.0),
+        }
+    }
+
+    fn mark_diverged(&mut self) {
+        self.records.is_diverged = true;
+        self.inner.mark_diverged();
+    }
+
+    fn may_commit(&self) -> bool {
+        self.is_open() && !self.records.is_diverged
+    }
+
+    fn close(&mut self) {
+        if self.may_commit() && !self.records.is_importing {
+            self.record(true);
+            let _ = Journal::sync(&self.records.proof.folder());
+        }
+    }
+
+    fn last_executed(&self) -> Option<(u64, u64)> {
+        self.inner.last_executed()
+    }
+
+    fn state_hash(&self) -> u64 {
+        self.inner.state_hash()
+    }
+
+    fn query(&self, query: &Bytes) -> Result<Bytes, String> {
+        match Question::parse(query) {
+            Some(question) => Ok(self.testify(question).encode()),
+            None => self.inner.query(query),
+        }
+    }
+
+    fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String> {
+        self.inner.detach_query(query)
+    }
+
+    fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
+        self.inner.commit(checkpoint)?;
+        match std::mem::take(&mut self.records.is_importing) {
+            true => self.restored(checkpoint.index),
+            false => Ok(()),
+        }
+    }
+
+    fn export(&self) -> Result<ExportedChunks, String> {
+        let proof = self.records.proof.clone();
+        let mut chunks = exporting(&proof, || self.inner.export())?;
+        let next = move || exporting(&proof, || chunks.next().transpose()).transpose();
+        Ok(Box::new(std::iter::from_fn(next)))
+    }
+
+    fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {
+        let records = Records { is_importing: true, ..self.records };
+        Ok(Box::new(Self { inner: self.inner.clear()?, records }))
+    }
+
+    fn import(&mut self, chunk: &Bytes) -> Result<(), String> {
+        self.inner.import(chunk).map_err(|why| match M::IS_ON_DISK {
+            true => format!(
+                "{why}. No data is lost. If this binary is new, roll back to the previous one. \
+                 Otherwise fix the cause, and restart the node"
+            ),
+            false => why,
+        })
+    }
+}

@@ -1,0 +1,284 @@
+//! An [`Inquiry`] collects what other nodes say about their states, and decides when that is enough
+//! evidence to verify this node's replay. It is a plain value, without clock or disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use jangada_raft::internal::ServerIdExt;
+use jangada_raft::{Index, ServerId};
+
+use super::journal::Mark;
+use super::testimony::{Answer, Testimony};
+
+/// What a node that is not proven yet knows.
+#[derive(Default)]
+pub(super) struct Inquiry {
+    /// What its directory says; `None` until that has been read.
+    pub(super) own: Option<Testimony>,
+    /// Whether it is the same program as before, and has replayed nothing yet.
+    pub(super) is_state_as_stored: bool,
+    /// Whether it has had no leader for so long that no replay is to be expected soon.
+    is_leaderless: bool,
+    /// Whether its own journal or that of another node has a hash.
+    has_marks: bool,
+    /// Whether no more evidence is needed.
+    has_enough: bool,
+    /// Whether the commands beyond the journal may be applied: the evidence has been taken, too.
+    is_released: bool,
+    /// Evidence that the machine's thread has not taken yet.
+    unread: Vec<(ServerId, Evidence)>,
+    answered: BTreeSet<ServerId>,
+    /// The nodes of release 0.1.0 (2026-12-26), and an entry that covers all that was acknowledged
+    /// before they answered.
+    old: BTreeMap<ServerId, Index>,
+    /// The voters that have not answered.
+    awaited: Vec<ServerId>,
+    /// The end of the log that the program has found. It must have got there before the directory
+    /// names it: one that cannot read the snapshot or an entry would otherwise lock out the one
+    /// that can.
+    found_end: Option<Index>,
+    /// The end of the log, if the node has applied all of it as the leader.
+    pub(super) end_of_log: Option<Index>,
+}
+
+pub(super) enum Evidence {
+    Testimony(Box<Testimony>),
+    Hash(Mark),
+}
+
+/// What the node's server knows of its cluster.
+pub(super) struct View {
+    pub(super) own: ServerId,
+    pub(super) voters: Vec<ServerId>,
+    pub(super) leader: Option<ServerId>,
+    /// The end of its log.
+    pub(super) last: Index,
+    /// The end of its log, if it leads and its machine has applied all of it.
+    pub(super) applied_all: Option<Index>,
+    /// Whether the voters that run have had time to answer since it began to lead.
+    pub(super) has_waited: bool,
+    /// Whether it has known no leader for longer than an election takes.
+    pub(super) is_leaderless: bool,
+}
+
+impl Inquiry {
+    pub(super) fn begin(&mut self, own: Testimony, is_same_program: bool) {
+        (self.has_enough, self.is_released) = (is_same_program, is_same_program);
+        self.has_marks = !own.marks.is_empty();
+        (self.own, self.is_state_as_stored) = (Some(own), is_same_program);
+        self.found_end = is_same_program.then_some(Index(0));
+    }
+
+    /// The last command in the journal.
+    pub(super) fn journal_end(&self) -> Index {
+        let marks = self.own.iter().flat_map(|own| &own.marks);
+        Index(marks.map(|mark| mark.index).max().unwrap_or(0))
+    }
+
+    pub(super) fn applies_up_to(&self) -> Index {
+        if self.is_released { Index(u64::MAX) } else { self.journal_end() }
+    }
+
+    /// Whether stale queries may be answered before the proof. A node that starts without a
+    /// majority can replay nothing. But a state that the same program has stored needs no proof,
+    /// and is all that a stale query asks for.
+    pub(super) fn admits_stale_reads(&self) -> bool {
+        self.is_state_as_stored && self.is_leaderless
+    }
+
+    pub(super) fn needs_evidence(&self) -> bool {
+        !self.has_enough
+    }
+
+    pub(super) fn hear(&mut self, from: ServerId, answer: Answer) {
+        match answer {
+            _ if self.has_enough => {}
+            Answer::Old(index) => _ = self.old.entry(from).or_insert(index),
+            Answer::Testimony(testimony) => {
+                self.has_enough = testimony.is_proven;
+                self.has_marks |= !testimony.marks.is_empty();
+                self.old.remove(&from);
+                if self.answered.insert(from) || testimony.is_proven {
+                    self.unread.push((from, Evidence::Testimony(testimony)));
+                }
+            }
+        }
+    }
+
+    /// Takes a hash that a node has sent for the comparison of states.
+    pub(super) fn hear_old(&mut self, from: ServerId, index: Index, running: u64) {
+        let covers_all = self.old.get(&from).is_some_and(|it| index >= self.journal_end().max(*it));
+        if covers_all && !self.has_enough {
+            self.has_enough = true;
+            self.unread.push((from, Evidence::Hash(Mark { index: index.0, running, whole: None })));
+        }
+    }
+
+    /// Decides whether those who have not answered can know more.
+    pub(super) fn consider(&mut self, view: &View) {
+        let Some(own) = &self.own else { return };
+        let leads = view.leader == Some(view.own);
+        // An old node has a leader if it answers, and is evidence if it is that leader.
+        let follows_new =
+            view.leader.is_some_and(|id| id == view.own || self.answered.contains(&id));
+        let is_done = |id: &ServerId| {
+            *id == view.own
+                || self.answered.contains(id)
+                || follows_new && self.old.contains_key(id)
+        };
+        self.awaited = view.voters.iter().copied().filter(|id| !is_done(id)).collect();
+        self.found_end = Some(self.found_end.unwrap_or(view.last).min(view.last));
+        self.end_of_log = self.end_of_log.or(view.applied_all);
+        self.is_leaderless = view.is_leaderless;
+        let has_heard_all = self.awaited.is_empty() && !view.voters.is_empty();
+        self.has_enough |= has_heard_all && (self.has_marks || leads)
+            || view.applied_all.is_some()
+            || leads && view.has_waited && own.types.is_none();
+    }
+
+    /// Returns the evidence that is new, and whether it is complete.
+    pub(super) fn take(&mut self) -> (Vec<(ServerId, Evidence)>, bool) {
+        (std::mem::take(&mut self.unread), self.has_enough)
+    }
+
+    pub(super) fn has_replayed(&self, applied: u64) -> bool {
+        self.found_end.is_some_and(|end| applied >= end.0)
+    }
+
+    /// Lets the machine apply commands beyond the journal, once it has taken all the evidence.
+    pub(super) fn release(&mut self) {
+        self.is_released = true;
+    }
+
+    /// Says what the node waits for. `folder` is that of its journal.
+    pub(super) fn reason(&self, folder: &Path) -> String {
+        let has_program = self.own.as_ref().is_some_and(|own| own.types.is_some());
+        if self.has_enough || self.awaited.is_empty() {
+            return "the node is still verifying that replaying its log gives the results that \
+                 clients saw"
+                .to_owned();
+        }
+        let awaited = ServerId::comma_separated(&self.awaited);
+        match has_program {
+            false => format!(
+                "the node is waiting for a leader or for {awaited}, to verify its state against \
+                 theirs"
+            ),
+            true => format!(
+                "this node runs a new binary, and waits to hear from {awaited} what was \
+                 acknowledged after entry {}. Start those nodes, or roll this node back to the \
+                 previous binary. If they are permanently lost, remove {} to continue without \
+                 this check",
+                self.journal_end(),
+                folder.display()
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replay_check::program::Types;
+    use crate::tests::Bank;
+
+    const S: [ServerId; 4] = [ServerId(0), ServerId(1), ServerId(2), ServerId(3)];
+
+    fn testimony(index: u64, is_proven: bool) -> Testimony {
+        let types = Some(Types::of::<Bank>(1, Vec::new(), None));
+        let marks = vec![Mark { index, running: 0, whole: None }];
+        let (fingerprint, skips, scan) = Default::default();
+        Testimony {
+            version: 1,
+            in_force: 1,
+            is_proven,
+            fingerprint,
+            predecessor: None,
+            migrations: Vec::new(),
+            marks,
+            types,
+            skips,
+            scan,
+        }
+    }
+
+    /// Returns the inquiry of S1, whose journal ends at entry 9.
+    fn of_new_program() -> Inquiry {
+        let mut inquiry = Inquiry::default();
+        inquiry.begin(testimony(9, false), false);
+        inquiry
+    }
+
+    fn is_complete(inquiry: &mut Inquiry, leader: usize) -> bool {
+        let (voters, leader) = (S[1..].to_vec(), Some(S[leader]));
+        inquiry.consider(&View {
+            own: S[1],
+            voters,
+            leader,
+            last: Index(10),
+            applied_all: None,
+            has_waited: true,
+            is_leaderless: false,
+        });
+        !inquiry.needs_evidence()
+    }
+
+    #[test]
+    fn a_majority_of_new_programs_waits_for_the_last_voter() {
+        let mut inquiry = of_new_program();
+        inquiry.hear(S[2], Answer::Testimony(testimony(9, false).into()));
+        assert!(!is_complete(&mut inquiry, 1));
+        assert!(
+            inquiry.reason(Path::new("")).contains("from S3 what was acknowledged after entry 9")
+        );
+        inquiry.hear(S[3], Answer::Testimony(testimony(10, false).into()));
+        assert!(is_complete(&mut inquiry, 1));
+        assert_eq!((inquiry.take().0.len(), inquiry.applies_up_to()), (2, Index(9)));
+    }
+
+    #[test]
+    fn without_any_hash_a_follower_waits_for_a_node_that_serves() {
+        let (mut inquiry, empty) =
+            (Inquiry::default(), Testimony { marks: Vec::new(), ..testimony(0, false) });
+        inquiry.begin(empty.clone(), false);
+        S[2..].iter().for_each(|id| inquiry.hear(*id, Answer::Testimony(empty.clone().into())));
+        assert!(!is_complete(&mut inquiry, 2));
+        assert!(is_complete(&mut inquiry, 1));
+    }
+
+    #[test]
+    fn the_same_program_answers_no_stale_query_while_it_can_replay() {
+        let mut inquiry = Inquiry::default();
+        inquiry.begin(testimony(9, false), true);
+        assert!(is_complete(&mut inquiry, 2) && !inquiry.admits_stale_reads());
+    }
+
+    #[test]
+    fn one_proven_node_is_enough() {
+        let mut inquiry = of_new_program();
+        inquiry.hear(S[2], Answer::Testimony(testimony(9, false).into()));
+        inquiry.hear(S[2], Answer::Testimony(testimony(12, true).into()));
+        assert!(is_complete(&mut inquiry, 2));
+        assert_eq!(inquiry.take().0.len(), 2);
+    }
+
+    #[test]
+    fn an_old_leader_is_evidence_by_a_hash_that_covers_what_it_had_applied() {
+        let mut inquiry = of_new_program();
+        inquiry.hear_old(S[2], Index(12), 7);
+        inquiry.hear(S[2], Answer::Old(Index(12)));
+        inquiry.hear(S[3], Answer::Old(Index(12)));
+        inquiry.hear_old(S[2], Index(11), 7);
+        assert!(!is_complete(&mut inquiry, 2));
+        inquiry.hear_old(S[2], Index(13), 7);
+        assert!(is_complete(&mut inquiry, 2));
+    }
+
+    #[test]
+    fn a_leader_without_a_journal_does_not_wait_for_the_dead() {
+        let mut inquiry = Inquiry::default();
+        inquiry.begin(Testimony { types: None, marks: Vec::new(), ..testimony(0, false) }, false);
+        assert!(!is_complete(&mut inquiry, 2));
+        assert!(is_complete(&mut inquiry, 1));
+    }
+}

@@ -1,0 +1,116 @@
+//! A testimony is what a node tells another about its binary and the hashes of its state. It
+//! travels as the answer to a query, in JSON, to which later releases may add fields.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_engine::{Consistency, ReplicaHandle};
+use jangada_machine::internal::Skip;
+use jangada_machine::internal::wire::{FOR_THE_NODE, Outcome};
+use jangada_raft::{Index, ServerId};
+use serde::{Deserialize, Serialize};
+
+use super::journal::Mark;
+use super::program::Types;
+
+/// How long a node may take to answer. It may have to finish a snapshot, and then hash its state.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Question {
+    /// Asks for the node's program and versions. It is answered at once.
+    Version,
+    /// Asks for the hash of the whole state, which a proven node gives as a linearizable read. The
+    /// id is that of the asking node, which has another program than before.
+    State(ServerId),
+    /// Asks, as a linearizable read, for the hash that the state has had after this entry.
+    Hash(u64),
+    /// Asks this node to hash some more of its records.
+    Scan,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Testimony {
+    /// The newest version that its program knows.
+    pub(crate) version: u32,
+    pub(crate) in_force: u32,
+    /// Whether the node has proven its replay. If not, the other fields are from its directory, as
+    /// the last proven program has left it.
+    pub(crate) is_proven: bool,
+    pub(crate) fingerprint: Option<String>,
+    /// The fingerprint of the binary that this one has replaced. Release 0.1.1 does not say.
+    #[serde(default)]
+    pub(crate) predecessor: Option<String>,
+    /// The hashes of all migrations of its binary.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) migrations: Vec<u64>,
+    pub(super) marks: Vec<Mark>,
+    pub(super) types: Option<Types>,
+    pub(super) skips: Vec<Skip>,
+    /// The latest scan of a proven node. Release 0.1.1 has none.
+    #[serde(default)]
+    pub(super) scan: Option<Scan>,
+}
+
+pub(crate) enum Answer {
+    Testimony(Box<Testimony>),
+    /// The node is of release 0.1.0 (2026-12-26), and has applied this entry.
+    Old(Index),
+}
+
+impl Question {
+    pub(super) fn parse(query: &[u8]) -> Option<Self> {
+        match query.strip_prefix(&FOR_THE_NODE)? {
+            [0] => Some(Self::Version),
+            [1, id @ ..] => Some(Self::State(ServerId(u64::from_le_bytes(id.try_into().ok()?)))),
+            [2, index @ ..] => Some(Self::Hash(u64::from_le_bytes(index.try_into().ok()?))),
+            [3] => Some(Self::Scan),
+            _ => None,
+        }
+    }
+
+    fn encode(self) -> Bytes {
+        let question = match self {
+            Self::Version => vec![0],
+            Self::State(id) => [&[1], &id.0.to_le_bytes()[..]].concat(),
+            Self::Hash(index) => [&[2], &index.to_le_bytes()[..]].concat(),
+            Self::Scan => vec![3],
+        };
+        [&FOR_THE_NODE[..], &question].concat().into()
+    }
+}
+
+impl Testimony {
+    pub(super) fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).expect("invariant: no map has keys that are not text").into()
+    }
+}
+
+/// Asks a node, which may be this one. Returns `None` if it does not answer.
+pub(crate) async fn ask(
+    handle: &ReplicaHandle,
+    node: ServerId,
+    question: Question,
+) -> Option<Answer> {
+    let query = question.encode();
+    let consistency = match question {
+        Question::Version | Question::Scan => Consistency::Stale,
+        Question::State(_) | Question::Hash(_) => Consistency::Linearizable,
+    };
+    let proposer = handle.proposer(node);
+    let response =
+        tokio::time::timeout(TIMEOUT, proposer.query(query, consistency)).await.ok()?.ok()?;
+    match Outcome::parse(&response.answer) {
+        Some(_) => Some(Answer::Old(response.index)),
+        None => serde_json::from_slice(&response.answer).ok().map(Answer::Testimony),
+    }
+}
+
+/// A node's latest scan. The default stands for none since the node has started.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Scan {
+    pub(super) index: u64,
+    pub(super) is_running: bool,
+    /// The hash of the records, unless the scan is running or has failed.
+    pub(super) hash: Option<u64>,
+}

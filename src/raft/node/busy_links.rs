@@ -1,0 +1,92 @@
+//! Prevents false timeouts on slow links. A server does not time out while the message that it
+//! waits for is queued behind data that is still arriving. This rule is an addition to the paper.
+//!
+//! A heartbeat waits behind the entries that were sent before it, and on a slow link these take
+//! longer than any sensible election timeout. Only the driver sees the bytes of a message that is
+//! not complete yet. The driver therefore calls these methods before it delivers a timeout or a
+//! pre-vote request. If the link is busy, the driver restarts the timers or drops the request
+//! instead. Both are safe, because Raft tolerates late timers and lost messages. Leases still count
+//! from the start of a heartbeat round.
+
+use std::time::Duration;
+
+use easy_ext::ext;
+
+use super::Node;
+use super::progress::Progress;
+use super::role::{Follower, Role};
+use crate::{Input, Message, ServerId, Time};
+
+impl Node {
+    fn is_receiving_from_leader(&self, is_busy: impl Fn(ServerId, ServerId) -> bool) -> bool {
+        let Role::Follower(Follower { leader: Some(leader), .. }) = &self.role else {
+            return false;
+        };
+        !leader.gone && is_busy(leader.id, self.id)
+    }
+
+    /// Returns how long a quorum may take to reply to a heartbeat round before the leader stops
+    /// growing its peers' send windows. The windows never grow on a link with a longer round trip.
+    pub(super) fn late_reply_threshold(&self) -> Duration {
+        let shortest = self.options.timing.election_timeout_min;
+        if self.links_watched { shortest } else { shortest / 5 }
+    }
+}
+
+/// Methods of [`Node`] for the other crates of the workspace. Not part of the public API.
+#[ext(NodeBusyLinksExt)]
+pub impl Node {
+    /// Declares that the driver watches the links, as this module describes. A leader may then
+    /// saturate a high-latency link, because late replies no longer make it step down.
+    fn set_links_watched(&mut self) {
+        self.links_watched = true;
+    }
+
+    /// Whether the driver has declared that it watches the links.
+    fn are_links_watched(&self) -> bool {
+        self.links_watched
+    }
+
+    /// Returns an input that restarts the timers if the current timeout is caused by a busy link
+    /// rather than a failure. That is the case if a follower is receiving data from its leader, or
+    /// if a leader still gets replies from a quorum, however late. `is_busy` says whether data is
+    /// moving from one server to another.
+    fn timer_restart_for_busy_link(
+        &self,
+        now: Time,
+        is_busy: impl Fn(ServerId, ServerId) -> bool,
+    ) -> Option<Input<'static>> {
+        let timing = self.options.timing;
+        let is_excused = match &self.role {
+            Role::Leader(leader) if now >= self.check_quorum_deadline(leader) => {
+                let is_busy =
+                    |peer: &Progress| is_busy(self.id, peer.id) || is_busy(peer.id, self.id);
+                let is_heard = |peer: &Progress| {
+                    peer.counts_for_quorum()
+                        && (peer.is_alive(now, timing.election_timeout_max) || is_busy(peer))
+                };
+                // Data for one peer delays the messages to all, if they share the leader's link.
+                leader.peers.iter().any(is_busy)
+                    && self.log.configuration().reached_by_quorum(|server| {
+                        server == self.id || leader.peer(server).is_some_and(is_heard)
+                    })
+            }
+            _ => now >= self.deadline() && self.is_receiving_from_leader(is_busy),
+        };
+        is_excused.then_some(Input::SetTiming(timing))
+    }
+
+    /// Whether this message asks to replace a leader from which data is still arriving. The server
+    /// would refuse the request if the leader's message had arrived completely (leader stickiness),
+    /// but its promise to that leader may have expired in the meantime.
+    fn disturbs_busy_leader(
+        &self,
+        from: ServerId,
+        message: &Message,
+        is_busy: impl Fn(ServerId, ServerId) -> bool,
+    ) -> bool {
+        matches!(message, Message::RequestVote(it) if it.pre_vote && it.forced.is_none())
+            && self.leader() != Some(from)
+            && self.is_receiving_from_leader(is_busy)
+    }
+}

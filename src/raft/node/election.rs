@@ -1,0 +1,226 @@
+//! A server that hears from no leader starts an election, and becomes the leader if a majority
+//! votes for it (section 5.2). This module has both sides: requesting and counting votes, and
+//! granting them to candidates whose log is up-to-date (section 5.4.1). Pre-votes and leader
+//! stickiness keep a server that was cut off from deposing a working leader (thesis 9.6 and 4.2.3).
+
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+
+use super::rejoin::NodeRejoinExt;
+use super::role::Role;
+use super::{Context, Node};
+use crate::{
+    ForcedBy, Position, RequestVote, RequestVoteReply, RoleChangeReason, ServerId, VoteRefusal,
+};
+
+impl Node {
+    /// Starts an election, because a follower has not heard from a leader or a candidate has not
+    /// won in time (figure 2). A server that may not become a candidate only forgets its leader.
+    pub(super) fn on_election_timeout(&mut self, context: &mut Context<'_>) {
+        if matches!(self.role, Role::PreCandidate(_)) && self.may_bootstrap() {
+            // Members that have not replied by now do not prevent bootstrapping the cluster.
+            self.count_votes(context);
+            if !self.may_bootstrap() {
+                return;
+            }
+        }
+        let why = self.timeout_reason(context.now);
+        if self.may_bootstrap() || self.options.pre_vote && self.may_campaign() {
+            self.become_pre_candidate(None, why, context);
+        } else if self.may_campaign() {
+            self.become_candidate(None, why, context);
+        } else {
+            if self.leader().is_some() || !matches!(self.role, Role::Follower(_)) {
+                self.follow_nobody(why, context);
+            }
+            self.set_election_deadline(self.new_election_deadline(context));
+        }
+    }
+
+    /// Starts an election at an operator's request.
+    pub(super) fn on_campaign(&mut self, context: &mut Context<'_>) {
+        if self.may_campaign() {
+            self.become_candidate(Some(ForcedBy::Operator), RoleChangeReason::Forced, context);
+        }
+    }
+
+    /// Requests the votes of all other voters. It also counts the votes at once, because this
+    /// server's own may already be a majority.
+    pub(super) fn request_votes(&mut self, context: &mut Context<'_>) {
+        let (pre_vote, forced) = match &self.role {
+            Role::PreCandidate(campaign) => (true, campaign.forced),
+            Role::Candidate(campaign) => (false, campaign.forced),
+            Role::Follower(_) | Role::Leader(_) => return,
+        };
+        let term = if pre_vote { self.current_term.next() } else { self.current_term };
+        let request = RequestVote { term, last_log: self.log.last(), pre_vote, forced };
+        for voter in self.log.configuration().voters() {
+            if voter != self.id {
+                context.send(voter, request);
+            }
+        }
+        self.count_votes(context);
+    }
+
+    /// The receiver of RequestVote in figure 2, also for pre-votes. Rule 1, which refuses
+    /// candidates of earlier terms, is in `reject_stale`; rule 2 is in `reason_to_refuse`.
+    pub(super) fn on_request_vote(
+        &mut self,
+        from: ServerId,
+        request: RequestVote,
+        stickiness_refusal: Option<VoteRefusal>,
+        early: bool,
+        context: &mut Context<'_>,
+    ) {
+        let vote = self.reason_to_refuse(from, &request, stickiness_refusal).map_or(Ok(()), Err);
+        let (granted, pre_vote) = (vote.is_ok(), request.pre_vote);
+        let mut binds = granted && !pre_vote;
+        if is_on(Bug::PreVoteIsAVote) {
+            binds = granted;
+        }
+        if binds {
+            self.vote_for(from, context);
+            // A recovering server votes only to bootstrap the cluster, and then it has nothing to
+            // recover.
+            self.end_recovery(context);
+        }
+        if granted && pre_vote {
+            self.yield_to(from, context);
+        }
+        // A granted pre-vote carries the requested term: the candidate would ignore one that
+        // carries this server's own, which may be older (TRAPS 48).
+        let term = if granted && pre_vote { request.term } else { self.current_term };
+        let early = early && granted && request.forced == Some(ForcedBy::Operator);
+        context.send(from, RequestVoteReply { term, pre_vote, vote, early });
+    }
+
+    /// Returns why the vote is refused, if it is. A vote is granted to a candidate whose log is at
+    /// least as up-to-date, if this server has voted for no other in this term.
+    fn reason_to_refuse(
+        &self,
+        candidate: ServerId,
+        request: &RequestVote,
+        stickiness_refusal: Option<VoteRefusal>,
+    ) -> Option<VoteRefusal> {
+        if self.recovery.is_some() && !self.may_bootstrap_with(request) {
+            // A candidate that is bootstrapping the cluster ignores `Recovering` refusals. If the
+            // cluster already has entries, reply with `LogBehind`, which it cannot ignore.
+            let empty = Position::default();
+            let is_founded = request.last_log == empty && self.log.last() > empty;
+            return Some(match is_founded {
+                true => VoteRefusal::LogBehind,
+                false => VoteRefusal::Recovering,
+            });
+        }
+        if stickiness_refusal.is_some() {
+            return stickiness_refusal;
+        }
+        let mut is_behind = self.is_ahead_of(request.last_log);
+        if is_on(Bug::VotesForAnyLog) {
+            is_behind = false;
+        }
+        if is_behind {
+            return Some(VoteRefusal::LogBehind);
+        }
+        if request.pre_vote {
+            let past = request.term <= self.current_term;
+            return past.then_some(VoteRefusal::StaleTerm);
+        }
+        if is_on(Bug::VotesTwice) {
+            return None;
+        }
+        match self.voted_for {
+            Some(voted_for) if voted_for != candidate => Some(VoteRefusal::AlreadyVoted(voted_for)),
+            _ => None,
+        }
+    }
+
+    /// Whether this server's log is more up-to-date than one that ends with `last_log` (section
+    /// 5.4.1).
+    fn is_ahead_of(&self, last_log: Position) -> bool {
+        let own = self.log.last();
+        if is_on(Bug::ComparesLengthFirst) {
+            return (own.index, own.term) > (last_log.index, last_log.term);
+        }
+        own > last_log
+    }
+
+    /// Votes for the candidate in this term, which is one of the three events that reset the
+    /// election timer. A duplicate request does not reset it again.
+    fn vote_for(&mut self, candidate: ServerId, context: &mut Context<'_>) {
+        if self.voted_for == Some(candidate) {
+            return;
+        }
+        self.save_vote(self.current_term, Some(candidate), context);
+        if !matches!(self.role, Role::Follower(_)) {
+            self.follow_nobody(RoleChangeReason::Voted(candidate), context);
+        }
+        self.set_election_deadline(self.new_election_deadline(context));
+    }
+
+    pub(super) fn on_request_vote_reply(
+        &mut self,
+        from: ServerId,
+        reply: RequestVoteReply,
+        context: &mut Context<'_>,
+    ) {
+        // A server that waits to join refuses even though it has no log. Counting that refusal
+        // would prevent the cluster from being bootstrapped.
+        if self.may_bootstrap() && reply.vote == Err(VoteRefusal::Recovering) {
+            return;
+        }
+        let term = self.current_term;
+        let mut pre_vote = reply.pre_vote;
+        if is_on(Bug::CountsPreVotes) && matches!(self.role, Role::Candidate(_)) {
+            pre_vote = false;
+        }
+        let (campaign, mut asked_for) = match &mut self.role {
+            Role::PreCandidate(campaign) if pre_vote => (campaign, term.next()),
+            Role::Candidate(campaign) if !pre_vote => (campaign, term),
+            _ => return,
+        };
+        if is_on(Bug::CountsVotesOfEarlierTerms) {
+            asked_for = reply.term;
+        }
+        if reply.vote.is_ok() && reply.term != asked_for {
+            return;
+        }
+        campaign.note_vote(from, reply.vote.is_ok());
+        campaign.early |= reply.early;
+        self.count_votes(context);
+    }
+
+    /// Counts the votes, and acts if the election is won. After losing, the candidate waits for a
+    /// new leader or for its next election timeout.
+    pub(super) fn count_votes(&mut self, context: &mut Context<'_>) {
+        let (Role::PreCandidate(campaign) | Role::Candidate(campaign)) = &self.role else {
+            return;
+        };
+        let configuration = self.log.configuration();
+        let granted = |voter| campaign.vote_of(voter) == Some(true);
+        let mut has_won = configuration.reached_by_quorum(granted);
+        if is_on(Bug::CountsAVoteTwice) {
+            has_won |= campaign.votes_granted() > configuration.voters().len() / 2;
+        }
+        match self.role {
+            _ if !has_won => {}
+            Role::PreCandidate(_) => self.on_pre_votes_won(context),
+            _ => self.become_leader(context),
+        }
+    }
+
+    /// Starts the real election, if this server is still eligible. A snapshot installed during the
+    /// pre-vote may have removed this server, or shown that the cluster is already bootstrapped.
+    fn on_pre_votes_won(&mut self, context: &mut Context<'_>) {
+        let Role::PreCandidate(campaign) = &self.role else { return };
+        let forced = campaign.forced;
+        let may_stand = match self.may_bootstrap() {
+            true => self.is_unopposed(campaign, context.now),
+            false => self.may_campaign(),
+        };
+        if may_stand {
+            self.end_recovery(context);
+            self.become_candidate(forced, RoleChangeReason::PreVotesWon, context);
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! In a leadership transfer, or *handover*, a leader makes another voter its successor (thesis
+//! 3.10). It does so when an operator asks for it, when that voter has a higher priority, or when
+//! it can no longer do its work.
+//!
+//! Once the leader has sent all entries to the target, it sends `TimeoutNow`, which tells the
+//! target to start an election and names the last entry that the target must have. From then on,
+//! the leader accepts no writes and begins no heartbeat rounds, for the minimum election timeout at
+//! most. If no server has been elected by then, the leader resumes (TRAPS 63).
+//!
+//! Even a failed election deposes the current leader. So a server of a higher priority must pass a
+//! *trial* first: an entry must reach its disk and be committed within the time that a vote may
+//! take. That server then asks for pre-votes, because the leader may be the only server that it can
+//! reach.
+//!
+//! Because the leader does not wait for the target's acknowledgement, writes stop for less than two
+//! round trips. A disk or a state machine counts as stalled after the maximum election timeout.
+
+use std::time::Duration;
+
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+
+use super::progress::Progress;
+use super::role::{Handover, Leader, Role, Trial};
+use super::{Context, Node};
+use crate::{
+    Effect, ForcedBy, HandoverReason, HandoverRefusal, Index, Refusal, RoleChangeReason, Round,
+    ServerId, Time, TimeoutNow, Timing,
+};
+
+/// Priority-based transfers are suspended for this many election timeouts after a transfer, a trial
+/// or the previous leader has failed.
+const PRIORITY_BACKOFF_TIMEOUTS: u32 = 10;
+/// The back-off after a failed leadership transfer can be this many times longer.
+const MAX_PRIORITY_BACKOFF_FACTOR: u32 = 16;
+
+impl Timing {
+    /// How long priority-based transfers are suspended after a failure.
+    pub(super) fn priority_backoff(&self) -> Duration {
+        self.election_timeout_max.saturating_mul(PRIORITY_BACKOFF_TIMEOUTS)
+    }
+}
+
+impl Node {
+    /// Handles an operator's request for a leadership transfer.
+    pub(super) fn on_hand_over(&mut self, to: Option<ServerId>, context: &mut Context<'_>) {
+        match self.handover_target(to, context.now) {
+            Ok(to) => self.hand_over(to, HandoverReason::Ordered, context),
+            Err(refusal) => context.effects.push(Effect::HandoverRefused(refusal)),
+        }
+    }
+
+    fn handover_target(
+        &self,
+        to: Option<ServerId>,
+        now: Time,
+    ) -> Result<ServerId, HandoverRefusal> {
+        let Role::Leader(leader) = &self.role else {
+            let refusal = self.refusal().unwrap_or(Refusal::ElectionRunning);
+            return Err(HandoverRefusal::NotLeader(refusal));
+        };
+        if let Some(handover) = &leader.handover {
+            return Err(HandoverRefusal::UnderWay(handover.to));
+        }
+        let Some(to) = to else { return self.successor(now).ok_or(HandoverRefusal::Nobody) };
+        let configuration = self.log.configuration();
+        let patience = self.options.timing.election_timeout_max;
+        match leader.peer(to) {
+            _ if to == self.id => Err(HandoverRefusal::Leads(to)),
+            _ if !configuration.is_voter(to) => Err(HandoverRefusal::NotVoter(to)),
+            _ if configuration.priority(to) == 0 => Err(HandoverRefusal::NeverLeads(to)),
+            Some(peer) if peer.is_alive(now, patience) && peer.counts_for_quorum() => Ok(to),
+            _ => Err(HandoverRefusal::Silent(to)),
+        }
+    }
+
+    /// The most suitable successor: the voter with the highest priority, then with the longest log.
+    pub(super) fn successor(&self, now: Time) -> Option<ServerId> {
+        self.best_eligible_peer(now, |_| true).map(|peer| peer.id)
+    }
+
+    fn best_eligible_peer(&self, now: Time, fits: impl Fn(&Progress) -> bool) -> Option<&Progress> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let rank = |peer: &&Progress| {
+            let priority = self.log.configuration().priority(peer.id);
+            (priority, peer.match_index, std::cmp::Reverse(peer.id))
+        };
+        self.eligible_peers(leader, now).filter(|peer| fits(peer)).max_by_key(rank)
+    }
+
+    /// The voters that respond and may be elected.
+    fn eligible_peers<'a>(
+        &'a self,
+        leader: &'a Leader,
+        now: Time,
+    ) -> impl Iterator<Item = &'a Progress> {
+        let configuration = self.log.configuration();
+        let patience = self.options.timing.election_timeout_max;
+        leader.peers.iter().filter(move |peer| {
+            configuration.is_voter(peer.id)
+                && configuration.priority(peer.id) > 0
+                && peer.counts_for_quorum()
+                && peer.is_alive(now, patience)
+        })
+    }
+
+    pub(super) fn hand_over(
+        &mut self,
+        to: ServerId,
+        why: HandoverReason,
+        context: &mut Context<'_>,
+    ) {
+        let until = context.now + self.options.timing.election_timeout_max;
+        let Role::Leader(leader) = &mut self.role else { return };
+        leader.handover = Some(Handover { to, why, until, timeout_now_sent: false });
+        context.effects.push(Effect::HandingOver { to, why });
+        self.send_timeout_now(to, context);
+    }
+
+    /// Begins or continues a leadership transfer after a peer has replied, or this server's own
+    /// disk has completed a write.
+    pub(super) fn advance_handover(&mut self, from: ServerId, context: &mut Context<'_>) {
+        match self.trial_winner(context.now) {
+            Some(to) => self.hand_over(to, HandoverReason::Priority, context),
+            None => self.send_timeout_now(from, context),
+        }
+    }
+
+    /// Sends `TimeoutNow` to the target of the transfer once all entries have been sent to it.
+    /// Sends it again when the target has acknowledged them, in case the first message was lost.
+    fn send_timeout_now(&mut self, to: ServerId, context: &mut Context<'_>) {
+        let last_log = self.log.last();
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(handover) = leader.handover.as_mut().filter(|it| it.to == to) else { return };
+        let Some(peer) = leader.peers.iter().find(|peer| peer.id == to) else { return };
+        let ready = match handover.timeout_now_sent {
+            true => peer.match_index == last_log.index,
+            false => peer.has_been_sent(last_log.index),
+        };
+        // If an operator deposed the previous leader, wait for that leader's lease to expire. The
+        // target would not know that it has to wait.
+        if !ready || leader.no_commit_before.is_some() {
+            return;
+        }
+        if !handover.timeout_now_sent {
+            handover.timeout_now_sent = true;
+            handover.until = context.now + self.options.timing.election_timeout_min;
+        }
+        let (term, round) = (self.current_term, leader.round);
+        context.send(to, TimeoutNow { term, last_log, round });
+        if is_on(Bug::LeavesBeforeItIsReplaced) {
+            self.follow_nobody(RoleChangeReason::Removed, context);
+        }
+    }
+
+    /// Aborts a leadership transfer because no server has taken over in time.
+    pub(super) fn abort_handover(&mut self, context: &mut Context<'_>) {
+        let backoff = self.options.timing.priority_backoff();
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(handover) = leader.handover.take() else { return };
+        leader.last_round_without_lease = leader.round;
+        if handover.timeout_now_sent {
+            // The leader has begun no round since it sent `TimeoutNow`, so check-quorum counts from
+            // now.
+            leader.confirmed.1 = context.now;
+        }
+        // Back off for as long as this server has led, so that repeated failures become less and
+        // less frequent.
+        let led = context.now.since(leader.elected_at);
+        leader.priority_backoff_until =
+            context.now + led.clamp(backoff, backoff.saturating_mul(MAX_PRIORITY_BACKOFF_FACTOR));
+        context.effects.push(Effect::HandoverAborted { to: handover.to });
+        let why = match handover.why {
+            HandoverReason::Ordered | HandoverReason::Priority => {
+                self.begin_round(context);
+                // A membership change may have waited for the leadership transfer. It cannot be
+                // left to the timer, which reads may keep postponing.
+                return self.advance_membership_change(context);
+            }
+            HandoverReason::Removed => RoleChangeReason::Removed,
+            stalled => RoleChangeReason::Stalled(stalled),
+        };
+        self.follow_nobody(why, context);
+    }
+
+    /// Handles `TimeoutNow`, by which the leader tells this server to start an election.
+    pub(super) fn on_timeout_now(
+        &mut self,
+        from: ServerId,
+        order: TimeoutNow,
+        context: &mut Context<'_>,
+    ) {
+        let Role::Follower(follower) = &self.role else { return };
+        // Ignore the message if the leader has aborted the transfer since, or may have.
+        let has_resumed = match &follower.leader {
+            Some(leader) => leader.round > order.round,
+            None => self.earlier_promise_broken_by(from, context.now).is_some(),
+        };
+        if has_resumed || !self.may_campaign() || self.log.last() < order.last_log {
+            return;
+        }
+        let why = RoleChangeReason::HandedOver(from);
+        if is_on(Bug::PreVoteBlocksHandover) {
+            return self.become_pre_candidate(None, why, context);
+        }
+        let forced = Some(ForcedBy::Leader(order.round));
+        let configuration = self.log.configuration();
+        let is_preferred = configuration.priority(self.id) > configuration.priority(from);
+        match self.options.pre_vote && is_preferred {
+            true => self.become_pre_candidate(forced, why, context),
+            false => self.become_candidate(forced, why, context),
+        }
+    }
+
+    /// Whether this server is a pre-candidate because of a `TimeoutNow` that the leader sent in or
+    /// after this heartbeat round. If so, a message from the round does not mean that the leader
+    /// has aborted the transfer.
+    pub(super) fn was_told_to_campaign_after(&self, round: Round) -> bool {
+        let Role::PreCandidate(campaign) = &self.role else { return false };
+        matches!(campaign.forced, Some(ForcedBy::Leader(latest)) if round <= latest)
+    }
+
+    /// Transfers leadership if this leader's disk or state machine has stalled and a voter's has
+    /// not, or begins a trial if a voter has a higher priority. Checked in every round.
+    pub(super) fn maybe_hand_over(&mut self, context: &mut Context<'_>) {
+        let now = context.now;
+        let patience = self.options.timing.election_timeout_max;
+        let (last, durable) = (self.log.last().index, self.durable_index);
+        let (applied, committed) = (self.applied, self.commit_index);
+        let Role::Leader(leader) = &mut self.role else { return };
+        let disk_stalled = leader.disk.stalled_for(now, durable, last) > patience;
+        let applied_before = leader.machine.reached;
+        let machine_stalled = leader.machine.stalled_for(now, applied, committed) > patience;
+        let backing_off = now < leader.priority_backoff_until;
+        if is_on(Bug::StalledLeaderStays) {
+            return;
+        }
+        if leader.handover.is_some() {
+            return;
+        }
+        let best = |works: fn(&Progress) -> Index, than: Index| {
+            let Role::Leader(leader) = &self.role else { return None };
+            let best = self.eligible_peers(leader, now).max_by_key(|peer| works(peer));
+            best.filter(|peer| works(peer) > than).map(|peer| peer.id)
+        };
+        // If the others commit without this disk, they can also elect and follow a new leader
+        // without it. If not, a new leader could probably not even serve reads, which wait for its
+        // first entry. It could do so only if it heard voters that this one does not hear.
+        let dispensable = committed > durable;
+        if disk_stalled
+            && dispensable
+            && let Some(to) = best(|peer| peer.match_index, durable)
+        {
+            self.hand_over(to, HandoverReason::DiskStalled, context);
+        } else if machine_stalled && let Some(to) = best(|peer| peer.applied, applied) {
+            self.hand_over(to, HandoverReason::ApplyStalled, context);
+        } else if !backing_off
+            && self.higher_priority_peer(now, |peer| peer.has_been_sent(last)).is_some()
+        {
+            self.begin_trial(applied_before, context);
+        }
+    }
+
+    /// The most suitable voter that fits, if its priority is higher than this leader's. `None`
+    /// before the leader's no-op is committed, and during a membership change.
+    fn higher_priority_peer(
+        &self,
+        now: Time,
+        fits: impl Fn(&Progress) -> bool,
+    ) -> Option<&Progress> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let configuration = self.log.configuration();
+        let own = configuration.priority(self.id);
+        let busy = self.commit_index < leader.no_op_index || configuration.is_changing();
+        let peer = self.best_eligible_peer(now, fits)?;
+        (!busy && configuration.priority(peer.id) > own).then_some(peer)
+    }
+
+    /// Begins a trial with a new entry: those in the log may have been written long ago, and say
+    /// nothing about how fast the disks are now. `applied` is an earlier index, because reports
+    /// about the state machines of peers always lag a little.
+    fn begin_trial(&mut self, applied: Index, context: &mut Context<'_>) {
+        let timing = self.options.timing;
+        let entry = self.append_no_op(context).index;
+        let Role::Leader(leader) = &mut self.role else { return };
+        // An election takes two consecutive fsyncs: the candidate's and the voters'.
+        let until = context.now + timing.election_timeout_min / 2;
+        leader.trial = Some(Trial { entry, applied, until });
+        leader.priority_backoff_until = context.now + timing.priority_backoff();
+        self.replicate(context);
+    }
+
+    /// Returns the most suitable voter that has passed the trial. Until the trial is nearly over,
+    /// returns `None` if a more suitable voter may still pass.
+    fn trial_winner(&self, now: Time) -> Option<ServerId> {
+        let Role::Leader(Leader { trial: Some(trial), handover: None, .. }) = &self.role else {
+            return None;
+        };
+        if now > trial.until || self.commit_index < trial.entry {
+            return None;
+        }
+        let passed =
+            |peer: &Progress| peer.match_index >= trial.entry && peer.applied >= trial.applied;
+        let wait = trial.until.since(now) > self.options.timing.heartbeat;
+        let peer = self.higher_priority_peer(now, |peer| wait || passed(peer))?;
+        passed(peer).then_some(peer.id)
+    }
+}

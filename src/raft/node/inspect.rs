@@ -1,0 +1,282 @@
+//! These methods of [`Node`] expose a server's state. Drivers use them, as do the black box, which
+//! records a server's inputs for replay, and the explorer, which searches all states of a small
+//! cluster.
+
+use std::sync::Arc;
+
+use easy_ext::ext;
+
+use super::Node;
+use super::progress::{Progress, ProgressState};
+use super::role::{Role, StallDetector};
+use crate::status::{PeerStatus, Status};
+use crate::{
+    Configuration, Index, Limits, Position, RoleKind, Round, ServerId, SnapshotMeta, Term, Time,
+};
+
+impl Node {
+    /// The current role.
+    pub fn role(&self) -> RoleKind {
+        self.role.kind()
+    }
+
+    /// The latest term that this server has seen (`currentTerm` in figure 2).
+    pub fn term(&self) -> Term {
+        self.current_term
+    }
+
+    /// The highest index that this server knows to be committed (`commitIndex` in figure 2).
+    pub fn commit_index(&self) -> Index {
+        self.commit_index
+    }
+
+    /// The bounds on the server's work in progress.
+    pub fn limits(&self) -> &Limits {
+        &self.options.limits
+    }
+
+    /// The latest configuration in the log, committed or not.
+    pub fn configuration(&self) -> &Configuration {
+        self.log.configuration()
+    }
+
+    /// The metadata of a snapshot that ends with the entry at `index`; `None` if the log no longer
+    /// has that entry, or this server does not know the members at that point.
+    pub fn snapshot_at(&self, index: Index) -> Option<SnapshotMeta> {
+        let term = self.log.term_at(index)?;
+        let (configured_at, configuration) = self.log.configuration_at(index);
+        let known = !configuration.incoming().is_empty();
+        known.then(|| SnapshotMeta {
+            last_included: Position::new(term, index),
+            configuration: Configuration::clone(configuration),
+            configured_at: *configured_at,
+        })
+    }
+
+    /// The part of the log up to `index` that the snapshot does not cover, in entries and in
+    /// payload bytes.
+    pub fn log_since_snapshot(&self, index: Index) -> (u64, u64) {
+        let included = self.snapshot.last_included.index;
+        (index - included, self.log.bytes_between(included, index))
+    }
+
+    /// The peers that this leader has heard from within an election timeout; none if it is not the
+    /// leader.
+    fn live_peers(&self, now: Time) -> impl Iterator<Item = &Progress> {
+        let patience = self.options.timing.election_timeout_max;
+        let peers = match &self.role {
+            Role::Leader(leader) => &leader.peers[..],
+            _ => &[],
+        };
+        peers.iter().filter(move |peer| peer.is_alive(now, patience))
+    }
+}
+
+/// Methods of [`Node`] for the other crates of the workspace. Not part of the public API.
+#[ext(NodeInspectExt)]
+pub impl Node {
+    /// The payload bytes after `after`, up to and including `last`.
+    fn bytes_between(&self, after: Index, last: Index) -> u64 {
+        self.log.bytes_between(after, last)
+    }
+
+    /// Whether this peer counts towards committing entries: the leader has heard from it within an
+    /// election timeout, and it is not recovering.
+    fn counts_on(&self, server: ServerId, now: Time) -> bool {
+        self.live_peers(now).any(|peer| peer.id == server && peer.counts_for_quorum())
+    }
+
+    /// The payload bytes in this leader's log that a live peer has not acknowledged; 0 for any
+    /// other server.
+    fn unacknowledged_bytes(&self, server: ServerId, now: Time) -> u64 {
+        self.live_peers(now).find(|peer| peer.id == server).map_or(0, |peer| {
+            let acknowledged = peer.match_index.max(self.log.base().index);
+            self.log.bytes_between(acknowledged, self.log.last().index)
+        })
+    }
+
+    /// Whether a snapshot is being sent to any live peer for which `is_meant` returns true.
+    fn sends_snapshot_to(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
+        self.live_peers(now)
+            .any(|peer| matches!(peer.state, ProgressState::Snapshot { .. }) && is_meant(peer.id))
+    }
+
+    /// Whether the leader has paused replication to any live peer for which `is_meant` returns
+    /// true, because the peer needs a snapshot or has too many unacknowledged entries.
+    fn withholds_log_from(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
+        let (last, limits) = (self.log.last().index, &self.options.limits);
+        self.live_peers(now).any(|peer| {
+            let saturated = peer.next_index <= last && peer.is_saturated(&self.log, limits);
+            is_meant(peer.id) && (saturated || matches!(peer.state, ProgressState::Snapshot { .. }))
+        })
+    }
+
+    /// The timings that the server runs with.
+    fn timing(&self) -> crate::Timing {
+        self.options.timing
+    }
+
+    /// The server's ID.
+    fn id(&self) -> ServerId {
+        self.id
+    }
+
+    /// The candidate that this server has voted for in the current term.
+    fn voted_for(&self) -> Option<ServerId> {
+        self.voted_for
+    }
+
+    /// The base of the log: the position just before its first entry.
+    fn log_base(&self) -> Position {
+        self.log.base()
+    }
+
+    /// The last entry of the log.
+    fn last_log(&self) -> Position {
+        self.log.last()
+    }
+
+    /// The term of the entry at `index`, which may be the base.
+    fn term_at(&self, index: Index) -> Option<Term> {
+        self.log.term_at(index)
+    }
+
+    /// The terms of the entries after the base.
+    fn log_terms(&self) -> impl Iterator<Item = Term> + '_ {
+        let indexes = self.log.base().index.0 + 1..=self.log.last().index.0;
+        indexes.filter_map(|index| self.log.term_at(Index(index)))
+    }
+
+    /// The configurations in the log, with the indexes of their entries; the first one applies at
+    /// the base.
+    fn log_configurations(&self) -> &[(Index, Arc<Configuration>)] {
+        self.log.configurations()
+    }
+
+    /// What the snapshot on disk covers.
+    fn snapshot(&self) -> &SnapshotMeta {
+        &self.snapshot
+    }
+
+    /// All entries up to this index are on disk.
+    fn durable_index(&self) -> Index {
+        self.durable_index
+    }
+
+    /// The last index that the state machine has reported as applied.
+    fn applied(&self) -> Index {
+        self.applied
+    }
+
+    /// Whether the server is recovering from the loss of its disk.
+    fn is_recovering(&self) -> bool {
+        self.recovery.is_some()
+    }
+
+    /// Normalizes the state, so that the explorer treats equivalent states as equal. The explorer
+    /// runs without check-quorum, without reads and with a stopped clock, so these have no effect
+    /// and are reset: a leader's heartbeat rounds, who forced an election, refused votes, and the
+    /// order of votes. All peers are marked as alive.
+    fn normalize_for_exploration(&mut self) {
+        match &mut self.role {
+            Role::Follower(follower) => {
+                follower.leader.iter_mut().for_each(|leader| leader.round = Round(0));
+            }
+            Role::PreCandidate(campaign) | Role::Candidate(campaign) => {
+                campaign.votes.retain(|(_, granted)| *granted);
+                campaign.votes.sort_unstable();
+                (campaign.heard_before, campaign.forced, campaign.early) = (None, None, false);
+            }
+            Role::Leader(leader) => {
+                let now = Time::default();
+                (leader.round, leader.last_round_without_lease) = (Round(0), Round(0));
+                leader.rounds.clear();
+                leader.confirmed = (Round(0), now);
+                (leader.disk, leader.machine) = (StallDetector::new(now), StallDetector::new(now));
+                for peer in &mut leader.peers {
+                    peer.heard_at = Some(now);
+                    if let ProgressState::Replicate { in_flight } = &mut peer.state {
+                        in_flight.iter_mut().for_each(|sent| sent.round = Round(0));
+                    }
+                    if peer.caught_up {
+                        // While time stands still, every later catch-up round is fast enough, too.
+                        peer.catching_up = peer.catching_up.map(|_| (Index(0), now));
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Node {
+    /// A summary of the server's state.
+    pub fn status(&self, now: Time) -> Status {
+        let patience = self.options.timing.election_timeout_max;
+        let leader = match &self.role {
+            Role::Leader(leader) => Some(leader),
+            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => None,
+        };
+        let peer = |peer: &Progress| PeerStatus {
+            id: peer.id,
+            next_index: peer.next_index,
+            match_index: peer.match_index,
+            fetched: match peer.state {
+                ProgressState::Snapshot { have, .. } => Some(have),
+                ProgressState::Probe { .. } | ProgressState::Replicate { .. } => None,
+            },
+            alive: peer.is_alive(now, patience),
+        };
+        Status {
+            id: self.id,
+            role: self.role(),
+            term: self.current_term,
+            voted_for: self.voted_for,
+            leader: self.leader(),
+            last_log: self.log.last(),
+            log_base: self.log.base().index,
+            snapshot: self.snapshot.last_included.index,
+            configuration: self.configuration().clone(),
+            configured_at: self.log.configured_at(),
+            recovering: self.recovery.is_some(),
+            hands_over_to: leader.and_then(|leader| leader.handover).map(|handover| handover.to),
+            no_commit_before: leader.and_then(|leader| leader.no_commit_before),
+            durable_index: self.durable_index,
+            commit_index: self.commit_index,
+            deadline: self.deadline(),
+            peers: leader.map_or_else(Vec::new, |leader| leader.peers.iter().map(peer).collect()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        AppendEntriesReply, AppendOutcome, Input, Options, PersistentState, RequestVoteReply,
+    };
+
+    /// Otherwise a leader would take its free disk for a third one beside a full one, and not let
+    /// the full one store the entry that it waits for.
+    #[test]
+    fn leader_does_not_count_on_a_recovering_peer() {
+        let [first, second, third] = [1, 2, 3].map(ServerId);
+        let (now, term) = (Time::default(), Term(1));
+        let founding = PersistentState::founding(Configuration::new([first, second, third]));
+        let mut rng = || 0_u64;
+        let mut leader = Node::new(first, Options::default(), founding, now, &mut rng);
+        leader.step(now, Input::Campaign, &mut rng, &mut Vec::new());
+        let mut receive = |from, message| {
+            let input = Input::Message { from, message, entries: &[] };
+            leader.step(now, input, &mut rng, &mut Vec::new());
+        };
+        let vote = RequestVoteReply { term, pre_vote: false, vote: Ok(()), early: false };
+        receive(second, vote.into());
+        for (from, recovering) in [(second, false), (third, true)] {
+            let (round, applied) = (Round(1), Index(0));
+            let outcome = AppendOutcome::Matched(Index(0));
+            let reply = AppendEntriesReply { term, round, outcome, applied, recovering };
+            receive(from, reply.into());
+        }
+        assert!(leader.counts_on(second, now) && !leader.counts_on(third, now));
+    }
+}

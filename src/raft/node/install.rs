@@ -1,0 +1,243 @@
+//! A server compacts its log once a snapshot covers it, and a leader sends its snapshot to any
+//! follower that needs the compacted entries (section 7).
+//!
+//! The protocol decides who needs a snapshot and when it takes effect; it never looks into the
+//! snapshot. Instead of heartbeats, the leader sends such a follower *offers*: `InstallSnapshot`
+//! messages without data. The follower requests the parts that it lacks, a few at a time, and the
+//! leader sends each on request. Lost parts are requested again, duplicates have no effect, and
+//! parts already received survive a change of leaders and a crash of either side.
+
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+
+use super::progress::ProgressState;
+use super::role::{Follower, Leader, Role};
+use super::{Context, Node};
+use crate::{
+    Effect, Fetched, Index, InstallSnapshot, InstallSnapshotReply, Position, ServerId,
+    SnapshotMeta, SnapshotPart,
+};
+
+impl Node {
+    /// Whether the log no longer has the next entry for this peer.
+    pub(super) fn needs_snapshot(&self, place: usize) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.peers[place].next_index <= self.log.base().index
+    }
+
+    /// Offers the snapshot to a peer. The offer is repeated only with heartbeats (`again`).
+    pub(super) fn offer_snapshot_to(
+        &mut self,
+        place: usize,
+        again: bool,
+        context: &mut Context<'_>,
+    ) {
+        let base = self.log.base().index;
+        let Role::Leader(Leader { peers, round, .. }) = &mut self.role else { return };
+        let peer = &mut peers[place];
+        // A transfer in progress continues as long as the log still has the entries after its
+        // snapshot.
+        let offered = match peer.state {
+            ProgressState::Snapshot { last_included, .. } if last_included.index >= base => {
+                Some(last_included)
+            }
+            _ => None,
+        };
+        if offered.is_some() && !again {
+            return;
+        }
+        let last_included = offered.unwrap_or(self.snapshot.last_included);
+        peer.become_snapshot(last_included);
+        let term = self.current_term;
+        let offer = InstallSnapshot { term, last_included, round: *round, part: None };
+        context.send(peer.id, offer);
+    }
+
+    pub(super) fn on_install_snapshot_reply(
+        &mut self,
+        from: ServerId,
+        reply: InstallSnapshotReply,
+        context: &mut Context<'_>,
+    ) {
+        let (term, base) = (self.current_term, self.log.base().index);
+        let Role::Leader(leader) = &mut self.role else { return };
+        let round = leader.round;
+        let Some(peer) = leader.peer_mut(from) else { return };
+        peer.heard_at = Some(context.now);
+        let heard = !reply.recovering && peer.on_round_answered(reply.round);
+        if let ProgressState::Snapshot { last_included, have } = &mut peer.state
+            && *last_included == reply.last_included
+        {
+            *have = reply.have;
+            // Snapshots that end before the base may have been deleted with that part of the log.
+            if let Some(part) = reply.want.filter(|_| reply.last_included.index >= base) {
+                let last_included = reply.last_included;
+                let part = InstallSnapshot { term, last_included, round, part: Some(part) };
+                context.send(from, part);
+            }
+        }
+        if heard {
+            self.confirm_round(context);
+        }
+    }
+
+    pub(super) fn on_install_snapshot(
+        &mut self,
+        from: ServerId,
+        install: InstallSnapshot,
+        context: &mut Context<'_>,
+    ) {
+        self.follow(from, install.round, context);
+        let last_included = install.last_included;
+        if self.covers(last_included) {
+            self.commit_to(last_included.index, context);
+            self.acknowledge_up_to(last_included.index, false, context);
+            return self.maybe_end_recovery(context);
+        }
+        context.effects.push(match install.part {
+            None => Effect::SnapshotOffered { last_included },
+            Some(part) => Effect::SnapshotPartArrived { last_included, part },
+        });
+    }
+
+    /// Whether this server has everything that the snapshot covers, as entries that it knows to be
+    /// committed or that the snapshot proves to be.
+    fn covers(&self, last_included: Position) -> bool {
+        let older = last_included.index <= self.commit_index;
+        older || self.log.contains(last_included)
+    }
+
+    /// Tells the leader how much of the offered snapshot the driver has, and requests parts of it.
+    pub(super) fn on_fetching(
+        &mut self,
+        last_included: Position,
+        want: &[SnapshotPart],
+        have: Fetched,
+        context: &mut Context<'_>,
+    ) {
+        let Role::Follower(Follower { leader: Some(leader), .. }) = &self.role else { return };
+        let (term, round, recovering) = (self.current_term, leader.round, self.recovery.is_some());
+        let mut reply = |want| {
+            let reply = InstallSnapshotReply { term, round, last_included, want, have, recovering };
+            context.send(leader.id, reply);
+        };
+        match want {
+            [] => reply(None),
+            parts => parts.iter().for_each(|part| reply(Some(*part))),
+        }
+    }
+
+    /// Replaces the log with a snapshot that is completely on disk, unless the log has caught up in
+    /// the meantime (TRAPS 8).
+    pub(super) fn on_fetched(&mut self, snapshot: &SnapshotMeta, context: &mut Context<'_>) {
+        let last_included = snapshot.last_included;
+        if matches!(self.role, Role::Leader(_)) || self.covers(last_included) {
+            return;
+        }
+        let mut log = crate::log::Log::new(last_included, snapshot);
+        if is_on(Bug::DisjointMajoritiesAfterSnapshot) {
+            log.keep_configuration_of(&self.log);
+        }
+        self.log = log;
+        self.snapshot = snapshot.clone();
+        (self.durable_index, self.truncated_in) = (Index(0), self.current_term);
+        let before = std::mem::replace(&mut self.commit_index, last_included.index);
+        context.effects.push(Effect::Install(Box::new(snapshot.clone())));
+        context.effects.push(Effect::Commit(last_included.index));
+        if snapshot.configured_at > before {
+            let (at, configuration) = (self.log.configured_at(), self.log.configuration().clone());
+            context.effects.push(Effect::Configured { at, configuration });
+        }
+        if let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role {
+            leader.matched = last_included.index;
+            leader.reply_pending = true;
+        }
+    }
+
+    /// Offers the latest snapshot, with the next heartbeat, to peers that are fetching one that the
+    /// driver no longer has. The driver has only the two snapshots in `kept`.
+    fn replace_stale_offers(&mut self, kept: [Position; 2]) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        for peer in &mut leader.peers {
+            if let ProgressState::Snapshot { last_included, .. } = peer.state
+                && !kept.contains(&last_included)
+            {
+                peer.become_snapshot(kept[1]);
+            }
+        }
+    }
+
+    /// Compacts the log after a snapshot of this server's own state has reached its disk. The log
+    /// keeps a short tail, the entries that follow a snapshot in transfer, and those needed by
+    /// peers that have reached the previous snapshot (TRAPS 59). So the log reaches back to the
+    /// previous snapshot at most. If the same snapshot is reported again, a disk needs space, and
+    /// no tail remains.
+    pub(super) fn on_snapshotted(&mut self, snapshot: &SnapshotMeta, context: &mut Context<'_>) {
+        let end = snapshot.last_included;
+        let before = self.snapshot.last_included.index;
+        self.replace_stale_offers([self.snapshot.last_included, end]);
+        if end == self.snapshot.last_included {
+            let base = self.log.base().index;
+            self.replace_withheld_entries(context);
+            if self.log.base().index == base {
+                self.compact_unless_needed(end.index, base, context);
+            }
+            return;
+        }
+        if end.index <= before || !self.log.contains(end) {
+            return; // Another snapshot was installed in the meantime.
+        }
+        assert!(end.index <= self.commit_index, "invariant: only what is committed is applied");
+        self.snapshot = snapshot.clone();
+        let limits = &self.options.limits;
+        let tail = self.log.tail_start(end.index, limits.kept_entries, limits.kept_bytes);
+        self.compact_unless_needed(tail, before, context);
+    }
+
+    /// Removes the entries up to `to`, but keeps those that a live peer still needs, if that peer
+    /// has reached at least `from`.
+    fn compact_unless_needed(&mut self, to: Index, from: Index, context: &mut Context<'_>) {
+        let patience = self.options.timing.election_timeout_max;
+        let needed = match &self.role {
+            Role::Leader(leader) => leader
+                .peers
+                .iter()
+                .filter(|peer| peer.is_alive(context.now, patience))
+                .map(|peer| match peer.state {
+                    ProgressState::Snapshot { last_included, .. } => last_included.index,
+                    ProgressState::Probe { .. } | ProgressState::Replicate { .. } => {
+                        peer.match_index
+                    }
+                })
+                .filter(|needed| *needed >= from)
+                .min(),
+            _ => None,
+        };
+        self.compact_log(needed.map_or(to, |needed| needed.min(to)), context);
+    }
+
+    /// Switches saturated peers to the snapshot, if it would bring them further than the entries
+    /// that they were sent. Such peers get no more entries because they acknowledge none: their
+    /// disks may be full, and later entries may free space by deleting data. The log is not kept
+    /// for them, and the next heartbeat offers the snapshot.
+    fn replace_withheld_entries(&mut self, context: &mut Context<'_>) {
+        let (end, limits) = (self.snapshot.last_included.index, &self.options.limits);
+        let mut to = Index(0);
+        let Role::Leader(leader) = &mut self.role else { return };
+        for peer in &mut leader.peers {
+            if peer.next_index <= end && peer.is_saturated(&self.log, limits) {
+                peer.next_index = peer.match_index.next();
+                to = to.max(peer.next_index);
+            }
+        }
+        self.compact_log(to, context);
+    }
+
+    /// Removes the entries up to `to`, if the log still has any of them.
+    fn compact_log(&mut self, to: Index, context: &mut Context<'_>) {
+        if to > self.log.base().index {
+            self.log.compact(to);
+            context.effects.push(Effect::Compact(to));
+        }
+    }
+}

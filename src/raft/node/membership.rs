@@ -1,0 +1,259 @@
+//! A leader changes the members of the cluster by joint consensus (section 6). New servers first
+//! catch up with the log as learners (thesis 4.2.1).
+//!
+//! A change goes through several configurations, each a log entry. The latest one determines the
+//! next, so a new leader continues where the old one stopped, and a crash at any time leaves a
+//! working configuration.
+//!
+//! A new member has caught up when the entries that the leader had at the start of a round reach it
+//! in less than the minimum election timeout. All new members begin to vote at the same time. No
+//! change begins while the latest configuration is joint, uncommitted or not the expected one, or
+//! before the leader has committed an entry of its term.
+//!
+//! The leader continues sending to a removed server until that server has applied its removal, but
+//! no longer than four election timeouts. Later, pre-vote and leader stickiness keep it from
+//! disrupting the cluster.
+
+use std::sync::Arc;
+
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+
+use super::progress::Progress;
+use super::role::{Leader, Role};
+use super::{Context, Node};
+use crate::configuration::{ConfigurationExt, majority};
+use crate::{
+    Change, ChangeRefusal, ChangeRequest, Configuration, Effect, EntryMeta, HandoverReason, Index,
+    Position, Refusal, RoleChangeReason, ServerId, Time,
+};
+
+/// The maximum number of members in a configuration.
+pub const MAX_MEMBERS: usize = 64;
+
+/// For how many election timeouts the leader keeps replicating to a removed server, so that the
+/// server learns of its removal.
+const REMOVAL_NOTICE_TIMEOUTS: u32 = 4;
+
+impl Node {
+    /// Handles an operator's request for a membership change.
+    pub(super) fn on_change(&mut self, request: &ChangeRequest, context: &mut Context<'_>) {
+        match self.plan_change(request, context.now) {
+            Ok(next) if next == **self.log.configuration() => {
+                context.effects.push(Effect::ChangeAccepted(self.log.configured_at()));
+            }
+            Ok(next) => {
+                let at = self.append_configuration(next, context);
+                context.effects.push(Effect::ChangeAccepted(at));
+                self.replicate(context);
+            }
+            Err(refusal) => context.effects.push(Effect::ChangeRefused(refusal)),
+        }
+    }
+
+    /// Returns the first configuration of the requested change.
+    fn plan_change(
+        &self,
+        request: &ChangeRequest,
+        now: Time,
+    ) -> Result<Configuration, ChangeRefusal> {
+        if let Some(refusal) = self.refusal() {
+            return Err(ChangeRefusal::NotLeader(refusal));
+        }
+        let Role::Leader(leader) = &self.role else {
+            return Err(ChangeRefusal::NotLeader(Refusal::ElectionRunning));
+        };
+        let (at, current) = (self.log.configured_at(), self.log.configuration());
+        let mut too_early = self.commit_index < leader.no_op_index;
+        let mut uncommitted = at > self.commit_index;
+        if is_on(Bug::ChangesOneByOne) {
+            (too_early, uncommitted) = (false, false);
+        }
+        if too_early {
+            return Err(ChangeRefusal::TooEarly);
+        }
+        if uncommitted || current.is_joint() {
+            return Err(ChangeRefusal::UnderWay);
+        }
+        if let Some(expected) = request.expected.filter(|expected| *expected != at) {
+            return Err(ChangeRefusal::Changed { expected, found: at });
+        }
+        let wanted = current.with_change(&request.change, |it| self.log.was_learner(it))?;
+        if let Change::Add(server) | Change::AddLearner(server) = request.change
+            && wanted == **current
+        {
+            return Err(ChangeRefusal::Member(server));
+        }
+        if wanted.members().len() > MAX_MEMBERS {
+            return Err(ChangeRefusal::TooMany(MAX_MEMBERS));
+        }
+        if wanted.future_voters().iter().all(|voter| wanted.priority(*voter) == 0) {
+            return Err(ChangeRefusal::NobodyLeads);
+        }
+        self.check_majority(leader, &wanted, now)?;
+        if is_on(Bug::ChangesOneByOne) && wanted.is_changing() {
+            return Ok(wanted.enter_joint().leave_joint());
+        }
+        // Without new members, there is nothing to wait for.
+        let known = wanted.target().iter().all(|voter| current.is_voter(*voter));
+        Ok(if wanted.is_changing() && known { wanted.enter_joint() } else { wanted })
+    }
+
+    /// Checks that a majority of the future voters responds, and that one of them may lead. New
+    /// servers are assumed to respond, because they do not vote before they have caught up.
+    fn check_majority(
+        &self,
+        leader: &Leader,
+        wanted: &Configuration,
+        now: Time,
+    ) -> Result<(), ChangeRefusal> {
+        let patience = self.options.timing.election_timeout_max;
+        let answers = |voter: &ServerId| match leader.peer(*voter) {
+            Some(peer) if self.log.configuration().is_member(*voter) => {
+                peer.is_alive(now, patience) && peer.counts_for_quorum()
+            }
+            _ => true,
+        };
+        let voters = match wanted.target() {
+            [] => return Ok(()),
+            target => target.to_vec(),
+        };
+        let alive: Vec<_> = voters.iter().copied().filter(answers).collect();
+        let mut needed = majority(voters.len());
+        if is_on(Bug::LetsGoOfTheMajority) {
+            needed = 0;
+        }
+        if alive.len() < needed {
+            return Err(ChangeRefusal::LosesMajority { voters, alive, needed });
+        }
+        match alive.iter().all(|voter| wanted.priority(*voter) == 0) {
+            true => Err(ChangeRefusal::NobodyLeads),
+            false => Ok(()),
+        }
+    }
+
+    /// Appends a configuration, which takes effect immediately. Returns its index.
+    pub(super) fn append_configuration(
+        &mut self,
+        configuration: Configuration,
+        context: &mut Context<'_>,
+    ) -> Index {
+        let configuration = Arc::new(configuration);
+        let position = Position::new(self.current_term, self.log.last().index.next());
+        self.log.append(&[EntryMeta {
+            configuration: Some(configuration.clone()),
+            ..EntryMeta::new(position.term, 0)
+        }]);
+        context.effects.push(Effect::AppendConfiguration { position, configuration });
+        self.refresh_peers(context.now);
+        position.index
+    }
+
+    /// Updates the leader's peers to the members of the latest configuration. Removed servers
+    /// remain for a while, so that they learn of their removal.
+    pub(super) fn refresh_peers(&mut self, now: Time) {
+        let last = self.log.last().index;
+        let timeout = self.options.timing.election_timeout_max;
+        let notice_period = timeout.saturating_mul(REMOVAL_NOTICE_TIMEOUTS);
+        let Role::Leader(Leader { peers, .. }) = &mut self.role else { return };
+        let configuration = self.log.configuration();
+        for id in configuration.members() {
+            if id != self.id && peers.iter().all(|peer| peer.id != id) {
+                peers.push(Progress::new(id, last));
+            }
+        }
+        peers.sort_unstable_by_key(|peer| peer.id);
+        for peer in peers {
+            peer.removal_notice_until = match configuration.is_member(peer.id) {
+                true => None,
+                false => peer.removal_notice_until.or(Some(now + notice_period)),
+            };
+            let joins =
+                configuration.target().contains(&peer.id) && !configuration.is_voter(peer.id);
+            peer.catching_up = match joins {
+                true => peer.catching_up.or(Some((last, now))),
+                false => None,
+            };
+            peer.caught_up &= joins;
+        }
+    }
+
+    /// Checks whether a new member has caught up: it must receive what was appended during the last
+    /// round in less than the minimum election timeout, so that it does not delay commits as a
+    /// voter (thesis 4.2.1, TRAPS 38).
+    pub(super) fn check_catch_up(&mut self, from: ServerId, context: &mut Context<'_>) {
+        let quick = self.options.timing.election_timeout_min;
+        let last = self.log.last().index;
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(peer) = leader.peer_mut(from) else { return };
+        let Some((goal, began)) = peer.catching_up else { return };
+        if !peer.counts_for_quorum() || peer.match_index < goal {
+            return;
+        }
+        peer.caught_up = context.now.since(began) <= quick;
+        peer.catching_up = Some((last, context.now));
+        self.advance_membership_change(context);
+    }
+
+    /// Takes the next step of a membership change once the previous one is committed.
+    pub(super) fn advance_membership_change(&mut self, context: &mut Context<'_>) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let (at, configuration) = (self.log.configured_at(), self.log.configuration());
+        if at > self.commit_index || leader.has_sent_timeout_now() {
+            return;
+        }
+        // Drops removed peers that have applied the entry, and so know that it is committed, or
+        // that could not be told in time.
+        leader.peers.retain(|peer| {
+            peer.removal_notice_until.is_none_or(|until| context.now < until && peer.applied < at)
+        });
+        let next = if configuration.is_joint() {
+            configuration.leave_joint()
+        } else if !configuration.target().is_empty() {
+            if !self.may_enter_joint(context.now) {
+                return;
+            }
+            configuration.enter_joint()
+        } else if !configuration.is_voter(self.id) && leader.handover.is_none() {
+            return self.resign(context);
+        } else {
+            return;
+        };
+        self.append_configuration(next, context);
+        if is_on(Bug::RemovedLeaderLeavesEarly) && !self.log.configuration().is_voter(self.id) {
+            return self.follow_nobody(RoleChangeReason::Removed, context);
+        }
+        self.replicate(context);
+        // A majority of the new voters alone may have more of the log than the joint quorum had.
+        self.advance_commit(context);
+    }
+
+    /// Whether the leader may enter joint consensus: each new voter has caught up, and a majority
+    /// of the future voters responds. This is checked again because servers may have failed or
+    /// fallen behind since the change was accepted.
+    fn may_enter_joint(&self, now: Time) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let configuration = self.log.configuration();
+        let timing = &self.options.timing;
+        let keeps_up = |peer: &Progress| {
+            let mut caught_up = peer.keeps_up(now, timing.election_timeout_min);
+            if is_on(Bug::PromotesLaggards) {
+                caught_up = true;
+            }
+            caught_up && peer.counts_for_quorum() && peer.is_alive(now, timing.election_timeout_max)
+        };
+        let ready = |voter: &ServerId| {
+            configuration.is_voter(*voter) || leader.peer(*voter).is_some_and(keeps_up)
+        };
+        configuration.target().iter().all(ready)
+            && self.check_majority(leader, configuration, now).is_ok()
+    }
+
+    /// Transfers leadership once the configuration without this leader is committed (TRAPS 40).
+    fn resign(&mut self, context: &mut Context<'_>) {
+        match self.successor(context.now) {
+            Some(to) => self.hand_over(to, HandoverReason::Removed, context),
+            None => self.follow_nobody(RoleChangeReason::Removed, context),
+        }
+    }
+}

@@ -1,0 +1,344 @@
+//! A [`Node`] holds the whole state of one Raft server, and [`Node::step`] passes each input to the
+//! module that handles it. The rule on terms (section 5.1) is applied here, before a message
+//! reaches its handler.
+
+pub(crate) mod busy_links;
+mod election;
+mod failover;
+mod handover;
+pub(crate) mod inspect;
+mod install;
+pub(crate) mod manual_control;
+pub(crate) mod membership;
+pub(crate) mod progress;
+mod promise;
+mod read;
+pub(crate) mod rejoin;
+mod replication;
+pub(crate) mod role;
+mod rollback;
+mod timers;
+mod transitions;
+
+use std::time::Duration;
+
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+use serde::{Deserialize, Serialize};
+
+use super::log::Log;
+use super::{
+    AppendEntries, AppendOutcome, Effect, EntryMeta, Index, Input, InstallSnapshot, Message,
+    Options, PersistentState, Position, ReadIndexReply, Refusal, RequestVoteReply,
+    RoleChangeReason, Round, ServerId, SnapshotMeta, Term, Ticket, Time, VoteRefusal,
+};
+use promise::Promise;
+use rejoin::Recovery;
+use role::{Follower, Leader, Role};
+use timers::random_election_timeout;
+
+/// One Raft server as a plain value: no clock, no disk, no network, no randomness of its own.
+/// [`step`](Node::step) is the only way to advance it; what it needs done comes out as [`Effect`]s.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Node {
+    pub(super) id: ServerId,
+    pub(super) options: Options,
+    /// Persistent (figure 2): the latest term this server has seen. Never decreases.
+    pub(super) current_term: Term,
+    /// Persistent: the candidate that got its vote in `current_term`.
+    pub(super) voted_for: Option<ServerId>,
+    /// Persistent: terms, sizes and configurations of the log; the driver has the entries.
+    pub(super) log: Log,
+    /// Persistent: what the snapshot on this server's disk covers.
+    pub(super) snapshot: SnapshotMeta,
+    /// Persistent: set while the server does not know what it voted for or acknowledged before its
+    /// disk was formatted.
+    pub(super) recovery: Option<Recovery>,
+    /// All entries up to this index are on this server's disk.
+    pub(super) durable_index: Index,
+    /// The term in which entries were last replaced; writes requested in earlier terms may be
+    /// obsolete.
+    pub(super) truncated_in: Term,
+    /// Volatile: all entries up to this index are committed. Starts at the end of the snapshot,
+    /// never decreases.
+    pub(super) commit_index: Index,
+    /// Volatile: the last index that the state machine has applied.
+    pub(super) applied: Index,
+    /// The promise to elect no other leader for a while. It was made to a leader that this server
+    /// no longer follows, or has not heard from since its timings were changed.
+    pub(super) promise: Promise,
+    /// The end of fast failover, which begins when the leader's process is found to have exited.
+    /// Until then, a failed election is retried quickly, because the other voters will soon notice
+    /// too.
+    pub(super) fast_failover_until: Time,
+    /// The latest time that the server's clock has shown. An earlier one means that the clock went
+    /// backwards.
+    pub(super) latest_time: Time,
+    pub(super) role: Role,
+    /// Whether the driver distinguishes busy links from failures (`busy_links.rs`). It describes
+    /// the driver, and is not stored with the state.
+    #[serde(skip)]
+    pub(super) links_watched: bool,
+}
+
+/// A source of random numbers, passed to every step; election timeouts are generated from it. It
+/// must differ between servers, or they keep timing out together.
+pub trait RandomSource {
+    /// Returns a uniformly distributed number.
+    fn next_u64(&mut self) -> u64;
+}
+
+impl<F: FnMut() -> u64> RandomSource for F {
+    fn next_u64(&mut self) -> u64 {
+        self()
+    }
+}
+
+/// What the handlers of one step share.
+pub(super) struct Context<'a> {
+    pub(super) now: Time,
+    pub(super) rng: &'a mut dyn RandomSource,
+    pub(super) effects: &'a mut Vec<Effect>,
+}
+
+impl Context<'_> {
+    pub(super) fn send(&mut self, to: ServerId, message: impl Into<Message>) {
+        self.effects.push(Effect::Send { to, message: message.into() });
+    }
+}
+
+impl Node {
+    /// Creates a follower from what its disk has preserved, at the first start and at every
+    /// restart. Its election timer runs from `now`.
+    pub fn new(
+        id: ServerId,
+        options: Options,
+        mut persistent: PersistentState,
+        now: Time,
+        rng: &mut dyn RandomSource,
+    ) -> Self {
+        if is_on(Bug::LearnersVoteAfterRestart) {
+            persistent.make_learners_voters();
+        }
+        let mut log = Log::new(persistent.base, &persistent.snapshot);
+        log.append(&persistent.log);
+        let durable_index = log.last().index;
+        // The log may have entries of a term that the separate term record did not preserve.
+        let logged = log.last().term;
+        let (mut current_term, mut voted_for) = if logged > persistent.current_term {
+            (logged, None)
+        } else {
+            (persistent.current_term, persistent.voted_for)
+        };
+        if is_on(Bug::ForgetsTermAtRestart) {
+            (current_term, voted_for) = (logged, None);
+        }
+        if is_on(Bug::ForgetsVoteAtRestart) {
+            voted_for = None;
+        }
+        let included = persistent.snapshot.last_included.index;
+        let mut commit_index = included;
+        if is_on(Bug::CommitsItsLogAtRestart) {
+            commit_index = durable_index;
+        }
+        let election_deadline = now + random_election_timeout(&options.timing, rng);
+        let mut lived_before = current_term > Term(0);
+        if is_on(Bug::RestartEndsPromises) {
+            lived_before = false;
+        }
+        let bound = if lived_before { options.timing.election_timeout_min } else { Duration::ZERO };
+        let recovery = persistent.recovering.then(|| Recovery::new(Ticket(rng.next_u64())));
+        Self {
+            id,
+            options,
+            current_term,
+            voted_for,
+            log,
+            snapshot: persistent.snapshot,
+            recovery,
+            durable_index,
+            truncated_in: Term(0),
+            commit_index,
+            applied: included,
+            promise: Promise { to: None, until: now + bound },
+            fast_failover_until: now,
+            latest_time: now,
+            role: Role::Follower(Follower { election_deadline, leader: None }),
+            links_watched: false,
+        }
+    }
+
+    /// Processes one input and appends to `effects` what the driver is to do.
+    ///
+    /// # Panics
+    /// If an assumption of Raft is violated, for example if two servers lead the same term:
+    /// continuing could lose acknowledged writes.
+    pub fn step(
+        &mut self,
+        now: Time,
+        input: Input<'_>,
+        rng: &mut dyn RandomSource,
+        effects: &mut Vec<Effect>,
+    ) {
+        let context = &mut Context { now, rng, effects };
+        // `Persisted` and `Applied` skip the check of the clock: they are frequent, and no decision
+        // on them depends on a timer.
+        if !matches!(input, Input::Persisted { .. } | Input::Applied(_)) {
+            self.clamp_timers(context);
+        }
+        match input {
+            Input::Message { from, message, entries } => {
+                self.on_message(from, message, entries, context);
+            }
+            Input::Propose { sizes } => self.on_propose(sizes, context),
+            Input::Read { ticket, lease } => self.on_read(ticket, lease, context),
+            Input::Persisted { term, last } => self.on_persisted(term, last, context),
+            Input::Deadline => self.on_deadline(context),
+            Input::Campaign => self.on_campaign(context),
+            Input::PeerGone(server) => self.on_peer_gone(server, context),
+            Input::SetTiming(timing) => self.set_timing(timing, context),
+            Input::Change(request) => self.on_change(request, context),
+            Input::HandOver { to } => self.on_hand_over(to, context),
+            Input::Applied(index) => self.applied = self.applied.max(index),
+            Input::Snapshotted(snapshot) => self.on_snapshotted(snapshot, context),
+            Input::SnapshotFetching { last_included, want, have } => {
+                self.on_fetching(last_included, want, have, context);
+            }
+            Input::SnapshotFetched(snapshot) => self.on_fetched(snapshot, context),
+        }
+    }
+
+    /// The leader of the current term, if this server knows it.
+    pub fn leader(&self) -> Option<ServerId> {
+        match &self.role {
+            Role::Follower(follower) => follower.leader.as_ref().map(|leader| leader.id),
+            Role::Leader(_) => Some(self.id),
+            Role::PreCandidate(_) | Role::Candidate(_) => None,
+        }
+    }
+
+    /// Applies the term rule (section 5.1) for all roles, then handles the message in the resulting
+    /// role, so that a server that steps down handles the very message that caused it.
+    fn on_message(
+        &mut self,
+        from: ServerId,
+        message: Message,
+        entries: &[EntryMeta],
+        context: &mut Context<'_>,
+    ) {
+        let term = message.term();
+        if term > self.current_term.latest_plausible() {
+            return; // Treated as lost (TRAPS 21).
+        }
+        // Both values must be computed before a higher term makes this server forget its leader.
+        let (mut stickiness_refusal, mut early) = (None, false);
+        if let Message::RequestVote(request) = &message {
+            stickiness_refusal = self.stickiness_refusal(from, request, context.now);
+            early = self.promise_broken_by(from, context.now).is_some();
+        }
+        if term > self.current_term {
+            match &message {
+                // A pre-vote and its grant name a term that no server has entered yet.
+                Message::RequestVote(request) if request.pre_vote => {}
+                Message::RequestVoteReply(reply) if reply.pre_vote && reply.vote.is_ok() => {}
+                // Leader stickiness: a server that hears from a leader does not even adopt the
+                // term.
+                Message::RequestVote(_) if stickiness_refusal.is_some() => {}
+                _ => self.become_follower(term, None, RoleChangeReason::HigherTerm(from), context),
+            }
+        } else if term < self.current_term && !self.accepts_stale(&message) {
+            self.reject_stale(from, &message, context);
+            return;
+        }
+        match message {
+            Message::RequestVote(request) => {
+                self.on_request_vote(from, request, stickiness_refusal, early, context);
+            }
+            Message::RequestVoteReply(reply) => self.on_request_vote_reply(from, reply, context),
+            Message::AppendEntries(append) => {
+                self.on_append_entries(from, append, entries, context);
+            }
+            Message::AppendEntriesReply(reply) => {
+                self.on_append_entries_reply(from, reply, context);
+            }
+            Message::ReadIndex(read) => self.on_read_index(from, read, context),
+            Message::ReadIndexReply(reply) => self.on_read_index_reply(reply, context),
+            Message::InstallSnapshot(install) => self.on_install_snapshot(from, install, context),
+            Message::InstallSnapshotReply(reply) => {
+                self.on_install_snapshot_reply(from, reply, context);
+            }
+            Message::TimeoutNow(order) => self.on_timeout_now(from, order, context),
+            Message::Rejoin(rejoin) => self.on_rejoin(from, rejoin, context),
+            Message::RejoinReply(reply) => self.on_rejoin_reply(reply),
+        }
+    }
+
+    /// Whether a message of an earlier term is handled as if it were current: never, unless a
+    /// deliberate bug is enabled.
+    fn accepts_stale(&self, message: &Message) -> bool {
+        if is_on(Bug::CountsVotesOfEarlierTerms) {
+            return matches!(message, Message::RequestVoteReply(_));
+        }
+        if is_on(Bug::FollowsOldLeaders) && !matches!(self.role, Role::Leader(_)) {
+            return matches!(message, Message::AppendEntries(_));
+        }
+        if is_on(Bug::CountsAnswersOfEarlierTerms) {
+            return matches!(message, Message::AppendEntriesReply(_));
+        }
+        false
+    }
+
+    /// Answers requests of an earlier term with the current term. Replies of an earlier term are
+    /// dropped.
+    fn reject_stale(&self, from: ServerId, message: &Message, context: &mut Context<'_>) {
+        let term = self.current_term;
+        match message {
+            Message::RequestVote(request) => {
+                let (vote, early) = (Err(VoteRefusal::StaleTerm), false);
+                let reply = RequestVoteReply { term, pre_vote: request.pre_vote, vote, early };
+                context.send(from, reply);
+            }
+            // The sender is a deposed leader. Reply with round 0, which confirms nothing.
+            Message::AppendEntries(AppendEntries { prev_log: refused, .. })
+            | Message::InstallSnapshot(InstallSnapshot { last_included: refused, .. }) => {
+                let (prev, hint) = (refused.index, Position::default());
+                let outcome = AppendOutcome::Rejected { prev, hint };
+                context.send(from, self.append_reply(Round(0), outcome));
+            }
+            Message::ReadIndex(read) => {
+                context.send(from, ReadIndexReply { term, ticket: read.ticket, index: None });
+            }
+            Message::RequestVoteReply(_)
+            | Message::AppendEntriesReply(_)
+            | Message::ReadIndexReply(_)
+            | Message::InstallSnapshotReply(_)
+            | Message::TimeoutNow(_)
+            | Message::Rejoin(_)
+            | Message::RejoinReply(_) => {}
+        }
+    }
+
+    /// Why this server does not accept a proposal or a read. `None` for a leader that accepts them.
+    pub(super) fn refusal(&self) -> Option<Refusal> {
+        if is_on(Bug::TakesWritesWhileHandingOver) && matches!(self.role, Role::Leader(_)) {
+            return None;
+        }
+        match &self.role {
+            Role::Leader(Leader { handover: Some(handover), .. }) if handover.timeout_now_sent => {
+                Some(Refusal::HandingOver(handover.to))
+            }
+            Role::Leader(_) => None,
+            Role::Follower(follower) => Some(match &follower.leader {
+                Some(leader) => Refusal::NotLeader(leader.id),
+                None => Refusal::ElectionRunning,
+            }),
+            Role::PreCandidate(campaign) | Role::Candidate(campaign) => {
+                let voters = self.log.configuration().voters().len();
+                Some(match campaign.heard_before.map(|heard| heard.max(campaign.votes.len())) {
+                    Some(heard) if heard <= voters / 2 => Refusal::NoQuorum { heard, voters },
+                    _ => Refusal::ElectionRunning,
+                })
+            }
+        }
+    }
+}

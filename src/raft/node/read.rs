@@ -1,0 +1,193 @@
+//! Reads are linearizable without being written to the log (ReadIndex: thesis 6.4; section 8). This
+//! module finds the index that a state machine must have applied before it answers a read.
+//!
+//! A read may be answered from index `i` if `i` was at least the cluster's commit index when the
+//! read began. The leader's commit index qualifies once an entry of its own term is committed
+//! (TRAPS 24), provided that it still leads. A quorum's reply to a heartbeat round that began after
+//! the read proves that. One round serves all reads that arrived before it.
+
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+
+use super::role::{Follower, PendingRead, Role};
+use super::{Context, Node};
+use crate::{
+    Effect, Index, ReadIndex, ReadIndexReply, Refusal, Round, ServerId, Term, Ticket, Time,
+};
+
+impl Node {
+    /// Handles a read by a client of this server.
+    pub(super) fn on_read(&mut self, ticket: Ticket, lease: bool, context: &mut Context<'_>) {
+        let limit = self.options.limits.pending_reads;
+        let term = self.current_term;
+        let by_lease = lease && self.has_lease(context.now);
+        if is_on(Bug::FollowersReadLocally) && matches!(self.role, Role::Follower(_)) {
+            return context.effects.push(Effect::ReadReady { ticket, index: self.commit_index });
+        }
+        match &mut self.role {
+            Role::Leader(_) if by_lease => {
+                context.effects.push(Effect::ReadReady { ticket, index: self.commit_index });
+            }
+            Role::Leader(_) => self.queue_read(ticket, None, context),
+            Role::Follower(Follower { leader: Some(leader), .. }) if leader.reads.len() < limit => {
+                leader.reads.push_back((ticket, context.now));
+                context.send(leader.id, ReadIndex { term, ticket, lease });
+            }
+            Role::Follower(Follower { leader: Some(_), .. }) => {
+                context.effects.push(Effect::ReadRefused { ticket, reason: Refusal::Busy });
+            }
+            _ => {
+                let reason = self.refusal().unwrap_or(Refusal::ElectionRunning);
+                context.effects.push(Effect::ReadRefused { ticket, reason });
+            }
+        }
+    }
+
+    /// Handles a read that another server forwards.
+    pub(super) fn on_read_index(
+        &mut self,
+        from: ServerId,
+        ReadIndex { term, ticket, lease }: ReadIndex,
+        context: &mut Context<'_>,
+    ) {
+        let index = if !matches!(self.role, Role::Leader(_)) {
+            None
+        } else if lease && self.has_lease(context.now) {
+            Some(self.commit_index)
+        } else {
+            return self.queue_read(ticket, Some(from), context);
+        };
+        context.send(from, ReadIndexReply { term, ticket, index });
+    }
+
+    /// Whether this leader holds a lease, so that no other leader can have been elected (thesis
+    /// 6.4.1). It does if a majority has heard from it within the lease duration, because those
+    /// servers refuse to vote for others for that long. There is no lease during a leadership
+    /// transfer. After an aborted transfer, a quorum must first reply to a new heartbeat round
+    /// (TRAPS 26).
+    fn has_lease(&self, now: Time) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let (round, began) = leader.confirmed;
+        let mut held = leader.handover.is_none() && round > leader.last_round_without_lease;
+        let mut fresh = now.since(began) < self.options.timing.lease();
+        if is_on(Bug::LeaseOutlivesHandover) {
+            held = true;
+        }
+        if is_on(Bug::LeaseNeverEnds) {
+            fresh = true;
+        }
+        self.options.check_quorum
+            && self.options.leases
+            && self.commit_index >= leader.no_op_index
+            && held
+            && fresh
+    }
+
+    pub(super) fn on_read_index_reply(&mut self, reply: ReadIndexReply, context: &mut Context<'_>) {
+        let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role else { return };
+        let ticket = reply.ticket;
+        let Some(place) = leader.reads.iter().position(|(read, _)| *read == ticket) else {
+            return; // Answered, expired, or from before a restart (TRAPS 23).
+        };
+        leader.reads.remove(place);
+        context.effects.push(match reply.index {
+            Some(index) => Effect::ReadReady { ticket, index },
+            None => Effect::ReadRefused { ticket, reason: Refusal::ElectionRunning },
+        });
+    }
+
+    /// Queues a read until a quorum has replied to a heartbeat round that began after the read.
+    fn queue_read(&mut self, ticket: Ticket, from: Option<ServerId>, context: &mut Context<'_>) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        if leader.reads.len() >= self.options.limits.pending_reads {
+            return answer(ticket, from, Err(Refusal::Busy), self.current_term, context);
+        }
+        let mut round = Round(leader.round.0 + 1);
+        if is_on(Bug::ReadsWithoutARound) {
+            round = leader.confirmed.0;
+        }
+        leader.reads.push_back(PendingRead { ticket, from, round });
+        // If a round is in progress, the read waits for the next one, which begins when this one is
+        // answered. During a leadership transfer, it waits for the outcome.
+        let idle = leader.confirmed.0 == leader.round;
+        if idle && !leader.has_sent_timeout_now() {
+            self.begin_round(context);
+        }
+        if is_on(Bug::ReadsWithoutARound) {
+            self.serve_reads(context);
+        }
+    }
+
+    /// Serves the reads whose heartbeat round a quorum has confirmed, and begins a round for the
+    /// rest.
+    pub(super) fn serve_reads(&mut self, context: &mut Context<'_>) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let mut behind = self.commit_index < leader.no_op_index;
+        if is_on(Bug::ReadsBeforeNoOp) {
+            behind = false;
+        }
+        if leader.reads.is_empty() || behind {
+            return;
+        }
+        let index = self.commit_index;
+        while let Some(read) = leader.reads.front()
+            && read.round <= leader.confirmed.0
+        {
+            answer(read.ticket, read.from, Ok(index), self.current_term, context);
+            leader.reads.pop_front();
+        }
+        let idle = leader.confirmed.0 == leader.round;
+        if !leader.reads.is_empty() && idle && !leader.has_sent_timeout_now() {
+            self.begin_round(context);
+        }
+    }
+
+    /// Refuses reads whose request or reply seems to be lost. A follower with a live leader calls
+    /// this with every heartbeat, so they do not wait long.
+    pub(super) fn expire_reads(&mut self, context: &mut Context<'_>) {
+        let patience = self.options.timing.election_timeout_max;
+        let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role else { return };
+        while let Some(&(ticket, asked_at)) = leader.reads.front()
+            && context.now.since(asked_at) > patience
+        {
+            let reason = Refusal::NotLeader(leader.id);
+            context.effects.push(Effect::ReadRefused { ticket, reason });
+            leader.reads.pop_front();
+        }
+    }
+
+    /// Refuses all pending reads, because the server is changing its role.
+    pub(super) fn refuse_reads(&mut self, context: &mut Context<'_>) {
+        let reason = Refusal::ElectionRunning;
+        match &mut self.role {
+            Role::Leader(leader) => {
+                for read in std::mem::take(&mut leader.reads) {
+                    answer(read.ticket, read.from, Err(reason), self.current_term, context);
+                }
+            }
+            Role::Follower(Follower { leader: Some(leader), .. }) => {
+                for (ticket, _) in std::mem::take(&mut leader.reads) {
+                    context.effects.push(Effect::ReadRefused { ticket, reason });
+                }
+            }
+            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
+        }
+    }
+}
+
+/// Reports the outcome of a read to this server's client, or to the server that asked.
+fn answer(
+    ticket: Ticket,
+    from: Option<ServerId>,
+    outcome: Result<Index, Refusal>,
+    term: Term,
+    context: &mut Context<'_>,
+) {
+    match (from, outcome) {
+        (None, Ok(index)) => context.effects.push(Effect::ReadReady { ticket, index }),
+        (None, Err(reason)) => context.effects.push(Effect::ReadRefused { ticket, reason }),
+        (Some(from), _) => {
+            context.send(from, ReadIndexReply { term, ticket, index: outcome.ok() });
+        }
+    }
+}

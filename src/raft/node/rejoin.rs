@@ -1,0 +1,194 @@
+//! A server whose disk was formatted after the cluster was bootstrapped must recover before it
+//! votes or counts towards a quorum (TRAPS 34 and 45).
+//!
+//! The server may have voted and acknowledged entries before, but no longer remembers doing so. To
+//! recover, the server sends `Rejoin` to the leader, the leader appends an entry, and a majority
+//! without the server commits it. Then
+//! - no server that lacks the entry can be elected any more, even if it still holds a vote of the
+//!   recovering server from before: the servers that have the entry are a majority, and refuse;
+//! - everything that was committed with the help of the server's old disk precedes the entry in the
+//!   log, so once the entry is on the new disk, all of that is, too.
+//!
+//! **Initial members recover as well** if their disk is marked as recovering. `jangada init` sets
+//! that mark, because an operator may run it again after losing a disk. The logs of the other
+//! members show whether the cluster is really new.
+//! - In a new cluster, all logs are empty. Servers with empty logs grant each other pre-votes and
+//!   votes. A server that wins the pre-votes of a majority, or votes for one that did, bootstraps
+//!   the cluster and has nothing to recover. So the first leader is elected by a majority that does
+//!   not depend on the other members, and that recovers those that start late.
+//! - While a majority of the initial members has entries on disk, no server with an empty log wins
+//!   the pre-votes of a majority. It may start an election without them, if told to or if pre-vote
+//!   is off. It is refused then, and a reinitialized server recovers like any other.
+//! - Fewer initial members may have entries, if others have left the cluster or never started. Then
+//!   it is enough if one of them can be reached: a recovering server with the pre-votes of a
+//!   majority waits until all members have replied or its election timer fires, and does not
+//!   bootstrap if any of them refuses.
+//!
+//! This assumes that no message from before the loss of the disk is still in flight: connections
+//! end with their process, and when nothing arrives for seconds. There is no protection if none of
+//! the initial members that have entries can be reached, or if the only initial member is
+//! initialized again: a second cluster begins. Nor does a refusal stop a server that took part in
+//! the first election and never received an entry: it has recovered, and does not wait. Together
+//! with reinitialized servers, it can be a majority.
+//!
+//! A server that starts late cannot be distinguished from a reinitialized one. So it cannot replace
+//! an initial member that fails before the late server has recovered.
+
+use easy_ext::ext;
+use serde::{Deserialize, Serialize};
+
+use super::role::{Campaign, Follower, Role};
+use super::{Context, Node};
+use crate::node::progress::QuorumStatus;
+use crate::{
+    Configuration, Effect, Index, Position, Rejoin, RejoinReply, RequestVote, ServerId, Ticket,
+    Time,
+};
+
+/// The progress of a server's recovery.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(crate) struct Recovery {
+    /// Identifies this incarnation of the server; never used before.
+    life: Ticket,
+    /// The entry that the leader has appended for it.
+    entry: Option<Position>,
+}
+
+impl Recovery {
+    pub(super) fn new(life: Ticket) -> Self {
+        Self { life, entry: None }
+    }
+
+    /// Starts over: another leader may not know the entry, and appends one of its own.
+    pub(super) fn reset(&mut self) {
+        self.entry = None;
+    }
+}
+
+impl Node {
+    /// Whether this server may vote for a candidate that is bootstrapping the cluster. Voting ends
+    /// the server's recovery, so it votes only for a candidate that has won the pre-vote. Other
+    /// candidates do not know whether a majority has empty logs.
+    pub(super) fn may_bootstrap_with(&self, request: &RequestVote) -> bool {
+        let has_won_them = self.options.pre_vote && request.forced.is_none();
+        self.may_bootstrap()
+            && request.last_log == Position::default()
+            && (request.pre_vote || has_won_them)
+    }
+
+    /// Whether no member opposes bootstrapping the cluster: all have granted their pre-votes, or
+    /// have not replied within the election timeout.
+    pub(super) fn is_unopposed(&self, campaign: &Campaign, now: Time) -> bool {
+        let is_over = now >= campaign.election_deadline;
+        let voters = self.log.configuration().voters();
+        voters.into_iter().all(|voter| campaign.vote_of(voter).unwrap_or(is_over))
+    }
+
+    /// Ends the recovery: a quorum has recovered this server, or a majority of the initial members
+    /// has empty logs.
+    pub(super) fn end_recovery(&mut self, context: &mut Context<'_>) {
+        if self.recovery.take().is_some() {
+            context.effects.push(Effect::SaveRecovered);
+        }
+    }
+
+    /// Asks the leader for a recovery entry. The request is repeated with each message from the
+    /// leader until the leader has assigned one.
+    pub(super) fn ask_to_rejoin(&self, context: &mut Context<'_>) {
+        let Some(Recovery { life, entry: None }) = self.recovery else { return };
+        let Role::Follower(Follower { leader: Some(leader), .. }) = &self.role else { return };
+        context.send(leader.id, Rejoin { term: self.current_term, life });
+    }
+
+    pub(super) fn on_rejoin(
+        &mut self,
+        from: ServerId,
+        Rejoin { life, .. }: Rejoin,
+        context: &mut Context<'_>,
+    ) {
+        let term = self.current_term;
+        let last = self.log.last().index;
+        if self.refusal().is_some() {
+            return;
+        }
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(peer) = leader.peer_mut(from) else { return };
+        peer.heard_at = Some(context.now);
+        let entry = match peer.quorum_status {
+            QuorumStatus::Recovering { life: given, entry } if given == life => entry,
+            QuorumStatus::Recovered { life: given } if given == life => return,
+            // Allow one uncommitted recovery entry per peer, or a flood of requests would fill the
+            // log. The peer continues asking, and gets another one when this one is committed.
+            QuorumStatus::Recovering { entry, .. } if entry.index > self.commit_index => return,
+            _ => {
+                let entry = Position::new(term, last.next());
+                peer.reset(last);
+                peer.quorum_status = QuorumStatus::Recovering { life, entry };
+                self.append_for_recovery(context);
+                self.replicate(context);
+                entry
+            }
+        };
+        context.send(from, RejoinReply { term, life, entry });
+    }
+
+    /// Appends the entry that a recovering server waits for: a no-op, or the initial configuration
+    /// if the log does not contain one. The lost disk of an initial member had that outside the
+    /// log.
+    fn append_for_recovery(&mut self, context: &mut Context<'_>) {
+        if self.log.configured_at() > Index(0) {
+            self.append_no_op(context);
+        } else {
+            let founding = Configuration::clone(self.log.configuration());
+            self.append_configuration(founding, context);
+        }
+    }
+
+    pub(super) fn on_rejoin_reply(&mut self, reply: RejoinReply) {
+        if let Some(recovery) = &mut self.recovery
+            && recovery.life == reply.life
+        {
+            recovery.entry = Some(reply.entry);
+        }
+    }
+
+    /// Ends the recovery once the entry is committed and on this server's disk.
+    #[inline]
+    pub(super) fn maybe_end_recovery(&mut self, context: &mut Context<'_>) {
+        let Some(Recovery { entry: Some(entry), .. }) = self.recovery else { return };
+        if self.commit_index < entry.index {
+            return;
+        }
+        // A snapshot that ends with a later entry of the same leader covers it as well.
+        let base = self.log.base();
+        let covered = entry.term == base.term && entry.index <= base.index;
+        if !covered && !self.log.contains(entry) {
+            // Another leader's entry is at this index, or it is not known whose: ask again.
+            if let Some(recovery) = &mut self.recovery {
+                recovery.reset();
+            }
+            return self.ask_to_rejoin(context);
+        }
+        if self.durable_index >= entry.index {
+            self.end_recovery(context);
+            self.reply_matched(context);
+        }
+    }
+}
+
+/// Methods of [`Node`] for the other crates of the workspace. Not part of the public API.
+#[ext(NodeRejoinExt)]
+pub impl Node {
+    /// Whether this server may take part in bootstrapping the cluster: its disk names it as an
+    /// initial member, and its log is empty.
+    fn may_bootstrap(&self) -> bool {
+        let is_empty = self.log.last() == Position::default();
+        self.recovery.is_some() && is_empty && self.log.configuration().is_voter(self.id)
+    }
+
+    /// Whether the recovery that has just ended was ended by bootstrapping the cluster. After any
+    /// other recovery, the commit index is above 0.
+    fn has_bootstrapped(&self) -> bool {
+        self.commit_index == Index(0)
+    }
+}

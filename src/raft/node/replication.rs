@@ -1,0 +1,514 @@
+//! A leader appends the commands of clients to its log, sends them to its followers, and commits
+//! them once a quorum has them on disk (sections 5.3 and 5.4.2). This module has both the leader's
+//! and the follower's side of `AppendEntries`.
+//!
+//! The leader keeps few entries in flight while a majority replies late: on a slow link, heartbeats
+//! would wait behind them, and a leader would be deposed by its own writes. An entry is in flight
+//! until the follower has acknowledged it, or has replied to a later heartbeat. So a follower with
+//! a full disk, which acknowledges nothing, still receives the deletions that free its space.
+
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+
+use super::role::{Follower, Leader, Role};
+use super::{Context, Node};
+use crate::node::progress::{InFlight, MIN_WINDOW_BYTES, Progress};
+use crate::{
+    AppendEntries, AppendEntriesReply, AppendOutcome, Effect, EntryMeta, Index, Position, Refusal,
+    RoleChangeReason, Round, ServerId, Term,
+};
+
+impl Node {
+    /// Appends as many of the clients' commands as the limits allow, and replicates them.
+    pub(super) fn on_propose(&mut self, sizes: &[u32], context: &mut Context<'_>) {
+        if let Some(refusal) = self.refusal() {
+            context.effects.push(Effect::Refused(refusal));
+            return;
+        }
+        let first = self.log.last().index.next();
+        let count = self.accepted_count(sizes);
+        if count > 0 {
+            self.log.append_commands(self.current_term, &sizes[..count]);
+            context.effects.push(Effect::Append { first, entries: 0..count });
+            context.effects.push(Effect::Accepted { first, count });
+            self.replicate(context);
+        }
+        if count < sizes.len() {
+            context.effects.push(Effect::Refused(Refusal::Busy));
+        }
+    }
+
+    /// Appends a no-op of the current term.
+    pub(super) fn append_no_op(&mut self, context: &mut Context<'_>) -> Position {
+        let position = Position::new(self.current_term, self.log.last().index.next());
+        self.log.append(&[EntryMeta::new(position.term, 0)]);
+        context.effects.push(Effect::AppendNoOp { position });
+        position
+    }
+
+    /// How many of these commands fit into the limits for uncommitted entries (TRAPS 68). Computed
+    /// from the log each time, so that the count cannot drift.
+    fn accepted_count(&self, sizes: &[u32]) -> usize {
+        let limits = &self.options.limits;
+        let last = self.log.last().index;
+        // The next leader must be sent everything before it starts an election, at most a window at
+        // a time.
+        let max_bytes = match &self.role {
+            Role::Leader(Leader { handover: Some(_), .. }) => {
+                limits.uncommitted_bytes.min(limits.window_bytes).min(MIN_WINDOW_BYTES)
+            }
+            _ => limits.uncommitted_bytes,
+        };
+        let entries = limits.uncommitted_entries.saturating_sub(last - self.commit_index);
+        let mut tail = self.log.bytes_between(self.commit_index, last);
+        let fits = |bytes: &&u32| {
+            let alone = tail == 0;
+            tail += u64::from(**bytes);
+            alone || tail <= max_bytes
+        };
+        let free = usize::try_from(entries).unwrap_or(usize::MAX);
+        sizes.iter().take(free).take_while(fits).count()
+    }
+
+    /// Sends each peer the entries that it lacks.
+    pub(super) fn replicate(&mut self, context: &mut Context<'_>) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        for place in 0..leader.peers.len() {
+            self.replicate_to(place, context);
+        }
+    }
+
+    /// Sends a peer the entries from `next_index` on (figure 2, leaders), as far as its window
+    /// allows.
+    fn replicate_to(&mut self, place: usize, context: &mut Context<'_>) {
+        if self.needs_snapshot(place) {
+            return self.offer_snapshot_to(place, false, context);
+        }
+        let Role::Leader(Leader { peers, round, .. }) = &mut self.role else { return };
+        let peer = &mut peers[place];
+        peer.cancel_snapshot();
+        let limits = &self.options.limits;
+        let last = self.log.last().index;
+        let before = peer.next_index.previous();
+        while peer.next_index <= last {
+            let prev = peer.next_index.previous();
+            let end = self.log.batch_end(prev, limits.message_entries, limits.message_bytes);
+            let payload_bytes = self.log.bytes_between(prev, end);
+            let sent = InFlight { last: end, payload_bytes, round: *round };
+            // Committed entries may have to be read from disk, which the leader would wait for.
+            // Replication continues with the next reply or heartbeat.
+            let is_old = prev < self.commit_index;
+            if limits.window_messages == 0 {
+                if !peer.supersede_in_flight(sent) {
+                    return;
+                }
+            } else if !peer.has_room(payload_bytes, &self.log, limits)
+                || is_old && self.log.bytes_between(before, prev) > limits.message_bytes
+            {
+                return;
+            } else {
+                peer.on_sent(sent);
+            }
+            let term = self.log.term_at(prev).expect("invariant: next_index is in the log");
+            let append = AppendEntries {
+                term: self.current_term,
+                prev_log: Position::new(term, prev),
+                last: end,
+                leader_commit: self.commit_index,
+                round: *round,
+            };
+            context.send(peer.id, append);
+        }
+    }
+
+    /// Begins a heartbeat round: sends a message to every peer, with entries if it lacks any.
+    pub(super) fn begin_round(&mut self, context: &mut Context<'_>) {
+        let heartbeat = self.options.timing.heartbeat;
+        let Role::Leader(leader) = &mut self.role else { return };
+        if !leader.has_sent_timeout_now() {
+            leader.round = Round(leader.round.0 + 1);
+            if leader.rounds.len() == Leader::MAX_PENDING_ROUNDS {
+                leader.rounds.pop_front();
+            }
+            leader.rounds.push_back((leader.round, context.now));
+        }
+        leader.heartbeat_due = context.now + heartbeat;
+        for place in 0..leader.peers.len() {
+            let (sent, is_retry) = (context.effects.len(), self.is_retry_due(place));
+            self.replicate_to(place, context);
+            // A retry does not replace the heartbeat, because it may be lost for the same reason.
+            if is_retry || context.effects.len() == sent {
+                self.heartbeat_to(place, context);
+            }
+        }
+        self.confirm_round(context);
+        // This check cannot be left to the heartbeat timer, because rounds for reads postpone that
+        // timer for as long as clients read.
+        self.maybe_hand_over(context);
+    }
+
+    /// Without pipelining, a leader retries a request that gets no reply in time (section 5.1).
+    fn is_retry_due(&mut self, place: usize) -> bool {
+        let Role::Leader(Leader { peers, round, .. }) = &mut self.role else { return false };
+        self.options.limits.window_messages == 0 && peers[place].expire_in_flight(*round)
+    }
+
+    /// Sends an `AppendEntries` without entries. Its `prev_log` is the entry before the next one to
+    /// send, so that a lost message is noticed within one heartbeat.
+    fn heartbeat_to(&mut self, place: usize, context: &mut Context<'_>) {
+        if self.needs_snapshot(place) {
+            return self.offer_snapshot_to(place, true, context);
+        }
+        let Role::Leader(leader) = &self.role else { return };
+        let peer = &leader.peers[place];
+        let prev = peer.next_index.previous();
+        let term = self.log.term_at(prev).expect("invariant: next_index is in the log");
+        let append = AppendEntries {
+            term: self.current_term,
+            prev_log: Position::new(term, prev),
+            last: prev,
+            leader_commit: self.commit_index,
+            round: leader.round,
+        };
+        context.send(peer.id, append);
+    }
+
+    /// The receiver of AppendEntries in figure 2. Rule 1, which refuses leaders of earlier terms,
+    /// is in `reject_stale`.
+    pub(super) fn on_append_entries(
+        &mut self,
+        from: ServerId,
+        append: AppendEntries,
+        entries: &[EntryMeta],
+        context: &mut Context<'_>,
+    ) {
+        if !self.is_plausible(&append, entries) || self.was_told_to_campaign_after(append.round) {
+            return; // Treated as lost.
+        }
+        self.follow(from, append.round, context);
+        // Rule 2: the log must contain `prev_log`.
+        if !self.has_prev_log(&append) {
+            let (prev, hint) = (append.prev_log.index, self.log.last_within(append.prev_log));
+            return self.reply_to_leader(AppendOutcome::Rejected { prev, hint }, context);
+        }
+        // Rules 3 and 4: replace entries that conflict, and append those that are new.
+        let written = self.append_new(append.prev_log.index, entries, context);
+        // Rule 5: commit, but only what is proven to agree with the leader's log (TRAPS 17).
+        let mut proven = append.last;
+        if is_on(Bug::CommitsUnmatchedTail) {
+            proven = self.log.last().index;
+        }
+        self.commit_to(append.leader_commit.min(proven), context);
+        self.acknowledge_up_to(append.last, written, context);
+        self.maybe_end_recovery(context);
+    }
+
+    /// Whether a leader can have sent this message (TRAPS 9): it carries the entries that it names,
+    /// their terms never decrease, and the one at the base, if any, is the one that was committed.
+    fn is_plausible(&self, append: &AppendEntries, entries: &[EntryMeta]) -> bool {
+        let AppendEntries { term, prev_log, last, .. } = *append;
+        let base = self.log.base();
+        let at_base = (base.index - prev_log.index).checked_sub(1);
+        let at_base = at_base.and_then(|place| entries.get(place as usize));
+        let terms = entries.iter().map(|entry| entry.term);
+        prev_log.index.0.checked_add(entries.len() as u64) == Some(last.0)
+            && std::iter::once(prev_log.term).chain(terms).chain([term]).is_sorted()
+            && at_base.is_none_or(|entry| entry.term == base.term)
+    }
+
+    /// Whether the log agrees with the leader's up to `prev_log` (log matching, section 5.3).
+    /// Entries before the base are committed, so the leader has them too (TRAPS 6).
+    fn has_prev_log(&self, AppendEntries { prev_log, last, .. }: &AppendEntries) -> bool {
+        if is_on(Bug::HeartbeatsSkipTheLogCheck) && *last == prev_log.index {
+            return true;
+        }
+        if is_on(Bug::PrevTermNotChecked) && self.log.term_at(prev_log.index).is_some() {
+            return true;
+        }
+        prev_log.index < self.log.base().index || self.log.contains(*prev_log)
+    }
+
+    /// Records that the log agrees with the leader's up to `last`, and acknowledges it, unless
+    /// something was `written` that the disk has yet to report.
+    pub(super) fn acknowledge_up_to(
+        &mut self,
+        last: Index,
+        mut written: bool,
+        context: &mut Context<'_>,
+    ) {
+        let mut durable = self.durable_index;
+        if is_on(Bug::AnswersBeforeDurable) {
+            (durable, written) = (last, false);
+        }
+        let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role else { return };
+        leader.matched = leader.matched.max(last);
+        leader.reply_pending = leader.matched > durable;
+        if !written {
+            self.reply_to_leader(AppendOutcome::Matched(last.min(durable)), context);
+        }
+    }
+
+    /// Accepts `from` as the leader of this term and resets the election timer.
+    pub(super) fn follow(&mut self, from: ServerId, round: Round, context: &mut Context<'_>) {
+        assert!(
+            !matches!(self.role, Role::Leader(_)),
+            "invariant: one leader a term, but {from} and {} both lead term {}",
+            self.id,
+            self.current_term
+        );
+        if self.leader() != Some(from) {
+            self.become_follower(
+                self.current_term,
+                Some(from),
+                RoleChangeReason::HeardLeader,
+                context,
+            );
+        }
+        // From now on, a new promise to this leader replaces the earlier one.
+        if self.promise.to == Some(from) {
+            self.promise.until = self.promise.until.min(context.now);
+        }
+        self.set_election_deadline(self.new_election_deadline(context));
+        self.fast_failover_until = context.now;
+        if let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role {
+            leader.heard_at = context.now;
+            leader.gone = false;
+            leader.round = leader.round.max(round);
+        }
+        self.expire_reads(context);
+        self.ask_to_rejoin(context);
+    }
+
+    /// Skips the entries that the log already has (a delayed message must not truncate what a later
+    /// one appended, TRAPS 5), replaces the log from the first conflicting entry on, and appends
+    /// the rest. Returns whether anything has to be written.
+    fn append_new(
+        &mut self,
+        prev: Index,
+        entries: &[EntryMeta],
+        context: &mut Context<'_>,
+    ) -> bool {
+        let (base, last) = (self.log.base().index, self.log.last().index);
+        let at = |place: usize| Index(prev.0 + 1 + place as u64);
+        let has = |place: &usize| {
+            let term = self.log.term_at(at(*place));
+            if is_on(Bug::DeletesAfterPrevLog) {
+                return at(*place) <= base;
+            }
+            if is_on(Bug::KeepsConflictingEntries) && term.is_some() {
+                return true;
+            }
+            at(*place) <= base || term == Some(entries[*place].term)
+        };
+        let known = (0..entries.len()).take_while(has).count();
+        let mut has_all = known == entries.len();
+        if is_on(Bug::CutsWhatFollows) && at(known) <= last {
+            has_all = false;
+        }
+        if has_all {
+            return false;
+        }
+        let first = at(known);
+        if first <= last {
+            assert!(first > self.commit_index, "invariant: committed entries are never removed");
+            self.log.truncate(first);
+            self.durable_index = self.durable_index.min(first.previous());
+            self.truncated_in = self.current_term;
+        }
+        self.log.append(&entries[known..]);
+        context.effects.push(Effect::Append { first, entries: known..entries.len() });
+        true
+    }
+
+    /// Tells the leader how the logs compare.
+    pub(super) fn reply_to_leader(&self, outcome: AppendOutcome, context: &mut Context<'_>) {
+        let Role::Follower(Follower { leader: Some(leader), .. }) = &self.role else { return };
+        context.send(leader.id, self.append_reply(leader.round, outcome));
+    }
+
+    /// Tells the leader up to which index the log agrees with its own and is on this server's disk.
+    pub(super) fn reply_matched(&mut self, context: &mut Context<'_>) {
+        let durable = self.durable_index;
+        let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role else { return };
+        leader.reply_pending = leader.matched > durable;
+        let matched = leader.matched.min(durable);
+        self.reply_to_leader(AppendOutcome::Matched(matched), context);
+    }
+
+    pub(super) fn append_reply(&self, round: Round, outcome: AppendOutcome) -> AppendEntriesReply {
+        AppendEntriesReply {
+            term: self.current_term,
+            round,
+            outcome,
+            applied: self.applied,
+            recovering: self.recovery.is_some(),
+        }
+    }
+
+    /// Records that the disk has the requested entries up to `last`, unless they were replaced
+    /// since: even the same entries may have been appended again (TRAPS 15). The write that
+    /// replaced them is reported later and covers them. Within one term, no requested entry is
+    /// replaced.
+    pub(super) fn on_persisted(&mut self, term: Term, last: Index, context: &mut Context<'_>) {
+        let mut replaced = term < self.truncated_in;
+        if is_on(Bug::TrustsStaleDiskReports) {
+            replaced = false;
+        }
+        if replaced || last <= self.durable_index {
+            return;
+        }
+        self.durable_index = last.min(self.log.last().index);
+        match &self.role {
+            Role::Leader(_) => {
+                self.advance_commit(context);
+                self.advance_handover(self.id, context);
+            }
+            Role::Follower(Follower { leader: Some(leader), .. }) if leader.reply_pending => {
+                self.reply_matched(context);
+            }
+            _ => {}
+        }
+        self.maybe_end_recovery(context);
+    }
+
+    /// Advances the peer's `next_index` and `match_index`, or moves `next_index` back after a
+    /// rejection, and sends what follows (figure 2, leaders).
+    pub(super) fn on_append_entries_reply(
+        &mut self,
+        from: ServerId,
+        reply: AppendEntriesReply,
+        context: &mut Context<'_>,
+    ) {
+        if self.detect_rollback(from, &reply, context) {
+            return;
+        }
+        let (last, committed) = (self.log.last().index, self.commit_index);
+        if matches!(reply.outcome, AppendOutcome::Matched(index) if index > last) {
+            return; // Nobody has entries of this term that its leader lacks: treated as lost.
+        }
+        let patience = self.late_reply_threshold();
+        let Role::Leader(leader) = &mut self.role else { return };
+        let latest_round = leader.round;
+        let mut answered = reply.round;
+        if is_on(Bug::EarlierRoundConfirms) {
+            answered = latest_round;
+        }
+        let late = leader.is_quorum_late(patience, context.now);
+        let Some(peer) = leader.peer_mut(from) else { return };
+        let (counted, in_flight) = (peer.counts_for_quorum(), peer.bytes_in_flight());
+        peer.on_reply(&reply, last, committed, context.now);
+        // Whether the peer's entries begin to count towards a quorum with this reply.
+        let joins = peer.counts_for_quorum() && !counted;
+        let heard = peer.on_round_answered(answered);
+        match reply.outcome {
+            AppendOutcome::Matched(mut index) => {
+                if is_on(Bug::MatchesWhatWasSent) {
+                    index = peer.next_index.previous();
+                }
+                let advanced = peer.on_matched(index);
+                peer.adjust_window(in_flight, late);
+                if advanced {
+                    peer.matched_round = latest_round;
+                }
+                if joins || advanced && index > committed {
+                    self.advance_commit(context);
+                }
+            }
+            AppendOutcome::Rejected { prev, hint } => {
+                let agreed = self.log.last_within(hint).index;
+                if !peer.counts_for_quorum() {
+                    // The peer is recovering: entries that it acknowledged before may be lost, and
+                    // are sent again.
+                    peer.match_index = peer.match_index.min(agreed);
+                }
+                // Figure 2 decrements `nextIndex`; the hint is the optimization of section 5.3.
+                let is_plain = self.options.limits.window_messages == 0;
+                peer.on_rejected(prev, if is_plain { prev.previous() } else { agreed });
+            }
+        }
+        // Look the peer up again: committing a configuration may have removed it.
+        if let Role::Leader(leader) = &self.role
+            && let Some(place) = leader.peers.iter().position(|peer| peer.id == from)
+        {
+            self.replicate_to(place, context);
+        }
+        if heard {
+            self.confirm_round(context);
+        }
+        self.advance_handover(from, context);
+        self.check_catch_up(from, context);
+    }
+
+    /// Advances `commitIndex` to the highest entry that a quorum has stored, if that entry is from
+    /// the current term (figure 2, leaders). Entries from earlier terms are never committed by
+    /// counting replicas (section 5.4.2).
+    pub(super) fn advance_commit(&mut self, context: &mut Context<'_>) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        if leader.no_commit_before.is_some_and(|from| context.now < from) {
+            return;
+        }
+        leader.no_commit_before = None;
+        let replicated = self.log.configuration().reached_by_quorum(|server| {
+            if is_on(Bug::CountsOwnUnsyncedCopy) && server == self.id {
+                return self.log.last().index;
+            }
+            if server == self.id {
+                return self.durable_index;
+            }
+            leader.peer(server).map_or(Index(0), Progress::acknowledged)
+        });
+        let mut of_this_term = self.log.term_at(replicated) == Some(self.current_term);
+        if is_on(Bug::CountsOldCopies) {
+            of_this_term = true;
+        }
+        if replicated > self.commit_index && of_this_term {
+            self.commit_to(replicated, context);
+            self.serve_reads(context);
+            self.advance_membership_change(context);
+        }
+    }
+
+    pub(super) fn commit_to(&mut self, index: Index, context: &mut Context<'_>) {
+        if index <= self.commit_index {
+            return;
+        }
+        assert!(index <= self.log.last().index, "invariant: what is committed is in the log");
+        let before = std::mem::replace(&mut self.commit_index, index);
+        context.effects.push(Effect::Commit(index));
+        if self.log.configured_at() <= before {
+            return;
+        }
+        let (at, configuration) = self.log.configuration_at(index);
+        if *at > before {
+            let (at, configuration) = (*at, configuration.clone());
+            context.effects.push(Effect::Configured { at, configuration });
+        }
+    }
+
+    /// Records the latest round that a quorum has replied to, which proves that the leader still
+    /// led after that round had begun.
+    pub(super) fn confirm_round(&mut self, context: &mut Context<'_>) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let heard = self.log.configuration().reached_by_quorum(|server| {
+            if is_on(Bug::ReadQuorumOneShort)
+                && leader.peers.first().is_some_and(|peer| peer.id == server)
+            {
+                return leader.round;
+            }
+            if server == self.id {
+                return leader.round;
+            }
+            leader.peer(server).map_or(Round(0), |peer| peer.round)
+        });
+        if heard <= leader.confirmed.0 {
+            return;
+        }
+        while let Some(&(round, began)) = leader.rounds.front()
+            && round <= heard
+        {
+            leader.confirmed = (round, began);
+            leader.rounds.pop_front();
+        }
+        self.serve_reads(context);
+    }
+}

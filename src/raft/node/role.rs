@@ -1,0 +1,221 @@
+//! A server is a follower, a candidate or a leader (figure 4), or a pre-candidate while it asks for
+//! pre-votes. Each role owns the state that only it needs, so that no state of an old role survives
+//! a change.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+use serde::{Deserialize, Serialize};
+
+use crate::node::progress::Progress;
+use crate::status::RoleKind;
+use crate::{ForcedBy, HandoverReason, Index, Round, ServerId, Ticket, Time};
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(crate) enum Role {
+    Follower(Follower),
+    /// Asks for pre-votes, without disturbing the other servers (thesis 9.6).
+    PreCandidate(Campaign),
+    Candidate(Campaign),
+    Leader(Leader),
+}
+
+/// A follower's volatile state.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(crate) struct Follower {
+    pub(crate) election_deadline: Time,
+    /// The leader of this term, once it has been heard from.
+    pub(crate) leader: Option<KnownLeader>,
+}
+
+/// What a follower knows of the leader of its term.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(crate) struct KnownLeader {
+    pub(crate) id: ServerId,
+    /// When the leader was last heard from.
+    pub(crate) heard_at: Time,
+    /// Whether the leader's process was found to have ended since then.
+    pub(crate) gone: bool,
+    /// The latest round that was heard from the leader.
+    pub(crate) round: Round,
+    /// The log agrees with the leader's up to this index.
+    pub(crate) matched: Index,
+    /// A reply is due once the disk has written the entries.
+    pub(crate) reply_pending: bool,
+    /// Reads forwarded to the leader, with the time of the request, oldest first.
+    pub(crate) reads: VecDeque<(Ticket, Time)>,
+}
+
+/// The volatile state of a candidate or pre-candidate.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(crate) struct Campaign {
+    pub(crate) election_deadline: Time,
+    /// The replies so far, by voter; the candidate's own vote comes first.
+    pub(crate) votes: Vec<(ServerId, bool)>,
+    /// How many servers the candidate heard from in its previous election, including itself; `None`
+    /// in its first election.
+    pub(crate) heard_before: Option<usize>,
+    /// Who told the server to start an election, if not its own timer.
+    pub(crate) forced: Option<ForcedBy>,
+    /// Whether one of the votes, maybe the candidate's own, comes from a server that another
+    /// leader's lease may still rely on.
+    pub(crate) early: bool,
+}
+
+/// The volatile state of a leader, created after each election.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(crate) struct Leader {
+    /// `next_index` and `match_index` (figure 2) of all other members, and of those that are being
+    /// removed, sorted by ID.
+    pub(crate) peers: Vec<Progress>,
+    /// The no-op that began the term: until it is committed, nothing else is, and no read is
+    /// served.
+    pub(crate) no_op_index: Index,
+    pub(crate) heartbeat_due: Time,
+    /// The latest round that has begun.
+    pub(crate) round: Round,
+    /// When each round began that no quorum has replied to yet, oldest first; at most
+    /// `MAX_PENDING_ROUNDS`.
+    pub(crate) rounds: VecDeque<(Round, Time)>,
+    /// The latest round that a quorum has replied to, and when it began. The time is moved forward
+    /// if the leader could not have received replies in the meantime.
+    pub(crate) confirmed: (Round, Time),
+    /// Reads that wait for a round, oldest first.
+    pub(crate) reads: VecDeque<PendingRead>,
+    /// When this server became leader.
+    pub(crate) elected_at: Time,
+    /// Set if an operator forced this leader's election. Until this time, nothing is committed,
+    /// because the previous leader may still serve reads under its lease.
+    pub(crate) no_commit_before: Option<Time>,
+    /// The leadership transfer in progress.
+    pub(crate) handover: Option<Handover>,
+    /// Rounds up to this one give no lease: the leader was transferring leadership, and the server
+    /// that was told to start an election may still do so.
+    pub(crate) last_round_without_lease: Round,
+    /// Until this time, the leader does not transfer leadership because of priorities.
+    pub(crate) priority_backoff_until: Time,
+    /// The latest trial of servers with a higher priority.
+    pub(crate) trial: Option<Trial>,
+    /// Whether its disk and its state machine make progress.
+    pub(crate) disk: StallDetector,
+    pub(crate) machine: StallDetector,
+}
+
+/// A read that waits for a quorum to confirm the leadership.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(crate) struct PendingRead {
+    pub(crate) ticket: Ticket,
+    /// The server that forwarded the read; `None` for the leader's own clients.
+    pub(crate) from: Option<ServerId>,
+    /// The round to wait for, which began after the read.
+    pub(crate) round: Round,
+}
+
+impl Role {
+    pub(crate) fn kind(&self) -> RoleKind {
+        match self {
+            Role::Follower(_) => RoleKind::Follower,
+            Role::PreCandidate(_) => RoleKind::PreCandidate,
+            Role::Candidate(_) => RoleKind::Candidate,
+            Role::Leader(_) => RoleKind::Leader,
+        }
+    }
+}
+
+impl Leader {
+    pub(crate) fn peer(&self, id: ServerId) -> Option<&Progress> {
+        self.peers.iter().find(|peer| peer.id == id)
+    }
+
+    pub(crate) fn peer_mut(&mut self, id: ServerId) -> Option<&mut Progress> {
+        self.peers.iter_mut().find(|peer| peer.id == id)
+    }
+
+    /// Whether the target of a leadership transfer was told to start an election. From then on no
+    /// write is accepted, because the target would fall behind, and no round begins, because
+    /// servers that have heard a later round do not vote for it.
+    pub(crate) fn has_sent_timeout_now(&self) -> bool {
+        self.handover.is_some_and(|handover| handover.timeout_now_sent)
+    }
+
+    /// Whether a quorum takes longer than `patience` to reply to a round.
+    pub(crate) fn is_quorum_late(&self, patience: Duration, now: Time) -> bool {
+        self.rounds.front().is_some_and(|(_, began)| now.since(*began) > patience)
+    }
+
+    /// Maximum rounds that wait for a quorum. With check-quorum, a leader steps down long before.
+    /// Without it, the oldest rounds are dropped, which is safe because a later round confirms all
+    /// earlier ones.
+    pub(crate) const MAX_PENDING_ROUNDS: usize = 1024;
+}
+
+impl Campaign {
+    /// Records a reply. A granted vote stays granted: a refusal may be a late reply to an earlier
+    /// request.
+    pub(crate) fn note_vote(&mut self, voter: ServerId, granted: bool) {
+        if is_on(Bug::CountsAVoteTwice) {
+            return self.votes.push((voter, granted));
+        }
+        match self.votes.iter_mut().find(|(id, _)| *id == voter) {
+            Some((_, vote)) => *vote |= granted,
+            None => self.votes.push((voter, granted)),
+        }
+    }
+
+    /// How many replies granted a vote. Only the configuration can tell whether they are a quorum.
+    pub(crate) fn votes_granted(&self) -> usize {
+        self.votes.iter().filter(|(_, granted)| *granted).count()
+    }
+
+    pub(crate) fn vote_of(&self, voter: ServerId) -> Option<bool> {
+        self.votes.iter().find(|(id, _)| *id == voter).map(|(_, granted)| *granted)
+    }
+}
+
+/// A leadership transfer in progress (thesis 3.10).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(crate) struct Handover {
+    pub(crate) to: ServerId,
+    pub(crate) why: HandoverReason,
+    /// When the transfer is aborted.
+    pub(crate) until: Time,
+    /// Whether the leader has sent `TimeoutNow` to the target.
+    pub(crate) timeout_now_sent: bool,
+}
+
+/// A test of whether a higher-priority server is fast enough to take over as leader.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(crate) struct Trial {
+    /// The entry that must be committed, and on the server's disk.
+    pub(crate) entry: Index,
+    /// The index that the server must have applied. The leader had applied it one round before the
+    /// trial.
+    pub(crate) applied: Index,
+    /// The end of the trial.
+    pub(crate) until: Time,
+}
+
+/// Detects whether the disk or the state machine has stopped keeping up with the log.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(crate) struct StallDetector {
+    /// The index that the component had reached when it last made progress.
+    pub(crate) reached: Index,
+    /// When the component last made progress, or last had nothing to do.
+    since: Time,
+}
+
+impl StallDetector {
+    pub(crate) fn new(now: Time) -> Self {
+        Self { reached: Index(0), since: now }
+    }
+
+    /// Returns how long the component has been stalled at `reached`, with work to do up to `goal`.
+    pub(crate) fn stalled_for(&mut self, now: Time, reached: Index, goal: Index) -> Duration {
+        if reached > self.reached || reached >= goal || now < self.since {
+            *self = Self { reached, since: now };
+        }
+        now.since(self.since)
+    }
+}

@@ -1,0 +1,56 @@
+//! A leader detects a follower whose disk was rolled back to an older copy. That happens if a data
+//! directory is restored from a backup, or a disk loses writes that it had reported as complete.
+//!
+//! The server cannot know, and continues as if nothing had happened. The leader detects it when the
+//! server rejects an entry that it has acknowledged in this term. The rejection is proof only if it
+//! answers a message that was sent after the leader had received the acknowledgement: within a
+//! term, entries that agree with the leader's are never replaced, so a server that still has the
+//! entry does not reject it. Any other rejection may be late, or from before a loss of the disk.
+//!
+//! A server that lost entries may also have forgotten a vote that elected another leader in a later
+//! term. The current leader must not use such a server to commit entries or confirm reads. So the
+//! server is treated as if it had lost its disk (`rejoin.rs`): it does not count until an entry
+//! that is appended now is committed without it, and is on its disk. No late reply from before the
+//! rollback can refer to that entry. Meanwhile the server votes, which a leader cannot prevent.
+
+use super::{Context, Node};
+use crate::node::progress::QuorumStatus;
+use crate::node::role::Role;
+use crate::{AppendEntriesReply, AppendOutcome, Effect, Position, ServerId, Ticket};
+
+impl Node {
+    /// Resets a peer's progress and returns true if this reply proves that its disk was rolled
+    /// back.
+    pub(super) fn detect_rollback(
+        &mut self,
+        from: ServerId,
+        reply: &AppendEntriesReply,
+        context: &mut Context<'_>,
+    ) -> bool {
+        let AppendOutcome::Rejected { hint, .. } = reply.outcome else { return false };
+        if self.refusal().is_some() {
+            return false; // The transfer's target must not fall behind; the peer will reject again.
+        }
+        let last = self.log.last().index;
+        let Role::Leader(leader) = &mut self.role else { return false };
+        let Some(peer) = leader.peer_mut(from) else { return false };
+        let had = peer.match_index;
+        // If the peer still had that entry, its hint would be that entry or a later one.
+        let lacks = hint.index < had || self.log.term_at(had) > Some(hint.term);
+        let is_recovering = !peer.counts_for_quorum() || reply.recovering;
+        if !lacks || is_recovering || reply.round <= peer.matched_round {
+            return false;
+        }
+        peer.reset(last);
+        peer.heard_at = Some(context.now);
+        // A random ticket differs from that of any incarnation that asks for an entry itself.
+        let life = Ticket(context.rng.next_u64());
+        let entry = Position::new(self.current_term, last.next());
+        peer.quorum_status = QuorumStatus::Recovering { life, entry };
+        let first = hint.index.min(had.previous()).next();
+        context.effects.push(Effect::RolledBack { peer: from, first, last: had });
+        self.append_no_op(context);
+        self.replicate(context);
+        true
+    }
+}

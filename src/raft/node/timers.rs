@@ -1,0 +1,165 @@
+//! A server has one timer, whose meaning depends on its role. Followers and candidates start an
+//! election when it fires (sections 5.2 and 5.6). A leader sends heartbeats, or steps down if no
+//! quorum has replied (check-quorum, thesis 6.2).
+
+use std::time::Duration;
+
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+
+use super::{Context, Node, RandomSource};
+use crate::node::role::{Campaign, Follower, Leader, Role};
+use crate::{RoleChangeReason, Time, Timing};
+
+impl Node {
+    /// The time at which the server next needs an [`Input::Deadline`](crate::Input::Deadline).
+    pub fn deadline(&self) -> Time {
+        match &self.role {
+            Role::Follower(follower) => follower.election_deadline,
+            Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.election_deadline,
+            Role::Leader(leader) => {
+                let handover = leader.handover.as_ref().map(|handover| handover.until);
+                let others = [handover, leader.no_commit_before].into_iter().flatten();
+                others.fold(leader.heartbeat_due.min(self.check_quorum_deadline(leader)), Time::min)
+            }
+        }
+    }
+
+    pub(super) fn on_deadline(&mut self, context: &mut Context<'_>) {
+        if context.now < self.deadline() {
+            return;
+        }
+        match &self.role {
+            Role::Leader(leader) if context.now >= self.check_quorum_deadline(leader) => {
+                self.follow_nobody(RoleChangeReason::QuorumLost, context);
+            }
+            Role::Leader(Leader { handover: Some(handover), .. })
+                if context.now >= handover.until =>
+            {
+                self.abort_handover(context);
+            }
+            Role::Leader(Leader { no_commit_before: Some(from), .. }) if context.now >= *from => {
+                self.advance_commit(context);
+            }
+            Role::Leader(_) => {
+                self.begin_round(context);
+                self.advance_membership_change(context);
+            }
+            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {
+                self.on_election_timeout(context);
+            }
+        }
+    }
+
+    /// Sets the election timer, which every role but the leader has.
+    pub(super) fn set_election_deadline(&mut self, deadline: Time) {
+        match &mut self.role {
+            Role::Follower(Follower { election_deadline, .. })
+            | Role::PreCandidate(Campaign { election_deadline, .. })
+            | Role::Candidate(Campaign { election_deadline, .. }) => *election_deadline = deadline,
+            Role::Leader(_) => {}
+        }
+    }
+
+    /// Returns a new random election deadline. A candidate votes for itself, so the deadline is
+    /// never earlier than the end of the server's promise to a leader (`promise.rs`). That promise
+    /// may outlast the timeout if it was made under longer timings.
+    pub(super) fn new_election_deadline(&self, context: &mut Context<'_>) -> Time {
+        let timeout = random_election_timeout(&self.options.timing, context.rng);
+        self.promise.until.max(context.now + timeout)
+    }
+
+    pub(super) fn check_quorum_deadline(&self, leader: &Leader) -> Time {
+        let mut asks = !leader.has_sent_timeout_now();
+        if is_on(Bug::NoCheckQuorum) {
+            asks = false;
+        }
+        let patience = match self.options.check_quorum && asks {
+            true => self.options.timing.election_timeout_max,
+            false => Duration::MAX,
+        };
+        leader.confirmed.1 + patience
+    }
+
+    pub(super) fn set_timing(&mut self, timing: Timing, context: &mut Context<'_>) {
+        // The leader may not know the new timings yet, and rely on the promise under the old ones.
+        if self.options.leases {
+            self.record_promise(context.now);
+        }
+        self.options.timing = timing;
+        self.fast_failover_until =
+            self.fast_failover_until.min(context.now + timing.election_timeout_min);
+        self.set_election_deadline(self.new_election_deadline(context));
+        let Role::Leader(leader) = &mut self.role else { return };
+        leader.heartbeat_due = leader.heartbeat_due.min(context.now + timing.heartbeat);
+        // The followers made their promises under the old timings.
+        leader.last_round_without_lease = leader.round;
+        // No follower has had to reply within the new timeouts yet, so check-quorum counts from
+        // now.
+        leader.confirmed.1 = context.now;
+        leader.priority_backoff_until =
+            leader.priority_backoff_until.min(context.now + timing.priority_backoff());
+    }
+
+    /// Prevents a clock that went backwards from delaying any timer. Clocks should be monotonic.
+    /// Where one is not, a server must neither fall silent nor trust its leader, or its own
+    /// leadership, for longer than the timings allow from now on.
+    pub(super) fn clamp_timers(&mut self, context: &mut Context<'_>) {
+        let (now, timing) = (context.now, self.options.timing);
+        if now >= self.latest_time {
+            self.latest_time = now;
+            return;
+        }
+        self.promise.until = self.promise.until.min(now + timing.election_timeout_min);
+        self.fast_failover_until = self.fast_failover_until.min(now + timing.election_timeout_min);
+        let longest = match self.role {
+            Role::Leader(_) => timing.heartbeat,
+            _ => timing.election_timeout_max,
+        };
+        if is_on(Bug::NoTimerAfterSteppingDown) {
+            return;
+        }
+        if self.deadline() <= now + longest {
+            return;
+        }
+        self.set_election_deadline(self.new_election_deadline(context));
+        match &mut self.role {
+            Role::Follower(Follower { leader: Some(leader), .. }) => {
+                leader.heard_at = now.min(leader.heard_at);
+                leader.reads.iter_mut().for_each(|(_, asked_at)| *asked_at = now.min(*asked_at));
+            }
+            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
+            Role::Leader(leader) => {
+                leader.heartbeat_due = now;
+                // It is no longer known how long ago a round began (TRAPS 25).
+                leader.last_round_without_lease = leader.round;
+                leader.elected_at = now.min(leader.elected_at);
+                leader.priority_backoff_until = now.min(leader.priority_backoff_until);
+                leader.trial = None;
+                if let Some(from) = &mut leader.no_commit_before {
+                    *from = now + timing.election_timeout_max;
+                }
+                if let Some(handover) = &mut leader.handover {
+                    handover.until = now;
+                }
+                for peer in &mut leader.peers {
+                    peer.heard_at = peer.heard_at.map(|at| now.min(at));
+                    peer.removal_notice_until = peer.removal_notice_until.map(|_| now);
+                    peer.catching_up = peer.catching_up.map(|(goal, _)| (goal, now));
+                }
+                leader.confirmed.1 = now.min(leader.confirmed.1);
+                leader.rounds.iter_mut().for_each(|(_, began)| *began = now.min(*began));
+            }
+        }
+    }
+}
+
+/// A random timeout between the minimum and the maximum, both included (section 5.2).
+pub(super) fn random_election_timeout(timing: &Timing, rng: &mut dyn RandomSource) -> Duration {
+    let (min, max) = (timing.election_timeout_min, timing.election_timeout_max);
+    let width = u64::try_from(max.saturating_sub(min).as_nanos()).unwrap_or(u64::MAX - 1);
+    if is_on(Bug::TimersDrawnAlike) {
+        return min;
+    }
+    min + Duration::from_nanos(rng.next_u64() % (width + 1))
+}

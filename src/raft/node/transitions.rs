@@ -1,0 +1,218 @@
+//! A server changes its role through the methods of this module, which are the arrows of figure 4.
+//! `role` is assigned only here, and `current_term` and `voted_for` only by `save_vote`.
+
+use std::time::Duration;
+
+use jangada_museum::Bug;
+use jangada_museum::internal::is_on;
+
+use super::role::StallDetector;
+use super::{Context, Node};
+use crate::node::progress::Progress;
+use crate::node::role::{Campaign, Follower, KnownLeader, Leader, Role};
+use crate::{
+    Configuration, Effect, ForcedBy, Index, RoleChangeReason, Round, ServerId, Term, Time,
+};
+
+impl Node {
+    /// Enters `term` (the current one, or a later one) as a follower of `leader`, if known. A
+    /// running election timer keeps running; a leader has none and starts one.
+    pub(super) fn become_follower(
+        &mut self,
+        term: Term,
+        leader: Option<ServerId>,
+        why: RoleChangeReason,
+        context: &mut Context<'_>,
+    ) {
+        assert!(term >= self.current_term, "invariant: the term never falls");
+        let mut election_deadline = match &self.role {
+            Role::Follower(follower) => follower.election_deadline,
+            Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.election_deadline,
+            Role::Leader(_) => self.new_election_deadline(context),
+        };
+        if is_on(Bug::NoTimerAfterSteppingDown) && matches!(self.role, Role::Leader(_)) {
+            election_deadline = context.now + A_WEEK;
+        }
+        self.refuse_reads(context);
+        self.record_promise(context.now);
+        if let Some(recovery) = &mut self.recovery {
+            recovery.reset();
+        }
+        if term > self.current_term {
+            let mut voted_for = None;
+            if is_on(Bug::KeepsVoteAcrossTerms) {
+                voted_for = self.voted_for;
+            }
+            self.save_vote(term, voted_for, context);
+        }
+        let leader = leader.map(|id| KnownLeader {
+            id,
+            heard_at: context.now,
+            gone: false,
+            round: Round(0),
+            matched: Index(0),
+            reply_pending: false,
+            reads: Default::default(),
+        });
+        self.role = Role::Follower(Follower { election_deadline, leader });
+        self.report_role(why, context);
+    }
+
+    /// Becomes a follower that knows no leader, in the same term.
+    pub(super) fn follow_nobody(&mut self, why: RoleChangeReason, context: &mut Context<'_>) {
+        self.become_follower(self.current_term, None, why, context);
+    }
+
+    /// Asks for pre-votes, without changing its term or vote. If it was told to start an election,
+    /// servers that hear from a leader may grant theirs too.
+    pub(super) fn become_pre_candidate(
+        &mut self,
+        forced: Option<ForcedBy>,
+        why: RoleChangeReason,
+        context: &mut Context<'_>,
+    ) {
+        assert!(!matches!(self.role, Role::Leader(_)), "invariant: a leader does not stand");
+        self.refuse_reads(context);
+        let campaign = self.new_campaign(forced, context);
+        self.record_promise(context.now);
+        self.role = Role::PreCandidate(campaign);
+        self.report_role(why, context);
+        self.request_votes(context);
+    }
+
+    /// Enters the next term as a candidate and votes for itself. If it was told to start an
+    /// election, servers that hear from a leader may vote for it too.
+    pub(super) fn become_candidate(
+        &mut self,
+        forced: Option<ForcedBy>,
+        why: RoleChangeReason,
+        context: &mut Context<'_>,
+    ) {
+        assert!(self.may_campaign(), "invariant: only voters stand, and know what they promised");
+        self.refuse_reads(context);
+        let mut campaign = self.new_campaign(forced, context);
+        // Allows the vote as much time as the pre-vote took.
+        campaign.election_deadline =
+            campaign.election_deadline + self.fast_failover_elapsed(context.now);
+        self.record_promise(context.now);
+        self.save_vote(self.current_term.next(), Some(self.id), context);
+        self.role = Role::Candidate(campaign);
+        self.report_role(why, context);
+        self.request_votes(context);
+    }
+
+    /// Whether this server may start an election: as a voter with a priority above 0 that is not
+    /// recovering. A server that is being removed may do so until its removal is committed, because
+    /// its log may be the most complete (thesis 4.2.2).
+    pub(super) fn may_campaign(&self) -> bool {
+        let wanted = |it: &Configuration| it.is_voter(self.id) && it.priority(self.id) > 0;
+        let at = self.log.configured_at();
+        let leaves = || {
+            let (_, before) = self.log.configuration_at(at.previous());
+            at > self.commit_index && wanted(before)
+        };
+        self.recovery.is_none() && (wanted(self.log.configuration()) || leaves())
+    }
+
+    /// Starts to lead the current term, after winning its election. Committing the no-op also
+    /// commits the entries that earlier terms left (sections 5.4.2 and 8).
+    pub(super) fn become_leader(&mut self, context: &mut Context<'_>) {
+        let Role::Candidate(campaign) = &self.role else {
+            panic!("invariant: only candidates win");
+        };
+        let no_commit_before = self.end_of_deposed_lease(campaign, context.now);
+        // An election that was not forced means that a server has failed, perhaps the preferred
+        // leader. Wait longer before transferring leadership by priority.
+        let backoff = match campaign.forced {
+            Some(_) => self.options.timing.election_timeout_max,
+            None => self.options.timing.priority_backoff(),
+        };
+        assert_eq!(self.voted_for, Some(self.id), "invariant: a candidate voted for itself");
+        if is_on(Bug::NewLeaderDropsUncommitted) {
+            self.log.truncate(self.commit_index.next());
+            self.durable_index = self.durable_index.min(self.commit_index);
+        }
+        let last = self.log.last().index;
+        self.role = Role::Leader(Leader {
+            peers: Vec::new(),
+            no_op_index: last.next(),
+            heartbeat_due: context.now,
+            round: Round(0),
+            rounds: Default::default(),
+            confirmed: (Round(0), context.now),
+            reads: Default::default(),
+            elected_at: context.now,
+            no_commit_before,
+            handover: None,
+            last_round_without_lease: Round(0),
+            priority_backoff_until: context.now + backoff,
+            trial: None,
+            disk: StallDetector::new(context.now),
+            machine: StallDetector::new(context.now),
+        });
+        self.refresh_peers(context.now);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.peers.iter_mut().for_each(Progress::become_replicate);
+        }
+        self.report_role(RoleChangeReason::VotesWon, context);
+        self.append_no_op(context);
+        self.begin_round(context);
+    }
+
+    /// Until when the previous leader may serve reads under its lease: one that transfers
+    /// leadership gives up its lease, but one that an operator deposes does not.
+    fn end_of_deposed_lease(&self, campaign: &Campaign, now: Time) -> Option<Time> {
+        if is_on(Bug::ForcedElectionsBreakLeases) {
+            return None;
+        }
+        let deposes = campaign.early && campaign.forced == Some(ForcedBy::Operator);
+        let lease = self.options.timing.election_timeout_min.saturating_mul(10) / 9;
+        (deposes && self.options.leases).then(|| now + lease)
+    }
+
+    fn report_role(&self, why: RoleChangeReason, context: &mut Context<'_>) {
+        let (role, term, leader) = (self.role.kind(), self.current_term, self.leader());
+        context.effects.push(Effect::Became { role, term, leader, why });
+    }
+
+    pub(super) fn save_vote(
+        &mut self,
+        term: Term,
+        voted_for: Option<ServerId>,
+        context: &mut Context<'_>,
+    ) {
+        if is_on(Bug::VotesTwice) || is_on(Bug::PreVoteIsAVote) {
+            self.voted_for = None;
+        }
+        let unset = term > self.current_term || self.voted_for.is_none();
+        assert!(unset || self.voted_for == voted_for, "invariant: one vote a term");
+        self.current_term = term;
+        self.voted_for = voted_for;
+        if is_on(Bug::OwnVoteNotSaved) && voted_for == Some(self.id) {
+            return;
+        }
+        context.effects.push(Effect::SaveVote { term, voted_for });
+    }
+
+    fn new_campaign(&self, forced: Option<ForcedBy>, context: &mut Context<'_>) -> Campaign {
+        let heard_before = match &self.role {
+            Role::PreCandidate(campaign) | Role::Candidate(campaign) => Some(campaign.votes.len()),
+            Role::Follower(_) | Role::Leader(_) => None,
+        };
+        let election_deadline = match context.now < self.fast_failover_until {
+            true => self.fast_failover_deadline(context),
+            false => self.new_election_deadline(context),
+        };
+        Campaign {
+            election_deadline,
+            votes: vec![(self.id, true)],
+            heard_before,
+            forced,
+            early: self.promise_broken_by(self.id, context.now).is_some(),
+        }
+    }
+}
+
+/// A timeout that outlasts any run. It stands for a timer that a deliberate bug (see
+/// `jangada-museum`) forgets to set.
+const A_WEEK: Duration = Duration::from_secs(7 * 24 * 3600);

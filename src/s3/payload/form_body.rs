@@ -1,0 +1,210 @@
+//! Reads a body of the type `multipart/form-data` (RFC 7578) as it arrives: first the fields, which
+//! have a small limit, and then the file, which is passed on in pieces. Existing libraries buffer
+//! without a limit, which is unsafe before the sender's signature has been verified.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use bytes::{Buf, Bytes, BytesMut};
+use memchr::memmem;
+
+use crate::codes::{S3Error, S3Result, s3_error};
+use crate::host::RequestBody;
+use crate::payload::receive;
+
+/// The most bytes before the content of the file, and the most behind it.
+const MAX_FIELDS: usize = 20 << 10;
+/// The most headers of one field.
+const MAX_HEADERS: usize = 8;
+/// The longest boundary that RFC 2046 allows.
+const MAX_BOUNDARY: usize = 70;
+
+/// The values of the fields before the file, by their names in lower case.
+pub(crate) type Fields = BTreeMap<String, String>;
+
+/// The body of a form.
+pub(crate) struct FormBody {
+    body: Option<RequestBody>,
+    /// What ends a field: a line break, two dashes and the boundary.
+    delimiter: Vec<u8>,
+    /// What has arrived, and was not passed on yet.
+    buffer: BytesMut,
+    /// The length of the whole body, or 0 if that is not known.
+    pub(crate) length: u64,
+    /// How many more bytes may come before the file.
+    allowance: usize,
+    /// The sizes that the file may have, and how much of it was read.
+    pub(crate) sizes: RangeInclusive<u64>,
+    read: u64,
+    has_ended: bool,
+}
+
+impl FormBody {
+    pub(crate) fn new(content_type: &str, body: RequestBody) -> S3Result<Self> {
+        let boundary =
+            parameter(content_type, "boundary").filter(|it| (1..=MAX_BOUNDARY).contains(&it.len()));
+        let boundary = boundary
+            .ok_or_else(|| malformed("`Content-Type` has no boundary of 1 to 70 characters"))?;
+        Ok(Self {
+            body: Some(body),
+            delimiter: format!("\r\n--{boundary}").into(),
+            // The first delimiter needs no line break before it.
+            buffer: BytesMut::from("\r\n"),
+            length: 0,
+            allowance: MAX_FIELDS,
+            sizes: 0..=u64::MAX,
+            read: 0,
+            has_ended: false,
+        })
+    }
+
+    /// Reads up to the content of the field `file`. Returns the other fields, and the file's name.
+    pub(crate) async fn fields(&mut self) -> S3Result<(Fields, String)> {
+        let (mut fields, delimiter) = (Fields::new(), self.delimiter.clone());
+        self.read_until(&delimiter).await?;
+        loop {
+            while self.buffer.len() < 2 {
+                self.fill().await?;
+            }
+            if self.buffer.starts_with(b"--") {
+                return Err(not_one_file());
+            }
+            let disposition = disposition(&self.read_until(b"\r\n\r\n").await?)?;
+            let name =
+                parameter(&disposition, "name").ok_or_else(|| malformed("a field has no name"))?;
+            if name.eq_ignore_ascii_case("file") {
+                return Ok((fields, parameter(&disposition, "filename").unwrap_or_default()));
+            }
+            let value = String::from_utf8(self.read_until(&delimiter).await?.into());
+            let value =
+                value.map_err(|_| s3_error!(InvalidArgument, "the field {name:?} is not UTF-8"))?;
+            if fields
+                .insert(name.to_ascii_lowercase(), value.clone())
+                .is_some_and(|first| first != value)
+            {
+                return Err(s3_error!(InvalidArgument, "the field {name:?} has two values"));
+            }
+        }
+    }
+
+    /// Returns how many bytes the file has at least, unless its policy refuses it before.
+    pub(crate) fn least_size(&self) -> u64 {
+        self.length.saturating_sub(2 * MAX_FIELDS as u64).min(*self.sizes.end())
+    }
+
+    /// Returns the next piece of the file; `None` at its end.
+    pub(crate) async fn next(&mut self) -> S3Result<Option<Bytes>> {
+        while !self.has_ended {
+            let end = memmem::find(&self.buffer, &self.delimiter);
+            // The end of the buffer may be the beginning of the delimiter.
+            let length = end.unwrap_or(self.buffer.len().saturating_sub(self.delimiter.len()));
+            self.read += length as u64;
+            if self.read > *self.sizes.end() {
+                return Err(s3_error!(
+                    EntityTooLarge,
+                    "the file is too large: the form's policy allows at most {} bytes",
+                    self.sizes.end()
+                ));
+            }
+            match (length, end) {
+                (0, None) => self.fill().await?,
+                (0, Some(_)) => self.finish().await?,
+                _ => return Ok(Some(self.buffer.split_to(length).freeze())),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads what follows the file. S3 ignores fields there, such as the button of the form.
+    async fn finish(&mut self) -> S3Result {
+        while self.buffer.len() <= MAX_FIELDS
+            && let Some(piece) = receive(&mut self.body).await?
+        {
+            self.buffer.extend_from_slice(&piece);
+        }
+        if self.buffer.len() > MAX_FIELDS || memmem::find(&self.buffer, b" name=\"file\"").is_some()
+        {
+            return Err(not_one_file());
+        }
+        let behind = &self.buffer[self.delimiter.len()..];
+        let is_delimiter =
+            behind.starts_with(b"--") || behind.first().is_some_and(u8::is_ascii_whitespace);
+        if !is_delimiter
+            || memmem::find(&self.buffer, &[&self.delimiter, &b"--"[..]].concat()).is_none()
+        {
+            return Err(malformed("it does not end with its boundary"));
+        }
+        if self.read < *self.sizes.start() {
+            return Err(s3_error!(
+                EntityTooSmall,
+                "the file is too small: the form's policy requires at least {} bytes",
+                self.sizes.start()
+            ));
+        }
+        self.has_ended = true;
+        Ok(())
+    }
+
+    /// Returns what comes before `end`, and consumes both.
+    async fn read_until(&mut self, end: &[u8]) -> S3Result<BytesMut> {
+        let mut searched = 0;
+        loop {
+            let allowed = &self.buffer[..self.buffer.len().min(self.allowance)];
+            if let Some(place) = memmem::find(&allowed[searched..], end) {
+                let before = self.buffer.split_to(searched + place);
+                self.buffer.advance(end.len());
+                self.allowance -= before.len() + end.len();
+                return Ok(before);
+            }
+            if allowed.len() == self.allowance {
+                return Err(s3_error!(
+                    MaxPostPreDataLengthExceededError,
+                    "a form may have at most {MAX_FIELDS} bytes before its field `file`"
+                ));
+            }
+            searched = allowed.len().saturating_sub(end.len());
+            self.fill().await?;
+        }
+    }
+
+    async fn fill(&mut self) -> S3Result {
+        let piece = receive(&mut self.body).await?.ok_or_else(|| malformed("it ends too early"))?;
+        self.buffer.extend_from_slice(&piece);
+        Ok(())
+    }
+}
+
+/// Returns the `Content-Disposition` among the lines that follow a delimiter.
+fn disposition(lines: &[u8]) -> S3Result<String> {
+    let text = [lines.trim_ascii_start(), b"\r\n\r\n"].concat();
+    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+    let Ok(httparse::Status::Complete((_, headers))) = httparse::parse_headers(&text, &mut headers)
+    else {
+        return Err(malformed("the headers of a field are not valid"));
+    };
+    let found = headers.iter().find(|it| it.name.eq_ignore_ascii_case("content-disposition"));
+    let found = found.and_then(|it| str::from_utf8(it.value).ok()).map(str::to_owned);
+    found.ok_or_else(|| malformed("a field has no `Content-Disposition` in UTF-8"))
+}
+
+/// Returns a parameter of a header such as `form-data; name="file"`. Browsers write a quote within
+/// a value as `%22`, and some libraries as `\"`.
+fn parameter(header: &str, wanted: &str) -> Option<String> {
+    let header = header.replace("\\\"", "%22");
+    let mut is_quoted = false;
+    let parameters = header.split(|character| {
+        is_quoted ^= character == '"';
+        character == ';' && !is_quoted
+    });
+    let mut pairs = parameters.filter_map(|parameter| parameter.split_once('='));
+    let (_, value) = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(wanted))?;
+    Some(value.trim().trim_matches('"').replace("%22", "\""))
+}
+
+fn malformed(why: &str) -> S3Error {
+    s3_error!(MalformedPOSTRequest, "the body is not valid multipart/form-data: {why}")
+}
+
+fn not_one_file() -> S3Error {
+    s3_error!(InvalidArgument, "a form needs exactly one field `file`, after the other fields")
+}

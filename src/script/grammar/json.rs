@@ -1,0 +1,258 @@
+//! The commands, queries and replies of a custom state machine are typed as JSON, or in a shorter
+//! form that resembles Rust. This module turns both into strict JSON.
+//!
+//! This module parses only the structure, to find where a value ends. The state machine interprets
+//! the value and validates its numbers.
+
+use std::fmt::{self, Display, Formatter};
+use std::ops::Range;
+
+use jangada_files::internal::is_control;
+use jangada_text::is_blank;
+
+use crate::grammar::cursor::Result;
+use crate::grammar::error::{ParseError, quoted};
+
+/// How deeply values may be nested. `serde_json` reads no more.
+const MAX_DEPTH: usize = 127;
+
+/// The words that may follow a value in a line, and so are never the content of a variant.
+const FOLLOWERS: [&str; 4] = ["linearizable", "lease", "stale", "to"];
+
+/// A value, which is displayed as compact JSON without control characters.
+#[derive(Clone, Debug)]
+pub struct Json {
+    text: String,
+    /// Where each token ends in `text`, and where it was typed.
+    places: Vec<(usize, Range<usize>)>,
+}
+
+impl Json {
+    /// Reads a text that is one value.
+    ///
+    /// # Errors
+    /// If it is not.
+    pub fn parse(text: &str) -> Result<Self> {
+        let (json, end) = Self::scan(text, 0)?;
+        let mut rest = Scanner { line: text, at: end, tokens: Vec::new() };
+        if rest.peek().is_none() { Ok(json) } else { Err(rest.expected("the end of the value")) }
+    }
+
+    /// Reads the value that begins at this byte of a line. Returns where it ends, too.
+    pub(crate) fn scan(line: &str, at: usize) -> Result<(Self, usize)> {
+        let mut scanner = Scanner { line, at, tokens: Vec::new() };
+        scanner.value(0)?;
+        let mut json = Self { text: String::new(), places: Vec::new() };
+        for (token, typed) in scanner.tokens {
+            json.text.push_str(&token);
+            json.places.extend(typed.map(|typed| (json.text.len(), typed)));
+        }
+        Ok((json, scanner.at))
+    }
+
+    pub(crate) fn null() -> Self {
+        Self { text: "null".to_owned(), places: Vec::new() }
+    }
+
+    /// Returns the value as compact, strict JSON.
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// Takes the position off an error of `serde_json` about this value. Returns the rest, and
+    /// where the mistake was typed.
+    pub(crate) fn locate<'a>(&self, error: &'a str) -> (&'a str, Option<Range<usize>>) {
+        let whole = self.places.first().zip(self.places.last());
+        let whole = whole.map(|((_, first), (_, last))| first.start..last.end);
+        let parts = error.rsplit_once(" at line 1 column ");
+        match parts.and_then(|(message, column)| Some((message, column.parse::<usize>().ok()?))) {
+            Some((message, column)) => {
+                let place = self.places.iter().find(|(end, _)| *end >= column);
+                (message, place.map(|(_, typed)| typed.clone()).or(whole))
+            }
+            None => (error, whole),
+        }
+    }
+}
+
+impl PartialEq for Json {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for Json {}
+
+impl Display for Json {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+struct Scanner<'a> {
+    line: &'a str,
+    at: usize,
+    /// The tokens of the JSON, and where they were typed, if a mistake can be in them.
+    tokens: Vec<(String, Option<Range<usize>>)>,
+}
+
+impl<'a> Scanner<'a> {
+    /// Returns the rest of the line after blanks.
+    fn rest(&self) -> &'a str {
+        self.line[self.at..].trim_start_matches(is_blank)
+    }
+
+    /// Skips blanks, and returns the next character.
+    fn peek(&mut self) -> Option<char> {
+        self.at = self.line.len() - self.rest().len();
+        self.rest().chars().next()
+    }
+
+    /// Returns the name or the number that comes next, or nothing.
+    fn word(&self) -> &'a str {
+        let rest = self.rest();
+        let belongs = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-' | '+' | '.');
+        &rest[..rest.find(|c| !belongs(c)).unwrap_or(rest.len())]
+    }
+
+    /// Consumes this many bytes, which stand for this token.
+    fn take(&mut self, length: usize, token: impl Into<String>) {
+        self.tokens.push((token.into(), Some(self.at..self.at + length)));
+        self.at += length;
+    }
+
+    fn add(&mut self, token: &str) {
+        self.tokens.push((token.to_owned(), None));
+    }
+
+    fn expected(&mut self, what: &str) -> ParseError {
+        let Some(next) = self.peek() else {
+            return ParseError::new(self.at..self.at, format!("expected {what}"));
+        };
+        let span = self.at..self.at + self.word().len().max(next.len_utf8());
+        let advice = match next {
+            '\'' => "; JSON needs no quotes around it, and its strings have double quotes",
+            _ => "",
+        };
+        let found = quoted(&self.line[span.clone()]);
+        ParseError::new(span, format!("expected {what}, found {found}{advice}"))
+    }
+
+    fn value(&mut self, depth: usize) -> Result<()> {
+        let (next, word) = (self.peek(), self.word());
+        if depth > MAX_DEPTH {
+            return Err(self.expected(&format!("at most {MAX_DEPTH} levels of nesting")));
+        }
+        match next {
+            Some('{') => self.items(["{", "}"], '}', |it| it.member(depth + 1)).map(drop),
+            Some('[') => self.items(["[", "]"], ']', |it| it.value(depth + 1)).map(drop),
+            Some('(') => self.tuple(depth),
+            Some('"') => self.string(),
+            _ if word.is_empty() => Err(self.expected("a JSON value")),
+            Some('0'..='9' | '-') => {
+                self.take(word.len(), word);
+                Ok(())
+            }
+            _ if matches!(word, "true" | "false" | "null") => {
+                self.take(word.len(), word);
+                Ok(())
+            }
+            _ => self.name(word, depth),
+        }
+    }
+
+    /// Reads a bare word as a string or, if a value follows, as the variant that contains it.
+    fn name(&mut self, word: &str, depth: usize) -> Result<()> {
+        let first = self.tokens.len();
+        self.take(word.len(), format!("\"{word}\""));
+        let has_content = match self.word() {
+            "" => self.rest().starts_with(['{', '[', '(', '"']),
+            next => !FOLLOWERS.iter().any(|follower| follower.eq_ignore_ascii_case(next)),
+        };
+        if has_content {
+            self.tokens.insert(first, ("{".to_owned(), None));
+            self.add(":");
+            self.value(depth + 1)?;
+            self.add("}");
+        }
+        Ok(())
+    }
+
+    /// Reads parentheses as serde writes what Rust puts between them.
+    fn tuple(&mut self, depth: usize) -> Result<()> {
+        let first = self.tokens.len();
+        let count = self.items(["[", "]"], ')', |it| it.value(depth + 1))?;
+        if count < 2 {
+            self.tokens.pop();
+            self.tokens[first].0 = if count == 0 { "null" } else { "" }.to_owned();
+        }
+        Ok(())
+    }
+
+    /// Reads a bracket, items with commas between or after them, and `end`. Returns how many items
+    /// there are.
+    fn items(
+        &mut self,
+        [open, close]: [&str; 2],
+        end: char,
+        item: impl Fn(&mut Self) -> Result<()>,
+    ) -> Result<usize> {
+        self.take(1, open);
+        let mut count = 0;
+        while self.peek() != Some(end) {
+            if count > 0 {
+                self.add(",");
+            }
+            item(self)?;
+            count += 1;
+            match self.peek() {
+                Some(',') => self.at += 1,
+                next if next == Some(end) => {}
+                _ => return Err(self.expected(&format!("`,` or `{end}`"))),
+            }
+        }
+        self.take(1, close);
+        Ok(count)
+    }
+
+    fn member(&mut self, depth: usize) -> Result<()> {
+        match (self.peek(), self.word()) {
+            (Some('"'), _) => self.string()?,
+            (_, "") => return Err(self.expected("the name of a field, or `}`")),
+            (_, word) => self.take(word.len(), format!("\"{word}\"")),
+        }
+        if self.peek() != Some(':') {
+            return Err(self.expected("`:`"));
+        }
+        self.at += 1;
+        self.add(":");
+        self.value(depth)
+    }
+
+    fn string(&mut self) -> Result<()> {
+        let (mut token, mut characters) = (String::from('"'), self.rest().char_indices().skip(1));
+        while let Some((at, c)) = characters.next() {
+            match c {
+                '"' => {
+                    self.take(at + 1, token + "\"");
+                    return Ok(());
+                }
+                '\\' => match characters.next() {
+                    Some((_, c)) if "\"\\/bfnrtu".contains(c) => token.extend(['\\', c]),
+                    Some((end, c)) => {
+                        let span = self.at + at..self.at + end + c.len_utf8();
+                        let found = quoted(&self.line[span.clone()]);
+                        let valid = "\\\" \\\\ \\/ \\b \\f \\n \\r \\t and \\uNNNN";
+                        let message =
+                            format!("{found} is not an escape of JSON; valid are {valid}");
+                        return Err(ParseError::new(span, message));
+                    }
+                    None => break,
+                },
+                c if is_control(c) => token.push_str(&format!("\\u{:04x}", u32::from(c))),
+                c => token.push(c),
+            }
+        }
+        Err(ParseError::new(self.at..self.line.len(), "the closing \" is missing"))
+    }
+}

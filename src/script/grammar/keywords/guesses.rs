@@ -1,0 +1,96 @@
+//! Suggests a command for a word that is none: one with that meaning, or one that is spelled alike.
+
+use super::nearest;
+
+/// Commands, each with the words that people try in its place.
+const GUESSES: &[(&str, &[&str])] = &[
+    ("create", &["new", "join", "launch", "grow"]),
+    ("throttle", &["slowdown", "lag"]),
+    ("throttle SERVERS off", &["unthrottle", "unslow"]),
+    ("recover", &["resurrect", "restore", "reboot", "respawn", "reset", "up", "unkill", "uncrash"]),
+    ("stop", &["shutdown", "halt", "down"]),
+    ("start", &["unstop"]),
+    ("pause", &["freeze", "suspend", "hang"]),
+    ("resume", &["unpause", "unfreeze", "continue", "thaw"]),
+    ("partition", &["disconnect", "split", "unplug"]),
+    ("heal", &["connect", "reconnect", "repair", "unpartition", "merge", "uncut", "undrop"]),
+    ("release", &["unhold"]),
+    ("disk-mend", &["disk-fix", "disk-repair", "disk-heal", "disk-clear"]),
+    ("timeout", &["campaign", "election", "vote"]),
+    ("status", &["leader", "state", "info", "nodes", "show", "ps", "top"]),
+    ("cat", &["read", "print", "view"]),
+    ("write", &["store", "update", "insert", "touch", "set"]),
+    ("rename", &["move"]),
+    ("rewind", &["undo", "back", "revert"]),
+    ("play", &["run", "go", "tick"]),
+];
+
+/// These commands lose data or servers, so only an obvious typing error leads to them.
+const DESTRUCTIVE: &[&str] = &[
+    "crash",
+    "kill",
+    "stop",
+    "remove",
+    "members",
+    "delete",
+    "rm",
+    "salvage",
+    "rejoin",
+    "disk-destroy",
+    "disk-lose",
+    "disk-fail",
+    "disk-tear",
+    "disk-flip",
+    "disk-rot",
+    "disk-misdirect",
+];
+
+/// Returns the one of the `known` words that was probably meant.
+pub(crate) fn suggestion<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let (word, known) = (word.to_lowercase(), Vec::from_iter(known));
+    let is_known = |command: &str| command.split(' ').next().is_some_and(|it| known.contains(&it));
+    let guess =
+        GUESSES.iter().find(|(command, guesses)| guesses.contains(&&*word) && is_known(command));
+    let is_safe = |command: &&str| {
+        let is_opposite = word.strip_prefix("un") == Some(command);
+        !is_opposite && (!DESTRUCTIVE.contains(command) || is_typo(&word, command))
+    };
+    let safe = known.into_iter().filter(is_safe);
+    guess.map(|(command, _)| *command).or_else(|| nearest(&word, safe))
+}
+
+/// Whether a letter is missing, added or swapped. A replaced letter often makes another word.
+fn is_typo(word: &str, command: &str) -> bool {
+    word.chars().next() == command.chars().next()
+        && strsim::damerau_levenshtein(word, command) == 1
+        && strsim::hamming(word, command) != Ok(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::grammar::keywords::{all, find, names};
+
+    #[test]
+    fn each_guess_leads_to_its_command() {
+        for (command, guesses) in GUESSES {
+            for guess in *guesses {
+                assert!(find(all(), guess).is_none(), "`{guess}` is a command");
+                assert_eq!(suggestion(guess, names(all())), Some(*command));
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_typing_error_leads_to_a_destructive_command() {
+        assert!(DESTRUCTIVE.iter().all(|command| find(all(), command).is_some()));
+        for word in
+            ["fill", "trash", "relive", "deflate", "remake", "remote", "disk-test", "numbers"]
+        {
+            let suggested = suggestion(word, names(all()));
+            assert!(suggested.is_none_or(|it| !DESTRUCTIVE.contains(&it)), "{word}: {suggested:?}");
+        }
+        assert_eq!(suggestion("remvoe", names(all())), Some("remove"));
+        assert_eq!(suggestion("undelay", names(all())), None);
+    }
+}

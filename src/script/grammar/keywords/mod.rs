@@ -1,0 +1,336 @@
+//! The table of keywords gives each word that can begin a line its parser, its help and its
+//! completions. It is the only source of all three, so they cannot disagree.
+
+mod guesses;
+mod orders;
+
+pub(crate) use guesses::suggestion;
+use orders::{BY_HAND, DISKS, LINKS, MEMBERS, SERVERS};
+
+use super::statement::{Statement, TimeTravel};
+use super::{parse, time_travel, why};
+use crate::grammar::cursor::{Cursor, Result};
+use crate::grammar::files;
+use crate::grammar::files::FileCommand;
+
+/// A keyword of the language: how it is parsed, explained and completed.
+#[derive(Debug)]
+pub(crate) struct Keyword {
+    /// The name, and aliases, most of them from classroom projects or the command line.
+    pub(crate) names: &'static [&'static str],
+    pub(crate) usage: &'static str,
+    /// The explanation in the help: one line, without a full stop.
+    pub(crate) help: &'static str,
+    pub(crate) example: &'static str,
+    /// What completion offers for each word after the keyword: alternatives with a `/` between
+    /// them, or `_` for nothing. Words in capitals stand for several (see `complete`).
+    pub(crate) arguments: &'static str,
+    pub(crate) grammar: Grammar,
+}
+
+/// How the rest of a statement is parsed, after its keyword.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Grammar {
+    /// A file command, which may follow `&` and `at` and be part of an expectation.
+    File(fn(&mut Cursor<'_>) -> Result<FileCommand>),
+    /// An order to the supervisor, which may follow `try`.
+    Order(fn(&mut Cursor<'_>) -> Result<Statement>),
+    /// Any other statement.
+    Statement(fn(&mut Cursor<'_>) -> Result<Statement>),
+    /// A prefix of a file command.
+    Prefix,
+}
+
+impl Keyword {
+    pub(crate) fn name(&self) -> &'static str {
+        self.names[0]
+    }
+}
+
+/// Returns the keywords that a line may start with.
+pub(crate) fn all() -> impl Iterator<Item = &'static Keyword> + Clone {
+    SECTIONS.iter().flat_map(|(_, words)| *words)
+}
+
+/// Finds a keyword by one of its names, in any case.
+pub(crate) fn find(
+    words: impl IntoIterator<Item = &'static Keyword>,
+    name: &str,
+) -> Option<&'static Keyword> {
+    words.into_iter().find(|word| word.names.iter().any(|known| known.eq_ignore_ascii_case(name)))
+}
+
+/// Returns the word with which an order is displayed, such as `add` for `create`.
+pub fn displayed_keyword(name: &str) -> Option<String> {
+    let word = find(all(), name).filter(|it| matches!(it.grammar, Grammar::Order(_)))?;
+    let statement =
+        super::parse::parse(word.example, &super::statement::Variables::new()).ok()??;
+    statement.to_string().split(' ').next().map(str::to_owned)
+}
+
+pub(crate) fn names(
+    words: impl IntoIterator<Item = &'static Keyword>,
+) -> impl Iterator<Item = &'static str> {
+    words.into_iter().flat_map(|word| word.names).copied()
+}
+
+/// Returns the known word that was probably meant, allowing for one typo in a short word and two in
+/// a longer one. Long words are skipped and only the first 256 are compared, because a scenario may
+/// have very many variables, and as many mistakes.
+pub fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    const LONGEST: usize = 32;
+    const MOST: usize = 256;
+    if word.len() > LONGEST {
+        return None;
+    }
+    let word = word.to_lowercase();
+    let allowed = match word.chars().count() {
+        0..=1 => 0,
+        2..=4 => 1,
+        _ => 2,
+    };
+    known
+        .take(MOST)
+        .filter(|known| known.len() <= LONGEST)
+        .map(|known| (strsim::damerau_levenshtein(&word, &known.to_lowercase()), known))
+        .filter(|&(distance, _)| distance <= allowed)
+        .min_by_key(|&(distance, _)| distance)
+        .map(|(_, known)| known)
+}
+
+/// The keywords that a line may start with, in the sections of the help.
+pub(crate) const SECTIONS: &[(&str, &[Keyword])] = &[
+    ("Servers", SERVERS),
+    ("Members, leaders, snapshots", MEMBERS),
+    ("Disks; all but `disk` and `disk-mend` need `disks simulated`", DISKS),
+    ("Links between servers", LINKS),
+    ("Single messages, timers, variants of Raft", BY_HAND),
+    ("Files and locks, or a custom state machine", files::KEYWORDS),
+    ("Inspection", INSPECTION),
+    ("Virtual time (jangada --virtual, jangada replay)", TIME),
+    ("Scenarios", SCENARIOS),
+];
+
+const INSPECTION: &[Keyword] = &[
+    Keyword {
+        names: &["status"],
+        usage: "status",
+        help: "Shows a table of the servers: role, term, log, speed, links",
+        example: "status",
+        arguments: "",
+        grammar: Grammar::Statement(|_| Ok(Statement::Status)),
+    },
+    Keyword {
+        names: &["log", "logs", "print_log"],
+        usage: "log [SERVERS]",
+        help: "Shows the end of a server's log, or the logs of several side by side",
+        example: "log 2",
+        arguments: "SERVERS",
+        grammar: Grammar::Statement(parse::log),
+    },
+    Keyword {
+        names: &["events"],
+        usage: "events [NUMBER]",
+        help: "Shows the latest events, newest last",
+        example: "events 20",
+        arguments: "",
+        grammar: Grammar::Statement(parse::events),
+    },
+    Keyword {
+        names: &["watch"],
+        usage: "watch [files [from INDEX] [for DURATION]]",
+        help: "Turns live events on or off; with `files`, shows each change of a file until Ctrl-C",
+        example: "watch files from 10 for 5s",
+        arguments: "files/from/for from/for _ for",
+        grammar: Grammar::Statement(files::watch),
+    },
+    Keyword {
+        names: &["help"],
+        usage: "help [COMMAND|WORD|all|words|bugs]",
+        help: "Lists the commands, or explains one with an example, or a word such as `term`",
+        example: "help crash",
+        arguments: "COMMAND/WORD/all/words/bugs",
+        grammar: Grammar::Statement(parse::help),
+    },
+    Keyword {
+        names: &["why"],
+        usage: "why [no-leader|S lost leadership|S refused its vote|N is not committed|N was overwritten] [at TIME]",
+        help: "Explains which commands caused this; `why` alone explains a violation or a failed \
+               call",
+        example: "why 2 lost leadership",
+        arguments: "",
+        grammar: Grammar::Statement(why::why),
+    },
+    Keyword {
+        names: &["save"],
+        usage: "save PATH",
+        help: "Saves the session so far as a scenario",
+        example: "save mine.jangada",
+        arguments: "PATH",
+        grammar: Grammar::Statement(|c| files::path(c).map(Statement::Save)),
+    },
+    Keyword {
+        names: &["history"],
+        usage: "history PATH",
+        help: "Writes all file commands and their responses, for `jangada check-history`",
+        example: "history calls.jsonl",
+        arguments: "PATH",
+        grammar: Grammar::Statement(|c| files::path(c).map(Statement::History)),
+    },
+    Keyword {
+        names: &["quit", "exit"],
+        usage: "quit",
+        help: "Ends the session",
+        example: "quit",
+        arguments: "",
+        grammar: Grammar::Statement(|_| Ok(Statement::Quit)),
+    },
+];
+
+const TIME: &[Keyword] = &[
+    Keyword {
+        names: &["play"],
+        usage: "play [DURATION]",
+        help: "Lets time pass; without DURATION until Ctrl-C or the end of the recorded run",
+        example: "play 2s",
+        arguments: "",
+        grammar: Grammar::Statement(time_travel::play),
+    },
+    Keyword {
+        names: &["pace"],
+        usage: "pace FACTOR|max",
+        help: "Sets the speed of `play`: 1 is real time, `max` is as fast as possible",
+        example: "pace 10",
+        arguments: "max",
+        grammar: Grammar::Statement(time_travel::pace),
+    },
+    Keyword {
+        names: &["step"],
+        usage: "step [NUMBER|event]",
+        help: "Advances by one message between servers, by NUMBER messages, or to the next moment \
+               with events",
+        example: "step 5",
+        arguments: "event",
+        grammar: Grammar::Statement(time_travel::step),
+    },
+    Keyword {
+        names: &["rewind"],
+        usage: "rewind DURATION",
+        help: "Goes back in time; the recorded future is kept until `fork` or a change of the \
+               cluster",
+        example: "rewind 3s",
+        arguments: "",
+        grammar: Grammar::Statement(time_travel::rewind),
+    },
+    Keyword {
+        names: &["goto"],
+        usage: "goto TIME",
+        help: "Goes back or forward to this time, counted from the beginning of the run",
+        example: "goto 1.5s",
+        arguments: "",
+        grammar: Grammar::Statement(time_travel::goto),
+    },
+    Keyword {
+        names: &["fork"],
+        usage: "fork",
+        help: "Discards the recorded future, as any change of the cluster does",
+        example: "fork",
+        arguments: "",
+        grammar: Grammar::Statement(|_| Ok(Statement::TimeTravel(TimeTravel::Fork))),
+    },
+    Keyword {
+        names: &["timeline"],
+        usage: "timeline",
+        help: "Shows the recorded commands with their times, and the current time",
+        example: "timeline",
+        arguments: "",
+        grammar: Grammar::Statement(|_| Ok(Statement::TimeTravel(TimeTravel::Timeline))),
+    },
+];
+
+const SCENARIOS: &[Keyword] = &[
+    Keyword {
+        names: &["wait", "sleep"],
+        usage: "wait DURATION|leader [within DURATION]|members NUMBERS [within DURATION]|jobs",
+        help: "Waits for a time (a plain number is in seconds), a leader, these voters, or \
+               commands after `&`",
+        example: "wait leader within 5s",
+        arguments: "leader/members/jobs within/NUMBERS within",
+        grammar: Grammar::Statement(parse::wait),
+    },
+    Keyword {
+        names: &["let"],
+        usage: "let NAME = load PATH [as NAME]|leader|follower",
+        help: "Defines `$NAME` as a file or a server, for later lines",
+        example: "let old = leader",
+        arguments: "_ = load/leader/follower",
+        grammar: Grammar::Statement(parse::binding),
+    },
+    Keyword {
+        names: &["try"],
+        usage: "try ORDER | try propose|query ... | try for TIME LINE",
+        help: "Continues even if the command is refused, fails, or takes longer than TIME",
+        example: "try crash leader",
+        arguments: "ORDER/propose/query",
+        grammar: Grammar::Statement(parse::attempt),
+    },
+    Keyword {
+        names: &["as-typed"],
+        usage: "as-typed",
+        help: "Runs the remaining lines as if typed at the virtual-time prompt; `save` writes \
+               this line",
+        example: "as-typed",
+        arguments: "",
+        grammar: Grammar::Statement(|_| Ok(Statement::AsTyped)),
+    },
+    Keyword {
+        names: &["expect"],
+        usage: "expect ...",
+        help: "Fails unless a condition holds; `help expect` lists the conditions",
+        example: "expect leader within 2s",
+        arguments: "EXPECTATION",
+        grammar: Grammar::Statement(parse::expect),
+    },
+    Keyword {
+        names: &["servers"],
+        usage: "servers NUMBER",
+        help: "Sets the number of servers; only at the top of a scenario",
+        example: "servers 5",
+        arguments: "",
+        grammar: Grammar::Statement(parse::servers_setting),
+    },
+    Keyword {
+        names: &["seed"],
+        usage: "seed NUMBER",
+        help: "Sets the seed of all random choices; only at the top of a scenario",
+        example: "seed 7",
+        arguments: "",
+        grammar: Grammar::Statement(parse::seed_setting),
+    },
+    Keyword {
+        names: &["disks"],
+        usage: "disks memory|simulated",
+        help: "Sets the kind of disks: memory, or simulated, which can fail; only at the top of a \
+               scenario",
+        example: "disks simulated",
+        arguments: "memory/simulated",
+        grammar: Grammar::Statement(parse::disks_setting),
+    },
+    Keyword {
+        names: &["snapshots"],
+        usage: "snapshots every NUMBER [keep NUMBER]",
+        help: "Sets the snapshot interval and how many log entries to keep; only at the top of a \
+               scenario",
+        example: "snapshots every 100 keep 20",
+        arguments: "every _ keep",
+        grammar: Grammar::Statement(parse::snapshots_setting),
+    },
+    Keyword {
+        names: &["failover"],
+        usage: "failover fast",
+        help: "Lets servers detect at once that a process has ended; only at the top of a scenario",
+        example: "failover fast",
+        arguments: "fast",
+        grammar: Grammar::Statement(parse::failover_setting),
+    },
+];

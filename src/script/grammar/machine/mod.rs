@@ -1,0 +1,267 @@
+//! A scenario may run on a custom state machine instead of the file store. This module parses the
+//! statements for such a state machine, and checks that a statement fits the state machine that it
+//! is to run on.
+
+#[cfg(test)]
+mod tests;
+
+use jangada_engine::internal::{Intervention, check_kind_of_servers, has_student_servers};
+use jangada_engine::{OrderError, Servers};
+
+use super::statement::{Binding, ClusterState, Expectation, Program, Statement};
+use super::{parse, value};
+use crate::ParseError;
+use crate::grammar::cursor::{Cursor, Result};
+use crate::grammar::error::quoted;
+use crate::grammar::files;
+use crate::grammar::files::FileCommand;
+use crate::grammar::json::Json;
+use crate::grammar::keywords::{Grammar, Keyword};
+
+/// The name of the file store.
+const FILES: &str = "files";
+
+const OWN_CONSOLE: &str =
+    "a program whose `main` calls `jangada::console::prompt::<YourMachine>()`";
+
+/// What the language needs to know of a user's own state machine.
+pub trait Schema {
+    /// Returns the name by which a scenario asks for the machine.
+    fn name(&self) -> &str;
+
+    /// Checks that this JSON is a value of one of its types.
+    ///
+    /// # Errors
+    /// The text of the error of `serde_json`.
+    fn check(&self, part: Part, json: &str) -> std::result::Result<(), String>;
+}
+
+/// One of the types of a state machine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Part {
+    /// What `propose` takes.
+    Command,
+    /// What `propose` returns.
+    Reply,
+    /// What `query` takes.
+    Query,
+    /// What `query` returns.
+    Answer,
+}
+
+pub(crate) const PROPOSE: Keyword = Keyword {
+    names: &["propose"],
+    usage: "propose JSON",
+    help: "Applies a command to a custom state machine, once, and shows the reply",
+    example: "propose {\"Deposit\": [\"ada\", 5]}",
+    arguments: "",
+    grammar: Grammar::File(|c| c.json().map(FileCommand::Propose)),
+};
+
+pub(crate) const QUERY: Keyword = Keyword {
+    names: &["query"],
+    usage: "query [JSON] [lease|stale]",
+    help: "Queries a custom state machine, and shows the response",
+    example: "query \"ada\" stale",
+    arguments: "_ lease/stale",
+    grammar: Grammar::File(query),
+};
+
+pub(crate) const MACHINE: Keyword = Keyword {
+    names: &["machine"],
+    usage: "machine NAME",
+    help: "Says which state machine a scenario is for; only at the top of a scenario",
+    example: "machine bank",
+    arguments: "",
+    grammar: Grammar::Statement(|c| {
+        let name = c.next_word("the name of a state machine")?;
+        files::not_empty(name, "a name").map(Statement::Machine)
+    }),
+};
+
+pub(crate) const INSTALL: Keyword = Keyword {
+    names: &["install"],
+    usage: "install old|new [SERVERS]",
+    help: "Restarts servers with the old or the new version of a custom state machine",
+    example: "install new 2",
+    arguments: "old/new SERVERS",
+    grammar: Grammar::Statement(|c| {
+        let program = c.eat_one_of(&[("old", Program::Old), ("new", Program::New)]);
+        let program = program.ok_or_else(|| c.expected("old or new"))?;
+        let servers = if c.at_end() { Servers::All } else { value::servers(c)? };
+        Ok(Statement::Install { program, servers })
+    }),
+};
+
+pub(crate) const RAISE: Keyword = Keyword {
+    names: &["raise"],
+    usage: "raise",
+    help: "Activates the new version of a custom state machine, once all servers run it",
+    example: "raise",
+    arguments: "",
+    grammar: Grammar::Statement(|_| Ok(Statement::Raise)),
+};
+
+/// How JSON may be typed, for the help.
+pub(crate) const JSON_HELP: &str =
+    "  JSON is as serde writes the type, or as in Rust: `Reset`, `Deposit(ada, 5)`,
+  `Open { name: ada }`, `Ok(5)`. `$` is literal. After `try`, any outcome will do.\n";
+
+/// Parses the arguments of `query`. The query `()` may be left out.
+fn query(c: &mut Cursor<'_>) -> Result<FileCommand> {
+    let mut ahead = c.clone();
+    ahead.eat_one_of(&value::CONSISTENCIES);
+    let query = if ahead.at_end() { Json::null() } else { c.json()? };
+    Ok(FileCommand::Query(query, files::consistency(c)))
+}
+
+/// Parses what follows `expect reply`.
+pub(super) fn reply(c: &mut Cursor<'_>) -> Result<Statement> {
+    let reply = c.json()?;
+    c.expect_keyword("to")?;
+    let start = c.position();
+    let call = parse::file_call(c)?;
+    if !call.command.is_for_machine() {
+        let message = "only `propose` and `query` have a reply; a file has `expect content`";
+        return Err(ParseError::new(c.span_since(start), message));
+    }
+    Ok(Statement::Expect(Expectation::Reply { reply, call }))
+}
+
+/// What a statement needs of the state machine.
+enum Need<'a> {
+    Nothing,
+    Named(&'a str),
+    Files,
+    OwnMachine,
+    /// The machine must accept this call, and have this value among its possible replies.
+    Call(&'a FileCommand, Option<&'a Json>),
+}
+
+/// The line `machine exercise` marks a scenario for the servers of a student.
+pub const EXERCISE: &str = "exercise";
+
+impl Statement {
+    /// Checks this statement, if it or the servers are those of an exercise.
+    fn check_for_exercise(&self) -> Option<std::result::Result<(), String>> {
+        let is_mark = matches!(self, Self::Machine(name) if name == EXERCISE);
+        if !has_student_servers() {
+            let advice = "this is a run of a student's program: open it with \
+                          `jangada exercise show DIR FILE`";
+            return is_mark.then(|| Err(advice.to_owned()));
+        }
+        let fits = match self {
+            Self::Order(order) => check_kind_of_servers(order).is_ok(),
+            Self::Intervene(Intervention::Bug(_) | Intervention::EntriesPerMessage(_))
+            | Self::Expect(Expectation::Linearizable) => false,
+            _ => is_mark || matches!(self.need(), Need::Nothing),
+        };
+        Some(if fits { Ok(()) } else { Err(OrderError::NotInExercise.to_string()) })
+    }
+
+    /// Checks that this statement, which was parsed from `line`, can run on a user's own state
+    /// machine or, without one, on the file store.
+    ///
+    /// # Errors
+    /// If it is for another machine, or its JSON is not what the machine takes.
+    pub fn check_for(&self, machine: Option<&dyn Schema>, line: &str) -> Result<()> {
+        let whole = 0..line.trim_end().len();
+        let refuse = |message: String| Err(ParseError::new(whole.clone(), message));
+        if machine.is_none()
+            && let Some(checked) = self.check_for_exercise()
+        {
+            return checked.or_else(refuse);
+        }
+        let check = |machine: &dyn Schema, part, json: &Json| {
+            machine.check(part, json.as_str()).map_err(|error| {
+                let (why, place) = json.locate(&error);
+                let part = match part {
+                    Part::Command => "a command",
+                    Part::Reply => "a reply",
+                    Part::Query => "a query",
+                    Part::Answer => "an answer",
+                };
+                let message = format!("this is not {part} of {}: {why}", quoted(machine.name()));
+                ParseError::new(place.unwrap_or(whole.clone()), message)
+            })
+        };
+        match (self.need(), machine) {
+            (Need::Named(name), _) if name == machine.map_or(FILES, Schema::name) => Ok(()),
+            (Need::Named(name), _) => {
+                let own = machine.map_or("the file store".to_owned(), |it| quoted(it.name()));
+                let program = if name == FILES { "`jangada`" } else { OWN_CONSOLE };
+                refuse(format!(
+                    "this is for the state machine {}, but this program has {own}; run it with \
+                     {program}",
+                    quoted(name)
+                ))
+            }
+            (Need::Call(FileCommand::Propose(command), reply), Some(machine)) => {
+                check(machine, Part::Command, command)?;
+                reply.map_or(Ok(()), |reply| check(machine, Part::Reply, reply))
+            }
+            (Need::Call(FileCommand::Query(query, _), answer), Some(machine)) => {
+                check(machine, Part::Query, query)?;
+                answer.map_or(Ok(()), |answer| check(machine, Part::Answer, answer))
+            }
+            (Need::Call(command, _), None) if command.is_for_machine() => refuse(format!(
+                "`propose` and `query` are for a custom state machine, in {OWN_CONSOLE}; this \
+                 cluster has the file store, with commands such as `write` and `cat`"
+            )),
+            (Need::OwnMachine, None) => refuse(format!(
+                "this line is for a custom state machine, in {OWN_CONSOLE}; this cluster has the \
+                 file store"
+            )),
+            (Need::Files | Need::Call(..), Some(machine)) => refuse(format!(
+                "this line is for the file store, but this cluster has the state machine {}; use \
+                 `propose` and `query`",
+                quoted(machine.name())
+            )),
+            (Need::Nothing | Need::OwnMachine, _) | (Need::Files | Need::Call(..), None) => Ok(()),
+        }
+    }
+
+    fn need(&self) -> Need<'_> {
+        match self {
+            Self::Machine(name) => Need::Named(name),
+            Self::Install { .. } | Self::Raise => Need::OwnMachine,
+            Self::File { call, .. }
+            | Self::TryCall { call, .. }
+            | Self::ExpectUnknownInBackground(call) => Need::Call(&call.command, None),
+            Self::TryFor { line, .. } => line.need(),
+            Self::Expect(expectation) => expectation.need(),
+            Self::Clients(_)
+            | Self::Stall(_)
+            | Self::Wake(_)
+            | Self::Level(_)
+            | Self::WatchFiles(_)
+            | Self::History(_)
+            | Self::Let { binding: Binding::Load(_), .. } => Need::Files,
+            _ => Need::Nothing,
+        }
+    }
+}
+
+impl Expectation {
+    fn need(&self) -> Need<'_> {
+        match self {
+            Self::Not(expectation) => expectation.need(),
+            Self::Refused { call, .. } | Self::Unknown(call) => Need::Call(&call.command, None),
+            Self::Reply { reply, call } => Need::Call(&call.command, Some(reply)),
+            Self::Woken => Need::OwnMachine,
+            Self::Content { .. } | Self::NoFile(_) => Need::Files,
+            Self::State { state, .. } | Self::Lasting { state, .. } => state.need(),
+            Self::RefusedOrder { .. } | Self::Linearizable | Self::Progress { .. } => Need::Nothing,
+        }
+    }
+}
+
+impl ClusterState {
+    fn need(&self) -> Need<'_> {
+        match self {
+            Self::Not(state) => state.need(),
+            Self::Holder { .. } | Self::Lost(_) => Need::Files,
+            _ => Need::Nothing,
+        }
+    }
+}

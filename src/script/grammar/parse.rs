@@ -1,0 +1,340 @@
+//! Parsing a line begins here. This module reads the prefixes and the keyword, and calls the parser
+//! that the table of keywords names. It also parses the settings, and general statements such as
+//! `let`, `wait` and `try`.
+
+use std::time::Duration;
+
+use jangada_engine::Servers;
+
+use super::statement::{
+    Binding, Clients, Expectation, FileCall, OneServer, Setting, Statement, Variables, Wait,
+    Workload,
+};
+use super::value;
+use crate::grammar::cursor::{Cursor, Result, Token};
+use crate::grammar::error::quoted;
+use crate::grammar::expect::EXPECTATIONS;
+use crate::grammar::keywords::{Grammar, Keyword};
+use crate::grammar::{files, keywords};
+use crate::{ParseError, Snapshots};
+
+/// Parses one line; `None` if it is blank or only a comment.
+pub fn parse(line: &str, variables: &Variables) -> Result<Option<Statement>> {
+    Cursor::new(line, variables)?.read(self::line).map(|(statement, _)| statement)
+}
+
+pub(super) fn line(c: &mut Cursor<'_>) -> Result<Option<Statement>> {
+    if c.at_end() { Ok(None) } else { statement(c).map(Some) }
+}
+
+/// The prefixes of a file command: `&` and `at SERVER`.
+#[derive(Default)]
+struct Prefix {
+    background: bool,
+    at: Option<OneServer>,
+    /// The last prefix, for error messages.
+    last: Option<Token>,
+}
+
+impl Prefix {
+    fn parse(c: &mut Cursor<'_>) -> Result<Self> {
+        let mut prefix = Self::default();
+        loop {
+            let start = c.position();
+            let token = |text: &str| Token { text: text.into(), span: start..start + text.len() };
+            let (token, twice) = if c.eat_symbol("&") {
+                (token("&"), std::mem::replace(&mut prefix.background, true))
+            } else if c.eat_keyword("at") {
+                (token("at"), prefix.at.replace(asked_server(c)?).is_some())
+            } else {
+                return Ok(prefix);
+            };
+            if twice {
+                return Err(token.error(format!("`{}` is given twice", token.text)));
+            }
+            prefix.last = Some(token);
+        }
+    }
+
+    /// Fails if there is a prefix, because `word` is not a file command.
+    fn reject_prefix(&self, word: &str) -> Result<()> {
+        match &self.last {
+            None => Ok(()),
+            Some(token) => Err(token.error(format!(
+                "`{}` can only precede a file command, and {} is not one",
+                token.text,
+                quoted(word)
+            ))),
+        }
+    }
+}
+
+fn asked_server(c: &mut Cursor<'_>) -> Result<OneServer> {
+    value::one_server(c).map_err(|error| match keywords::find(keywords::all(), "at") {
+        Some(at) => error.with_usage(at),
+        None => error,
+    })
+}
+
+fn statement(c: &mut Cursor<'_>) -> Result<Statement> {
+    let prefix = Prefix::parse(c)?;
+    let token = c.next_word("a word such as `status`; `help` lists them")?;
+    let word = keyword(&token, keywords::all(), "help")?;
+    let may_run_in_background = prefix.background && matches!(word.name(), "expect" | "try");
+    let parsed = match word.grammar {
+        Grammar::File(parse) => parse(c).map(|command| Statement::File {
+            call: FileCall { at: prefix.at, command },
+            background: prefix.background,
+        }),
+        Grammar::Statement(parse) if may_run_in_background => match parse(c) {
+            Ok(Statement::Expect(Expectation::Unknown(call))) if prefix.at.is_none() => {
+                Ok(Statement::ExpectUnknownInBackground(call))
+            }
+            Ok(Statement::TryCall { call, .. }) if prefix.at.is_none() => {
+                Ok(Statement::TryCall { call, background: true })
+            }
+            other => other.and_then(|other| prefix.reject_prefix(word.name()).map(|()| other)),
+        },
+        Grammar::Order(parse) | Grammar::Statement(parse) => {
+            prefix.reject_prefix(word.name()).and_then(|()| parse(c))
+        }
+        Grammar::Prefix => Err(c.expected("a file command")),
+    };
+    finish(c, word, parsed)
+}
+
+/// Expects the end of the line, and adds the usage of the keyword to an error.
+fn finish<T>(c: &mut Cursor<'_>, word: &Keyword, parsed: Result<T>) -> Result<T> {
+    parsed.and_then(|value| c.expect_end().map(|()| value)).map_err(|error| error.with_usage(word))
+}
+
+/// Finds a keyword, or suggests the nearest one. `help` is the command that lists the valid ones.
+fn keyword(
+    token: &Token,
+    words: impl IntoIterator<Item = &'static Keyword> + Clone,
+    help: &str,
+) -> Result<&'static Keyword> {
+    keywords::find(words.clone(), &token.text).ok_or_else(|| {
+        let advice = match keywords::suggestion(&token.text, keywords::names(words)) {
+            Some(near) => format!("did you mean `{near}`?"),
+            None => format!("`{help}` lists the valid ones"),
+        };
+        token.error(format!("unknown word {}; {advice}", quoted(&token.text)))
+    })
+}
+
+/// Parses a file command inside another statement, with or without `at` before it.
+pub(super) fn file_call(c: &mut Cursor<'_>) -> Result<FileCall> {
+    let at = c.optional("at", asked_server)?;
+    let token = c.next_word("a file command, such as `append notes.txt hello`")?;
+    let word = keyword(&token, keywords::all(), "help")?;
+    let Grammar::File(parse) = word.grammar else {
+        return Err(token.error(format!("{} is not a file command", quoted(&token.text))));
+    };
+    let command = parse(c);
+    finish(c, word, command).map(|command| FileCall { at, command })
+}
+
+/// Parses an order inside another statement, if one comes next.
+pub(super) fn order(c: &mut Cursor<'_>) -> Result<Option<Statement>> {
+    let mut ahead = c.clone();
+    let Ok(token) = ahead.next_word("an order") else { return Ok(None) };
+    let Some(word @ Keyword { grammar: Grammar::Order(parse), .. }) =
+        keywords::find(keywords::all(), &token.text)
+    else {
+        return Ok(None);
+    };
+    *c = ahead;
+    let parsed = parse(c);
+    match finish(c, word, parsed)? {
+        Statement::Members => {
+            Err(token
+                .error("`members` without numbers only shows the members, which is never refused"))
+        }
+        order => Ok(Some(order)),
+    }
+}
+
+pub(super) fn expect(c: &mut Cursor<'_>) -> Result<Statement> {
+    let mut token = c.next_word("what to expect; `help expect` lists it")?;
+    if token.text.eq_ignore_ascii_case("no") {
+        let second = c.next_word("`leader`, `file`, `learners` or `holder` after `no`")?;
+        token.text = format!("{} {}", token.text, second.text);
+        token.span.end = second.span.end;
+    }
+    let word = keyword(&token, EXPECTATIONS, "help expect")?;
+    let Grammar::Statement(parse) = word.grammar else {
+        return Err(c.expected("an expectation"));
+    };
+    let parsed = parse(c);
+    finish(c, word, parsed)
+}
+
+pub(super) fn binding(c: &mut Cursor<'_>) -> Result<Statement> {
+    let name = c.variable_name()?;
+    if !c.eat_symbol("=") {
+        return Err(c.expected("`=`"));
+    }
+    let binding = if c.eat_keyword("load") {
+        Binding::Load(files::load_arguments(c)?)
+    } else if c.eat_keyword("leader") {
+        Binding::Leader
+    } else if c.eat_keyword("follower") {
+        Binding::Follower
+    } else {
+        return Err(c.expected("`load PATH`, `leader` or `follower`"));
+    };
+    Ok(Statement::Let { name, binding })
+}
+
+pub(super) fn wait(c: &mut Cursor<'_>) -> Result<Statement> {
+    let within = |c: &mut Cursor<'_>| c.optional("within", |c| value::duration(c, None));
+    let wait = if c.eat_keyword("leader") {
+        Wait::Leader(within(c)?)
+    } else if c.eat_keyword("members") {
+        Wait::Members { voters: value::server_list(c)?, within: within(c)? }
+    } else if c.eat_keyword("jobs") {
+        Wait::Jobs
+    } else {
+        Wait::Time(value::duration(c, Some("s"))?)
+    };
+    Ok(Statement::Wait(wait))
+}
+
+/// Parses the order, the `propose` or the `query` after `try`; for file commands there is `expect
+/// refused`. The keyword is looked up here, not by a recursive call, so that a line of many `try`s
+/// cannot exhaust the stack.
+pub(super) fn attempt(c: &mut Cursor<'_>) -> Result<Statement> {
+    if c.eat_keyword("for") {
+        return attempt_for(c);
+    }
+    let mut ahead = c.clone();
+    ahead.optional("at", asked_server)?;
+    if ahead.eat_keyword("propose") || ahead.eat_keyword("query") {
+        return file_call(c).map(|call| Statement::TryCall { call, background: false });
+    }
+    let start = c.position();
+    let token = c.next_word("a command, such as `crash leader`")?;
+    let word = keyword(&token, keywords::all(), "help")?;
+    if let Grammar::Order(parse) = word.grammar {
+        let parsed = parse(c);
+        match finish(c, word, parsed)? {
+            Statement::Order(order) => return Ok(Statement::Try(order)),
+            Statement::Intervene(order) => return Ok(Statement::TryIntervene(order)),
+            Statement::Create { .. } | Statement::Remove(_) => {
+                let message = "after `try`, this command needs the number of one server";
+                return Err(ParseError::new(c.span_since(start), message));
+            }
+            _ => {}
+        }
+    }
+    let message = "`try` can only precede a command on the cluster, such as `crash leader`";
+    Err(ParseError::new(c.span_since(start), message))
+}
+
+/// Parses what follows `try for`.
+fn attempt_for(c: &mut Cursor<'_>) -> Result<Statement> {
+    let time = value::duration(c, None)?;
+    let start = c.position();
+    // Checked first, so that a line of many `try`s cannot exhaust the stack.
+    let mut ahead = c.clone();
+    Prefix::parse(&mut ahead)?;
+    let line = if ahead.eat_keyword("try") {
+        *c = ahead;
+        None
+    } else {
+        Some(statement(c)?)
+    };
+    match line {
+        None
+        | Some(
+            Statement::Let { .. }
+            | Statement::AsTyped
+            | Statement::Quit
+            | Statement::Why(_)
+            | Statement::WhyFailed
+            | Statement::Machine(_)
+            | Statement::TimeTravel(_)
+            | Statement::Setting(_),
+        ) => {
+            let message = "`try for` can only precede a command, a `wait` or an `expect`";
+            Err(ParseError::new(c.span_since(start), message))
+        }
+        Some(line) => Ok(Statement::TryFor { time, line: Box::new(line) }),
+    }
+}
+
+/// The average think time of a client, by default.
+const DEFAULT_THINK_TIME: Duration = Duration::from_millis(50);
+
+pub(super) fn clients(c: &mut Cursor<'_>) -> Result<Statement> {
+    let count = value::number(c, "a number of clients", 1, value::MAX_CLIENTS)?;
+    if !c.eat_keyword("for") {
+        return Err(c.expected("`for` and a duration"));
+    }
+    let time = value::duration(c, Some("s"))?;
+    let every = c.optional("every", |c| value::duration(c, Some("ms")))?;
+    let at = c.optional("at", value::one_server)?;
+    let reading = c.optional("reading", |c| {
+        let reading = c.eat_one_of(&value::CONSISTENCIES);
+        reading.ok_or_else(|| c.expected("linearizable, lease or stale"))
+    })?;
+    let workload = match c.optional("locking", crate::grammar::locks::time_to_live)? {
+        Some(ttl) => Workload::Locks(ttl),
+        None if c.eat_keyword("using") => c.expect_keyword("all").map(|()| Workload::All)?,
+        None => Workload::Files,
+    };
+    let (every, reading) = (every.unwrap_or(DEFAULT_THINK_TIME), reading.unwrap_or_default());
+    Ok(Statement::Clients(Clients { count, time, every, at, reading, workload }))
+}
+
+pub(super) fn log(c: &mut Cursor<'_>) -> Result<Statement> {
+    let servers = if c.at_end() { Servers::All } else { value::servers(c)? };
+    Ok(Statement::Log(servers))
+}
+
+pub(super) fn events(c: &mut Cursor<'_>) -> Result<Statement> {
+    if c.at_end() {
+        return Ok(Statement::Events(None));
+    }
+    let most = u64::from(u32::MAX);
+    let count = value::number(c, "a number of events", 1, most)?;
+    Ok(Statement::Events(usize::try_from(count).ok()))
+}
+
+pub(super) fn help(c: &mut Cursor<'_>) -> Result<Statement> {
+    let mut topic: Vec<String> = Vec::new();
+    while !c.at_end() {
+        topic.push(c.next_word("a word")?.text);
+    }
+    Ok(Statement::Help(if topic.is_empty() { None } else { Some(topic.join(" ")) }))
+}
+
+pub(super) fn servers_setting(c: &mut Cursor<'_>) -> Result<Statement> {
+    let count = value::number(c, "a number of servers", 1, value::MAX_SERVERS)?;
+    Ok(Statement::Setting(Setting::Servers(count)))
+}
+
+pub(super) fn disks_setting(c: &mut Cursor<'_>) -> Result<Statement> {
+    let kind = c.eat_one_of(&value::DISK_KINDS);
+    let kind = kind.ok_or_else(|| c.expected("memory or simulated"))?;
+    Ok(Statement::Setting(Setting::Disks(kind)))
+}
+
+pub(super) fn snapshots_setting(c: &mut Cursor<'_>) -> Result<Statement> {
+    c.expect_keyword("every")?;
+    let every = value::number(c, "entries", 1, u64::MAX)?;
+    let keep = c.optional("keep", |c| value::number(c, "entries", 0, u64::MAX))?;
+    let keep = keep.unwrap_or_else(|| Snapshots::default().keep.min(every));
+    Ok(Statement::Setting(Setting::Snapshots(Snapshots { every, keep })))
+}
+
+pub(super) fn failover_setting(c: &mut Cursor<'_>) -> Result<Statement> {
+    c.expect_keyword("fast")?;
+    Ok(Statement::Setting(Setting::FastFailover))
+}
+
+pub(super) fn seed_setting(c: &mut Cursor<'_>) -> Result<Statement> {
+    let seed = value::number(c, "a seed", 0, u64::MAX)?;
+    Ok(Statement::Setting(Setting::Seed(seed)))
+}

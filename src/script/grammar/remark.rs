@@ -1,0 +1,272 @@
+//! A line can be valid and still not mean what its writer thought, as with a number without a unit
+//! or with typographic quotes. Remarks tell the writer how such a line was read.
+
+use std::time::Duration;
+
+use jangada_text::{is_blank, words};
+
+use super::statement::{Statement, Value, Variables, Wait};
+use super::value::Time;
+use crate::ParseError;
+use crate::grammar::cursor::{Cursor, Result, Token, name_length};
+use crate::grammar::error::quoted;
+use crate::grammar::parse;
+use crate::grammar::parse::parse;
+
+/// What word processors and chat programs make of quotes.
+pub(crate) const TYPOGRAPHIC_QUOTES: [char; 9] = ['“', '”', '„', '‘', '’', '‚', '«', '»', '`'];
+
+/// How a part of a line was read.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Remark {
+    /// The sentence to show to the writer of the line.
+    pub text: String,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kind {
+    /// The line was read as most people mean it.
+    Usual,
+    Doubtful,
+    /// A time that no timer can keep.
+    Rounded,
+}
+
+impl Remark {
+    pub(crate) fn usual(typed: &str, meant: impl std::fmt::Display) -> Self {
+        Self { text: format!("{} is read as {meant}", quoted(typed)), kind: Kind::Usual }
+    }
+
+    pub(crate) fn doubtful(typed: &str, meant: impl std::fmt::Display) -> Self {
+        Self { kind: Kind::Doubtful, ..Self::usual(typed, meant) }
+    }
+
+    /// Whether it is worth showing even where the outcomes of lines are not.
+    pub fn is_warning(&self) -> bool {
+        self.kind != Kind::Usual
+    }
+}
+
+/// Says how a line is read, as far as that may surprise. A line that does not parse has no remarks.
+pub fn remarks(line: &str, variables: &Variables) -> Vec<Remark> {
+    with_remarks(line, variables).map(|(_, remarks)| remarks).unwrap_or_default()
+}
+
+/// Returns the statement on a line and its [`remarks`], if it has a valid one.
+pub fn with_remarks(line: &str, variables: &Variables) -> Option<(Statement, Vec<Remark>)> {
+    let read = Cursor::new(line, variables).and_then(|c| c.read(parse::line));
+    let Ok((Some(statement), mut remarks)) = read else { return None };
+    // A question sets no timer, and the next `wait` makes up for one that took too long.
+    if matches!(statement, Statement::Why(_) | Statement::Wait(Wait::Time(_))) {
+        remarks.retain(|remark| remark.kind != Kind::Rounded);
+    }
+    Some((statement, remarks))
+}
+
+pub(crate) fn on_time(time: Duration) -> Option<Remark> {
+    let whole = Duration::from_millis(time.as_nanos().div_ceil(1_000_000) as u64);
+    let (typed, kind) = (Time(time), Kind::Rounded);
+    (whole != time).then(|| Remark {
+        text: format!("timers count whole milliseconds, so {typed} can become {}", Time(whole)),
+        kind,
+    })
+}
+
+pub(crate) fn on_bare_word(word: &str) -> Option<Remark> {
+    if let Some(blank) = word.chars().find(|&c| is_blank(c)) {
+        let code = u32::from(blank);
+        return Some(Remark::doubtful(
+            word,
+            format!("one word: the space in it is the special character U+{code:04X}"),
+        ));
+    }
+    let why = "a word with its quotes: only \" and ' enclose one";
+    word.starts_with(TYPOGRAPHIC_QUOTES).then(|| Remark::doubtful(word, why))
+}
+
+/// Names what an unquoted text has that would mean something anywhere else in a line.
+pub(crate) fn on_verbatim(text: &str, variables: &Variables) -> Option<Remark> {
+    let is_quote = |c: char| c == '\'' || TYPOGRAPHIC_QUOTES.contains(&c);
+    let is_bound = |rest: &str| {
+        let rest = rest.strip_prefix('{').unwrap_or(rest);
+        variables.contains_key(&rest[..name_length(rest)])
+    };
+    let lower = text.to_lowercase();
+    let found = [
+        (text.starts_with(is_quote) && text.matches(is_quote).count() > 1, "the quotes"),
+        (words(text).any(|word| word.starts_with('#')), "the comment"),
+        (
+            ["if rev", "if-rev", "if lock", "if-lock"].iter().any(|it| lower.contains(it)),
+            "the condition",
+        ),
+        (text.split('$').skip(1).any(is_bound), "the `$`"),
+        (["\\n", "\\r", "\\t", "\\x"].iter().any(|it| text.contains(it)), "the backslash"),
+        (words(text).last() == Some("&"), "the `&`"),
+        (text.ends_with(is_blank), "the spaces at its end"),
+    ];
+    let found: Vec<_> = found.iter().filter(|(has, _)| *has).map(|(_, what)| *what).collect();
+    let meant = format!(
+        "text, with {}: without double quotes, the text is the whole rest of the line",
+        found.join(" and ")
+    );
+    (!found.is_empty()).then(|| Remark::doubtful(text, meant))
+}
+
+/// Refuses an unquoted text that ends with a condition: as text, it would make the change
+/// unconditional.
+pub(crate) fn refuse_condition(text: &Token) -> Result<()> {
+    let words: Vec<_> = words(&text.text).collect();
+    let is_condition = |at: usize| match &words[at..] {
+        [first, second, number, rest @ ..] => {
+            first.eq_ignore_ascii_case("if")
+                && second.eq_ignore_ascii_case("revision")
+                && number.bytes().all(|byte| byte.is_ascii_digit())
+                && rest.first().is_none_or(|word| word.starts_with('#'))
+        }
+        _ => false,
+    };
+    match (0..words.len()).any(is_condition) {
+        true => Err(text.error(
+            "`if revision` can be a condition or a part of the text: put the text between double \
+             quotes",
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Adds the likely cause to an error in a line with a character that only looks like one of the
+/// language.
+pub(crate) fn blame_lookalike(line: &str, mut error: ParseError) -> ParseError {
+    let until = line.get(..error.span.end).unwrap_or(line);
+    let here = line.get(error.span.clone()).unwrap_or_default();
+    let quote = words(until).find_map(|word| word.matches(TYPOGRAPHIC_QUOTES).next());
+    if let Some(quote) = quote {
+        error.message.push_str(&format!("; {quote} is not a quote here, only \" and ' are"));
+    } else if let Some(sign) = here.matches(['–', '—', '−', '→', '↔']).next() {
+        error.message.push_str(&format!("; write {sign} with the plain characters -, < and >"));
+    }
+    error
+}
+
+/// Checks a line that is not UTF-8, and whose characters were guessed: the guess must not change
+/// what the line does.
+///
+/// # Errors
+/// If it would, as in a name or a text.
+pub fn check_guess(line: &str) -> Result<()> {
+    let plain = |c: char| match c {
+        _ if c.is_ascii() => c,
+        _ if is_blank(c) => ' ',
+        'µ' => 'u',
+        _ => '?',
+    };
+    // Any values will do, as long as they differ.
+    let names = line.split('$').skip(1).map(|rest| rest.trim_start_matches('{'));
+    let names = names.map(|rest| rest[..name_length(rest)].to_owned());
+    let values = (1..).map(|number| Value::Server(jangada_raft::ServerId(u64::MAX - number)));
+    let variables = names.zip(values).collect();
+    let read = |line: &str| parse(line, &variables).ok();
+    if read(line) == read(&line.chars().map(plain).collect::<String>()) {
+        return Ok(());
+    }
+    let doubt = line.char_indices().find(|(_, c)| !c.is_ascii());
+    let span = doubt.map_or(0..0, |(at, c)| at..at + c.len_utf8());
+    let message = "this line is not UTF-8, so its characters may be misread: save the file as \
+        UTF-8, or write bytes as \\xNN inside double quotes";
+    Err(ParseError::new(span, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Scenario;
+
+    fn variables() -> Variables {
+        Variables::from([("old".to_owned(), Value::Server(jangada_raft::ServerId(3)))])
+    }
+
+    fn canonical(line: &str) -> String {
+        match parse(line, &variables()) {
+            Ok(statement) => statement.unwrap().to_string(),
+            Err(error) => error.message,
+        }
+    }
+
+    #[test]
+    fn lines_are_read_as_people_write_them() {
+        for (line, clean) in [
+            ("wait 500 ms", "wait 500ms"),
+            ("wait 2 Sec # long", "wait 2s"),
+            ("wait .5", "wait 500ms"),
+            ("wait 1m 30s", "wait 90s"),
+            ("speed 200 ms 2", "speed 2 200ms"),
+            ("speed 2 1 s", "speed 2 slow"),
+            ("delay 1 -> 2 5 ms jitter 1 s", "delay 1 -> 2 5ms jitter 1s"),
+            ("loss 10 % 1 -> 2", "loss 10% 1 -> 2"),
+            ("heartbeat 50 ms", "heartbeat 50ms"),
+            ("election-timeout 150 - 300 ms", "election-timeout 150ms..300ms"),
+            ("~crash~1,~2~#~x", "crash 1,2"),
+            ("expect content a x if revision 3", "expect content a \"x if revision 3\""),
+            ("cat a~", "cat a"),
+            ("cat a~b", "cat \"a~b\""),
+            ("append~a~x~y", "append a \"x~y\""),
+            ("append a ~x", "append a \"~x\""),
+            ("append a \"x~y\"~if~revision~1", "append a \"x~y\" if revision 1"),
+        ] {
+            let [line, clean] = [line, clean].map(|text| text.replace('~', "\u{a0}"));
+            assert_eq!(canonical(&line), clean);
+        }
+    }
+
+    #[test]
+    fn lines_with_two_readings_are_refused() {
+        for (line, cause) in [
+            ("wait 1,5s", "the comma in `1,5`"),
+            ("wait 25 h", "at most 24h"),
+            ("append a x if revision 7", "between double quotes"),
+            ("expect refused append a 'x' IF  Revision 7 # stale", "between double quotes"),
+            ("load a as “my notes”", "“ is not a quote here"),
+            ("cut 1 → 2", "write → with"),
+        ] {
+            assert!(canonical(line).contains(cause), "{line}: {}", canonical(line));
+        }
+    }
+
+    #[test]
+    fn remarks_say_how_a_line_was_read() {
+        for (line, text, warning) in [
+            ("wait 2", "`2` is read as 2 s", false),
+            ("loss 0.1", "`0.1` is read as 10%", false),
+            ("loss 1", "`1` is read as 100%", true),
+            ("speed 2 1", "`1` is read as 1 ms", true),
+            ("disk 1 100us", "so 100us can become 1ms", true),
+            ("append a 'x'", "`'x'` is read as text, with the quotes:", true),
+            ("append a “x” # y", "with the quotes and the comment:", true),
+            ("append a x --if-revision 3", "with the condition:", true),
+            ("append a $old\\n ", "the `$` and the backslash and the spaces at its end", true),
+            ("rename a ‘b’", "a word with its quotes", true),
+            ("cat a\u{a0}b", "special character U+00A0", true),
+        ] {
+            let [remark] = &remarks(line, &variables())[..] else { panic!("{line}") };
+            assert!(remark.text.contains(text), "{line}: {remark:?}");
+            assert_eq!(remark.is_warning(), warning, "{line}");
+            // What `save` writes needs no explanation.
+            let clean = remarks(&canonical(line), &variables());
+            assert!(clean.iter().all(|remark| remark.kind == Kind::Rounded), "{line}");
+        }
+        for line in ["wait 2 s", "wait 100us", "loss 0", "speed 1 0", "append a 'tis $5, no#1"] {
+            assert_eq!(remarks(line, &variables()), [], "{line}");
+        }
+    }
+
+    #[test]
+    fn latin_1_is_accepted_unless_it_is_data() {
+        let file = b"# tu\xe9\rlet a = leader\rcrash\xa0$a # \xe9\rwait 5000\xb5s";
+        let scenario = Scenario::parse(file).unwrap();
+        assert_eq!((scenario.steps.len(), &*scenario.steps[0].comment), (3, "# tué\n"));
+        for line in [&b"append a # \xe9"[..], b"append a \"\xa0\"", b"cat \xb5"] {
+            assert!(Scenario::parse(line).unwrap_err().to_string().contains("is not UTF-8"));
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Writes one file from an archive. The file has a temporary name until it is complete. That name
+//! is derived from the file's UUID, so the next run can resume an interrupted download.
+
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use jangada_archive::internal::intact_extents;
+use jangada_client::Error;
+use jangada_files::ContentHash;
+use jangada_files::internal::ArchivedFile;
+
+use super::{form_of, name_of};
+use crate::error::local_error;
+use crate::file_system::attributes::{TimeAndMode, timestamps};
+use crate::file_system::destination::TEMPORARY_PREFIX;
+use crate::file_system::{FileSystem, Kind, RealFileSystem};
+use crate::local::{MAX_TARGET, is_refusal};
+
+/// A file or a link that is to be restored. All methods block.
+pub(super) struct Target {
+    path: PathBuf,
+    draft: PathBuf,
+    kind: Kind,
+    time_and_mode: TimeAndMode,
+    size: u64,
+    hash: ContentHash,
+    extents: Vec<(ContentHash, Range<usize>)>,
+    replace: bool,
+    /// Whether it had the right content, and has been given its time or its mode.
+    pub(super) is_mended: bool,
+}
+
+impl Target {
+    pub(super) fn new(dir: &Path, file: &ArchivedFile, replace: bool) -> Self {
+        let (path, (kind, time_and_mode), info) =
+            (dir.join(name_of(file)), form_of(file), &file.details.info);
+        let draft = path.with_file_name(format!("{TEMPORARY_PREFIX}{}", info.uuid));
+        Self {
+            path,
+            draft,
+            kind,
+            time_and_mode,
+            size: info.size,
+            hash: info.hash,
+            extents: file.extents.clone(),
+            replace,
+            is_mended: false,
+        }
+    }
+
+    /// Makes the last extent comparable, which may be only a part of its chunk.
+    pub(super) fn set_last_extent(&mut self, bytes: &[u8]) {
+        self.extents.pop();
+        self.extents.push((blake3::hash(bytes).into(), 0..bytes.len()));
+    }
+
+    pub(super) fn error(&self, error: io::Error) -> Error {
+        local_error(&self.path, error)
+    }
+
+    /// Returns whether it has to be written, or why it must not be. If only its time or its mode is
+    /// wrong, that is fixed.
+    pub(super) fn is_needed(&mut self) -> Result<bool, Error> {
+        let Some(found) = self.compare()? else { return Ok(true) };
+        if self.replace && !self.time_and_mode.holds_for(found) {
+            let set = self.time_and_mode.apply_to(&RealFileSystem, &self.path);
+            self.is_mended = set.is_ok();
+            if_supported(set).map_err(|it| self.error(it))?;
+        }
+        Ok(false)
+    }
+
+    /// Returns the time and the mode of the local file if that has the right content, and `None` if it
+    /// has to be written.
+    pub(super) fn compare(&self) -> Result<Option<TimeAndMode>, Error> {
+        let conflict = |why: &str| Err(Error::Conflict(why.to_owned()));
+        if self.kind == Kind::Link && self.size > MAX_TARGET {
+            return conflict("it is marked as a symbolic link, but its target is too long");
+        }
+        let found = match RealFileSystem.symlink_metadata(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            found => found.map_err(|it| self.error(it))?,
+        };
+        if (found.kind, found.size) == (Some(self.kind), self.size)
+            && self.has_content().unwrap_or(false)
+        {
+            return Ok(Some(TimeAndMode::of_local(&found)));
+        }
+        match (found.is_dir(), self.replace) {
+            (true, _) => conflict(
+                "a local directory has the same name; restore this file separately to another \
+                 place",
+            ),
+            (false, true) => Ok(None),
+            (false, false) => {
+                conflict("it already exists with different content; --replace overwrites it")
+            }
+        }
+    }
+
+    fn has_content(&self) -> io::Result<bool> {
+        if self.kind == Kind::Link {
+            return Ok(self.hash == blake3::hash(&RealFileSystem.read_link(&self.path)?).into());
+        }
+        let mut file = File::open(&self.path)?;
+        match self.hash.is_known() {
+            true => Ok(self.hash == blake3::Hasher::new().update_reader(file)?.finalize().into()),
+            false => Ok(intact_extents(&mut file, &self.extents) == self.extents.len()),
+        }
+    }
+
+    fn open_draft(&self, truncate: bool) -> io::Result<File> {
+        let mode = if self.time_and_mode.mode().is_some() { 0o600 } else { 0o666 };
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).truncate(truncate);
+        options.mode(mode).custom_flags(libc::O_NOFOLLOW).open(&self.draft)
+    }
+
+    /// Opens the draft at the end of what is right in it, and returns how many extents that is.
+    pub(super) fn resume(&self) -> io::Result<(File, usize)> {
+        let mut draft = self.open_draft(false)?;
+        let kept = intact_extents(&mut draft, &self.extents);
+        let end = self.extents[..kept].iter().map(|(_, range)| range.len() as u64).sum();
+        draft.set_len(end)?;
+        draft.seek(SeekFrom::Start(end))?;
+        Ok((draft, kept))
+    }
+
+    pub(super) fn write(&self, pieces: &[Bytes]) -> Result<(), Error> {
+        let write = || {
+            if self.kind == Kind::Link {
+                RealFileSystem.create_link(&self.path, &pieces.concat(), self.replace)?;
+                return if_supported(self.time_and_mode.apply_to(&RealFileSystem, &self.path));
+            }
+            let mut draft = self.open_draft(true)?;
+            pieces.iter().try_for_each(|piece| draft.write_all(piece))?;
+            self.finish(&draft)
+        };
+        write().inspect_err(|_| _ = fs::remove_file(&self.draft)).map_err(|it| self.error(it))
+    }
+
+    /// Gives a whole draft its attributes and its name.
+    pub(super) fn finish(&self, draft: &File) -> io::Result<()> {
+        // Where case is ignored, another file of the point may have taken the name meanwhile.
+        if !self.replace && fs::symlink_metadata(&self.path).is_ok() {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        if let Some(mode) = self.time_and_mode.mode() {
+            if_supported(draft.set_permissions(Permissions::from_mode(mode)))?;
+        }
+        if let Some(time) = self.time_and_mode.modified {
+            if_supported(rustix::fs::futimens(draft, &timestamps(time)).map_err(Into::into))?;
+        }
+        fs::rename(&self.draft, &self.path)
+    }
+}
+
+/// A file system without modes or times still gets the contents.
+fn if_supported(set: io::Result<()>) -> io::Result<()> {
+    set.or_else(|error| if is_refusal(&error) { Ok(()) } else { Err(error) })
+}

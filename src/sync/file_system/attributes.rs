@@ -1,0 +1,112 @@
+//! Copies modification times and permissions between stored and local files, and guesses content
+//! types.
+
+use std::io;
+use std::path::Path;
+
+use jangada_client::PutOptions;
+use jangada_files::{Attributes, Timestamp};
+use rustix::fs::{Timespec, Timestamps, UTIME_OMIT};
+
+use crate::file_system::{FileSystem, Metadata, NewFile};
+
+pub(super) const NANOS: i64 = 1_000_000_000;
+
+/// The time and the permissions of a file, as far as they are known.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct TimeAndMode {
+    pub(crate) modified: Option<Timestamp>,
+    mode: Option<u32>,
+}
+
+/// The bits of a mode that are copied. No server may hand out set-user-ID, set-group-ID or the
+/// sticky bit of a file.
+const PERMISSIONS: u32 = 0o777;
+/// A folder keeps its sticky bit, without which it would be more open.
+const STICKY: u32 = 0o1000;
+
+impl TimeAndMode {
+    pub(crate) const NONE: Self = Self { modified: None, mode: None };
+
+    /// The time and the mode of a file.
+    pub fn new(modified: Option<Timestamp>, mode: Option<u32>) -> Self {
+        Self { modified, mode: mode.map(|mode| mode & PERMISSIONS) }
+    }
+
+    pub(crate) fn of_folder(modified: Option<Timestamp>, mode: Option<u32>) -> Self {
+        Self { modified, mode: mode.map(|mode| mode & (PERMISSIONS | STICKY)) }
+    }
+
+    /// Reads the time and the mode of a local file or folder. A link has no mode.
+    pub fn of_local(file: &Metadata) -> Self {
+        let new = if file.is_dir() { Self::of_folder } else { Self::new };
+        new(Some(file.modified), (!file.is_symlink()).then_some(file.mode))
+    }
+
+    pub(crate) fn mode(self) -> Option<u32> {
+        self.mode
+    }
+
+    /// Whether a local file has this mode. Any file does if the mode is not known.
+    pub(crate) fn has_mode_of(self, file: &Metadata) -> bool {
+        self.mode.is_none_or(|mode| (mode ^ file.mode) & PERMISSIONS == 0)
+    }
+
+    /// Fills in an unknown time or mode from `other`.
+    pub(crate) fn or(self, other: Self) -> Self {
+        Self { modified: self.modified.or(other.modified), mode: self.mode.or(other.mode) }
+    }
+
+    /// Whether `other` has the same time and mode, as far as they are known here.
+    pub(crate) fn holds_for(self, other: Self) -> bool {
+        self.or(other) == other
+    }
+
+    /// Returns `attributes` with this time and mode.
+    pub fn added_to(self, mut attributes: Attributes) -> Attributes {
+        (attributes.modified, attributes.mode) = (self.modified, self.mode);
+        attributes
+    }
+
+    pub(crate) fn set_mode_of(self, file: &mut dyn NewFile) -> io::Result<()> {
+        self.mode.map_or(Ok(()), |mode| file.set_mode(mode))
+    }
+
+    pub(crate) fn set_time_of(self, file: &mut dyn NewFile) -> io::Result<()> {
+        self.modified.map_or(Ok(()), |time| file.set_time(time))
+    }
+
+    /// Sets the time and the mode of a file, a folder or a link, which is not followed. A folder
+    /// keeps the bits for its group and the sticky one, which its owner has set for those who share
+    /// it.
+    pub(crate) fn apply_to(self, files: &dyn FileSystem, path: &Path) -> io::Result<()> {
+        let found = files.symlink_metadata(path)?;
+        let kept = if found.is_dir() { found.mode & 0o7000 } else { 0 };
+        let mode = self.mode.filter(|_| !found.is_symlink()).map(|mode| mode | kept);
+        let mode = mode.filter(|mode| *mode != found.mode & (PERMISSIONS | kept));
+        let mode_set = mode.map(|mode| files.set_mode(path, mode));
+        // A file system without modes may still have times.
+        if let Some(time) = self.modified.filter(|time| *time != found.modified) {
+            files.set_time(path, time)?;
+        }
+        mode_set.unwrap_or(Ok(()))
+    }
+}
+
+/// Adds the type that the end of a name suggests.
+pub fn with_guessed_type(mut options: PutOptions, name: &str) -> PutOptions {
+    let guess = mime_guess::from_path(name).first_raw().filter(|_| !name.ends_with('/'));
+    options.guessed_type = guess.map(str::to_owned);
+    options
+}
+
+/// The bits of an `st_mode` that do not tell its type.
+pub(super) const MODE_BITS: u32 = 0o7777;
+
+/// The argument that sets the modification time of a file, and keeps its access time.
+pub(crate) fn timestamps(modified: Timestamp) -> Timestamps {
+    let nanos = modified.nanos();
+    let (tv_sec, tv_nsec) = (nanos.div_euclid(NANOS), nanos.rem_euclid(NANOS) as _);
+    let last_access = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
+    Timestamps { last_access, last_modification: Timespec { tv_sec, tv_nsec } }
+}

@@ -1,0 +1,335 @@
+//! The status of a cluster says nothing about its past. A [`Chronicle`] gathers what the page shows
+//! of that, such as recent messages, votes and overwritten entries, from the trace and from the
+//! facts that servers report to the monitor.
+
+mod narration;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
+use std::time::Duration;
+
+use jangada_engine::{ClusterStatus, TraceEvent, TraceKind};
+use jangada_invariants::internal::{EntryDigest, Fact};
+use jangada_raft::{Entry, Index, Message, Payload, RoleKind, ServerId, Term, Time};
+
+use crate::message::Sent;
+use crate::protocol::{self, Happening, Mark, Moment, Overwritten, Stride, TermSpan, Votes};
+
+/// How long a message is shown after it has arrived or was lost.
+const AFTERGLOW: Duration = Duration::from_millis(100);
+/// The most messages in a frame.
+pub(crate) const MAX_MESSAGES: usize = 400;
+/// The most entries that are shown of a log.
+pub(crate) const MAX_ENTRIES: usize = 40;
+/// The most sent messages that are remembered for when they arrive.
+const MAX_SENT: usize = 16_384;
+/// The most entries of a log whose terms are remembered, to tell whether they are overwritten.
+const MAX_TERMS: usize = 1024;
+/// The most happenings that wait to be taken.
+const MAX_HAPPENINGS: usize = 200;
+/// The most terms, and the most marks, on a tape; the oldest are dropped.
+const MAX_MARKS: usize = 2000;
+/// The most moments that a step back can reach.
+const MAX_MOMENTS: usize = 1 << 18;
+
+#[derive(Default)]
+pub(crate) struct Chronicle {
+    pub(crate) track: Track,
+    pub(crate) servers: BTreeMap<ServerId, Past>,
+    sent: BTreeMap<u64, Sent>,
+    /// The latest messages that have arrived or were lost: when, and why if they were lost.
+    ended: VecDeque<(Sent, Time, Option<String>)>,
+    happenings: VecDeque<Happening>,
+    pub(crate) latest: Option<Happening>,
+    pub(crate) headline: Option<Happening>,
+    pub(crate) violations: Vec<Violated>,
+    /// The last entry that a server has known to be committed. A restart makes it forget that.
+    pub(crate) committed: Index,
+}
+
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Violated {
+    pub(crate) at: Moment,
+    pub(crate) property: String,
+    pub(crate) text: String,
+}
+
+/// What the tape shows. It outlives a replay, so that the future stays on the tape.
+#[derive(Default)]
+pub(crate) struct Track {
+    /// How many lines of the trace it covers, and the time of the last.
+    pub(crate) lines: u64,
+    pub(crate) end: Time,
+    pub(crate) terms: VecDeque<TermSpan>,
+    pub(crate) marks: VecDeque<Mark>,
+    arrivals: VecDeque<Time>,
+    events: VecDeque<Time>,
+}
+
+pub(crate) fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, most: usize) {
+    if queue.len() == most {
+        queue.pop_front();
+    }
+    queue.push_back(item);
+}
+
+impl Track {
+    /// Returns the moments at which a step stops, in order.
+    pub(crate) fn stops(&self, stride: Stride) -> &VecDeque<Time> {
+        match stride {
+            Stride::Message => &self.arrivals,
+            Stride::Event => &self.events,
+        }
+    }
+
+    pub(crate) fn stop_before(&self, stride: Stride, now: Time) -> Option<Time> {
+        let stops = self.stops(stride);
+        stops.get(stops.partition_point(|at| *at < now).checked_sub(1)?).copied()
+    }
+
+    fn add_stop(stops: &mut VecDeque<Time>, at: Time) {
+        if stops.back() != Some(&at) {
+            push_bounded(stops, at, MAX_MOMENTS);
+        }
+    }
+
+    fn mark(&mut self, at: Time, kind: &'static str, server: Option<ServerId>, text: &dyn Display) {
+        let mark = Mark { at: Moment(at), kind, server, text: text.to_string() };
+        push_bounded(&mut self.marks, mark, MAX_MARKS);
+    }
+
+    /// Records that a server has this role in this term.
+    fn enter(&mut self, at: Time, server: ServerId, role: RoleKind, term: Term) {
+        if term > self.terms.back().map_or(Term(0), |last| last.term) {
+            let span = TermSpan { term, from: Moment(at), leader: None, elected: None };
+            push_bounded(&mut self.terms, span, MAX_MARKS);
+        }
+        if role == RoleKind::Leader
+            && let Some(span) = self.terms.iter_mut().rfind(|span| span.term == term)
+            && span.leader.is_none()
+        {
+            (span.leader, span.elected) = (Some(server), Some(Moment(at)));
+        }
+    }
+}
+
+impl Chronicle {
+    pub(crate) fn add_line(&mut self, line: &TraceEvent) {
+        if let TraceKind::Committed { index, .. } = line.kind {
+            self.committed = self.committed.max(index);
+        }
+        (self.track.lines, self.track.end) = (self.track.lines + 1, line.at);
+        let about = match &line.kind {
+            TraceKind::Delivered { number, .. } | TraceKind::Lost { number, .. } => {
+                self.sent.get(number).copied()
+            }
+            _ => None,
+        };
+        // Narrate the line first, because its sentence depends on the state before it.
+        if let Some(happening) = narration::of_line(line, about.as_ref(), &self.servers) {
+            if let TraceKind::Applied { command, .. } = &line.kind
+                && narration::is_expiry(command)
+            {
+                self.track.mark(line.at, "expiry", happening.server, &happening.text);
+            }
+            self.tell(happening);
+        }
+        let at = line.at;
+        match line.kind {
+            TraceKind::Sent { from, to, number, message, .. } => {
+                self.sent.insert(number, Sent { number, from, to, message, at });
+                if self.sent.len() > MAX_SENT {
+                    self.sent.pop_first();
+                }
+                if let Message::RequestVoteReply(reply) = message {
+                    self.past(from).refused_vote |= reply.vote.is_err();
+                }
+            }
+            TraceKind::Delivered { .. } => {
+                Track::add_stop(&mut self.track.arrivals, at);
+                if let Some(sent) = about {
+                    self.past(sent.to).receive(&sent);
+                    push_bounded(&mut self.ended, (sent, at, None), MAX_MESSAGES);
+                }
+            }
+            TraceKind::Lost { ref why, .. } => {
+                if let Some(sent) = about {
+                    push_bounded(&mut self.ended, (sent, at, Some(why.clone())), MAX_MESSAGES);
+                }
+            }
+            TraceKind::Became { server, role, term, .. } => self.enter(at, server, role, term),
+            TraceKind::Follows { server, term, .. } => {
+                self.enter(at, server, RoleKind::Follower, term);
+            }
+            TraceKind::Started { server, .. } => {
+                let past = self.past(server);
+                past.set_role(Some(RoleKind::Follower));
+                if std::mem::replace(&mut past.has_run, true) {
+                    self.track.mark(at, "up", Some(server), &line.kind);
+                }
+            }
+            TraceKind::Stopped { server, .. }
+            | TraceKind::Crashed { server, .. }
+            | TraceKind::Failed { server, .. } => {
+                self.past(server).set_role(None);
+                self.track.mark(at, "down", Some(server), &line.kind);
+            }
+            TraceKind::Violated { ref property, ref text, .. } => {
+                let (property, text) = (property.clone(), text.clone());
+                self.violations.push(Violated { at: Moment(at), property, text });
+                self.track.mark(at, "violation", None, &line.kind);
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn add_fact(&mut self, at: Time, fact: &Fact<'_>) {
+        match *fact {
+            Fact::WroteEntries { server, first, entries, .. } if !entries.is_empty() => {
+                let past = self.past(server);
+                let lost = past.replace(at, first, entries);
+                // The leaders of an exercise need not begin with a no-op.
+                let no_op = Entry { term: past.term, payload: Payload::NoOp };
+                past.just_elected &= entries[0] == EntryDigest::of(&no_op);
+                let last = Index(first.0 + entries.len() as u64 - 1);
+                let happening = narration::of_write(at, server, past, first..=last, lost);
+                past.just_elected = false;
+                self.tell(happening);
+            }
+            Fact::Started { server, disk } => {
+                let past = self.past(server);
+                past.term = disk.term;
+                past.replace(at, disk.base.index.next(), disk.log);
+            }
+            Fact::WroteSnapshot { server, last_included, .. } => {
+                let past = self.past(server);
+                past.replace(at, last_included.index.next(), &[]);
+                past.log.clear();
+            }
+            _ => {}
+        }
+    }
+
+    /// Adds what has changed between two looks at a cluster whose trace is not known.
+    pub(crate) fn add_status(&mut self, before: &ClusterStatus, status: &ClusterStatus) {
+        for server in &status.servers {
+            let old = before.server(server.id);
+            let Some(happening) = narration::of_status(status.at, old, server) else { continue };
+            if old.is_some_and(|old| old.is_up() != server.is_up()) {
+                let kind = if server.is_up() { "up" } else { "down" };
+                self.track.mark(status.at, kind, Some(server.id), &happening.text);
+            }
+            self.past(server.id).set_role(server.role);
+            if let Some(role) = server.role {
+                self.track.enter(status.at, server.id, role, server.term);
+            }
+            self.tell(happening);
+        }
+    }
+
+    fn past(&mut self, server: ServerId) -> &mut Past {
+        self.servers.entry(server).or_default()
+    }
+
+    fn enter(&mut self, at: Time, server: ServerId, role: RoleKind, term: Term) {
+        let past = self.past(server);
+        past.set_role(Some(role));
+        (past.term, past.has_run) = (term, true);
+        past.votes = Votes { granted: vec![server], refused: Vec::new() };
+        self.track.enter(at, server, role, term);
+    }
+
+    fn tell(&mut self, happening: Happening) {
+        if happening.notable {
+            Track::add_stop(&mut self.track.events, happening.at.0);
+            self.headline = Some(happening.clone());
+        }
+        self.latest = Some(happening.clone());
+        push_bounded(&mut self.happenings, happening, MAX_HAPPENINGS);
+    }
+
+    /// Returns what has happened since this was last called.
+    pub(crate) fn take_happenings(&mut self) -> Vec<Happening> {
+        std::mem::take(&mut self.happenings).into()
+    }
+
+    /// Returns the messages that have just arrived or were just lost, the latest first.
+    pub(crate) fn ended_messages(&self, now: Time) -> impl Iterator<Item = protocol::Message> {
+        let recent = self.ended.iter().rev().take_while(move |(_, at, _)| *at + AFTERGLOW >= now);
+        recent.map(|(sent, at, why)| {
+            let state = if why.is_some() { "lost" } else { "delivered" };
+            protocol::Message { why: why.clone(), ..sent.view(state, Some(*at)) }
+        })
+    }
+}
+
+/// What is remembered of one server.
+#[derive(Default)]
+pub(crate) struct Past {
+    /// `None` while it is down.
+    pub(crate) role: Option<RoleKind>,
+    pub(crate) term: Term,
+    pub(crate) has_run: bool,
+    /// The answers in its latest campaign.
+    pub(crate) votes: Votes,
+    /// The term of the latest `AppendEntries` from each server.
+    pub(crate) heard: BTreeMap<ServerId, Term>,
+    /// Whether it leads, and has appended nothing yet.
+    pub(crate) just_elected: bool,
+    pub(crate) lost_leadership: bool,
+    pub(crate) refused_vote: bool,
+    log: BTreeMap<Index, Term>,
+    pub(crate) overwritten: VecDeque<Overwritten>,
+}
+
+impl Past {
+    fn set_role(&mut self, role: Option<RoleKind>) {
+        self.just_elected = role == Some(RoleKind::Leader);
+        self.lost_leadership |= self.role == Some(RoleKind::Leader);
+        self.role = role;
+    }
+
+    /// Whether a message is an answer in its present campaign.
+    pub(crate) fn counts_vote(&self, sent: &Sent) -> bool {
+        let Message::RequestVoteReply(reply) = sent.message else { return false };
+        let known =
+            self.votes.granted.contains(&sent.from) || self.votes.refused.contains(&sent.from);
+        !known
+            && match self.role {
+                Some(RoleKind::Candidate) => !reply.pre_vote && reply.term == self.term,
+                Some(RoleKind::PreCandidate) => reply.pre_vote,
+                _ => false,
+            }
+    }
+
+    fn receive(&mut self, sent: &Sent) {
+        match sent.message {
+            Message::RequestVoteReply(reply) if self.counts_vote(sent) => match reply.vote {
+                Ok(()) => self.votes.granted.push(sent.from),
+                Err(_) => self.votes.refused.push(sent.from),
+            },
+            Message::AppendEntries(request) => {
+                self.heard.insert(sent.from, request.term);
+            }
+            _ => {}
+        }
+    }
+
+    /// Replaces its log from `first` on. Returns the first entry that is lost by that.
+    fn replace(&mut self, at: Time, first: Index, entries: &[EntryDigest]) -> Option<Overwritten> {
+        let old = self.log.split_off(&first);
+        self.log.extend((first.0..).map(Index).zip(entries.iter().map(|entry| entry.term)));
+        let mut first_lost = None;
+        for (index, term) in old {
+            if self.log.get(&index) != Some(&term) {
+                let lost = Overwritten { index, term, at: Moment(at) };
+                first_lost.get_or_insert(lost);
+                push_bounded(&mut self.overwritten, lost, MAX_ENTRIES);
+            }
+        }
+        while self.log.len() > MAX_TERMS {
+            self.log.pop_first();
+        }
+        first_lost
+    }
+}

@@ -1,0 +1,486 @@
+//! A [`RunLog`] collects the events and messages of a run from its trace, and numbers them in
+//! order. It is the record that symptoms are found in and explained from.
+
+mod entry;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use jangada_engine::internal::{Intervention, OrderExt};
+use jangada_engine::{Order, Servers, TraceEvent, TraceKind};
+use jangada_invariants::internal::Fact;
+use jangada_raft::{
+    Configuration, HandoverReason, Index, Message, Node, Position, RoleChangeReason, RoleKind,
+    ServerId, Term, Time,
+};
+use jangada_script::internal::{Statement, Variables};
+
+use entry::EntryWatch;
+
+/// What a run reports while it goes on.
+#[derive(Clone, Copy, Debug)]
+pub enum TraceItem<'a> {
+    /// This step of the timeline begins.
+    Step(usize),
+    /// The trace has gained this line.
+    Line(&'a TraceEvent),
+}
+
+/// Everything that was recorded, in order. At most `RunLog::MAX` events and as many messages are
+/// kept; the oldest are dropped.
+#[derive(Default)]
+pub struct RunLog {
+    /// Everything but messages.
+    events: VecDeque<Record<Event>>,
+    /// What happened to messages.
+    messages: VecDeque<Record<MessageEvent>>,
+    /// The messages that were sent, by their numbers.
+    sent: BTreeMap<u64, Message>,
+    /// Whether to keep all messages, or only those about votes.
+    thorough: bool,
+    /// The sequence number of the last record.
+    last_seq: u64,
+    /// The highest index that a server has known to be committed.
+    committed: Index,
+    /// The roles of the servers, to resolve orders about the leader or the followers.
+    roles: BTreeMap<ServerId, (RoleKind, Term)>,
+    /// Whether events were dropped, and whether messages were.
+    dropped: (bool, bool),
+    watch: Option<EntryWatch>,
+}
+
+/// Something that happened.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Record<T> {
+    /// The time of the record, in whole microseconds.
+    pub(super) at: Time,
+    /// Its sequence number among all events and messages.
+    pub(super) seq: u64,
+    pub(super) what: T,
+}
+
+/// An event that is not about a message.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Event {
+    /// A step of the timeline begins.
+    Step(usize),
+    /// An order was given. `leader` and `followers` are replaced with the servers that were meant.
+    Ordered {
+        order: Order,
+        refused: bool,
+    },
+    /// An order was given that only a sandbox can carry out.
+    Intervened {
+        order: Intervention,
+        refused: bool,
+    },
+    Started(ServerId),
+    /// A server has ended. `how` says whether it crashed, stopped or failed, and why it failed.
+    Ended {
+        server: ServerId,
+        how: String,
+    },
+    Became {
+        server: ServerId,
+        role: RoleKind,
+        term: Term,
+        leader: Option<ServerId>,
+        why: RoleChangeReason,
+    },
+    /// A server learned that this configuration, which is at this index, is committed.
+    Configured {
+        at: Index,
+        configuration: Configuration,
+    },
+    /// A leader begins to hand over.
+    HandingOver {
+        server: ServerId,
+        to: ServerId,
+        why: HandoverReason,
+    },
+    /// A leader could not hand over.
+    HandoverAborted {
+        server: ServerId,
+        to: ServerId,
+    },
+    /// A server that had lost its disk votes again.
+    Recovered(ServerId),
+    /// A server has this entry at the watched index from now on.
+    Stored {
+        server: ServerId,
+        entry: Position,
+    },
+    /// A server gave up its entry at the watched index, for another or for none.
+    Overwritten {
+        server: ServerId,
+        entry: Position,
+        by: Option<Position>,
+        committed: bool,
+    },
+}
+
+impl Event {
+    /// Returns the server whose previous role ends with this event.
+    pub(super) fn changes(&self) -> Option<ServerId> {
+        match self {
+            Self::Became { server, .. } | Self::Ended { server, .. } => Some(*server),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct MessageEvent {
+    /// The number of the message, which is the same in all events about it.
+    pub(super) number: u64,
+    pub(super) from: ServerId,
+    pub(super) to: ServerId,
+    pub(super) message: Message,
+    pub(super) status: MessageStatus,
+}
+
+impl MessageEvent {
+    /// Whether it says that `from` sent the message to `to`.
+    pub(super) fn is_sent(&self, from: ServerId, to: ServerId) -> bool {
+        (self.from, self.to) == (from, to) && self.status == MessageStatus::Sent
+    }
+
+    /// Whether it says that the message from `from` reached `to`.
+    pub(super) fn is_delivered(&self, from: ServerId, to: ServerId) -> bool {
+        (self.from, self.to) == (from, to) && self.status == MessageStatus::Delivered
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum MessageStatus {
+    Sent,
+    Delivered,
+    /// The message was lost, for this reason.
+    Lost(String),
+}
+
+impl RunLog {
+    /// The most events that are kept, and the most messages.
+    pub(super) const MAX: usize = 1 << 20;
+
+    /// Creates an empty log, for all messages or only for those about votes.
+    pub fn new(thorough: bool) -> Self {
+        Self { thorough, ..Self::default() }
+    }
+
+    /// Returns a log that also records the entries at this index, from facts or from cores.
+    #[must_use]
+    pub fn watching(self, index: Option<Index>) -> Self {
+        Self { watch: index.map(EntryWatch::new), ..self }
+    }
+
+    /// Records what a fact from a sandbox's server says about the watched index.
+    pub fn record_fact(&mut self, at: Time, fact: &Fact<'_>) {
+        let events = self.watch.as_mut().map(|watch| watch.see_fact(fact));
+        events.into_iter().flatten().for_each(|event| self.add_event(at, event));
+    }
+
+    /// Records the commit index of a replayed core, and its entry at the watched index.
+    pub fn record_core(&mut self, at: Time, node: &Node) {
+        self.committed = self.committed.max(node.commit_index());
+        let events = self.watch.as_mut().map(|watch| watch.see_core(node));
+        events.into_iter().flatten().for_each(|event| self.add_event(at, event));
+    }
+
+    /// Records these lines of a trace, up to this moment.
+    pub fn of(lines: &[TraceEvent], until: Time) -> Self {
+        let mut run_log = Self::new(true);
+        lines.iter().filter(|line| line.at <= until).for_each(|line| run_log.line(line));
+        run_log
+    }
+
+    /// Records the beginning of a step, or a line of the trace.
+    pub fn record(&mut self, item: TraceItem<'_>) {
+        match item {
+            TraceItem::Step(step) => {
+                let at = self.latest().unwrap_or_default();
+                self.add_event(at, Event::Step(step));
+            }
+            TraceItem::Line(line) => self.line(line),
+        }
+    }
+
+    /// Returns the events, oldest first.
+    pub(super) fn events(&self) -> impl DoubleEndedIterator<Item = &Record<Event>> {
+        self.events.iter()
+    }
+
+    /// Returns the servers that stored this entry, each with its event, oldest first.
+    pub(super) fn copies(&self, of: Position) -> impl Iterator<Item = (ServerId, &Record<Event>)> {
+        self.events().filter_map(move |event| match event.what {
+            Event::Stored { server, entry } if entry == of => Some((server, event)),
+            _ => None,
+        })
+    }
+
+    /// Returns the orders that were carried out, and when they were given.
+    pub fn orders(&self) -> impl Iterator<Item = (Time, &Order)> {
+        self.events().filter_map(|event| match &event.what {
+            Event::Ordered { order, refused: false } => Some((event.at, order)),
+            _ => None,
+        })
+    }
+
+    /// Returns how many steps of the timeline had begun or been skipped before this sequence
+    /// number.
+    pub fn steps_before(&self, seq: u64) -> usize {
+        let steps = self.events().take_while(|event| event.seq < seq);
+        let begun = steps.filter_map(|event| match event.what {
+            Event::Step(step) => Some(step + 1),
+            _ => None,
+        });
+        begun.last().unwrap_or(0)
+    }
+
+    /// Returns the messages, oldest first.
+    pub(super) fn messages(&self) -> impl DoubleEndedIterator<Item = &Record<MessageEvent>> {
+        self.messages.iter()
+    }
+
+    /// Returns the highest index that a server has known to be committed.
+    pub(super) fn committed(&self) -> Index {
+        self.committed
+    }
+
+    /// Whether no event was dropped.
+    pub fn has_all_events(&self) -> bool {
+        !self.dropped.0
+    }
+
+    /// Whether neither an event nor a message was dropped.
+    pub(super) fn is_whole(&self) -> bool {
+        self.dropped == (false, false)
+    }
+
+    /// Returns the highest number of a server that has started.
+    pub fn servers(&self) -> u64 {
+        self.started(u64::MAX).last().map_or(0, |server| server.0)
+    }
+
+    /// Returns the servers that had started before this sequence number.
+    pub(super) fn started(&self, before: u64) -> BTreeSet<ServerId> {
+        let earlier = self.events().take_while(|event| event.seq < before);
+        let started = earlier.filter_map(|event| match event.what {
+            Event::Started(server) => Some(server),
+            _ => None,
+        });
+        started.collect()
+    }
+
+    /// Returns the leader of each term that has had one.
+    pub fn elected(&self) -> BTreeMap<Term, ServerId> {
+        let elected = self.events().filter_map(|event| match event.what {
+            Event::Became { server, role: RoleKind::Leader, term, .. } => Some((term, server)),
+            _ => None,
+        });
+        elected.collect()
+    }
+
+    /// Returns when this server was last elected, up to this moment.
+    pub fn last_elected(&self, leader: ServerId, until: Time) -> Option<Time> {
+        let mut earlier = self.events().rev().skip_while(|event| event.at > until);
+        let elected = earlier.find(|event| {
+            matches!(event.what, Event::Became { server, role: RoleKind::Leader, .. }
+                if server == leader)
+        });
+        elected.map(|event| event.at)
+    }
+
+    /// Returns the server that all events are about, if there is only one.
+    pub(super) fn sole_observer(&self) -> Option<ServerId> {
+        let mut servers = self.events().filter_map(|event| match event.what {
+            Event::Started(server) | Event::Became { server, .. } => Some(server),
+            _ => None,
+        });
+        let first = servers.next()?;
+        servers.all(|other| other == first).then_some(first)
+    }
+
+    /// Returns the latest configuration that a server knew to be committed before this sequence
+    /// number. By default, it is that of the founders.
+    pub(super) fn configuration(&self, founders: u64, before: u64) -> Configuration {
+        let earlier = self.events().take_while(|event| event.seq < before);
+        let known = earlier.filter_map(|event| match &event.what {
+            Event::Configured { at, configuration } => Some((*at, configuration)),
+            _ => None,
+        });
+        let latest =
+            known.max_by_key(|(at, _)| *at).map(|(_, configuration)| configuration.clone());
+        latest.unwrap_or_else(|| Configuration::new((1..=founders).map(ServerId)))
+    }
+
+    pub(super) fn latest(&self) -> Option<Time> {
+        let event = self.events.back().map(|event| event.at);
+        event.max(self.messages.back().map(|message| message.at))
+    }
+
+    fn line(&mut self, &TraceEvent { at, ref kind, .. }: &TraceEvent) {
+        let event = match *kind {
+            TraceKind::Sent { from, to, number, message, .. } => {
+                let is_vote =
+                    matches!(message, Message::RequestVote(_) | Message::RequestVoteReply(_));
+                if self.thorough || is_vote {
+                    self.sent.insert(number, message);
+                    if self.sent.len() > Self::MAX {
+                        self.sent.pop_first();
+                    }
+                    self.add_message(at, number, from, to, MessageStatus::Sent);
+                }
+                return;
+            }
+            TraceKind::Delivered { from, to, number, .. } => {
+                return self.add_message(at, number, from, to, MessageStatus::Delivered);
+            }
+            TraceKind::Lost { from, to, number, ref why, .. } => {
+                return self.add_message(at, number, from, to, MessageStatus::Lost(why.clone()));
+            }
+            TraceKind::OrderIssued { ref order, .. } => return self.order(at, order),
+            TraceKind::OrderRefused { .. } => return self.refusal(),
+            TraceKind::Applied { index, .. } | TraceKind::Committed { index, .. } => {
+                return self.committed = self.committed.max(index);
+            }
+            TraceKind::Started { server, .. } => {
+                self.roles.insert(server, (RoleKind::Follower, Term(0)));
+                Event::Started(server)
+            }
+            TraceKind::Crashed { server, .. } => self.ended(server, "crashed"),
+            TraceKind::Stopped { server, .. } => self.ended(server, "stopped"),
+            TraceKind::Failed { server, ref why, .. } => {
+                self.ended(server, &format!("failed: {why}"))
+            }
+            TraceKind::Became { server, role, term, why, .. } => {
+                let leader = (role == RoleKind::Leader).then_some(server);
+                Event::Became { server, role, term, leader, why }
+            }
+            TraceKind::Follows { server, leader, term, why, .. } => {
+                Event::Became { server, role: RoleKind::Follower, term, leader: Some(leader), why }
+            }
+            TraceKind::Configured { index, ref configuration, .. } => {
+                Event::Configured { at: index, configuration: Configuration::clone(configuration) }
+            }
+            TraceKind::HandingOver { server, to, why, .. } => {
+                Event::HandingOver { server, to, why }
+            }
+            TraceKind::HandoverAborted { server, to, .. } => Event::HandoverAborted { server, to },
+            TraceKind::Recovered { server, .. } => Event::Recovered(server),
+            _ => return,
+        };
+        if let Event::Became { server, role, term, .. } = event {
+            self.roles.insert(server, (role, term));
+        }
+        self.add_event(at, event);
+    }
+
+    fn add_message(
+        &mut self,
+        at: Time,
+        number: u64,
+        from: ServerId,
+        to: ServerId,
+        status: MessageStatus,
+    ) {
+        let Some(message) = self.sent.get(&number).copied() else { return };
+        let what = MessageEvent { number, from, to, message, status };
+        self.last_seq += 1;
+        self.messages.push_back(Record { at, seq: self.last_seq, what });
+        if self.messages.len() > Self::MAX {
+            self.messages.pop_front();
+            self.dropped.1 = true;
+        }
+    }
+
+    fn refusal(&mut self) {
+        // The order is the event before this.
+        if let Some(Event::Ordered { refused, .. } | Event::Intervened { refused, .. }) =
+            self.events.back_mut().map(|event| &mut event.what)
+        {
+            *refused = true;
+        }
+    }
+
+    fn order(&mut self, at: Time, text: &str) {
+        let mut order = match jangada_script::internal::parse(text, &Variables::new()) {
+            Ok(Some(Statement::Order(order))) => order,
+            Ok(Some(Statement::Intervene(order))) => {
+                return self.add_event(at, Event::Intervened { order, refused: false });
+            }
+            _ => return,
+        };
+        // For a disk fault, a group means only the servers whose disks can have it.
+        if !matches!(order, Order::DiskFault { .. }) {
+            for servers in order.servers_mut() {
+                self.resolve(servers);
+            }
+        }
+        self.add_event(at, Event::Ordered { order, refused: false });
+    }
+
+    fn resolve(&self, servers: &mut Servers) {
+        let leads = |(_, (role, _)): &(&ServerId, &(RoleKind, Term))| *role == RoleKind::Leader;
+        let leader = self.roles.iter().filter(leads).max_by_key(|(_, (_, term))| *term);
+        let leader = leader.map(|(id, _)| *id);
+        match servers {
+            Servers::Leader => {
+                if let Some(leader) = leader {
+                    *servers = Servers::Only(vec![leader]);
+                }
+            }
+            Servers::Followers => {
+                let follows = |id: &&ServerId| Some(**id) != leader;
+                *servers = Servers::Only(self.roles.keys().filter(follows).copied().collect());
+            }
+            Servers::All | Servers::Only(_) => {}
+        }
+    }
+
+    fn ended(&mut self, server: ServerId, how: &str) -> Event {
+        self.roles.remove(&server);
+        self.watch.iter_mut().for_each(|watch| watch.forget(server));
+        // The advice after the first sentence is not part of what happened.
+        let how = how.split(". ").next().unwrap_or(how).to_owned();
+        Event::Ended { server, how }
+    }
+
+    fn add_event(&mut self, at: Time, what: Event) {
+        self.last_seq += 1;
+        self.events.push_back(Record { at, seq: self.last_seq, what });
+        if self.events.len() > Self::MAX {
+            self.events.pop_front();
+            self.dropped.0 = true;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_membership_events() {
+        let mut run_log = RunLog::new(true);
+        for line in [
+            "0.000001 S1 knows the members as of entry 4: voters S1 S2 S3 from S1 S2 learners S7",
+            "0.000002 S1 hands over to S3: its disk has stalled",
+            "0.000003 S1 leads on: S3 did not take over",
+            "0.000004 S2 recovered from a quorum",
+        ] {
+            run_log.record(TraceItem::Line(&line.parse().unwrap()));
+        }
+        let (one, three) = (ServerId(1), ServerId(3));
+        let configuration =
+            Configuration::joint([1, 2].map(ServerId), [1, 2, 3].map(ServerId), [ServerId(7)]);
+        let events: Vec<Event> = run_log.events().map(|event| event.what.clone()).collect();
+        let expected = [
+            Event::Configured { at: Index(4), configuration: configuration.clone() },
+            Event::HandingOver { server: one, to: three, why: HandoverReason::DiskStalled },
+            Event::HandoverAborted { server: one, to: three },
+            Event::Recovered(ServerId(2)),
+        ];
+        assert_eq!(events, expected);
+        assert_eq!(run_log.configuration(9, u64::MAX), configuration);
+    }
+}
