@@ -4,9 +4,9 @@
 use tokio::runtime::Handle;
 
 use crate::cluster::Cluster;
+use crate::cluster::machine::{Machine, Signal};
+use crate::cluster::waiting::eventually;
 use crate::heap::Heap;
-use crate::machine::{Machine, Signal};
-use crate::operator::eventually;
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 

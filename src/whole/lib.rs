@@ -33,7 +33,6 @@ mod idle;
 #[doc(hidden)]
 pub mod internal;
 mod journal;
-mod machine;
 mod network;
 mod nodes;
 mod operator;

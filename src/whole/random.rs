@@ -57,3 +57,10 @@ impl Rng {
         bytes.into()
     }
 }
+
+/// Draws how long a fault lasts: less than an election timeout, longer, or longer than the timeout
+/// of a request.
+pub(crate) fn duration(rng: &mut Rng) -> Duration {
+    let longest = *rng.pick(&[300, 2000, 2000, 9000]);
+    rng.millis(10..longest)
+}

@@ -9,7 +9,7 @@ use jangada_engine::{ClockKind, run};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, waiting};
 use crate::journal::{Journal, Outcome};
 use crate::network::Network;
 use crate::plan::{Action, Plan, Step};
@@ -43,7 +43,8 @@ impl Plan {
 
     async fn run_eras(&self, journal: Rc<Journal>) -> Check {
         let rng = &mut Rng::new(self.seed);
-        let mut cluster = Cluster::new(Setup::draw(rng), Network::new(rng.fork()), journal);
+        let mut cluster =
+            Cluster::new(Setup::draw(rng), Network::new(rng.fork()), journal, archive::bucket);
         operator::found(&cluster, rng)?;
         self.run_era(0, &cluster, rng).await?;
         for step in &self.steps {
@@ -85,7 +86,7 @@ impl Plan {
             });
         }
         disturbances.join_all().await;
-        operator::heal(cluster, rng).await?;
+        waiting::heal(cluster, rng).await?;
         uses.join_all().await;
         archive::catch_up(cluster, rng).await?;
         in_time("reading everything", users::read_everything(cluster, rng)).await

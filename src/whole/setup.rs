@@ -9,10 +9,21 @@ use jangada_raft::ServerId;
 use jangada_raft::internal::NEWEST_LEVEL;
 use uuid::Uuid;
 
-use crate::archive;
 use crate::drive::Drive;
 use crate::network::ip_of;
 use crate::random::Rng;
+
+pub(crate) const ARCHIVE_SETTINGS: [(&str, &str); 3] = [
+    ("archive-interval", "400ms"),
+    ("archive-keep", "all for 2s, 3s for 6s"),
+    ("archive-grace", "1s"),
+];
+
+pub(crate) const URL: &str = "file:///archive";
+
+pub(crate) const KEY_FILE: &str = "/etc/jangada/archive-key";
+
+pub(crate) const KEY: &str = "the-same-key-for-every-cluster-of-a-run";
 
 /// The token with all roles, and one that may only read.
 pub(crate) const TOKEN: &str = "token-of-the-operator";
@@ -106,11 +117,10 @@ impl Setup {
         }
         drive.write_text(AUDIT_LOG, "");
         if self.has_archive {
-            let all = [("archive", archive::URL), ("archive-key", archive::KEY_FILE)]
-                .into_iter()
-                .chain(archive::SETTINGS);
+            let all =
+                [("archive", URL), ("archive-key", KEY_FILE)].into_iter().chain(ARCHIVE_SETTINGS);
             settings.extend(all.map(|(name, value)| format!("{name} = {value:?}\n")));
-            drive.write_text(archive::KEY_FILE, archive::KEY);
+            drive.write_text(KEY_FILE, KEY);
         }
         if self.has_rotated_secret {
             settings += &format!("s3-previous-secret = {S3_SECRET:?}\n");

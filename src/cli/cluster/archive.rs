@@ -15,11 +15,7 @@ use uuid::Uuid;
 
 use super::folder::{Folder, Shape, lock, read_settings};
 use super::layout::ARCHIVE_KEY;
-use super::NEW;
-use super::Result;
-use super::at;
-use super::layout;
-use super::say;
+use super::{NEW, Result, at, layout, say};
 use crate::cli::bootstrap::file;
 use crate::cli::print_error;
 

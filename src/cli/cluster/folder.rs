@@ -28,15 +28,9 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::layout::{CLIENT, ENDPOINTS, S3_SECRET, generate_s3_secret};
-use super::DEFAULT_PORT;
-use super::PEER_PORT_OFFSET;
-use super::Result;
-use super::S3_PORT_OFFSET;
-use super::at;
-use super::joined;
-use super::layout;
-use super::quote_path;
-use super::say;
+use super::{
+    DEFAULT_PORT, PEER_PORT_OFFSET, Result, S3_PORT_OFFSET, at, joined, layout, quote_path, say,
+};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

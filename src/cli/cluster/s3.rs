@@ -10,15 +10,8 @@ use jangada_daemon::internal::replace;
 
 use tokio::time::{Instant, sleep};
 
-use super::folder::Folder;
-use super::folder::POLL_INTERVAL;
-use super::folder::UP;
-use super::folder::lock;
-use super::folder::read_settings;
-use super::folder::url;
-use super::folder::url_at;
-use super::Result;
-use super::at;
+use super::folder::{Folder, POLL_INTERVAL, UP, lock, read_settings, url, url_at};
+use super::{Result, at};
 use crate::cli::variables;
 
 /// The file with the first access key, as JSON.

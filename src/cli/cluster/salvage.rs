@@ -13,11 +13,7 @@ use uuid::Uuid;
 use super::grow::update_endpoints;
 use super::layout::{AUTHORITY, CA, CLIENT, TOKENS, publish, write};
 use super::template::Template;
-use super::Result;
-use super::at;
-use super::layout;
-use super::quote_path;
-use super::say;
+use super::{Result, at, layout, quote_path, say};
 use crate::cli::bootstrap::{directory, parse_server_id};
 
 #[derive(Args)]

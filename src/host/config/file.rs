@@ -6,10 +6,9 @@ use std::path::Path;
 use jangada_text::{name, plain_blanks};
 
 use super::ConfigError;
-use super::keys::KEYS;
-use super::keys::Key;
-use crate::environment::{Environment, FileSystem};
+use super::keys::{KEYS, Key};
 use crate::config::ConfigErrorExt;
+use crate::environment::{Environment, FileSystem};
 
 /// The largest configuration file.
 const MAX_FILE_BYTES: u64 = 1 << 20;

@@ -4,7 +4,6 @@
 //! A new setting gets a row here, a field in [`Config`](super::Config), and a line in `layers.rs`
 //! that parses it.
 
-
 use super::archive;
 
 /// One setting.

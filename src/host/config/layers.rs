@@ -14,9 +14,7 @@ use jangada_storage::{DataDirError, ExpectedIdentity};
 use jangada_text::boolean;
 
 use super::file::read_file;
-use super::keys::KEYS;
-use super::keys::Key;
-use super::keys::env_var_name;
+use super::keys::{KEYS, Key, env_var_name};
 use super::limits::Limits;
 use super::peers::{PeerAddresses, parse_address, server_id, server_ids};
 use super::values::{

@@ -10,9 +10,9 @@ use tokio::time::sleep;
 
 use super::{Audit, Number, take_point};
 use crate::cluster::Cluster;
-use crate::machine::Machine;
+use crate::cluster::machine::Machine;
+use crate::cluster::waiting::heal;
 use crate::operator::disasters::{restore_anew, switch_off, write_a_file};
-use crate::operator::heal;
 use crate::random::Rng;
 use crate::violation::Check;
 

@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{Audit, KEPT, SETTINGS, save, take_point};
+use super::{Audit, KEPT, save, take_point};
 use crate::cluster::Cluster;
-use crate::faults::{ClockShifts, duration};
-use crate::machine::{Machine, Signal};
-use crate::operator::{chores, has_three_voters};
-use crate::random::Rng;
+use crate::cluster::machine::{Machine, Signal};
+use crate::cluster::waiting::has_three_voters;
+use crate::faults::ClockShifts;
+use crate::operator::chores;
+use crate::random::{Rng, duration};
 use crate::setup;
+use crate::setup::ARCHIVE_SETTINGS;
 use crate::violation::{Check, ensure};
 
 /// How far the date of a point may be from the truth, by the resolution of reported dates.
@@ -68,7 +70,7 @@ pub(crate) async fn mistype_retention(cluster: &Cluster, rng: &mut Rng) -> Check
     let Ok(right) = read else { return Ok(()) };
     cluster.note(format_args!("{machine} is set to keep nothing"));
     cluster.count("retention mistyped");
-    machine.drive.write_text(setup::SETTINGS, &right.replace(SETTINGS[1].1, "all for 1ms"));
+    machine.drive.write_text(setup::SETTINGS, &right.replace(ARCHIVE_SETTINGS[1].1, "all for 1ms"));
     drop(machine.stop(Signal::Terminate).await);
     for _ in 0..4 {
         sleep(rng.millis(100..800)).await;

@@ -21,19 +21,12 @@ use tokio::time::sleep;
 
 use self::store::{MOST_DELAY, ObjectStore};
 use crate::cluster::Cluster;
+use crate::cluster::waiting::eventually;
 use crate::history::{History, State, Transition};
-use crate::operator::eventually;
 use crate::random::Rng;
+use crate::setup::KEY;
 use crate::violation::{Check, Violation, ensure};
 
-pub(crate) const URL: &str = "file:///archive";
-pub(crate) const KEY_FILE: &str = "/etc/jangada/archive-key";
-pub(crate) const KEY: &str = "the-same-key-for-every-cluster-of-a-run";
-pub(crate) const SETTINGS: [(&str, &str); 3] = [
-    ("archive-interval", "400ms"),
-    ("archive-keep", "all for 2s, 3s for 6s"),
-    ("archive-grace", "1s"),
-];
 const KEPT: Duration = Duration::from_secs(2);
 const GRACE: Duration = Duration::from_secs(1);
 const AUDIT_INTERVAL: Duration = Duration::from_millis(250);

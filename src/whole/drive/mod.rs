@@ -7,7 +7,6 @@
 //! - `commands.rs` has the operator's commands for a server that does not run.
 //! - `rot.rs` corrupts stored bytes.
 
-mod black_box;
 mod commands;
 mod file;
 mod folder;

@@ -10,17 +10,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
-use crate::machine::Signal;
+use crate::cluster::machine::Signal;
 use crate::network::{CLIENTS, Effect, Hosts};
-use crate::random::Rng;
+use crate::random::{Rng, duration};
 use crate::violation::Check;
-
-/// Draws how long a fault lasts: less than an election timeout, longer, or longer than the timeout
-/// of a request.
-pub(crate) fn duration(rng: &mut Rng) -> Duration {
-    let longest = *rng.pick(&[300, 2000, 2000, 9000]);
-    rng.millis(10..longest)
-}
 
 pub(crate) async fn cut_links(cluster: &Cluster, rng: &mut Rng) -> Check {
     disturb_links(cluster, rng, Effect::Cut).await

@@ -19,7 +19,7 @@ mod buckets;
 mod call;
 mod claims;
 mod reference;
-mod salvage;
+pub(crate) mod salvage;
 mod state;
 #[cfg(test)]
 mod tests;

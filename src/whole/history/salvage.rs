@@ -1,6 +1,7 @@
 //! Starts the history of a salvaged cluster, and checks that the salvaged data is consistent with
 //! the old cluster's history.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -120,3 +121,7 @@ fn restore(storage: &dyn Storage) -> Result<Reference, RestoreError> {
     let index = snapshot.meta.last_included.index.0;
     Ok(Reference::new(restore.finish(index)?, index))
 }
+
+/// The states before this index have damaged files, whose contents the history does not know.
+#[derive(Default)]
+pub(crate) struct DamagedBefore(pub(crate) Cell<u64>);

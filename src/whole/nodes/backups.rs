@@ -5,7 +5,7 @@ use jangada_client::internal::api::{ARCHIVE, PointProgress};
 
 use super::Service;
 use super::ledger::AnyLedger;
-use crate::operator::eventually;
+use crate::cluster::waiting::eventually;
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 

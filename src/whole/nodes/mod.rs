@@ -23,10 +23,10 @@ use self::disk_ledger::DiskLedger;
 use self::ledger::{Answers, AnyLedger, Ledger};
 use self::program::{Program, admin_address, peer_address};
 use crate::cluster::Cluster;
+use crate::cluster::machine::Signal;
+use crate::cluster::waiting::eventually;
 use crate::drive::Drive;
-use crate::machine::Signal;
 use crate::network::{Effect, Hosts, Network};
-use crate::operator::eventually;
 use crate::random::Rng;
 use crate::setup::TOKEN;
 use crate::violation::{Check, Violation, ensure};
@@ -288,7 +288,11 @@ mod tests {
         let work = async {
             let rng = &mut Rng::new(seed);
             let (setup, network) = (Setup::draw(rng), Network::new(rng.fork()));
-            test(&Cluster::new(setup, network, Rc::new(Journal::new(None))), rng).await
+            test(
+                &Cluster::new(setup, network, Rc::new(Journal::new(None)), crate::archive::bucket),
+                rng,
+            )
+            .await
         };
         run(ClockKind::Virtual, Box::pin(work)).unwrap().unwrap();
     }

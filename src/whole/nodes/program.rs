@@ -14,13 +14,13 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
 use super::ledger::AnyLedger;
-use crate::archive;
 use crate::cluster::Cluster;
+use crate::cluster::machine::{CAPACITY, DATA, Signal};
 use crate::drive::Drive;
 use crate::environment::{Computer, skewed_clock};
-use crate::machine::{CAPACITY, DATA, Signal};
 use crate::network::{Interface, Network, ip_of};
 use crate::random::Rng;
+use crate::setup;
 use crate::setup::{API_PORT, PEER_PORT, TOKENS, tokens};
 use crate::violation::{Check, Violation};
 
@@ -53,7 +53,7 @@ impl<M: AnyLedger> Program<M> {
     pub(super) fn new(id: u64, founders: u64, bucket: Arc<MemoryBucket>, rng: &mut Rng) -> Self {
         let drive = Drive::new(rng.fork(), CAPACITY);
         drive.write_text(TOKENS, &tokens());
-        drive.write_text(archive::KEY_FILE, archive::KEY);
+        drive.write_text(setup::KEY_FILE, setup::KEY);
         let database = tempfile::tempdir().expect("a simulation needs a temporary directory");
         drive.keep_database_in(database.path());
         let builder = Node::builder(id, DATA)
@@ -63,7 +63,7 @@ impl<M: AnyLedger> Program<M> {
             .tokens(TOKENS)
             .insecure()
             .black_box(None)
-            .archive(archive::URL, archive::KEY_FILE)
+            .archive(setup::URL, setup::KEY_FILE)
             .setting("archive-interval", "1s")
             .snapshot_after(*rng.pick(&[8, 1000]), 1 << 20)
             .setting("snapshot-keep", 1);

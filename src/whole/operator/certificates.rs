@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use crate::cluster::Cluster;
-use crate::machine::Machine;
+use crate::cluster::machine::Machine;
 use crate::random::Rng;
 use crate::violation::{Check, Violation};
 

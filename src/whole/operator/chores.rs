@@ -1,33 +1,22 @@
 //! These activities are the operator's routine. They are done without regard to faults, and a
 //! command that fails is not repeated.
 
-use std::cell::OnceCell;
 use std::fmt::Debug;
 use std::time::Duration;
 
 use http::Request;
-use jangada_client::{ChangeMembers, Client, Error, NewLimits, Priority, StoreLimits};
+use jangada_client::{ChangeMembers, Error, NewLimits, Priority};
 use jangada_files::CHUNK_BYTES;
 use jangada_raft::internal::NEWEST_LEVEL;
 use tokio::time::sleep;
 
-use super::eventually;
 use crate::cluster::Cluster;
-use crate::faults::duration;
-use crate::machine::Signal;
+use crate::cluster::machine::Signal;
+use crate::cluster::waiting::{UsualLimits, admin_client, as_new};
 use crate::network::ip_of;
-use crate::random::Rng;
+use crate::random::{Rng, duration};
 use crate::setup::{PEER_PORT, TOKENS, tokens};
 use crate::violation::{Check, ensure};
-
-/// The limits of an era before they were first lowered.
-#[derive(Default)]
-struct UsualLimits(OnceCell<StoreLimits>);
-
-/// Returns the operator's client, which soon gives up.
-pub(super) fn client(cluster: &Cluster, rng: &mut Rng) -> Client {
-    cluster.client(rng).with_timeout(Duration::from_secs(4))
-}
 
 /// Notes how a command has ended. It may fail, but not with an answer that makes no sense.
 pub(super) fn note<T: Debug>(cluster: &Cluster, command: &str, ended: &Result<T, Error>) -> Check {
@@ -42,7 +31,7 @@ pub(super) fn note<T: Debug>(cluster: &Cluster, command: &str, ended: &Result<T,
 
 /// Asks for everything that a dashboard or a worried operator would.
 pub(crate) async fn monitor(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let client = client(cluster, rng);
+    let client = admin_client(cluster, rng);
     note(cluster, "status", &client.status().await.map(|it| it.leader))?;
     note(cluster, "upgrade", &client.level().await.map(|it| it.level))?;
     let (server, index) = (cluster.any_machine(rng), cluster.history.committed() + rng.below(3));
@@ -102,7 +91,7 @@ pub(crate) async fn restart(cluster: &Cluster, rng: &mut Rng) -> Check {
 
 /// Chooses another leader, at once or by a priority.
 pub(crate) async fn transfer(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (client, id) = (client(cluster, rng), cluster.any_machine(rng).id.0);
+    let (client, id) = (admin_client(cluster, rng), cluster.any_machine(rng).id.0);
     if rng.chance(0.7) {
         let to = rng.chance(0.7).then_some(id);
         return note(cluster, &format!("transfer {to:?}"), &client.transfer(to).await);
@@ -113,21 +102,21 @@ pub(crate) async fn transfer(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 pub(crate) async fn snapshot(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let all = client(cluster, rng).snapshots().await;
+    let all = admin_client(cluster, rng).snapshots().await;
     all.iter().try_for_each(|(_, taken)| note(cluster, "snapshot", taken))
 }
 
 /// Raises the feature level, or tries to take it to one that does not exist.
 pub(crate) async fn raise_level(cluster: &Cluster, rng: &mut Rng) -> Check {
     let level = *rng.pick(&[2, 3, NEWEST_LEVEL, NEWEST_LEVEL, NEWEST_LEVEL, NEWEST_LEVEL + 1]);
-    let raised = client(cluster, rng).raise_level(level).await;
+    let raised = admin_client(cluster, rng).raise_level(level).await;
     ensure!(raised.is_err() || level <= NEWEST_LEVEL, "commands_work", "level {level} is accepted");
     note(cluster, &format!("upgrade --raise --to {level}"), &raised)
 }
 
 /// Lowers a limit for a while, so far that the users meet it.
 pub(crate) async fn lower_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let client = client(cluster, rng);
+    let client = admin_client(cluster, rng);
     let Ok(now) = client.limits().await else { return Ok(()) };
     let usual = *cluster.shared::<UsualLimits>().0.get_or_init(|| now);
     let (mut low, chunk) = (NewLimits::default(), CHUNK_BYTES as u64);
@@ -139,25 +128,6 @@ pub(crate) async fn lower_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
     note(cluster, &format!("limits {low:?}"), &client.set_limits(&low).await)?;
     sleep(duration(rng)).await;
     note(cluster, "limits", &client.set_limits(&as_new(usual)).await)
-}
-
-/// Makes sure that no lowered limit is left.
-pub(super) async fn restore_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let Some(usual) = cluster.shared::<UsualLimits>().0.get().copied() else { return Ok(()) };
-    let client = client(cluster, rng);
-    eventually("heals", async || match client.set_limits(&as_new(usual)).await {
-        // Below the level of limits, none can have been lowered.
-        Err(Error::Refused(refusal)) if refusal.code == "needs_upgrade" => Ok(()),
-        set => set.map(drop).map_err(|error| error.to_string()),
-    })
-    .await
-}
-
-fn as_new(StoreLimits { file_bytes, store_bytes, files, .. }: StoreLimits) -> NewLimits {
-    let mut new = NewLimits::default();
-    (new.file_bytes, new.store_bytes, new.files) =
-        (Some(file_bytes), Some(store_bytes), Some(files));
-    new
 }
 
 /// Saves the tokens of a running server with a mistake, and corrects it later. The old tokens must

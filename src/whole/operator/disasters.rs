@@ -6,12 +6,12 @@ use jangada_files::{Attributes, FeatureLevel};
 use tokio::time::sleep;
 
 use super::oversight::all_answer;
-use super::{found, heal, members};
+use super::{found, members};
 use crate::cluster::Cluster;
-use crate::faults::duration;
-use crate::machine::Signal;
+use crate::cluster::machine::Signal;
+use crate::cluster::waiting::heal;
 use crate::network::{Effect, Hosts};
-use crate::random::Rng;
+use crate::random::{Rng, duration};
 use crate::setup::Setup;
 use crate::violation::{Check, Violation};
 use crate::{tools, users};

@@ -10,12 +10,11 @@ use jangada_raft::ServerId;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-use super::{Expendable, POLL_INTERVAL, chores, eventually, expendable, health, voters};
-use crate::cluster::Cluster;
+use crate::cluster::machine::{CAPACITY, DATA, Machine, Signal};
+use crate::cluster::waiting::{Expendable, POLL_INTERVAL, eventually, expendable, health, voters};
+use crate::cluster::{Cluster, waiting};
 use crate::drive::Drive;
-use crate::faults::duration;
-use crate::machine::{CAPACITY, DATA, Machine, Signal};
-use crate::random::Rng;
+use crate::random::{Rng, duration};
 use crate::setup::REPLICAS;
 use crate::violation::{Check, ensure};
 
@@ -108,7 +107,7 @@ pub(super) async fn add(cluster: &Cluster, rng: &mut Rng) -> Check<Rc<Machine>> 
 async fn admit(cluster: &Cluster, rng: &mut Rng, new: u64, old: Option<u64>) -> Check {
     cluster.note(format_args!("the operator admits S{new} in place of {old:?}"));
     eventually("members_change", async || {
-        match chores::client(cluster, rng).admit(new, old).await {
+        match waiting::admin_client(cluster, rng).admit(new, old).await {
             Ok(None) => Ok(()),
             pending => Err(format!("admitting S{new} gives {pending:?}")),
         }
@@ -138,7 +137,7 @@ async fn carry_out(
 ) -> Check {
     cluster.note(format_args!("the operator wants {change:?}"));
     eventually("members_change", async || {
-        let client = chores::client(cluster, rng);
+        let client = waiting::admin_client(cluster, rng);
         let now = client.status().await.map_err(|error| error.to_string())?;
         let is_settled = !now.changing && now.commit_index >= now.configuration_index;
         // A deposed leader may still show the members from before the last change.

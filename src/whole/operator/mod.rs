@@ -8,41 +8,11 @@ pub(crate) mod members;
 pub(crate) mod oversight;
 pub(crate) mod salvage;
 
-use std::cell::OnceCell;
-use std::rc::Rc;
-use std::time::Duration;
-
-use jangada_client::{Membership, Status};
-use tokio::time::{Instant, sleep};
-
 use crate::cluster::Cluster;
+use crate::cluster::machine::{CAPACITY, DATA, Machine};
 use crate::drive::Drive;
-use crate::machine::{CAPACITY, DATA, Machine};
 use crate::random::Rng;
-use crate::violation::{Check, Violation, ensure};
-
-/// How long the operator waits for what has to happen. All faults of an era end well before.
-const PATIENCE: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The machine of an era that may lose data.
-#[derive(Default)]
-struct Expendable(OnceCell<Rc<Machine>>);
-
-/// Repeats an attempt until it succeeds. Otherwise its last error violates the property.
-pub(crate) async fn eventually<T>(
-    property: &'static str,
-    mut attempt: impl AsyncFnMut() -> Result<T, String>,
-) -> Check<T> {
-    let began = Instant::now();
-    loop {
-        match attempt().await {
-            Ok(done) => return Ok(done),
-            Err(why) => ensure!(began.elapsed() < PATIENCE, property, "after {PATIENCE:?}: {why}"),
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-}
+use crate::violation::{Check, Violation};
 
 /// Sets up the machines of the founders.
 pub(crate) fn found(cluster: &Cluster, rng: &mut Rng) -> Check {
@@ -57,70 +27,4 @@ pub(crate) fn found(cluster: &Cluster, rng: &mut Rng) -> Check {
         }
     }
     Ok(())
-}
-
-/// Waits until the cluster is healthy, which it must become once nothing disturbs it.
-pub(crate) async fn heal(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let sound: Vec<_> = cluster.machines().into_iter().filter(|it| !it.is_damaged.get()).collect();
-    eventually("heals", async || health(cluster).await).await?;
-    sound.iter().for_each(|it| it.is_unreliable.set(false));
-    chores::restore_limits(cluster, rng).await?;
-    cluster.note("the cluster is healthy");
-    cluster.healed.set(true);
-    Ok(())
-}
-
-/// Returns the leader's status if all servers are ready and agree on it, and otherwise what is wrong.
-async fn health(cluster: &Cluster) -> Result<Status, String> {
-    let mut all = Vec::new();
-    for machine in cluster.machines() {
-        cluster.get(&machine, "/readyz").await?;
-        let status = status(cluster, &machine).await?;
-        let is_connected = status.members.iter().all(|it| it.connected || it.id == status.id);
-        if status.recovering || status.changing || status.disk_full || !is_connected {
-            return Err(format!("{machine} has not settled: {status:?}"));
-        }
-        all.push(status);
-    }
-    let leader = all.iter().find(|one| all.iter().all(|it| it.leader == Some(one.id)));
-    leader.cloned().ok_or_else(|| "the servers name different leaders".to_owned())
-}
-
-/// Waits until a server has applied all that is committed by now.
-pub(crate) async fn catch_up(cluster: &Cluster, machine: &Machine) -> Check {
-    let committed = cluster.history.committed();
-    eventually("heals", async || match status(cluster, machine).await?.last_applied {
-        applied if applied >= committed => Ok(()),
-        applied => Err(format!("{machine} has applied {applied} of {committed} entries")),
-    })
-    .await
-}
-
-async fn status(cluster: &Cluster, machine: &Machine) -> Result<Status, String> {
-    serde_json::from_str(&cluster.get(machine, "/v1/cluster").await?).map_err(|it| it.to_string())
-}
-
-fn voters(status: &Status) -> Vec<u64> {
-    status.members.iter().filter(|it| it.membership == Membership::Voter).map(|it| it.id).collect()
-}
-
-/// Waits a little until the cluster is healthy, and returns whether it then has three voters or more.
-pub(crate) async fn has_three_voters(cluster: &Cluster) -> bool {
-    for _ in 0..20 {
-        if let Ok(status) = health(cluster).await {
-            return voters(&status).len() >= 3;
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    false
-}
-
-/// Returns the machine that may lose data, unless the cluster could not survive that now. It is the
-/// same for a whole era, because damage can lie hidden until another machine has lost its copy.
-pub(crate) async fn expendable(cluster: &Cluster, rng: &mut Rng) -> Option<Rc<Machine>> {
-    if !has_three_voters(cluster).await {
-        return None;
-    }
-    let machine = cluster.shared::<Expendable>().0.get_or_init(|| cluster.any_machine(rng)).clone();
-    (!machine.is_retired()).then_some(machine)
 }

@@ -11,18 +11,18 @@ use jangada_host::internal::Port;
 use serde_json::Value;
 use tokio::time::sleep;
 
-use super::chores::{client, note};
-use super::eventually;
+use super::chores::note;
 use crate::cluster::Cluster;
+use crate::cluster::machine::Machine;
+use crate::cluster::waiting::{admin_client, eventually};
 use crate::history::State;
-use crate::machine::Machine;
 use crate::random::Rng;
 use crate::setup::AUDIT_LOG;
 use crate::violation::{Check, ensure};
 
 /// Follows a token from its creation to its revocation, at all servers.
 pub(crate) async fn tokens(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (client, name) = (client(cluster, rng), rng.uuid().to_string());
+    let (client, name) = (admin_client(cluster, rng), rng.uuid().to_string());
     ensure!(
         client.revoke_token("operator").await.is_err(),
         "mistake_is_refused",
@@ -64,7 +64,7 @@ pub(super) async fn all_answer(cluster: &Cluster, secret: &str, expected: u16) -
 
 pub(crate) async fn inspect(cluster: &Cluster, rng: &mut Rng) -> Check {
     sleep(rng.millis(0..5000)).await;
-    let client = client(cluster, rng);
+    let client = admin_client(cluster, rng);
     let findings = client.diagnose().await;
     note(cluster, "doctor", &findings)?;
     for finding in findings.into_iter().flatten() {

@@ -2,7 +2,6 @@
 //! operator salvages it, removes what the command reports as corrupted, and lets another server
 //! join. That server needs every chunk, so it cannot join if the command has left something out.
 
-use std::cell::Cell;
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,10 +14,12 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::disasters::switch_off;
-use super::{heal, members};
+use super::members;
 use crate::cluster::Cluster;
+use crate::cluster::machine::Machine;
+use crate::cluster::waiting::heal;
 use crate::faults::disk::rot;
-use crate::machine::Machine;
+use crate::history::salvage::DamagedBefore;
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
@@ -26,10 +27,6 @@ const PROPERTY: &str = "salvage_works";
 /// The data directories that are made of the survivor's before it rots, and afterwards.
 const FROM_SOUND: &str = "/var/lib/salvaged";
 const FROM_ROTTEN: &str = "/var/lib/salvaged-later";
-
-/// The states before this index have damaged files, whose contents the history does not know.
-#[derive(Default)]
-pub(crate) struct DamagedBefore(pub(crate) Cell<u64>);
 
 pub(crate) async fn salvage(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     let machines: Vec<_> =

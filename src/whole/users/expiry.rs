@@ -5,7 +5,7 @@ use jangada_files::{BucketChange, ExpiryRule};
 
 use super::names::BUCKET;
 use crate::cluster::Cluster;
-use crate::operator::eventually;
+use crate::cluster::waiting::eventually;
 use crate::random::Rng;
 use crate::violation::Check;
 

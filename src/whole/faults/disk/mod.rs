@@ -11,14 +11,12 @@ use http::Request;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-use super::duration;
+use crate::cluster::machine::{CAPACITY, Machine, Signal};
+use crate::cluster::waiting::expendable;
 use crate::cluster::{Cluster, Port};
 use crate::drive::Drive;
-use crate::machine::{CAPACITY, Machine, Signal};
-use crate::operator::expendable;
-use crate::random::Rng;
+use crate::random::{Rng, duration};
 use crate::violation::Check;
-
 pub(crate) use upkeep::{check_scrub, check_space};
 
 /// One shortage of space ends before the next begins.

@@ -13,8 +13,8 @@ use tokio::time::sleep;
 
 use super::note_damage;
 use crate::cluster::Cluster;
-use crate::machine::{CAPACITY, Machine, Signal};
-use crate::operator::{catch_up, expendable, heal};
+use crate::cluster::machine::{CAPACITY, Machine, Signal};
+use crate::cluster::waiting::{catch_up, expendable, heal};
 use crate::random::Rng;
 use crate::setup::FREQUENT_SCRUB;
 use crate::violation::{Check, Violation, ensure};

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::change::{Action, Change, Condition};
-use super::draw::NOON;
+use super::generate::NOON;
 use super::outcome::{self, Failure, Outcome};
 use super::{STAY, User};
 use crate::cluster::Port;

@@ -9,7 +9,7 @@ use super::change::{Action, Change};
 use super::outcome::{self, Failure, Outcome};
 use super::{Tool, User, client};
 use crate::cluster::Cluster;
-use crate::operator::{catch_up, heal};
+use crate::cluster::waiting::{catch_up, heal};
 use crate::random::Rng;
 use crate::violation::{Check, Violation};
 

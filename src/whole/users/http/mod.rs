@@ -6,9 +6,9 @@
 mod change;
 mod client;
 mod curl;
-mod draw;
 mod everything;
 mod fetch;
+mod generate;
 mod lists;
 mod mistakes;
 mod outcome;

@@ -9,8 +9,8 @@ use jangada_client::internal::RefusalExt;
 use jangada_client::{Error, Refusal};
 
 use super::User;
-use crate::cluster::NoAnswer;
 use crate::history::Call;
+use crate::network::NoAnswer;
 use crate::violation::{Check, Violation, ensure};
 
 /// The reason of a failure for which the user has not waited.

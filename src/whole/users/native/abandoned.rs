@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::connect;
 use crate::cluster::Cluster;
-use crate::operator::eventually;
+use crate::cluster::waiting::eventually;
 use crate::random::Rng;
 use crate::violation::Check;
 

@@ -13,7 +13,8 @@ use uuid::Uuid;
 
 use super::checksum::{Algorithm, Checksum, content_md5};
 use super::reply::Reply;
-use crate::cluster::{Cluster, NoAnswer, Port};
+use crate::cluster::{Cluster, Port};
+use crate::network::NoAnswer;
 use crate::random::Rng;
 use crate::users::names::BUCKET;
 

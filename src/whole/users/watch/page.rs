@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 use tokio::try_join;
 
 use super::{Audit, draw_prefix, draw_start};
+use crate::cluster::machine::Machine;
 use crate::cluster::{Cluster, Port};
-use crate::machine::Machine;
 use crate::random::Rng;
 use crate::setup::READ_TOKEN;
 use crate::users::names::escape;

@@ -1,15 +1,20 @@
 //! A [`Cluster`] is what an activity works on: the hosts of one era, their network, and the history
 //! of their file store.
 
+pub(crate) mod machine;
+pub(crate) mod waiting;
+
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::ops::Deref;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
+use jangada_archive::internal::Bucket;
 use jangada_client::internal::{ResponseBody, client_in};
 use jangada_client::{Client, Options};
 pub(crate) use jangada_host::internal::Port;
@@ -19,12 +24,11 @@ use tokio::time::sleep;
 use crate::environment::Computer;
 use crate::history::History;
 use crate::journal::{EPOCH, Journal};
-use crate::machine::Machine;
-pub(crate) use crate::network::NoAnswer;
-use crate::network::{CLIENTS, Network};
+use crate::network::{CLIENTS, Network, NoAnswer};
 use crate::random::Rng;
 use crate::setup::{Setup, TOKEN};
 use crate::violation::{Check, Violation};
+use machine::Machine;
 
 /// A handle to an [`Era`].
 #[derive(Clone)]
@@ -42,7 +46,11 @@ pub(crate) struct Era {
     journal: Rc<Journal>,
     shared: ValuesByType,
     lasting: Rc<ValuesByType>,
+    open_archive: OpenArchive,
 }
+
+/// Connects a server that starts to the simulated object store.
+type OpenArchive = fn(&Cluster, &mut Rng) -> Arc<dyn Bucket>;
 
 #[derive(Default)]
 struct ValuesByType(RefCell<Vec<Rc<dyn Any>>>);
@@ -57,19 +65,36 @@ impl Deref for Cluster {
 
 impl Cluster {
     /// Begins the first era of a run, without machines.
-    pub(crate) fn new(setup: Setup, network: Network, journal: Rc<Journal>) -> Self {
-        Self::with(setup, network, journal, Rc::default())
+    pub(crate) fn new(
+        setup: Setup,
+        network: Network,
+        journal: Rc<Journal>,
+        open_archive: OpenArchive,
+    ) -> Self {
+        Self::with(setup, network, journal, Rc::default(), open_archive)
     }
 
     /// Begins another era on the same network, without machines.
     pub(crate) fn successor(&self, setup: Setup) -> Self {
-        Self::with(setup, self.network.clone(), self.journal.clone(), self.lasting.clone())
+        Self::with(
+            setup,
+            self.network.clone(),
+            self.journal.clone(),
+            self.lasting.clone(),
+            self.open_archive,
+        )
     }
 
     /// Begins an era with the same past on another network, without machines.
     pub(crate) fn copy(&self, rng: &mut Rng) -> Self {
         let (setup, network) = (self.setup.clone(), Network::new(rng.fork()));
-        let copy = Self::with(setup, network, self.journal.clone(), self.lasting.clone());
+        let copy = Self::with(
+            setup,
+            network,
+            self.journal.clone(),
+            self.lasting.clone(),
+            self.open_archive,
+        );
         copy.history.repeat(&self.history);
         copy
     }
@@ -79,6 +104,7 @@ impl Cluster {
         network: Network,
         journal: Rc<Journal>,
         lasting: Rc<ValuesByType>,
+        open_archive: OpenArchive,
     ) -> Self {
         journal.note(format_args!("a cluster is set up: {setup}"));
         let (history, machines, healed, last_election, shared) = Default::default();
@@ -92,6 +118,7 @@ impl Cluster {
             journal,
             shared,
             lasting,
+            open_archive,
         }))
     }
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use jangada_invariants::internal::{RingFile, RingFolder};
 use jangada_storage::internal::{Access, Volume, VolumeFile};
 
-use super::mount::Mount;
+use super::Mount;
 
 pub(super) struct Recording {
     pub(super) mount: Mount,

@@ -9,8 +9,8 @@ use jangada_files::{Attributes, CHUNK_BYTES, FeatureLevel, Timestamp};
 
 use super::change::{Action, Change, Condition};
 use super::{Tool, User};
+use crate::history::salvage::DamagedBefore;
 use crate::history::{File, State};
-use crate::operator::salvage::DamagedBefore;
 use crate::users::names;
 
 /// Noon of 1 May 2020 in Unix time: the second around which files are dated and dates compared.

@@ -1,6 +1,8 @@
 //! A [`Mount`] is a drive as one process sees it. It serves the system calls of the process, and
 //! stands in for the thread of its disk. Only the batches of the log take time.
 
+mod black_box;
+
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, MutexGuard};
@@ -19,10 +21,10 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use super::black_box::Recording;
 use super::file::File;
 use super::folder::Node;
 use super::{Drive, State};
+use black_box::Recording;
 
 #[derive(Clone)]
 pub(super) struct Mount {

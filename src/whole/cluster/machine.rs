@@ -216,7 +216,7 @@ impl Machine {
         let clock = skewed_clock(cluster.wall_clock(), self.skew.clone());
         let computer = Computer::new(interface.clone(), rng.fork());
         let environment =
-            computer.for_server(self.drive.files(), clock, crate::archive::bucket(cluster, rng));
+            computer.for_server(self.drive.files(), clock, (cluster.open_archive)(cluster, rng));
         let (tasks, (stop, stopped)) = (LocalSet::new(), oneshot::channel::<()>());
         let mut main = tasks.spawn_local(self.clone().serve(cluster.clone(), environment, stopped));
         let mut stop = Some(stop);
