@@ -7,22 +7,20 @@ use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, absolute};
 
 use tempfile::NamedTempFile;
+use jangada_text::internal::replace_durably;
 
 /// Durably replaces a file, and keeps its mode and its owner. A new file is for this user alone.
 pub fn replace(path: &Path, text: &str) -> Result<(), String> {
     let write = || -> io::Result<()> {
         let path = path.canonicalize().or_else(|_| absolute(path))?;
-        let folder = path.parent().unwrap_or(&path);
-        let mut file = NamedTempFile::new_in(folder)?;
+        let mut file = NamedTempFile::new_in(path.with_file_name(""))?;
         if let Ok(old) = path.metadata() {
             // Only root can give a file to another user.
             let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
             file.as_file().set_permissions(old.permissions())?;
         }
         file.write_all(text.as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist(&path)?;
-        File::open(folder)?.sync_all()
+        replace_durably(file.as_file(), file.path(), &path)
     };
     write().map_err(at(path))
 }

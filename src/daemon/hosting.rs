@@ -1,21 +1,25 @@
 //! Plugs the file store into the process of `jangada-host`, together with the file API, the S3 port
 //! and the background tasks that belong to them.
 
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use jangada_engine::ReplicaHandle;
 use jangada_files::{FileStore, HistoryLimits};
 use jangada_host::internal::{
-    Config, Environment, Hosted, LocalFuture, Port, Responder, ServerError, Services, Worker,
+    Admin, ChangeFeed, Config, Environment, Hosted, LocalFuture, Port, Responder, ServerError,
+    Services, Tokens, Worker,
 };
 use jangada_net::internal::Https;
 use jangada_raft::MachineName;
 use prometheus_client::registry::Registry;
 
 use crate::api::FileApi;
+use crate::change_feed::FileChanges;
 use crate::clients::StoreClients;
 use crate::idle_uploads;
+use crate::replicated_tokens::ReplicatedTokens;
 use crate::s3::{S3Port, foreign_keys};
 
 /// How much file history a server keeps. It takes some 12 MiB if only small files are replaced.
@@ -24,6 +28,7 @@ const HISTORY: HistoryLimits =
 
 struct FileServices {
     s3: Option<Arc<S3Port>>,
+    tokens: Option<ReplicatedTokens>,
 }
 
 /// Returns the machine and the services that make a process a file server.
@@ -40,6 +45,8 @@ pub fn file_store_from(empty: fn() -> FileStore) -> Hosted {
 fn load_services(
     environment: &Environment,
     config: &Config,
+    data: &Path,
+    tokens: Option<Arc<Tokens>>,
     s3_tls: Option<Arc<Https>>,
 ) -> Result<Arc<dyn Services>, ServerError> {
     let s3 = config.s3.as_ref().map(|settings| {
@@ -50,7 +57,9 @@ fn load_services(
             config.settings.http_settings.limits.body_memory,
         )
     });
-    Ok(Arc::new(FileServices { s3: s3.transpose()?.map(Arc::new) }))
+    let s3 = s3.transpose()?.map(Arc::new);
+    let tokens = tokens.map(|tokens| ReplicatedTokens::open(environment, data, tokens));
+    Ok(Arc::new(FileServices { s3, tokens }))
 }
 
 impl Services for FileServices {
@@ -65,6 +74,10 @@ impl Services for FileServices {
         self.s3.iter().flat_map(|s3| s3.warnings()).collect()
     }
 
+    fn error(&self) -> Option<String> {
+        self.tokens.as_ref()?.error()
+    }
+
     fn shared_settings(&self) -> Vec<(&'static str, String)> {
         let Some(s3) = &self.s3 else { return Vec::new() };
         let previous = s3.previous_secret.iter().map(|it| ("s3-previous-secret", it.fingerprint()));
@@ -77,6 +90,21 @@ impl Services for FileServices {
 
     fn register_metrics(&self, registry: &mut Registry) {
         self.s3.iter().for_each(|s3| s3.metrics.register(registry));
+    }
+
+    fn change_feed(&self, server: &ReplicaHandle) -> Option<Box<dyn ChangeFeed>> {
+        Some(Box::new(FileChanges::of(server)))
+    }
+
+    fn follow_tokens<'a>(
+        &'a self,
+        admin: &'a dyn Admin,
+        server: ReplicaHandle,
+    ) -> LocalFuture<'a, ()> {
+        match &self.tokens {
+            Some(tokens) => Box::pin(tokens.follow(admin, server)),
+            None => Box::pin(std::future::pending()),
+        }
     }
 
     fn run(&self, server: ReplicaHandle) -> LocalFuture<'_, ()> {

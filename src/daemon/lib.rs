@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod change_feed;
 mod clients;
 pub mod config;
 mod durable;
@@ -20,6 +21,7 @@ mod idle_uploads;
 #[doc(hidden)]
 pub mod internal;
 mod renewal;
+mod replicated_tokens;
 mod s3;
 mod salvage;
 mod server;

@@ -14,6 +14,7 @@ use jangada_raft::{ServerId, Timing};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value;
+use jangada_text::internal::replace_durably;
 
 use crate::process::{MAX_LINE_BYTES, Stopwatch};
 use crate::program::Program;
@@ -126,8 +127,7 @@ impl Node {
         fs::create_dir_all(&folder)?;
         let mut file = tempfile::NamedTempFile::new_in(folder)?;
         file.write_all(saved.to_string().as_bytes())?;
-        file.as_file().sync_all()?;
-        Ok(file.persist(self.disk()).map(drop)?)
+        replace_durably(file.as_file(), file.path(), &self.disk())
     }
 
     fn at_disk(&self, error: &io::Error) -> io::Error {

@@ -2,6 +2,7 @@
 //! store and its [`Services`], and a node provides a custom state machine, with versions and
 //! backups.
 
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -13,9 +14,11 @@ use prometheus_client::registry::Registry;
 use crate::config::Config;
 use crate::environment::Environment;
 use crate::error::ServerError;
-use crate::http::admin::MachineAdmin;
+use crate::http::access::tokens::Tokens;
+use crate::http::admin::{Admin, MachineAdmin};
 use crate::http::server::{LocalFuture, Port, Responder};
 use crate::http::worker::Worker;
+use crate::monitoring::audit::ChangeFeed;
 
 /// The state machine that a process is to replicate, with everything that it adds to the process.
 pub struct Hosted {
@@ -25,9 +28,15 @@ pub struct Hosted {
     pub(crate) load_services: LoadServices,
 }
 
-/// Creates the [`Services`] of a machine from the settings and the certificate of the S3 port.
-type LoadServices =
-    fn(&Environment, &Config, Option<Arc<Https>>) -> Result<Arc<dyn Services>, ServerError>;
+/// Creates the [`Services`] of a machine from the settings, the data directory, the tokens, and the
+/// certificate of the S3 port.
+type LoadServices = fn(
+    &Environment,
+    &Config,
+    &Path,
+    Option<Arc<Tokens>>,
+    Option<Arc<Https>>,
+) -> Result<Arc<dyn Services>, ServerError>;
 
 /// What a state machine adds to its process: routes, metrics and background tasks. The default
 /// methods add nothing, which leaves the routes that administer the cluster.
@@ -40,6 +49,11 @@ pub trait Services: Send + Sync {
     /// Returns what the operator should correct in the setup of these services.
     fn warnings(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Returns what keeps these services from working at the moment, for `jangada doctor`.
+    fn error(&self) -> Option<String> {
+        None
     }
 
     /// Returns those of their settings that must be the same on all servers, each with a short
@@ -56,13 +70,27 @@ pub trait Services: Send + Sync {
     /// Adds the metrics of these services to those of the process.
     fn register_metrics(&self, _registry: &mut Registry) {}
 
-    /// Runs the background tasks on the server's thread. The server fails if this completes.
+    /// Returns the source of the changes that the audit log records.
+    fn change_feed(&self, _server: &ReplicaHandle) -> Option<Box<dyn ChangeFeed>> {
+        None
+    }
+
+    /// Keeps the tokens in step with the replicated state. The server fails if this completes.
+    fn follow_tokens<'a>(
+        &'a self,
+        _admin: &'a dyn Admin,
+        _server: ReplicaHandle,
+    ) -> LocalFuture<'a, ()> {
+        Box::pin(std::future::pending())
+    }
+
+    /// Runs the other background tasks on the server's thread. The server fails if this completes.
     fn run(&self, _server: ReplicaHandle) -> LocalFuture<'_, ()> {
         Box::pin(std::future::pending())
     }
 }
 
-struct NoServices;
+pub(crate) struct NoServices;
 
 impl Services for NoServices {}
 
@@ -76,7 +104,7 @@ impl Hosted {
             name,
             make: Box::new(make),
             admin: None,
-            load_services: |_, _, _| Ok(Arc::new(NoServices)),
+            load_services: |_, _, _, _, _| Ok(Arc::new(NoServices)),
         }
     }
 

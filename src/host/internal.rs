@@ -22,7 +22,7 @@ pub use crate::environment::network::{
 pub use crate::environment::{Environment, FileStatus, FileSystem, Threads, Trigger};
 pub use crate::error::{ServerError, rejoin_instructions, unexpected_end};
 pub use crate::hosted::{Hosted, Services};
-pub use crate::http::access::auth::{AuthContext, attributed};
+pub use crate::http::access::auth::AuthContext;
 pub use crate::http::access::tokens::{RateLimiter, Role, Token, Tokens, TokensExt, hash_token};
 pub use crate::http::admin::{Admin, AdminFuture, HealthResult, MachineAdmin};
 pub use crate::http::config::HttpConfig;
@@ -53,6 +53,7 @@ pub use crate::http::worker::exchange::Exchange;
 pub use crate::http::worker::shared::{Shared, Wait, WatchPermits};
 pub use crate::members::goal::{Goal, Missed};
 pub use crate::members::grace_period::expired;
+pub use crate::monitoring::audit::{ChangeFeed, ChangePage};
 pub use crate::monitoring::logging::{print_after_log, start_logging};
 pub use crate::run::embedded::{run_server, spawn};
 pub use crate::run::foreground::run_in_foreground;

@@ -15,6 +15,7 @@ pub use pairs::{PairsInText, leave_pairs_to_the_logger, pairs_as_text};
 /// These modules have moved since a release, and keep the targets that they had in it.
 const MOVED: &[(&str, &str)] = &[
     ("jangada_daemon::api::download", "jangada::http::content"),
+    ("jangada_daemon::replicated_tokens", "jangada::daemon::serve::replicated_tokens"),
     ("jangada_daemon::s3::foreign_keys", "jangada::daemon::foreign_keys"),
     ("jangada_daemon::s3::gateway", "jangada::http::s3::gateway"),
     ("jangada_engine::files::identity", "jangada::actors::identity"),

@@ -13,6 +13,9 @@
 #![forbid(unsafe_code)]
 
 mod blanks;
+mod durable;
+#[doc(hidden)]
+pub mod internal;
 mod lines;
 mod paths;
 #[cfg(feature = "twins")]

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
 use tokio::task::yield_now;
+use jangada_text::internal::replace_durably;
 
 use super::{CONTENTS, MANIFEST, MAX_MANIFEST_BYTES};
 use crate::content::Content;
@@ -170,9 +171,7 @@ impl WriteFolder for Directory {
     ) -> io::Result<()> {
         manifest.set_len(0)?;
         write(&mut manifest)?;
-        manifest.sync_all()?;
-        fs::rename(self.0.join(UNFINISHED_MANIFEST), self.0.join(MANIFEST))?;
-        fs::File::open(&self.0)?.sync_all()
+        replace_durably(&manifest, &self.0.join(UNFINISHED_MANIFEST), &self.0.join(MANIFEST))
     }
 }
 

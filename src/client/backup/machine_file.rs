@@ -18,6 +18,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use easy_ext::ext;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
+use jangada_text::internal::replace_durably;
 
 use crate::content::Content;
 use crate::error::Error;
@@ -218,13 +219,10 @@ pub impl MachineBackup {
         if path.metadata().is_ok_and(|there| !there.is_file()) {
             return Err(failed(io::Error::other("it is not a regular file")));
         }
-        let folder = path.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
         // A temporary file has the mode 0600, so only its owner can read the backup.
-        let file = NamedTempFile::new_in(folder).map_err(failed)?;
+        let file = NamedTempFile::new_in(path.with_file_name(".")).map_err(failed)?;
         let backup = Self::copy(pieces, file.as_file(), &path.display().to_string())?;
-        file.as_file().sync_all().map_err(failed)?;
-        file.persist(path).map_err(|error| failed(error.error))?;
-        File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed)?;
+        replace_durably(file.as_file(), file.path(), path).map_err(failed)?;
         Ok(backup)
     }
 }

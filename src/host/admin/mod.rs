@@ -8,8 +8,6 @@ pub(crate) mod why;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use jangada_archive::internal::Progress as ArchiveProgress;
@@ -20,7 +18,6 @@ use jangada_engine::internal::{ReplicaHandleExt, ReplicaHandleRoomExt};
 use jangada_engine::{
     ClusterView, Observation, Order, OrderError, Replica, ReplicaHandle, TraceEvent,
 };
-use jangada_files::FeatureLevel;
 use jangada_net::Peers;
 use jangada_net::internal::{NEWEST_LEVEL, PeersExt};
 use jangada_raft::internal::ConfigurationExt;
@@ -35,6 +32,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::bootstrap::level;
+use crate::hosted::Services;
 use crate::http::admin::{Admin, AdminFuture, HealthResult, MachineAdmin};
 use crate::http::problem::{Code, Leader, Problem, unanswered};
 use crate::members::relay::{self, Declined, Relay};
@@ -60,8 +58,7 @@ pub(crate) struct AdminService {
     pub(crate) registry: Registry,
     pub(crate) audit_log: Option<AuditLog>,
     pub(crate) archive: Option<ArchiveProgress>,
-    /// Whether the last attempt to write the copy of the tokens has failed.
-    pub(crate) has_unsaved_tokens: AtomicBool,
+    pub(crate) services: Arc<dyn Services>,
     /// Returns a checkup with only what the settings, the credentials and the clock tell.
     pub(crate) examine_setup: Box<dyn Fn() -> Checkup + Send + Sync>,
     pub(crate) began: Instant,
@@ -236,11 +233,7 @@ impl Admin for AdminService {
             setup.warnings.extend(
                 archive_error.map(|it| format!("this server cannot use the archive: {it}")),
             );
-            if self.has_unsaved_tokens.load(Relaxed) {
-                let warning = "the file `replicated-tokens` in this server's data directory \
-                               cannot be written";
-                setup.warnings.push(warning.to_owned());
-            }
+            setup.warnings.extend(self.services.error());
             Ok(Checkup {
                 status,
                 unready: self.ready().err().unwrap_or_default(),
@@ -250,12 +243,7 @@ impl Admin for AdminService {
                 level: self.machine.is_none().then(|| peers.levels().current()),
                 understands: NEWEST_LEVEL,
                 archive: self.archive.as_ref().and_then(ArchiveProgress::status),
-                connected: peers
-                    .known()
-                    .into_iter()
-                    .filter(|id| peers.is_connected(*id))
-                    .map(|id| id.0)
-                    .collect(),
+                connected: self.connected_servers().into_iter().map(|id| id.0).collect(),
                 ..setup
             })
         })
@@ -265,8 +253,13 @@ impl Admin for AdminService {
         self.handle.cluster_view().members.into_iter().filter_map(|id| self.http_of(id)).collect()
     }
 
+    fn connected_servers(&self) -> Vec<ServerId> {
+        let peers = &self.links.peers;
+        peers.known().into_iter().filter(|id| peers.is_connected(*id)).collect()
+    }
+
     fn keeps_authors(&self) -> bool {
-        self.links.peers.levels().current() >= FeatureLevel::BUCKET_SETTINGS.get()
+        level::has_authors(self.links.peers.levels().current())
     }
 
     fn audit_log(&self) -> Option<&AuditLog> {
@@ -489,7 +482,7 @@ mod tests {
                 incidents: Incidents::default(),
                 archive: None,
                 audit_log: None,
-                has_unsaved_tokens: false.into(),
+                services: Arc::new(crate::hosted::NoServices),
                 examine_setup: Box::new(Checkup::default),
                 cluster,
                 handle: server.handle(),

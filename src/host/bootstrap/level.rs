@@ -105,3 +105,8 @@ pub(crate) async fn raise(
     let applied = handle.proposer(handle.id()).propose(raise_level(FeatureLevel::new(level))).await;
     applied.map(drop).map_err(|error| unfinished(error.to_string()))
 }
+
+/// Whether all servers at this level understand changes that name their authors.
+pub(crate) fn has_authors(level: u32) -> bool {
+    level >= FeatureLevel::BUCKET_SETTINGS.get()
+}

@@ -11,6 +11,7 @@ use jangada_client::internal::api::{
     ChangeMembers, Checkup, ClusterLevel, MachineVersions, Restored, Status,
 };
 use jangada_engine::{Consistency, ReplicaHandle};
+use jangada_raft::ServerId;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
@@ -52,6 +53,11 @@ pub trait Admin: Send + Sync + 'static {
 
     /// The HTTP addresses of the members, as far as they are known.
     fn http_addresses(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The other servers that this one is connected to.
+    fn connected_servers(&self) -> Vec<ServerId> {
         Vec::new()
     }
 

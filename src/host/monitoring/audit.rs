@@ -1,24 +1,21 @@
 //! Writes the audit log, which has one line of JSON for each change and each administrative
 //! request.
 //!
-//! Changes are taken from the history of this server's file store, so every server logs all of
-//! them, and no write waits for the file. If the history discards changes before they are written,
+//! Changes are taken from this server's own [`ChangeFeed`], so every server logs all of
+//! them, and no write waits for the file. If the feed discards changes before they are written,
 //! a line of the kind `gap` says so. The index that has been reached is kept in the data directory.
 
 use std::fmt::Write;
 use std::mem;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jangada_client::internal::api::attributes::format_time;
-use jangada_client::internal::api::{AttributedChange, Author};
-use jangada_engine::internal::ClientExt;
-use jangada_engine::{Client, ClientError, Consistency, ReplicaHandle};
 use jangada_files::internal::is_control;
-use jangada_files::{Answer, Attribution, Change, MAX_PAGE, Query, Refusal, Timestamp};
+use jangada_files::Timestamp;
 use jangada_net::internal::lock;
-use jangada_raft::MachineName;
 use serde::Serialize;
 use serde_json::json;
 use tokio::time::Instant;
@@ -34,6 +31,22 @@ const MAX_WAITING: usize = 8 << 20;
 /// The file in the data directory, and what precedes the index in it.
 const POSITION_FILE: &str = "audited";
 const POSITION_FORMAT: &str = "format 1\n";
+
+/// The history of a state machine's changes.
+pub trait ChangeFeed {
+    /// Returns the next changes after a log index, or `None` if they cannot be read now.
+    fn after(&self, index: u64) -> Pin<Box<dyn Future<Output = Option<ChangePage>> + '_>>;
+}
+
+/// The changes up to the log index `next`.
+pub struct ChangePage {
+    /// A line of JSON for each change, or `None` if the history has discarded them.
+    pub lines: Option<Vec<String>>,
+    /// The index to continue after.
+    pub next: u64,
+    /// Whether later entries have been applied.
+    pub has_more: bool,
+}
 
 /// The audit log of a server. Clones write the same file.
 #[derive(Clone)]
@@ -115,23 +128,18 @@ impl AuditLog {
     }
 
     /// Keeps the file current. Runs until it is dropped.
-    pub(crate) async fn follow(&self, server: ReplicaHandle) {
-        let store = store_of(&server);
+    pub(crate) async fn follow(&self, changes: Option<&dyn ChangeFeed>) {
         loop {
-            self.catch_up(store.as_ref()).await;
+            self.catch_up(changes).await;
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
     /// Writes all that has happened by now.
-    pub(crate) async fn finish(&self, server: &ReplicaHandle) {
-        self.catch_up(store_of(server).as_ref()).await;
-    }
-
-    async fn catch_up(&self, store: Option<&Client>) {
-        while let Some(store) = store
+    pub(crate) async fn catch_up(&self, changes: Option<&dyn ChangeFeed>) {
+        while let Some(changes) = changes
             && lock(&self.queue).lines.len() < MAX_WAITING
-            && self.fetch_page(store).await
+            && self.fetch_page(changes).await
         {}
         if mem::take(&mut lock(&self.queue).is_dirty) {
             let this = self.clone();
@@ -141,25 +149,19 @@ impl AuditLog {
         }
     }
 
-    /// Takes the next changes from the history. Returns whether there are more.
-    async fn fetch_page(&self, store: &Client) -> bool {
+    /// Takes the next changes from the feed. Returns whether there are more.
+    async fn fetch_page(&self, changes: &dyn ChangeFeed) -> bool {
         let position = lock(&self.queue).position;
-        let found =
-            store.query(Query::AttributedChanges { after: position, limit: MAX_PAGE as u64 }).await;
-        let queue = &mut lock(&self.queue);
-        let (next, has_more) = match found.map(|it| (it.answer, it.index.0)) {
-            Ok((Answer::AttributedChanges { changes, attributions, next }, applied)) => {
-                queue.push_page(&changes, &attributions);
-                (next, next < applied && next > position)
-            }
-            Err(ClientError::Refused(Refusal::HistoryGone { first })) => {
-                queue.push(&json!({
-                    "kind": "gap", "time": self.now(), "after": position, "until": first
-                }));
-                (first, true)
-            }
-            _ => return false,
+        let Some(ChangePage { lines, next, has_more }) = changes.after(position).await else {
+            return false;
         };
+        let queue = &mut lock(&self.queue);
+        match lines {
+            Some(lines) => lines.iter().for_each(|line| queue.push_json(line)),
+            None => queue.push(&json!({
+                "kind": "gap", "time": self.now(), "after": position, "until": next
+            })),
+        }
         queue.is_dirty |= mem::replace(&mut queue.position, next) != next;
         has_more
     }
@@ -200,36 +202,15 @@ impl AuditLog {
     }
 }
 
-/// Returns a client of this server's own copy of the store, if it has files.
-fn store_of(server: &ReplicaHandle) -> Option<Client> {
-    (server.machine() == Some(MachineName::FILES))
-        .then(|| server.client().with(Consistency::Stale).waiting_at(server.id()))
-}
-
 impl Queue {
-    /// Adds changes and administrative acts, in the order of the log.
-    fn push_page(&mut self, changes: &[Change], attributions: &[Attribution]) {
-        let mut acts = attributions.iter().filter(|it| it.act.is_some()).peekable();
-        for change in changes.iter().map(Some).chain([None]) {
-            while let Some(act) =
-                acts.next_if(|act| change.is_none_or(|change| act.index <= change.index))
-            {
-                let author = Author::from(act.clone());
-                self.push(&json!({
-                    "kind": "setting", "index": act.index, "act": act.act, "author": author
-                }));
-            }
-            if let Some(change) = change {
-                self.push(&AttributedChange::new(change, attributions));
-            }
-        }
+    fn push(&mut self, line: &impl Serialize) {
+        self.push_json(&serde_json::to_string(line).expect("invariant: all keys are text"));
     }
 
     /// Adds a line. It escapes more than JSON demands, so that no name can steer a terminal or seem
     /// to end the line.
-    fn push(&mut self, line: &impl Serialize) {
-        for character in serde_json::to_string(line).expect("invariant: all keys are text").chars()
-        {
+    fn push_json(&mut self, line: &str) {
+        for character in line.chars() {
             match is_control(character) {
                 true => _ = write!(self.lines, "\\u{:04x}", u32::from(character)),
                 false => self.lines.push(character),

@@ -66,7 +66,8 @@ impl Config {
             _ => cluster,
         };
         let credentials = Credentials::load(files, self, cluster.unwrap_or_default())?;
-        let services = (machine.load_services)(environment, self, credentials.s3.clone())?;
+        let (data, s3_tls) = (&self.settings.data, credentials.s3.clone());
+        let services = (machine.load_services)(environment, self, data, None, s3_tls)?;
         check_listeners(&*environment.network, self, &credentials, &*services)?;
         Archiving::load(environment, self, machine)?
             .map_or(Ok(()), |it| it.check_blocking(environment))

@@ -11,7 +11,6 @@ mod native_clients;
 mod non_members;
 mod reload;
 mod replica;
-mod replicated_tokens;
 mod setup_report;
 mod sole_member;
 #[cfg(test)]
@@ -33,7 +32,6 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use reload::{Reloader, WatchedFiles};
 use replica::{open_directory, start_server, watch_failures};
-use replicated_tokens::ReplicatedTokens;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -74,7 +72,6 @@ pub(crate) struct Process {
     reloader: Reloader,
     book: AddressBook,
     removed: RemovedServers,
-    tokens: Option<ReplicatedTokens>,
     health: HealthMonitor,
     stopping: watch::Sender<bool>,
 }
@@ -125,10 +122,9 @@ impl Process {
         let cluster = directory.identity().cluster;
         let watched = WatchedFiles::of(&environment, &config);
         let credentials = Credentials::load(files, &config, cluster)?;
-        let services = (machine.load_services)(&environment, &config, credentials.s3.clone())?;
-        let tokens = credentials.tokens.clone().filter(|_| own_machine.is_none());
-        let tokens =
-            tokens.map(|tokens| ReplicatedTokens::open(&environment, directory.path(), tokens));
+        let (tokens, s3_tls) = (credentials.tokens.clone(), credentials.s3.clone());
+        let services =
+            (machine.load_services)(&environment, &config, directory.path(), tokens, s3_tls)?;
         let audit_log = config
             .audit_log
             .as_ref()
@@ -250,7 +246,7 @@ impl Process {
             registry,
             audit_log,
             archive,
-            has_unsaved_tokens: false.into(),
+            services: services.clone(),
             examine_setup: setup_report::examiner(
                 environment.clone(),
                 &settings,
@@ -290,7 +286,6 @@ impl Process {
             config,
             book,
             removed,
-            tokens,
             reloader,
             health,
             stopping,
@@ -344,7 +339,9 @@ impl Process {
                 (it.seen.raft.configured_at, it.seen.raft.configuration.members())
             })
         };
-        let auditing = if_any(self.admin.audit_log.as_ref().map(|log| log.follow(handle.clone())));
+        let auditing = if_any(self.admin.audit_log.as_ref().map(async |log| {
+            log.follow(self.services.change_feed(&handle).as_deref()).await;
+        }));
         let failure = tokio::select! {
             // The failure comes first, because it has the reason. The other tasks only notice that
             // the actors ended.
@@ -352,7 +349,7 @@ impl Process {
             failure = failed => failure.ok(),
             error = replica::watch_directory(&self.directory) => Some(error),
             () = sampling => None,
-            () = if_any(self.tokens.as_ref().map(|tokens| tokens.follow(&self.admin))) => None,
+            () = self.services.follow_tokens(&*self.admin, handle.clone()) => None,
             () = auditing => None,
             () = if_any(archiver.map(|ended| async { _ = ended.await })) => None,
             () = run_jobs(&self.server, jobs) => None,
@@ -396,7 +393,8 @@ impl Process {
         }
         if let Some(log) = &self.admin.audit_log {
             // The next start goes on with the changes that this leaves.
-            let _ = tokio::time::timeout(DISK_RESERVE / 2, log.finish(&self.server.handle())).await;
+            let changes = self.services.change_feed(&self.server.handle());
+            let _ = tokio::time::timeout(DISK_RESERVE / 2, log.catch_up(changes.as_deref())).await;
         }
         self.server.end(DISK_RESERVE).await;
         self.book.save().await;

@@ -10,6 +10,7 @@ use jangada_engine::{ClockKind, Source};
 use jangada_files::{ByteSize, CHUNK_BYTES, Limits};
 use tempfile::NamedTempFile;
 use tokio::sync::mpsc;
+use jangada_text::internal::replace_durably;
 
 use super::confinement;
 
@@ -200,10 +201,7 @@ impl AtomicFile {
     /// after a power failure.
     pub(super) fn persist(self) -> Result<(), HostError> {
         let Self { temporary, target } = self;
-        let io = |error: io::Error| HostError::io("write", &target, &error);
-        temporary.as_file().sync_all().map_err(io)?;
-        temporary.persist(&target).map_err(|error| io(error.error))?;
-        Ok(())
+        replace_durably(temporary.as_file(), temporary.path(), &target).map_err(|error| HostError::io("write", &target, &error))
     }
 
     /// Persists a file that may be large. In real time another thread does it, so that a slow disk

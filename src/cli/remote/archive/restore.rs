@@ -13,6 +13,7 @@ use jangada_client::internal::{ClientMembersExt, MachineBackupExt};
 use jangada_sync::internal::{Extracted, extract, local_error, plan_extraction};
 use serde_json::json;
 use tempfile::NamedTempFile;
+use jangada_text::internal::replace_durably;
 
 use super::super::backup::RestoreRules;
 use super::super::backup::report::dry_run;
@@ -174,7 +175,7 @@ impl Restore {
         if self.to.is_none() {
             return self.rules.restore_machine(client, screen, &source).await;
         }
-        file.as_file().sync_all().and_then(|()| Ok(file.persist(&path)?)).map_err(failed)?;
+        replace_durably(file.as_file(), file.path(), &path).map_err(failed)?;
         Ok(screen.show(
             source.backup(),
             format!("{} is a backup for `jangada restore`", path.display()),

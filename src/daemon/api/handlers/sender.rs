@@ -1,8 +1,13 @@
 //! Sends the changes of one request to the file store.
 
-use actix_web::HttpRequest;
-use jangada_files::{Command, LockToken};
-use jangada_host::internal::{AuthContext, Code, Problem};
+use std::sync::Arc;
+
+use actix_web::{HttpMessage, HttpRequest};
+use jangada_engine::Client;
+use jangada_engine::internal::ClientExt;
+use jangada_files::internal::Author;
+use jangada_files::{Command, LockToken, Via};
+use jangada_host::internal::{AuthContext, Code, Problem, Token};
 
 use crate::api::headers::idempotency::RequestId;
 
@@ -37,4 +42,14 @@ impl Sender {
 /// Returns the problem for an answer of the cluster that does not match the query or command.
 pub(crate) fn unexpected() -> Problem {
     Problem::new(Code::Internal, "the cluster returned an unexpected response")
+}
+
+/// Returns a client whose changes are attributed to the sender of a request that has been
+/// authorized.
+pub(super) fn attributed(client: Client, request: &HttpRequest) -> Client {
+    let address = request.peer_addr().map(|it| it.ip());
+    match request.extensions().get::<Arc<Token>>() {
+        Some(token) => client.by(token.as_author(Via::Http, address)),
+        None => client.by(Author::new(Via::Http, "", address)),
+    }
 }

@@ -19,8 +19,8 @@ use jangada_files::{
     MAX_BATCH, MAX_DELETIONS, Removal, Test,
 };
 use jangada_host::internal::{
-    AuthContext, Body, Code, MemoryPermits, Problem, Token, attributed, checked_name, json,
-    parse_json, parse_version, query,
+    AuthContext, Body, Code, MemoryPermits, Problem, Token, checked_name, json, parse_json,
+    parse_version, query,
 };
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::limits::Growth;
-use super::sender::{Sender, unexpected};
+use super::sender::{Sender, attributed, unexpected};
 use crate::api::FileApi;
 use crate::api::answers::{or_earlier_refusal, refuse_content_or_replay, refuse_or_replay};
 use crate::api::headers::preconditions::Preconditions;

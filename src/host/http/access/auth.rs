@@ -10,11 +10,8 @@ use actix_web::http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_MAX_AGE,
     ACCESS_CONTROL_REQUEST_METHOD, AUTHORIZATION, HOST, HeaderValue, ORIGIN,
 };
-use actix_web::{HttpMessage, HttpRequest, HttpResponse};
-use jangada_engine::Client;
-use jangada_engine::internal::ClientExt;
-use jangada_files::Via;
-use jangada_files::internal::Author;
+use actix_web::HttpRequest;
+use actix_web::HttpResponse;
 use jangada_net::internal::lock;
 use tokio::time::Instant;
 
@@ -227,15 +224,5 @@ fn is_same_origin(origin: &HeaderValue, host: Option<&str>) -> bool {
     match (origin, host) {
         (Some((_, page)), Some(host)) => page.eq_ignore_ascii_case(host),
         _ => false,
-    }
-}
-
-/// Returns a client whose changes are attributed to the sender of a request that has been
-/// authorized.
-pub fn attributed(client: Client, request: &HttpRequest) -> Client {
-    let address = request.peer_addr().map(|it| it.ip());
-    match request.extensions().get::<Arc<Token>>() {
-        Some(token) => client.by(token.as_author(Via::Http, address)),
-        None => client.by(Author::new(Via::Http, "", address)),
     }
 }

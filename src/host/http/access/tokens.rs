@@ -194,10 +194,6 @@ impl Tokens {
         sources.combine();
     }
 
-    pub(crate) fn set_current(&self, is_current: bool) {
-        lock(&self.0).is_current = is_current;
-    }
-
     /// Whether this token admits to the native port, where every client can read and write.
     pub(crate) fn admits(&self, presented: &str) -> bool {
         self.find_native(presented).is_some()
@@ -240,6 +236,11 @@ pub impl Tokens {
     /// Returns the tokens of the file, whether they have been revoked or not.
     fn in_file(&self) -> Vec<BearerToken> {
         lock(&self.0).file.iter().map(|token| token.to_record()).collect()
+    }
+
+    /// Records whether the server is known to have missed no revocation.
+    fn set_current(&self, is_current: bool) {
+        lock(&self.0).is_current = is_current;
     }
 
     /// Whether the server is known to have missed no revocation, as it may have while it was away.
@@ -295,7 +296,8 @@ impl Token {
         record
     }
 
-    pub(crate) fn as_author(&self, via: Via, address: Option<IpAddr>) -> Author<'_> {
+    /// Returns the author of the changes that are made with this token.
+    pub fn as_author(&self, via: Via, address: Option<IpAddr>) -> Author<'_> {
         Author::new(via, &self.name, address).with_token(self.id)
     }
 

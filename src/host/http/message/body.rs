@@ -24,6 +24,9 @@ use crate::config::limits::Limits;
 use crate::http::connection::{MAX_HEADER_BYTES, RequestTracker};
 use crate::http::problem::{Code, Problem};
 
+/// The most bytes of a content that a download fetches together with its metadata.
+pub(crate) const PAGE_BYTES: u64 = CHUNK_BYTES as u64;
+
 /// About the most memory that an upload takes: 4 MiB of chunks in flight, and the one being read.
 const UPLOAD_MEMORY: usize = 20 * CHUNK_BYTES;
 

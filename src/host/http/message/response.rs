@@ -9,7 +9,6 @@ use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
-use jangada_files::CHUNK_BYTES;
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -19,9 +18,6 @@ pub type MemoryPermits = (OwnedSemaphorePermit, OwnedSemaphorePermit, Option<Own
 
 /// The bytes that one permit for memory stands for.
 pub(crate) const MEMORY_UNIT: usize = 1024;
-
-/// The most bytes of a content that a download fetches together with its metadata.
-pub(crate) const PAGE_BYTES: u64 = CHUNK_BYTES as u64;
 
 /// A body that is complete in memory.
 pub(crate) struct BufferedBody {

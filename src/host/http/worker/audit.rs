@@ -3,7 +3,6 @@
 
 use actix_web::{HttpMessage, HttpRequest};
 use bytes::Bytes;
-use jangada_files::Via;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -68,7 +67,7 @@ impl Drop for Act<'_> {
         let target: String = request.uri().to_string().chars().take(MAX_TARGET).collect();
         let mut line = json!({
             "kind": "request", "operation": operation, "target": target, "status": status,
-            "author": { "time": log.now(), "via": Via::Http, "name": token, "address": address },
+            "author": { "time": log.now(), "via": "http", "name": token, "address": address },
         });
         // The hash of a weak token would give it away.
         if let Some(ReadBody(body)) = request

@@ -15,7 +15,8 @@ use crate::config::limits::Limits;
 use crate::http::access::tokens::{MAX_BODY_MEMORY, MAX_WATCHES, RateLimiter, Token};
 use crate::http::admin::Admin;
 use crate::http::config::HttpConfig;
-use crate::http::message::response::{BufferedBody, MEMORY_UNIT, MemoryPermits, PAGE_BYTES};
+use crate::http::message::body::PAGE_BYTES;
+use crate::http::message::response::{BufferedBody, MEMORY_UNIT, MemoryPermits};
 use crate::http::metrics::HttpMetrics;
 use crate::http::problem::{Code, Problem};
 

@@ -5,28 +5,25 @@
 //! operator.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jangada_engine::internal::ClientExt;
-use jangada_engine::{ClientResponse, Consistency};
+use jangada_engine::{ClientResponse, Consistency, ReplicaHandle};
 use jangada_files::{Answer, BearerToken, Query};
+use jangada_host::internal::{Admin, Environment, Tokens, TokensExt};
 use jangada_net::internal::lock;
 use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};
-
-use crate::admin::AdminService;
-use crate::environment::Environment;
-use crate::http::access::tokens::{Tokens, TokensExt};
-use crate::http::admin::Admin;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 const FILE: &str = "replicated-tokens";
 const FORMAT: u32 = 1;
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
-pub(super) struct ReplicatedTokens {
+pub(crate) struct ReplicatedTokens {
     environment: Environment,
     path: PathBuf,
     tokens: Arc<Tokens>,
@@ -34,6 +31,8 @@ pub(super) struct ReplicatedTokens {
     at_start: (u64, u64),
     /// The text of the file until it has been written, and whether a failure to do so was logged.
     unsaved: Arc<Mutex<Option<(String, bool)>>>,
+    /// Whether the last attempt to write the file has failed.
+    is_unsaved: AtomicBool,
 }
 
 /// The file, as JSON.
@@ -47,7 +46,7 @@ struct Saved {
 
 impl ReplicatedTokens {
     /// Gives `tokens` the copy in this data directory.
-    pub(super) fn open(environment: &Environment, data: &Path, tokens: Arc<Tokens>) -> Self {
+    pub(crate) fn open(environment: &Environment, data: &Path, tokens: Arc<Tokens>) -> Self {
         let (path, files) = (data.join(FILE), &environment.files);
         let read = files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?));
         let saved = read.transpose().inspect_err(|why| {
@@ -60,16 +59,17 @@ impl ReplicatedTokens {
             path,
             tokens,
             unsaved: Arc::default(),
+            is_unsaved: AtomicBool::default(),
             at_start: (saved.index, saved.checksum),
         }
     }
 
     /// Takes over every change. Runs until it is dropped.
-    pub(super) async fn follow(&self, admin: &AdminService) {
+    pub(crate) async fn follow(&self, admin: &dyn Admin, server: ReplicaHandle) {
         let (at_leader, (mut latest, mut known)) =
-            (admin.handle.client().with_patience(Duration::ZERO), self.at_start);
+            (server.client().with_patience(Duration::ZERO), self.at_start);
         let stale = at_leader.with(Consistency::Stale);
-        let here = stale.waiting_at(admin.handle.id());
+        let here = stale.waiting_at(server.id());
         for turn in 0_usize.. {
             let is_ready = admin.ready().is_ok();
             let was_current = self.tokens.is_current();
@@ -105,10 +105,17 @@ impl ReplicatedTokens {
             }
             if lock(&self.unsaved).is_some() {
                 self.save().await;
-                admin.has_unsaved_tokens.store(lock(&self.unsaved).is_some(), Relaxed);
+                self.is_unsaved.store(lock(&self.unsaved).is_some(), Relaxed);
             }
             tokio::time::sleep(INTERVAL).await;
         }
+    }
+
+    /// Returns a warning if the file cannot be written.
+    pub(crate) fn error(&self) -> Option<String> {
+        let warning =
+            || format!("the file `{FILE}` in this server's data directory cannot be written");
+        self.is_unsaved.load(Relaxed).then(warning)
     }
 
     async fn save(&self) {
@@ -133,10 +140,8 @@ impl ReplicatedTokens {
 }
 
 /// Returns each server that this one is connected to, in turn.
-fn connected_server(admin: &AdminService, turn: usize) -> Option<ServerId> {
-    let peers = &admin.links.peers;
-    let mut all = peers.known();
-    all.retain(|id| peers.is_connected(*id));
+fn connected_server(admin: &dyn Admin, turn: usize) -> Option<ServerId> {
+    let all = admin.connected_servers();
     Some(all[turn.checked_rem(all.len())?])
 }
 
@@ -155,7 +160,7 @@ mod tests {
 
     #[test]
     fn format_1_is_written_and_read_as_in_its_golden_file() {
-        let golden = include_str!("../../../tests/golden/replicated-tokens-1.json").trim();
+        let golden = include_str!("../../tests/golden/replicated-tokens-1.json").trim();
         assert_eq!(serde_json::to_string(&decode(golden).unwrap()).unwrap(), golden);
         assert!(decode(&golden.replacen('1', "2", 1)).is_err());
     }

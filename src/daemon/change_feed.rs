@@ -1,0 +1,54 @@
+//! Gives the audit log the changes in this server's own copy of the file store.
+
+use jangada_client::internal::api::{AttributedChange, Author};
+use jangada_engine::internal::ClientExt;
+use jangada_engine::{Client, ClientError, Consistency, ReplicaHandle};
+use jangada_files::{Answer, Attribution, Change, MAX_PAGE, Query, Refusal};
+use jangada_host::internal::{ChangeFeed, ChangePage, LocalFuture};
+use serde_json::json;
+
+pub(crate) struct FileChanges(Client);
+
+impl FileChanges {
+    pub(crate) fn of(server: &ReplicaHandle) -> Self {
+        Self(server.client().with(Consistency::Stale).waiting_at(server.id()))
+    }
+}
+
+impl ChangeFeed for FileChanges {
+    fn after(&self, after: u64) -> LocalFuture<'_, Option<ChangePage>> {
+        Box::pin(async move {
+            let found =
+                self.0.query(Query::AttributedChanges { after, limit: MAX_PAGE as u64 }).await;
+            match found.map(|it| (it.answer, it.index.0)) {
+                Ok((Answer::AttributedChanges { changes, attributions, next }, applied)) => {
+                    let lines = Some(lines(&changes, &attributions));
+                    Some(ChangePage { lines, next, has_more: next < applied && next > after })
+                }
+                Err(ClientError::Refused(Refusal::HistoryGone { first })) => {
+                    Some(ChangePage { lines: None, next: first, has_more: true })
+                }
+                _ => None,
+            }
+        })
+    }
+}
+
+/// Returns changes and administrative acts as JSON, in the order of the log.
+fn lines(changes: &[Change], attributions: &[Attribution]) -> Vec<String> {
+    let mut acts = attributions.iter().filter(|it| it.act.is_some()).peekable();
+    let mut lines = Vec::new();
+    for change in changes.iter().map(Some).chain([None]) {
+        while let Some(act) = acts.next_if(|act| change.is_none_or(|it| act.index <= it.index)) {
+            let author = Author::from(act.clone());
+            let line =
+                json!({ "kind": "setting", "index": act.index, "act": act.act, "author": author });
+            lines.push(line.to_string());
+        }
+        if let Some(change) = change {
+            let line = serde_json::to_string(&AttributedChange::new(change, attributions));
+            lines.push(line.expect("invariant: all keys are text"));
+        }
+    }
+    lines
+}
