@@ -1,13 +1,12 @@
 //! Writes an operator's files atomically, so that an interruption leaves either the old or the new
 //! content.
 
-use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, absolute};
 
-use tempfile::NamedTempFile;
 use jangada_text::internal::replace_durably;
+use tempfile::NamedTempFile;
 
 /// Durably replaces a file, and keeps its mode and its owner. A new file is for this user alone.
 pub fn replace(path: &Path, text: &str) -> Result<(), String> {

@@ -11,10 +11,10 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use jangada_raft::{ServerId, Timing};
+use jangada_text::internal::replace_durably;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value;
-use jangada_text::internal::replace_durably;
 
 use crate::process::{MAX_LINE_BYTES, Stopwatch};
 use crate::program::Program;

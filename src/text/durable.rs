@@ -18,7 +18,9 @@ pub fn replace_durably(file: &File, draft: &Path, path: &Path) -> io::Result<()>
     // The parent of a bare file name is empty.
     let directory = path.with_file_name(".");
     match File::open(directory).and_then(|directory| directory.sync_all()) {
-        Err(error) if matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported) => Ok(()),
+        Err(error) if matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported) => {
+            Ok(())
+        }
         synced => synced,
     }
 }

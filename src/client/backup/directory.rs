@@ -12,9 +12,9 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 
+use jangada_text::internal::replace_durably;
 use tempfile::NamedTempFile;
 use tokio::task::yield_now;
-use jangada_text::internal::replace_durably;
 
 use super::{CONTENTS, MANIFEST, MAX_MANIFEST_BYTES};
 use crate::content::Content;

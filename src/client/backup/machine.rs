@@ -5,8 +5,8 @@ use std::path::Path;
 use std::{fs, iter, thread};
 
 use jangada_engine::Consistency;
-use tokio::sync::{mpsc, oneshot};
 use jangada_text::internal::replace_durably;
+use tokio::sync::{mpsc, oneshot};
 
 use super::directory::{UNFINISHED_MANIFEST, open_manifest};
 use super::machine_file::FILE;
@@ -37,7 +37,8 @@ impl Client {
             self.backup_machine_to(to, &folder.to_string_lossy(), consistency, progress).await?;
         // An attempt at a backup of files may have left this folder behind, empty.
         let _ = fs::remove_dir(folder.join(CONTENTS));
-        replace_durably(&file, &folder.join(UNFINISHED_MANIFEST), &folder.join(FILE)).map_err(failed)?;
+        replace_durably(&file, &folder.join(UNFINISHED_MANIFEST), &folder.join(FILE))
+            .map_err(failed)?;
         Ok(backup)
     }
 

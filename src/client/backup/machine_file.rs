@@ -9,16 +9,15 @@
 //! the whole file before it, so each frame can be trusted before the next is read. The description
 //! is JSON. Only a node can interpret the type descriptions (shapes) in it, or the state.
 
-use std::fs::File;
 use std::io::{self, Read, Write};
 use std::iter;
 use std::path::{Path, PathBuf};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use easy_ext::ext;
+use jangada_text::internal::replace_durably;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
-use jangada_text::internal::replace_durably;
 
 use crate::content::Content;
 use crate::error::Error;

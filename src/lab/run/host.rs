@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use jangada_engine::{ClockKind, Source};
 use jangada_files::{ByteSize, CHUNK_BYTES, Limits};
+use jangada_text::internal::replace_durably;
 use tempfile::NamedTempFile;
 use tokio::sync::mpsc;
-use jangada_text::internal::replace_durably;
 
 use super::confinement;
 
@@ -201,7 +201,8 @@ impl AtomicFile {
     /// after a power failure.
     pub(super) fn persist(self) -> Result<(), HostError> {
         let Self { temporary, target } = self;
-        replace_durably(temporary.as_file(), temporary.path(), &target).map_err(|error| HostError::io("write", &target, &error))
+        replace_durably(temporary.as_file(), temporary.path(), &target)
+            .map_err(|error| HostError::io("write", &target, &error))
     }
 
     /// Persists a file that may be large. In real time another thread does it, so that a slow disk

@@ -11,9 +11,9 @@ use jangada::files::BucketSettings;
 use jangada_archive::internal::{Files, Point};
 use jangada_client::internal::{ClientMembersExt, MachineBackupExt};
 use jangada_sync::internal::{Extracted, extract, local_error, plan_extraction};
+use jangada_text::internal::replace_durably;
 use serde_json::json;
 use tempfile::NamedTempFile;
-use jangada_text::internal::replace_durably;
 
 use super::super::backup::RestoreRules;
 use super::super::backup::report::dry_run;
