@@ -9,18 +9,13 @@
     reason = "processes take real time, and clients write from threads"
 )]
 
-#[path = "daemon/process.rs"]
-#[allow(dead_code, reason = "the tests of the servers use the rest of it")]
-mod process;
-#[path = "daemon/s3/signer.rs"]
-#[allow(dead_code, reason = "the tests of the S3 port use the rest of it")]
-mod signer;
+mod support;
 
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 
-use process::{Cluster, ClusterOptions, PATIENCE, output_of, request, shell, until};
-use signer::{Key, Request, connect};
+use support::process::{Cluster, ClusterOptions, PATIENCE, output_of, request, shell, until};
+use support::signer::{Key, Request, connect};
 
 const SERVERS: [u64; 3] = [1, 2, 3];
 

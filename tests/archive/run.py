@@ -26,10 +26,10 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
 from programs import CURL, ENV, cluster, eventually, garage, minio, running, seaweedfs  # noqa: E402
 from proxy import proxy  # noqa: E402
 from reader import Archive  # noqa: E402
-from system import attempt, refused, rerun_in_namespaces, shell, until  # noqa: E402
+from system import attempt, blocks, refused, rerun_in_namespaces, shell, until  # noqa: E402
 
 ROOT = Path(__file__).resolve().parents[2]
-TURN_ON, UNDO, START_ANEW, REBUILD, READ = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/archive.md").read_text(), re.S)
+TURN_ON, UNDO, START_ANEW, REBUILD, READ = blocks("archive.md", "sh")
 IN_FOLDER = "jangada cluster up --servers 1 --archive file://$PWD/archive"
 OTHER = " --port 3100 --archive-key ../cluster/archive-key"
 TESTS = []

@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use crate::support::manual::blocks_in;
 use crate::{console, jangada, jangada_in, text};
 
 const LEARNING: &str = include_str!("../../docs/learning.md");
@@ -83,8 +84,7 @@ fn a_lesson_that_cannot_be_used_says_what_to_do() {
 #[test]
 fn the_exam_of_a_lesson_is_that_lesson_without_its_solution() {
     let folder = tempfile::tempdir().unwrap();
-    let (_, rest) = TEACHING.split_once("```text\n").unwrap();
-    fs::write(folder.path().join("quorum.lesson"), rest.split("```").next().unwrap()).unwrap();
+    fs::write(folder.path().join("quorum.lesson"), blocks_in("text", TEACHING)[0]).unwrap();
     let exam = jangada_in(folder.path(), &documented("jangada lesson --exam")[..3]);
     fs::write(folder.path().join("exam.lesson"), exam.stdout).unwrap();
     let sat = console(folder.path(), &["lesson", "exam.lesson"], "solution\ncrash 1,2\nsave a\n");

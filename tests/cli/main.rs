@@ -6,14 +6,12 @@ mod cert;
 mod check_history;
 mod console;
 mod diagram;
-#[path = "../support/environment.rs"]
-mod environment;
-#[path = "../support/generated.rs"]
-mod generated;
 mod help;
 mod input;
 mod lesson;
 mod manual;
+#[path = "../support/mod.rs"]
+mod support;
 // The manual describes the default build.
 #[cfg(not(feature = "museum"))]
 mod reference;
@@ -26,7 +24,8 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use environment::isolate;
+use support::environment::isolate;
+use support::generated;
 
 /// Runs the program in the folder of the project.
 fn jangada(arguments: &[&str]) -> Output {

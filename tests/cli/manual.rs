@@ -6,6 +6,7 @@ use std::path::Path;
 
 use jangada::museum::Bug;
 
+use crate::support::manual::{block, blocks};
 use crate::{console, jangada_in, text};
 
 const README: &str = include_str!("../../README.md");
@@ -57,8 +58,7 @@ fn virtual_time_sessions_match_exactly() {
 fn assert_session(page: &str, about: &[&str]) {
     let is_time = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     let (mut lines, mut shown) = (String::new(), String::new());
-    let session = page.split("```").find(|block| block.starts_with("console\n0.000s> "));
-    for line in session.expect("the session in virtual time").lines().skip(1) {
+    for line in block(page, "0.000s> ").lines() {
         match line.split_once("s> ").filter(|(time, _)| is_time(time)) {
             Some((_, typed)) => lines.push_str(&format!("{typed}\n")),
             None => shown.push_str(&format!("{line}\n")),
@@ -71,8 +71,9 @@ fn assert_session(page: &str, about: &[&str]) {
 
 /// Returns the commands in a page's code blocks, without their explanations.
 fn commands(page: &'static str) -> Vec<&'static str> {
-    let blocks = page.split("```").skip(1).step_by(2);
-    let lines = blocks.flat_map(str::lines).filter_map(|line| line.strip_prefix("jangada "));
+    let lines = blocks(page)
+        .flat_map(|(_, text)| text.lines())
+        .filter_map(|line| line.strip_prefix("jangada "));
     let command = |line: &'static str| line.split("  ").next().unwrap_or(line);
     lines.filter(|line| !line.starts_with('<')).map(command).collect()
 }

@@ -13,6 +13,7 @@ use tokio::runtime::Builder;
 
 use crate::process::{Cluster, PATIENCE};
 use crate::support::http;
+use crate::support::manual::blocks_in;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -68,7 +69,7 @@ fn take_a_number(client: &Client) -> Result<u8, Error> {
 #[test]
 fn threads_take_turns_as_the_manual_shows() {
     let page = include_str!("../../docs/programs.md");
-    let shown = page.split("```rust\n").last().unwrap().split("```").next().unwrap();
+    let shown = blocks_in("rust", page).pop().unwrap();
     assert!(include_str!("blocking.rs").contains(shown), "another program is shown");
     let cluster = Cluster::insecure(1);
     let client = connect(&cluster, PATIENCE);

@@ -8,9 +8,8 @@
     reason = "processes take real time, and are waited for; threads stand between them and us"
 )]
 
-#[path = "../daemon/process.rs"]
-#[allow(dead_code, reason = "the tests of the servers use the rest of it")]
-mod process;
+#[path = "../support/mod.rs"]
+mod support;
 
 mod archives;
 mod attributes;
@@ -39,3 +38,5 @@ mod sync;
 mod unreachable;
 mod verbs;
 mod wrapper;
+
+use support::process;

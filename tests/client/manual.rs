@@ -7,17 +7,12 @@ use jangada::client::{Client, Content, Options, Precondition};
 
 use crate::process::{Cluster, output_of, shell};
 use crate::program;
+use crate::support::manual::blocks;
 use crate::support::{all_endpoints, http};
 
 const CLIENT: &str = include_str!("../../docs/client.md");
 const BACKUPS: &str = include_str!("../../docs/backups.md");
 const PROGRAMS: &str = include_str!("../../docs/programs.md");
-
-/// Returns the language and the text of each block of a page.
-fn blocks(page: &'static str) -> Vec<(&'static str, &'static str)> {
-    let blocks = page.split("```").skip(1).step_by(2);
-    blocks.map(|block| block.split_once('\n').expect("a kind and a block")).collect()
-}
 
 /// One shell for each block of commands, all in one folder and on one cluster.
 #[test]

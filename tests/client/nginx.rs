@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
 use crate::process::{Cluster, reserve_port, skip, until};
+use crate::support::manual::blocks_in;
 use crate::support::{CommandOutput, client_command, http, run_anywhere};
 
 /// nginx in front of a server. It is killed when this is dropped.
@@ -47,7 +48,7 @@ impl Nginx {
         let [plain, secure] =
             ports.each_ref().map(|it| it.local_addr().unwrap().as_socket().unwrap());
         let page = include_str!("../../docs/client.md");
-        let documented = page.split_once("```nginx\n").unwrap().1.split_once("```").unwrap().0;
+        let documented = blocks_in("nginx", page)[0];
         let locations = documented.replace("http://127.0.0.1:3001", "SERVER") + LOCATIONS;
         let locations = locations.replace("SERVER", &http(&cluster, 1));
         let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];

@@ -6,8 +6,8 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::process::{output_of, send_signal, shell, until};
-use crate::s3::signer::Key;
 use crate::script::free_ports;
+use crate::signer::Key;
 use crate::terminal::Terminal;
 
 /// A folder in which commands are typed. `$DIR` is its cluster, which is ended with the test.

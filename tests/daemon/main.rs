@@ -21,8 +21,6 @@ mod damage;
 mod durability;
 mod execution_modes;
 mod faults;
-#[path = "../support/generated.rs"]
-mod generated;
 mod guards;
 mod identity;
 mod levels;
@@ -36,15 +34,14 @@ mod monitoring;
 mod node_backups;
 mod nodes;
 mod platforms;
-#[allow(dead_code, reason = "the tests of the HTTP API use the rest of it")]
-mod process;
-#[path = "../support/released.rs"]
-mod released;
 mod released_backups;
 mod runtimes;
 mod s3;
 mod script;
 mod second_day;
-mod terminal;
+#[path = "../support/mod.rs"]
+mod support;
 mod torture;
 mod web;
+
+use support::{generated, process, raw_client, released, signer, terminal};

@@ -10,6 +10,7 @@ use std::process::{Child, Stdio};
 
 use crate::process::{output_of, send_signal, shell, until};
 use crate::script::{ScriptCluster, commands, free_ports};
+use crate::support::manual::{block, blocks};
 
 const README: &str = include_str!("../../README.md");
 pub(crate) const SETUP: &str = include_str!("../../docs/setup.md");
@@ -67,17 +68,6 @@ const NOT_RUN: [(&str, &str); 4] = [
     ("tar -xzf ", "tests/packages.sh runs it"),
     ("install -D ", "it needs systemd; `machines` runs a server as the unit does"),
 ];
-
-/// Returns the blocks of a page.
-fn blocks(page: &'static str) -> impl Iterator<Item = &'static str> {
-    let blocks = page.split("```").skip(1).step_by(2);
-    blocks.map(|block| block.split_once('\n').expect("its kind has a line").1)
-}
-
-pub(crate) fn block(page: &'static str, beginning: &str) -> &'static str {
-    let mut found = blocks(page).filter(|block| block.starts_with(beginning));
-    found.next().unwrap_or_else(|| panic!("the page has lost its block {beginning:?}"))
-}
 
 /// The commands of an upgrade, which `torture` runs.
 pub(crate) fn upgrade_steps() -> [&'static str; 3] {

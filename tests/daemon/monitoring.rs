@@ -13,7 +13,7 @@ use socket2::Socket;
 use crate::process::{
     Cluster, ClusterOptions, PATIENCE, output_of, request, reserve_port, shell, skip, until,
 };
-use crate::s3::signer::Key;
+use crate::signer::Key;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const ALERTS: &str = include_str!("../../packaging/monitoring/alerts.yml");

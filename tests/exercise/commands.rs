@@ -4,6 +4,7 @@ use std::io::Write;
 use std::process::Stdio;
 
 use crate::process::{reserve_port, shell, skip, until};
+use crate::support::manual::blocks_in;
 use crate::terminal::Terminal;
 use crate::{Desk, is_thorough};
 
@@ -106,11 +107,11 @@ fn released_folders_get_the_same_verdicts() {
 fn the_manual_shows_what_the_commands_print() {
     let desk =
         Desk::new().edit("candidate_request_vote_reply", "> self.cluster", ">= self.cluster");
-    let first = after(MANUAL, "```sh\n", "```").replace("check my-raft", "check my-raft || true");
+    let first = blocks_in("sh", MANUAL)[0].replace("check my-raft", "check my-raft || true");
     desk.expect(&first.replace("show my-raft", "show my-raft --trace"), 1, "S1 < {");
     assert_eq!(desk.read("my-raft/PROTOCOL.md"), PROTOCOL);
     let said = desk.expect("cp raft/raft.py my-raft; jangada exercise check my-raft", 1, "");
-    assert_eq!(said, after(MANUAL, "```text\n", "```"));
+    assert_eq!(said, blocks_in("text", MANUAL)[0]);
     desk.expect("jangada run my-raft/failure.jangada", 2, "`jangada exercise show DIR FILE`");
     desk.expect("jangada exercise check --scenario my-raft/failure.jangada raft", 1, "only 2 of 4");
     desk.expect(
@@ -123,7 +124,7 @@ fn the_manual_shows_what_the_commands_print() {
 #[test]
 fn the_example_of_the_protocol_is_accepted() {
     let desk = Desk::new();
-    let lines: Vec<_> = after(PROTOCOL, "```text\n", "```").lines().map(|it| &it[2..]).collect();
+    let lines: Vec<_> = blocks_in("text", PROTOCOL)[0].lines().map(|it| &it[2..]).collect();
     // S2 is a shell script that knows only these lines.
     let [start, started, request, reply] = lines[..] else { panic!("{lines:?}") };
     let script = format!(

@@ -11,17 +11,15 @@ mod designs;
 mod misbehaviour;
 mod mistakes;
 mod mistakes_of_later_stages;
-#[expect(dead_code, reason = "these tests start no cluster")]
-#[path = "../daemon/process.rs"]
-mod process;
-#[path = "../daemon/terminal.rs"]
-mod terminal;
+#[path = "../support/mod.rs"]
+mod support;
 
 use std::fs;
 
 use tempfile::TempDir;
 
 use crate::process::shell;
+use support::{process, terminal};
 
 /// Whether this is `scripts/check mistakes solutions`, which takes too long for every change.
 fn is_thorough() -> bool {

@@ -4,14 +4,13 @@ of them."""
 import http.client
 import json
 import os
-import re
 import shutil
 import subprocess
 import urllib.error
 import urllib.request
 from pathlib import Path
 
-from system import shell, until
+from system import code_blocks, shell, until
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = ROOT / "target/guide"
@@ -19,7 +18,7 @@ IDS = (1, 2, 3)
 
 
 def blocks_of(page: str, languages: list[str]) -> list[str]:
-    blocks = re.findall(r"```(\w+)\n(.*?)```", (ROOT / "docs" / page).read_text(), re.DOTALL)
+    blocks = code_blocks(page)
     assert [language for language, _ in blocks] == languages, f"{page} has a block that nothing runs"
     return [text for _, text in blocks]
 

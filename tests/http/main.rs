@@ -18,11 +18,11 @@ mod https;
 mod limits;
 mod locks;
 mod manual;
-#[path = "../daemon/process.rs"]
-#[allow(dead_code, reason = "the tests of the servers use the rest of it")]
-mod process;
 mod properties;
 mod protocol;
-mod raw_client;
+#[path = "../support/mod.rs"]
+mod support;
 mod uploads;
 mod watch;
+
+use support::{process, raw_client};

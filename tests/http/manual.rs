@@ -1,6 +1,7 @@
 //! Runs the commands shown in docs/http.md.
 
 use crate::process::{Cluster, output_of, shell, skip};
+use crate::support::manual::blocks_in;
 
 const PAGE: &str = include_str!("../../docs/http.md");
 
@@ -13,8 +14,7 @@ fn documented_commands_succeed() {
     let cluster = Cluster::start(3);
     cluster.leader();
     let folder = tempfile::tempdir().unwrap();
-    let blocks = PAGE.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap());
-    let page: String = blocks.collect();
+    let page = blocks_in("sh", PAGE).concat();
     assert!(page.matches("curl").count() >= 20, "the page has lost its commands");
     for id in cluster.running() {
         let script = page.replace("127.0.0.1:3001", &cluster.http(id));

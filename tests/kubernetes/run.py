@@ -24,7 +24,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
 
 from control_plane import NAMESPACE, ControlPlane, Json  # noqa: E402
 from node import Image, Node, Pod  # noqa: E402
-from system import attempt, background_failures, in_background, refused, rerun_in_namespaces, shell, until  # noqa: E402
+from system import attempt, background_failures, blocks, in_background, refused, rerun_in_namespaces, shell, until  # noqa: E402
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = "packaging/helm/jangada"
@@ -65,7 +65,7 @@ podAnnotations: {a: b}
 podLabels: {a: b}
 """ % ("0" * 64)
 
-unused_blocks: list[str] = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/kubernetes.md").read_text(), re.DOTALL)
+unused_blocks: list[str] = blocks("kubernetes.md", "sh")
 
 
 def block(part: str) -> str:

@@ -17,14 +17,10 @@ sys.dont_write_bytecode = True
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "tests/support"))
 
-from system import attempt, refused, rerun_in_namespaces, shell, until  # noqa: E402
+from system import attempt, blocks, refused, rerun_in_namespaces, shell, until  # noqa: E402
 
 HOSTS = "10.0.0.1,10.0.0.2,10.0.0.3"
 processes = ExitStack()
-
-
-def blocks(page, language):
-    return re.findall(rf"```{language}\n(.*?)```", (ROOT / "docs" / page).read_text(), re.S)
 
 
 def commands(page, heading):

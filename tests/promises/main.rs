@@ -21,19 +21,14 @@ mod log_filters;
 mod log_targets;
 mod metrics;
 mod openapi;
-#[path = "../daemon/process.rs"]
-#[allow(dead_code, reason = "the tests of the servers use the rest of it")]
-mod process;
-#[path = "../http/raw_client.rs"]
-#[allow(dead_code, reason = "the tests of the HTTP API use the rest of it")]
-mod raw_client;
 mod routes;
 mod s3;
 mod schemas;
 mod seals;
 mod settings;
-#[path = "../daemon/s3/signer.rs"]
-#[allow(dead_code, reason = "the tests of the S3 port use the rest of it")]
-mod signer;
 mod stored_files;
 mod stored_nodes;
+#[path = "../support/mod.rs"]
+mod support;
+
+use support::{process, raw_client, signer};

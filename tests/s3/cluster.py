@@ -2,7 +2,6 @@
 the examples of the manual."""
 
 import json
-import re
 import shlex
 import subprocess
 import time
@@ -12,13 +11,12 @@ from typing import Any
 
 import boto3
 from botocore.config import Config
-from system import PATIENCE_SECONDS, shell, until
+from system import PATIENCE_SECONDS, blocks, shell, until
 
 ROOT = Path(__file__).resolve().parents[2]
 
-MANUAL = "".join((ROOT / "docs" / page).read_text() for page in ("s3.md", "buckets.md"))
 
-unused_blocks: list[str] = re.findall(r"```\w+\n(.*?)```", MANUAL, re.DOTALL)
+unused_blocks: list[str] = blocks("s3.md") + blocks("buckets.md")
 
 
 def block(part: str) -> str:

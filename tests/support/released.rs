@@ -1,8 +1,6 @@
 //! This module provides the programs of the releases, for tests that run them beside the present
 //! one. Such a test is ignored unless `scripts/check upgrade` runs it, because a release takes
 //! minutes to build.
-#![allow(dead_code, reason = "not every program of tests needs every release")]
-
 use std::path::PathBuf;
 use std::process::Command;
 

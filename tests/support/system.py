@@ -1,7 +1,8 @@
-"""The Python tests share these helpers to enter namespaces, run commands and wait."""
+"""The Python tests share these helpers to enter namespaces, run commands, wait, and read the manual."""
 
 import ctypes
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -13,12 +14,22 @@ from pathlib import Path
 from typing import TypeVar
 
 T = TypeVar("T")
+ROOT = Path(__file__).resolve().parents[2]
 CLONE_NEWPID, CLONE_NEWNET = 0x20000000, 0x40000000
 PATIENCE_SECONDS = 180
 
 libc = ctypes.CDLL(None, use_errno=True)
 background_failures: list[BaseException] = []
 last_command: subprocess.CompletedProcess[str] | None = None
+
+
+def code_blocks(page: str, language: str = r"\w+") -> list[tuple[str, str]]:
+    """Returns the language and the text of the code blocks of a page of the manual."""
+    return re.findall(rf"```({language})\n(.*?)```", (ROOT / "docs" / page).read_text(), re.DOTALL)
+
+
+def blocks(page: str, language: str = r"\w+") -> list[str]:
+    return [text for _, text in code_blocks(page, language)]
 
 
 def checked(result: int) -> None:

@@ -3,17 +3,16 @@
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
 
 mod all_orders;
-#[path = "../support/environment.rs"]
-mod environment;
 mod incidents;
 mod long_runs;
 mod overwritten;
 mod replay;
+#[path = "../support/mod.rs"]
+mod support;
 
 use std::path::Path;
 use std::time::Duration;
 
-use environment::isolate;
 use jangada::raft::Time;
 use jangada::replay::Timeline;
 use jangada::script::{Inquiry, Scenario};
@@ -21,6 +20,8 @@ use jangada::sim::{World, WorldOptions};
 use jangada::why::{Answer, Verdict, explain};
 use jangada_lab::internal::explain_unless;
 use jangada_script::internal::AnyInquiry;
+use support::environment::isolate;
+use support::manual::{blocks, blocks_in};
 
 /// Returns the run of a scenario, and when it ends.
 fn run(scenario: &str) -> (Timeline, Time) {
@@ -527,7 +528,7 @@ fn documented_answers_match() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let learning = std::fs::read_to_string(root.join("docs/raft.md")).unwrap();
     let mut shown = 0;
-    for block in learning.split("```").filter(|block| block.contains("$ jangada why")) {
+    for (_, block) in blocks(&learning).filter(|(_, block)| block.contains("$ jangada why")) {
         let (command, answer) = block.trim_start().split_once('\n').unwrap();
         let words = command.strip_prefix("$ jangada ").unwrap().split(' ');
         let output = isolate(&mut std::process::Command::new(env!("CARGO_BIN_EXE_jangada")))
@@ -545,7 +546,8 @@ fn documented_answers_match() {
 fn documented_split_vote_happens() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let learning = std::fs::read_to_string(root.join("docs/raft.md")).unwrap();
-    let lesson = learning.split("```\n").find(|block| block.contains("timeout 2,3\n")).unwrap();
+    let lesson =
+        blocks_in("", &learning).into_iter().find(|block| block.contains("timeout 2,3\n")).unwrap();
     let (questions, orders): (Vec<&str>, Vec<&str>) =
         lesson.lines().partition(|line| line.starts_with("why "));
     let [outage, refusal] = questions[..] else { panic!("{lesson}") };
@@ -565,7 +567,10 @@ fn documented_split_vote_happens() {
 fn documented_timeouts_without_randomness_elect_nobody() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let learning = std::fs::read_to_string(root.join("docs/raft.md")).unwrap();
-    let lesson = learning.split("```\n").find(|block| block.contains("150ms..150ms\n")).unwrap();
+    let lesson = blocks_in("", &learning)
+        .into_iter()
+        .find(|block| block.contains("150ms..150ms\n"))
+        .unwrap();
     let orders = format!("seed 11\n{}", lesson.replace("play", "wait"));
     let (alike, random) = orders.split_once("why no-leader\n").unwrap();
     let text = ask(alike, "why no-leader").to_string();

@@ -7,7 +7,7 @@ use std::thread;
 use serde_json::Value;
 
 use super::*;
-use crate::s3::signer::{self, Key, Request, Response};
+use crate::signer::{self, Key, Request, Response};
 
 /// The size of the small disks in MiB, and that of a content that is larger, in bytes.
 const DISK: u64 = 96;

@@ -11,11 +11,11 @@ use proptest::sample::select;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::{Value, json};
 
-use super::signer::{Key, Request, Response, connect};
 use super::start;
 use crate::load::{patient, with_runtime};
 use crate::process::{Cluster, ClusterOptions, PATIENCE, output_of, shell};
 use crate::released::Release;
+use crate::signer::{Key, Request, Response, connect};
 
 /// A call that may be refused. Either way, it is part of a history.
 #[derive(Clone, Debug)]

@@ -4,9 +4,9 @@ use std::fs;
 
 use serde_json::json;
 
-use super::signer::Key;
 use super::{OK, start};
 use crate::process::{Cluster, S3_SECRET, output_of, shell, until};
+use crate::signer::Key;
 
 const DENIED: (u16, &str) = (403, "AccessDenied");
 const UNKNOWN_KEY: (u16, &str) = (403, "InvalidAccessKeyId");

@@ -4,10 +4,9 @@
 mod backups;
 mod keys;
 mod port;
-pub(crate) mod signer;
 
-use self::signer::Key;
 use crate::process::{Cluster, ClusterOptions};
+use crate::signer::Key;
 
 const OK: (u16, &str) = (200, "");
 

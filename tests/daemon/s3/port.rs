@@ -5,9 +5,9 @@ use std::fs;
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 
-use super::signer::{Key, Request, Response, connect};
 use super::{OK, start};
 use crate::process::{Cluster, PATIENCE, S3_SECRET, output_of, run, shell, until};
+use crate::signer::{Key, Request, Response, connect};
 
 /// Sends the headers of an upload with `Expect`, and waits for `100 Continue`.
 fn begin_upload(cluster: &Cluster, key: &Key, body: &[u8]) -> TcpStream {

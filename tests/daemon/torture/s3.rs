@@ -5,7 +5,7 @@ use jangada::invariants::{Content, Operation, Outcome};
 
 use super::clients::{BUCKET, FILES, TIMEOUT, Worker, ledger, name};
 use crate::process::{Cluster, until};
-use crate::s3::signer::{Key, Request, Response, connect};
+use crate::signer::{Key, Request, Response, connect};
 
 /// What these clients do. Each must succeed at some time.
 pub(super) const KINDS: [&str; 7] =

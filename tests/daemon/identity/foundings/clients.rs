@@ -10,11 +10,11 @@ use jangada::node::{self, Machine, Node, connect};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::raw_client::{RawClient, ask, get};
 use super::{found_again, names, put};
 use crate::levels::endpoints;
 use crate::load::{patient, with_runtime};
 use crate::process::{Cluster, PATIENCE, reserve_port, run};
+use crate::raw_client::{RawClient, ask, get};
 
 const BROWSER: &str = "User-Agent: Mozilla/5.0\r\n";
 

@@ -1,9 +1,6 @@
 //! A cluster that is founded again under the same uuid is another cluster.
 
 mod clients;
-#[path = "../../../http/raw_client.rs"]
-#[allow(dead_code, reason = "the tests of the HTTP API use the rest of it")]
-mod raw_client;
 
 use std::fs;
 use std::time::Duration;
@@ -13,10 +10,10 @@ use jangada::raft::ServerId;
 use jangada_net::internal::PeersExt;
 use serde_json::{Value, json};
 
-use self::raw_client::{ask, get};
 use crate::levels::{endpoints, founders};
 use crate::load::with_runtime;
 use crate::process::{Cluster, ClusterOptions, run, until};
+use crate::raw_client::{ask, get};
 use crate::released::Release;
 
 /// What servers of two foundings say about each other.

@@ -11,7 +11,7 @@ use super::{NEW, Run};
 use crate::levels::endpoints;
 use crate::process::{Cluster, ClusterOptions, PATIENCE, output_of, shell, until};
 use crate::released::Release;
-use crate::s3::signer::{Key, Request, connect};
+use crate::signer::{Key, Request, connect};
 use crate::torture::clients::{BUCKET, Clients, client_of, endpoint};
 use crate::torture::s3::S3;
 

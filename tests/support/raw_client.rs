@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use crate::process::{Cluster, PATIENCE, uninterrupted};
+use super::process::{Cluster, PATIENCE, uninterrupted};
 
 /// The description of the API for programs.
 static DOCUMENT: LazyLock<Value> =

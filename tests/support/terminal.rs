@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
-use crate::process::{send_signal, until};
+use super::process::{send_signal, until};
 
 /// A command that keeps running, with everything that it prints in a file.
 pub(crate) struct Terminal {

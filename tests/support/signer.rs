@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ring::{digest, hmac};
 
-use crate::process::{Cluster, PATIENCE, run};
+use super::process::{Cluster, PATIENCE, run};
 
 #[derive(Clone)]
 pub(crate) struct Key {

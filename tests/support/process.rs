@@ -15,15 +15,9 @@ use serde_json::{Value, json};
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
 
-#[path = "../support/environment.rs"]
-mod environment;
-#[path = "../support/skip.rs"]
-pub(crate) mod skip;
-#[path = "../support/small_disk.rs"]
-mod small_disk;
-
-use environment::isolate;
-pub(crate) use small_disk::SmallDisk;
+use super::environment::isolate;
+pub(crate) use super::skip;
+pub(crate) use super::small_disk::SmallDisk;
 
 /// The time limit of every wait.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
