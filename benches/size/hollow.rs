@@ -14,8 +14,10 @@ use jangada::raft::{
     ChunkId, Configuration, Index, PersistentState, Position, ServerId, SnapshotMeta, Term, Time,
 };
 use jangada::storage::{DataDir, ExpectedIdentity, Identity, Snapshot, Storage};
-use jangada_files::internal::{FileStoreExt, FileStoreSnapshotExt, LARGE_CHUNK_BYTES};
-use jangada_storage::internal::{DataDirExt, is_list, list_id, listed};
+use jangada_files::internal::LARGE_CHUNK_BYTES;
+use jangada_files::internal::prelude::*;
+use jangada_storage::internal::prelude::*;
+use jangada_storage::internal::{is_list, list_id, listed};
 use uuid::Uuid;
 
 use crate::Outcome;

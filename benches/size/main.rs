@@ -32,7 +32,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use jangada::actors::{ClockKind, Source, run};
 use jangada::files::CHUNK_BYTES;
-use jangada_actors::internal::ClientExt;
+use jangada_actors::internal::prelude::*;
 use uuid::Uuid;
 
 use cluster::Cluster;

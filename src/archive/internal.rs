@@ -2,9 +2,9 @@
 //! stable API, and may change in any release.
 
 pub use crate::format::{Archive, Key};
-pub use crate::read::{Chunks, Files, OnFetched, Point, Points, Verdict, batches, intact_extents};
+pub use crate::read::{Chunks, Files, Point, Points, batches, intact_extents};
 pub use crate::store::{
-    Bucket, Credentials, Listing, Location, MemoryBucket, Patience, Pending, Reopen, Retrying,
-    SILENCE, open_bucket,
+    Bucket, Credentials, Listing, Location, MemoryBucket, Patience, Pending, Retrying, SILENCE,
+    open_bucket,
 };
 pub use crate::write::{Archiver, BLOB_BYTES, Export, Plan, Progress, Retention};

@@ -9,10 +9,9 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use jangada::daemon::{BootstrapError, bootstrap, join, rejoin, server_ids};
 use jangada::raft::{MachineName, ServerId};
 use jangada::storage::{DataDir, Identity};
-use jangada_daemon::internal::{
-    bootstrap_if_missing, damage_remedy, damage_report, salvage_damaged,
-};
-use jangada_raft::internal::MachineNameExt;
+use jangada_daemon::internal::{damage_remedy, damage_report, salvage_damaged};
+use jangada_host::internal::bootstrap_if_missing;
+use jangada_raft::internal::prelude::*;
 use jangada_storage::internal::DataPath;
 use uuid::Uuid;
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use jangada::invariants::{History, LinearizabilityError, Summary, check_linearizable};
-use jangada_invariants::internal::HistoryJsonLinesExt;
+use jangada_invariants::internal::prelude::*;
 
 use super::{Outcome, invalid, print, stopwatch};
 

@@ -15,7 +15,8 @@ use jangada::fleet::{LocalCluster, LocalClusterOptions, unsupported_lines};
 use jangada::invariants::History;
 use jangada::replay::header;
 use jangada::script::{Cluster, Failure, Runner, Scenario, Screen, read_scenario};
-use jangada_script::internal::{MAX_BYTES, ScenarioExt};
+use jangada_script::internal::MAX_BYTES;
+use jangada_script::internal::prelude::*;
 use jangada_text::{expand_home, is_standard};
 use jangada_web::internal::Talk;
 

@@ -10,9 +10,8 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use jangada::daemon::config::{self, ConfigError, KEYS, Layers};
 use jangada::daemon::{ServerError, start_logging};
 use jangada::files::escape_control;
-use jangada_daemon::internal::{
-    is_stream, print_after_log, print_panics_after_log, setting_warnings,
-};
+use jangada_daemon::internal::setting_warnings;
+use jangada_host::internal::{is_stream, print_after_log, print_panics_after_log};
 
 use super::{Failure, Outcome};
 

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Command};
 use jangada::http::{Tokens, hash_token};
-use jangada_daemon::internal::TokensExt;
+use jangada_host::internal::prelude::*;
 use uuid::Uuid;
 
 use super::bootstrap::file;

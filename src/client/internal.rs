@@ -1,33 +1,44 @@
 //! Items of `jangada-client` that the other crates of the workspace need. They are not part of the
 //! stable API, and may change in any release.
 
-pub use crate::api::files::{DeletedExt, StatExt};
-pub use crate::api::keys::{AccessKeyExt, KeyRequestExt};
-pub use crate::api::level::{ClusterLevelExt, MemberLevelExt};
-pub use crate::api::locks::HolderExt;
-pub use crate::api::machine::{MachineVersionsExt, RestoredExt};
-pub use crate::api::uploads::UploadExt;
-pub use crate::archive::ClientArchiveExt;
-pub use crate::backup::folder::{BackupSourceFolderExt, ClientFolderExt, VerificationExt};
-pub use crate::backup::machine_file::{MachineBackupExt, MachineSourceExt};
-pub use crate::backup::plan::{ClientRestoreExt, Expired, RestoreOptions, RestorePlan};
+pub use crate::backup::plan::{Expired, RestoreOptions, RestorePlan};
 pub use crate::backup::remote::{StoreSettings, remote_backup, spooled_content};
 pub use crate::backup::source::RemoteContents;
-pub use crate::backup::tar::BackupSourceArchiveExt;
 pub use crate::backup::{FrameReader, FrameWriter, Names, ReadFolder, WriteFolder};
 pub use crate::bucket_rules::{BucketEffects, FileFacts, RuleEffects};
-pub use crate::call::{ClientTuningExt, client_in};
+pub use crate::call::client_in;
 pub use crate::doctor::exposure::record_exposure;
 pub use crate::doctor::layout_warnings;
 pub use crate::environment::{Environment, Socket};
-pub use crate::error::{FailureKind, RefusalExt};
-pub use crate::forward::{ClientForwardExt, Forwarded};
-pub use crate::guard::LockExt;
-pub use crate::members::{ClientMembersExt, host_of};
+pub use crate::error::FailureKind;
+pub use crate::forward::Forwarded;
+pub use crate::members::host_of;
 pub use crate::procedure::Procedure;
 pub use crate::transport::connection::{Connection as HttpConnection, ResponseBody};
 pub use crate::transport::exchange::OtherServer;
 
 pub mod api {
     pub use crate::api::*;
+}
+
+/// The extension traits, which give public types their internal methods.
+pub mod prelude {
+    pub use crate::api::files::{DeletedExt as _, StatExt as _};
+    pub use crate::api::keys::{AccessKeyExt as _, KeyRequestExt as _};
+    pub use crate::api::level::{ClusterLevelExt as _, MemberLevelExt as _};
+    pub use crate::api::locks::HolderExt as _;
+    pub use crate::api::machine::{MachineVersionsExt as _, RestoredExt as _};
+    pub use crate::api::uploads::UploadExt as _;
+    pub use crate::archive::ClientArchiveExt as _;
+    pub use crate::backup::folder::{
+        BackupSourceFolderExt as _, ClientFolderExt as _, VerificationExt as _,
+    };
+    pub use crate::backup::machine_file::{MachineBackupExt as _, MachineSourceExt as _};
+    pub use crate::backup::plan::ClientRestoreExt as _;
+    pub use crate::backup::tar::BackupSourceArchiveExt as _;
+    pub use crate::call::ClientTuningExt as _;
+    pub use crate::error::RefusalExt as _;
+    pub use crate::forward::ClientForwardExt as _;
+    pub use crate::guard::LockExt as _;
+    pub use crate::members::ClientMembersExt as _;
 }

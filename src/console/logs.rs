@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::iter::once;
 
-use jangada_engine::internal::ServerStatusExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{LogLine, ServerStatus};
 use jangada_raft::Index;
 
@@ -178,7 +178,6 @@ fn placeholder((server, lines): &Log, index: Index) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use jangada_engine::internal::ServerStatusExampleExt;
     use jangada_raft::{Position, RoleKind, Term};
     use jangada_storage::StorageError;
 

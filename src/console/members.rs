@@ -140,7 +140,7 @@ fn dash() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use jangada_engine::internal::ServerStatusExampleExt;
+    use jangada_engine::internal::prelude::*;
     use jangada_raft::{Time, Timing};
 
     fn peer(id: u64, matched: u64, fetched: Option<(u64, u64)>) -> PeerStatus {

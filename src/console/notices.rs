@@ -189,7 +189,7 @@ fn summarized(batch: &[Notice]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use jangada_raft::internal::ConfigurationExt;
+    use jangada_raft::internal::prelude::*;
     use jangada_raft::{Configuration, Index, RoleChangeReason, Term, Time};
 
     fn notice(filter: &mut NoticeFilter, kind: EventKind) -> Option<Notice> {

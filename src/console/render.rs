@@ -1,7 +1,8 @@
 //! Formats the results of console commands and the events of a cluster as text. The terminal,
 //! `jangada run` and the page's prompt all show what this module returns.
 
-use jangada_engine::internal::{ServerStatusExt, has_student_servers};
+use jangada_engine::internal::has_student_servers;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Event, EventKind, LogLine, ServerStatus};
 use jangada_files::{ByteSize, FileInfo, escape_control};
 use jangada_lab::run::Table;
@@ -190,7 +191,6 @@ mod tests {
 
     use super::*;
     use jangada_engine::Condition;
-    use jangada_engine::internal::ServerStatusExampleExt;
     use jangada_files::{ContentHash, FileName};
     use jangada_raft::{Position, ServerId, Term, Time};
 

@@ -9,14 +9,13 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_engine::internal::RecorderExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{
     Client, ClientError, ClockKind, NotDone, Sandbox, SandboxOptions, Servers, TraceEvent,
 };
 use jangada_files::{Answer, Query, escape_control};
-use jangada_lab::internal::{
-    Flow, LiveRun, RunnerExt, RunnerHoldersExt, RunnerSavingExt, explain_live, passing,
-};
+use jangada_lab::internal::prelude::*;
+use jangada_lab::internal::{Flow, LiveRun, explain_live, passing};
 use jangada_lab::run::{Cluster, Failure, Runner, Screen};
 use jangada_raft::ServerId;
 use jangada_script::internal::{AnyInquiry, Statement, pluralize};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_engine::internal::ServerStatusExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::internal::text::format_latency;
 use jangada_engine::{ClusterStatus, Condition, ServerStatus};
 use jangada_net::LinkRule;
@@ -258,7 +258,6 @@ fn painted(line: &str, server: &ServerStatus, role: &str, paint: Paint) -> Strin
 mod tests {
     use super::*;
     use jangada_engine::ClockSkew;
-    use jangada_engine::internal::ServerStatusExampleExt;
     use jangada_raft::{Configuration, Position, Term, Time as Moment, Timing};
     use jangada_storage::StorageError;
 

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use jangada_engine::ClockKind;
 use jangada_lab::internal::lesson::{Attempt, Lesson};
-use jangada_lab::internal::{Debugger, Flow, TimelineExt, check_scenario};
+use jangada_lab::internal::prelude::*;
+use jangada_lab::internal::{Debugger, Flow, check_scenario};
 use jangada_lab::replay::Timeline;
 use jangada_lab::run::Failure;
 use jangada_machine::internal::Blueprint;

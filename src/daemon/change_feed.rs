@@ -1,7 +1,7 @@
 //! Gives the audit log the changes in this server's own copy of the file store.
 
 use jangada_client::internal::api::{AttributedChange, Author};
-use jangada_engine::internal::ClientExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError, Consistency, ReplicaHandle};
 use jangada_files::{Answer, Attribution, Change, MAX_PAGE, Query, Refusal};
 use jangada_host::internal::{ChangeFeed, ChangePage, LocalFuture};

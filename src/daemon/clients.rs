@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_engine::internal::{ClientExt, ClientSessionExt};
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, Consistency};
 use jangada_files::ByteSize;
 use jangada_host::internal::{Code, Problem, Shared};

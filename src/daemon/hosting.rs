@@ -8,9 +8,9 @@ use std::sync::Arc;
 use jangada_engine::ReplicaHandle;
 use jangada_files::{FileStore, HistoryLimits};
 use jangada_host::internal::{
-    Admin, ChangeFeed, Config, Environment, Hosted, LocalFuture, Port, Responder, ServerError,
-    Services, Tokens, Worker,
+    Admin, ChangeFeed, Config, Environment, Hosted, LocalFuture, Port, Responder, Services, Worker,
 };
+use jangada_host::{ServerError, Tokens};
 use jangada_net::internal::Https;
 use jangada_raft::MachineName;
 use prometheus_client::registry::Registry;

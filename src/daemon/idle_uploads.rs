@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jangada_engine::ReplicaHandle;
-use jangada_engine::internal::ClientSessionExt;
+use jangada_engine::internal::prelude::*;
 use jangada_files::{Answer, ByteSize, PendingUploads, Query};
 use jangada_host::internal::expired;
 use tokio::time::Instant;

@@ -8,13 +8,8 @@ pub use crate::hosting::file_store_from;
 pub use crate::renewal::Holdings;
 pub use crate::salvage::{damage_remedy, damage_report, inspect_damage, salvage_damaged};
 pub use crate::server::ServerExt;
-pub use jangada_host::internal::{ArchiveSettingsExt, Environment, OpenArchive};
-pub use jangada_host::internal::{
-    Layers as AllLayers, TokensExt, bootstrap_if_missing, cluster_uuid, is_stream, print_after_log,
-    print_panics_after_log, toml_string,
-};
 
 /// Returns a warning for each setting that probably does not mean what its author meant.
 pub fn setting_warnings(layers: &crate::config::Layers) -> Vec<String> {
-    jangada_host::internal::setting_warnings(&layers.0)
+    layers.0.warnings()
 }

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use jangada_net::Role;
-use jangada_net::internal::AuthorityExt;
+use jangada_net::internal::prelude::*;
 use jangada_net::tls::{Authority, Validity};
 use jangada_raft::ServerId;
 

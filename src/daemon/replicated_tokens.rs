@@ -10,10 +10,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use jangada_engine::internal::ClientExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{ClientResponse, Consistency, ReplicaHandle};
 use jangada_files::{Answer, BearerToken, Query};
-use jangada_host::internal::{Admin, Environment, Tokens, TokensExt};
+use jangada_host::Tokens;
+use jangada_host::internal::prelude::*;
+use jangada_host::internal::{Admin, Environment};
 use jangada_net::internal::lock;
 use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};

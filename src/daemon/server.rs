@@ -8,10 +8,8 @@ use std::thread::JoinHandle;
 
 use easy_ext::ext;
 use jangada_engine::ReplicaHandle;
-use jangada_host::internal::{
-    ConfigError, Control, Environment, ServerError, Settings, run_in_foreground, spawn,
-    unexpected_end,
-};
+use jangada_host::internal::{Control, Environment, run_in_foreground, spawn, unexpected_end};
+use jangada_host::{ConfigError, ServerError, Settings};
 use jangada_raft::{RoleKind, ServerId, Term};
 use tokio::sync::oneshot;
 

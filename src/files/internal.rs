@@ -4,12 +4,10 @@
 pub use crate::content::checksum;
 pub use crate::protocol::attributes::is_playable;
 pub use crate::protocol::author::Author;
-pub use crate::protocol::bucket::{BucketSettingsExt, DELETED};
-pub use crate::protocol::declined::RefusalExt;
+pub use crate::protocol::bucket::DELETED;
 pub use crate::protocol::envelope::{timed, without_author};
 pub use crate::protocol::escape::is_control;
 pub use crate::protocol::limits::{LARGE_CHUNK_BYTES, MAX_AGES, MAX_EXPIRED};
-pub use crate::protocol::listing::FolderExt;
 pub use crate::protocol::logged::{
     LoggedRequest, Sample, expiry_by_rules_of, expiry_of, request_of, sample_of,
 };
@@ -19,19 +17,30 @@ pub use crate::protocol::operation::{
 };
 pub use crate::protocol::page::PageQuery;
 pub use crate::protocol::query::{awaited_turn, reads_tokens};
-pub use crate::protocol::reply::AnswerExt;
 pub use crate::protocol::reply::encode as encode_reply;
 pub use crate::protocol::tags::{MAX_BUCKET_TAGS, MAX_TAGS, check_tags};
 pub use crate::protocol::tokens::TokenId;
-pub use crate::snapshot::restore::RestoreExt;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::snapshot::snapshot;
 pub use crate::snapshot::{
-    Damage, DescribedPieces, FileStoreSnapshotExt, Losses, begins_snapshot, block_without_contents,
-    files_of_block, files_with_tail, pieces_of_large_contents,
+    Damage, DescribedPieces, Losses, begins_snapshot, block_without_contents, files_of_block,
+    files_with_tail, pieces_of_large_contents,
 };
 pub use crate::store::FileStoreExt;
-pub use crate::store::archived::{ArchivedFile, FileStoreArchiveExt};
-pub use crate::store::cleanup::FileStoreCleanupExt;
-pub use crate::store::expiry::{FileStoreExpiryExt, Sweep};
+pub use crate::store::archived::ArchivedFile;
+pub use crate::store::expiry::Sweep;
 pub use crate::tables::session;
+
+/// The extension traits, which give public types their internal methods.
+pub mod prelude {
+    pub use crate::protocol::bucket::BucketSettingsExt as _;
+    pub use crate::protocol::declined::RefusalExt as _;
+    pub use crate::protocol::listing::FolderExt as _;
+    pub use crate::protocol::reply::AnswerExt as _;
+    pub use crate::snapshot::FileStoreSnapshotExt as _;
+    pub use crate::snapshot::restore::RestoreExt as _;
+    pub use crate::store::FileStoreExt as _;
+    pub use crate::store::archived::FileStoreArchiveExt as _;
+    pub use crate::store::cleanup::FileStoreCleanupExt as _;
+    pub use crate::store::expiry::FileStoreExpiryExt as _;
+}

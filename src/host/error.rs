@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use jangada_net::PeersError;
 use jangada_net::tls::TlsError;
-use jangada_storage::internal::StorageErrorExt;
+use jangada_storage::internal::prelude::*;
 use jangada_storage::{DataDirError, Identity, StorageError};
 
 use crate::config::ConfigError;

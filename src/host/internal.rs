@@ -3,37 +3,30 @@
 
 pub use crate::admin::control::Control;
 pub use crate::bootstrap::data_directory::{
-    BootstrapError, bootstrap, bootstrap_at, bootstrap_if_missing, join, join_at, rejoin, rejoin_at,
+    bootstrap_at, bootstrap_if_missing, join_at, rejoin_at,
 };
-pub use crate::config::archive::{ArchiveSettings, ArchiveSettingsExt, OpenArchive};
+pub use crate::config::Config;
+pub use crate::config::archive::OpenArchive;
 pub use crate::config::file::{is_stream, read_text};
-pub use crate::config::keys::{KEYS, Key};
 pub use crate::config::layers::Layers;
-pub use crate::config::limits::Limits;
-pub use crate::config::peers::{PeerAddresses, parse_address, server_ids};
+pub use crate::config::peers::parse_address;
 pub use crate::config::program::cluster_uuid;
-pub use crate::config::s3::S3Settings;
-pub use crate::config::values::{log_filter, toml_string};
-pub use crate::config::warnings::setting_warnings;
-pub use crate::config::{Config, ConfigError, ConfigErrorExt, HttpSettings, LogFormat, Settings};
-pub use crate::environment::network::{
-    Acceptor, ClientSocket, ConnectionService, Network, StopSignal, Workers,
-};
+pub use crate::config::values::toml_string;
+pub use crate::environment::network::{Acceptor, ClientSocket, Network, StopSignal, Workers};
 pub use crate::environment::{Environment, FileStatus, FileSystem, Threads, Trigger};
-pub use crate::error::{ServerError, rejoin_instructions, unexpected_end};
+pub use crate::error::unexpected_end;
 pub use crate::hosted::{Hosted, Services};
 pub use crate::http::access::auth::AuthContext;
-pub use crate::http::access::tokens::{RateLimiter, Role, Token, Tokens, TokensExt, hash_token};
-pub use crate::http::admin::{Admin, AdminFuture, HealthResult, MachineAdmin};
-pub use crate::http::config::HttpConfig;
+pub use crate::http::access::tokens::{RateLimiter, Role, Token};
+pub use crate::http::admin::{Admin, MachineAdmin};
 pub use crate::http::connection::{InFlight, RefusalFormat, RequestTracker, Waiting};
 pub use crate::http::message::body::Body;
 pub use crate::http::message::etags::{Versions, parse_version};
 pub use crate::http::message::prefer::preferred_wait;
 pub use crate::http::message::query::{self, parse_json, percent_decode};
 pub use crate::http::message::response::{HeadBody, MemoryPermits, json, to_json, without_body};
-pub use crate::http::metrics::{HttpMetrics, Labels, durations, status_class};
-pub use crate::http::problem::{Code, Details, Leader, Problem, RawResponse};
+pub use crate::http::metrics::{Labels, durations, status_class};
+pub use crate::http::problem::{Code, Details, Problem, RawResponse};
 pub use crate::http::routes::cluster::{AdminParameters, HandOver, Health, Version, Why};
 pub use crate::http::routes::file_paths::REFUSED_FILE_ROUTES;
 pub use crate::http::routes::file_router::{
@@ -49,12 +42,18 @@ pub use crate::http::server::{LocalFuture, Port, Responder};
 #[cfg(feature = "testing")]
 pub use crate::http::testing;
 pub use crate::http::worker::Worker;
-pub use crate::http::worker::exchange::Exchange;
 pub use crate::http::worker::shared::{Shared, Wait, WatchPermits};
 pub use crate::members::goal::{Goal, Missed};
 pub use crate::members::grace_period::expired;
 pub use crate::monitoring::audit::{ChangeFeed, ChangePage};
-pub use crate::monitoring::logging::{print_after_log, start_logging};
+pub use crate::monitoring::logging::print_after_log;
 pub use crate::run::embedded::{run_server, spawn};
 pub use crate::run::foreground::run_in_foreground;
 pub use crate::run::system::{print_panics_after_log, raise_file_limit};
+
+/// The extension traits, which give public types their internal methods.
+pub mod prelude {
+    pub use crate::config::ConfigErrorExt as _;
+    pub use crate::config::archive::ArchiveSettingsExt as _;
+    pub use crate::http::access::tokens::TokensExt as _;
+}

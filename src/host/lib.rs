@@ -26,4 +26,17 @@ mod monitoring;
 mod run;
 mod serve;
 
+// `jangada-daemon` re-exports these items, so they are stable, unlike those of `internal`.
+pub use bootstrap::data_directory::{BootstrapError, bootstrap, join, rejoin};
+pub use config::archive::ArchiveSettings;
+pub use config::keys::{KEYS, Key};
+pub use config::limits::Limits;
+pub use config::peers::{PeerAddresses, server_ids};
+pub use config::s3::S3Settings;
+pub use config::values::log_filter;
+pub use config::{ConfigError, HttpSettings, LogFormat, Settings};
+pub use error::{ServerError, rejoin_instructions};
+pub use http::access::tokens::{Tokens, hash_token};
+pub use monitoring::logging::start_logging;
+
 jangada_engine::impl_debug!(internal::Control, internal::Hosted);

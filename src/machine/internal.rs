@@ -1,7 +1,7 @@
 //! The other crates of the workspace need these items of `jangada-machine`. They are not part of
 //! the public API, and may change in any release.
 
-pub use crate::backup::{Export, ImportError, Imported, abandon_stalled_imports, import};
+pub use crate::backup::{Export, ImportError, abandon_stalled_imports, import};
 pub use crate::blueprint::Blueprint;
 pub use crate::client::SessionClient;
 pub use crate::describe::entry as describe_entry;

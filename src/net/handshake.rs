@@ -24,7 +24,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use jangada_raft::internal::ServerIdExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{MachineName, ServerId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::{iter, thread};
 
-use jangada_client::internal::{MachineBackupExt, MachineSourceExt};
+use jangada_client::internal::prelude::*;
 use jangada_client::{Error, MachineSource};
 use jangada_engine::Consistency;
-use jangada_engine::internal::ReplicaHandleBesideExt;
+use jangada_engine::internal::prelude::*;
 use jangada_host::internal::MachineAdmin;
 use jangada_machine::AnyMachine;
 use tokio::sync::{mpsc, oneshot};

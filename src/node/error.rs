@@ -2,7 +2,8 @@
 //! asked. This module also rewords the errors of the underlying server for the author of a state
 //! machine.
 
-use jangada_host::internal::{ConfigError, Missed, ServerError};
+use jangada_host::internal::Missed;
+use jangada_host::{ConfigError, ServerError};
 use jangada_storage::StorageError;
 
 use crate::replay_check::NEW_RULE;

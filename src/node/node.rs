@@ -9,9 +9,8 @@ use std::sync::{Arc, Mutex};
 use jangada_client::internal::api::{Member, Status};
 use jangada_engine::ReplicaHandle;
 use jangada_engine::internal::watch as ordered;
-use jangada_host::internal::{
-    Control, Environment, Goal, Hosted, MachineAdmin, ServerError, run_server, spawn,
-};
+use jangada_host::ServerError;
+use jangada_host::internal::{Control, Environment, Goal, Hosted, MachineAdmin, run_server, spawn};
 use jangada_machine::internal::{Arguments, check_encoding};
 use jangada_machine::{AnyMachine, Client, block_on};
 use jangada_net::internal::lock;

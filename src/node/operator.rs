@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_client::internal::api::{MachineVersions, Restored};
-use jangada_client::internal::{FrameReader, FrameWriter, MachineVersionsExt, RestoredExt};
-use jangada_engine::internal::{ReplicaHandleBesideExt, ReplicaHandleExt, ReplicaHandleRoomExt};
+use jangada_client::internal::prelude::*;
+use jangada_client::internal::{FrameReader, FrameWriter};
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Consistency, ReplicaHandle};
 use jangada_host::internal::{Environment, MachineAdmin, Missed};
 use jangada_machine::internal::{Export, ImportError, abandon_stalled_imports, wire};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jangada_engine::ReplicaHandle;
-use jangada_engine::internal::{ReplicaHandleExt, StateMachineClientExt};
+use jangada_engine::internal::prelude::*;
 use jangada_host::internal::Missed;
 use jangada_machine::internal::wire::{self, Outcome};
 use jangada_net::Request;

@@ -1,10 +1,9 @@
 //! Items of `jangada-s3` that the other crates of the workspace need. They are not part of the
 //! stable API, and may change in any release.
 
-pub use crate::gate::OPERATIONS;
 pub use crate::host::{Answer, Body, Direction, Host, RequestBody, Reservation};
 pub use crate::refusal::Refusal;
-pub use crate::response::{REGION, slow_down};
+pub use crate::response::slow_down;
 pub use crate::secret::RootKey;
 pub use crate::service::Service;
 

@@ -13,7 +13,7 @@ use crate::host::Body;
 use crate::xml::Xml;
 
 /// The region of every bucket. A signature may name any.
-pub const REGION: &str = "us-east-1";
+pub(crate) const REGION: &str = "us-east-1";
 
 /// How many headers most responses have at most.
 const USUAL_HEADERS: usize = 12;

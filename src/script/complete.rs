@@ -3,7 +3,7 @@
 
 use jangada_engine::internal::MESSAGE_KINDS;
 use jangada_invariants::Property;
-use jangada_invariants::internal::PropertyExt;
+use jangada_invariants::internal::prelude::*;
 use jangada_museum::Bug;
 use jangada_raft::ServerId;
 

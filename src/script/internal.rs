@@ -21,4 +21,9 @@ pub use crate::grammar::statement::{
 pub use crate::grammar::value::{DISK_KINDS, MAX_DURATION, NORMAL, Percent, SLOW, Time, pluralize};
 pub use crate::grammar::why::{AnyInquiry, AnyQuestion};
 pub use crate::help::{help, help_for, usage};
-pub use crate::scenario::{MAX_BYTES, ScenarioExt, StepExt};
+pub use crate::scenario::MAX_BYTES;
+
+/// The extension traits, which give public types their internal methods.
+pub mod prelude {
+    pub use crate::scenario::{ScenarioExt as _, StepExt as _};
+}

@@ -10,6 +10,7 @@ use crate::grammar::expect::EXPECTATIONS;
 use crate::grammar::keywords;
 use crate::grammar::keywords::{Keyword, SECTIONS, nearest};
 use crate::internal::*;
+use crate::scenario::StepExt;
 
 fn variables() -> Variables {
     let file = Value::File(Uuid::from_u128(0xf00d));

@@ -6,16 +6,12 @@ use jangada_raft::{Entries, Index};
 use crate::Storage;
 #[cfg(feature = "disk")]
 pub use crate::directory::{
-    Access, DataDirExt, DataPath, DirectoryLock, DiskJob, Metadata, NEWEST_FORMAT, Simulator,
-    Volume, VolumeFile,
+    Access, DataPath, DirectoryLock, DiskJob, Metadata, NEWEST_FORMAT, Simulator, Volume,
+    VolumeFile,
 };
-pub use crate::error::StorageErrorExt;
-pub use crate::fault::DiskFaultExt;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::fuzzing::log_recovery;
-pub use crate::label::{Label, MachineMismatchExt};
 pub use crate::lists::{ChunkWalk, is_list, list_id, listed, matches_id};
-pub use crate::memory::MemoryDiskExt;
 pub use crate::salvage::SalvageError;
 pub use crate::server_disk::{ServerDisk, ServerDiskError};
 
@@ -26,4 +22,14 @@ pub fn read_in_batches(storage: &dyn Storage, mut after: Index) -> impl Iterator
         after = Index(after.0 + entries.len() as u64);
         (!entries.is_empty()).then_some(entries)
     })
+}
+
+/// The extension traits, which give public types their internal methods.
+pub mod prelude {
+    #[cfg(feature = "disk")]
+    pub use crate::directory::DataDirExt as _;
+    pub use crate::error::StorageErrorExt as _;
+    pub use crate::fault::DiskFaultExt as _;
+    pub use crate::label::MachineMismatchExt as _;
+    pub use crate::memory::MemoryDiskExt as _;
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use easy_ext::ext;
 use jangada_raft::MachineName;
-use jangada_raft::internal::MachineNameExt;
+use jangada_raft::internal::prelude::*;
 
 /// Why a state machine must not start from a data directory. Its data was not changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -11,8 +11,7 @@ pub use crate::file_system::{
 };
 pub use crate::local::{LocalFolder, copy};
 pub use crate::reporter::{Action, Reporter};
-pub use crate::run::{Route, Settings, transfer};
+pub use crate::run::{Route, Settings};
 pub use crate::side::{Reason, Side};
 pub use crate::stored::StoredFolder;
 pub use crate::synchronization::Synchronization;
-pub use crate::walk::{walk, walk_along};

@@ -100,7 +100,6 @@ mod tests {
 
     use super::*;
     use crate::file_system::{FileSystem, RealFileSystem};
-    use crate::walk::walk;
 
     /// `tests/client/mirrors.rs` has a real file system that ignores case. Linux has none at hand
     /// that decomposes names, so here `find` does.
@@ -111,7 +110,7 @@ mod tests {
             let top = folder.path().join(side);
             fs::create_dir_all(top.join(name)).unwrap();
             fs::write(top.join(name).join(name), "").unwrap();
-            walk(&RealFileSystem, &top, "d/", false, |_| false).unwrap()
+            Side::walk(&RealFileSystem, &top, "d/", false, |_| false).unwrap()
         });
         let mut exact = dest.clone();
         match_spellings(&source, &mut exact, |_| None);

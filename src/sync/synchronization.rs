@@ -12,10 +12,9 @@ use crate::file_system::FileSystem;
 use crate::local::LocalFolder;
 use crate::plan::Compare;
 use crate::reporter::Reporter;
-use crate::run::{Route, Settings, transfer};
+use crate::run::{Route, Settings};
 use crate::side::Side;
 use crate::stored::StoredFolder;
-use crate::walk::walk;
 
 /// What `jangada sync` is to do.
 #[derive(Default)]
@@ -48,7 +47,7 @@ impl Synchronization {
         if self.down && files.metadata(&self.dir).is_err() {
             return Ok(Side::default());
         }
-        walk(files, &self.dir, &self.prefix, self.links, |path| self.rules.excludes(path))
+        Side::walk(files, &self.dir, &self.prefix, self.links, |path| self.rules.excludes(path))
     }
 
     /// Lists the stored folder, which need not exist if it is the destination.
@@ -73,7 +72,7 @@ impl Synchronization {
             true => (Route::Down(&stored, &local), &listed, walked.clone()),
             false => (Route::Up(&local, &stored, &options), walked, listed),
         };
-        transfer(route, source, dest, self.settings(), report).await;
+        route.transfer(source, dest, self.settings(), report).await;
     }
 
     fn stored<'a>(&'a self, client: &'a Client) -> StoredFolder<'a> {

@@ -13,74 +13,76 @@ use crate::file_system::{Child, FileSystem, Kind, Metadata};
 use crate::side::{Entry, Reason, Side, is_folder};
 use crate::spelling::folded;
 
-/// Reads all below `dir`, whose files correspond to the stored names that begin with `prefix`.
-/// `excludes` is asked about each path, which ends in `/` for a folder.
-///
-/// # Errors
-/// If `dir` itself cannot be read.
-pub fn walk(
-    files: &dyn FileSystem,
-    dir: &Path,
-    prefix: &str,
-    with_links: bool,
-    excludes: impl Fn(&[u8]) -> bool,
-) -> Result<Side, Error> {
-    let top = files.metadata(dir).map_err(|error| local_error(dir, error))?;
-    let (mut side, mut folders) = (Side::default(), vec![String::new()]);
-    side.entries.extend(Entry::of_local(&top).map(|entry| (String::new(), entry)));
-    while let Some(folder) = folders.pop() {
-        let children = match files.children(&dir.join(&folder)) {
-            Ok(children) => children,
-            Err(error) if folder.is_empty() => return Err(local_error(dir, error)),
-            Err(error) => {
-                side.entries.remove(&folder);
-                let reason = match Path::new(&folder).ends_with("lost+found") {
-                    true => Reason::LostAndFound,
-                    false => Reason::Unreadable(error.to_string()),
-                };
-                side.left_out.insert(folder.trim_end_matches('/').into(), reason);
-                continue;
-            }
-        };
-        for Child { name, is_dir, metadata } in children {
-            let path = [folder.as_bytes(), name.as_bytes()].concat();
-            let examined = match metadata {
-                _ if excludes(&with_end(&path, is_dir)) => Err(Reason::Excluded),
-                Ok(found) => examine(&found, prefix, &path, with_links),
-                // The entry was deleted after its folder was listed.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => Err(Reason::Unreadable(error.to_string())),
-            };
-            match examined {
-                Ok((path, entry)) => {
-                    folders.extend(is_folder(&path).then(|| path.clone()));
-                    side.entries.insert(path, entry);
+impl Side {
+    /// Reads all below `dir`, whose files correspond to the stored names that begin with `prefix`.
+    /// `excludes` is asked about each path, which ends in `/` for a folder.
+    ///
+    /// # Errors
+    /// If `dir` itself cannot be read.
+    pub fn walk(
+        files: &dyn FileSystem,
+        dir: &Path,
+        prefix: &str,
+        with_links: bool,
+        excludes: impl Fn(&[u8]) -> bool,
+    ) -> Result<Side, Error> {
+        let top = files.metadata(dir).map_err(|error| local_error(dir, error))?;
+        let (mut side, mut folders) = (Side::default(), vec![String::new()]);
+        side.entries.extend(Entry::of_local(&top).map(|entry| (String::new(), entry)));
+        while let Some(folder) = folders.pop() {
+            let children = match files.children(&dir.join(&folder)) {
+                Ok(children) => children,
+                Err(error) if folder.is_empty() => return Err(local_error(dir, error)),
+                Err(error) => {
+                    side.entries.remove(&folder);
+                    let reason = match Path::new(&folder).ends_with("lost+found") {
+                        true => Reason::LostAndFound,
+                        false => Reason::Unreadable(error.to_string()),
+                    };
+                    side.left_out.insert(folder.trim_end_matches('/').into(), reason);
+                    continue;
                 }
-                Err(reason) => drop(side.left_out.insert(path, reason)),
+            };
+            for Child { name, is_dir, metadata } in children {
+                let path = [folder.as_bytes(), name.as_bytes()].concat();
+                let examined = match metadata {
+                    _ if excludes(&with_end(&path, is_dir)) => Err(Reason::Excluded),
+                    Ok(found) => examine(&found, prefix, &path, with_links),
+                    // The entry was deleted after its folder was listed.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                    Err(error) => Err(Reason::Unreadable(error.to_string())),
+                };
+                match examined {
+                    Ok((path, entry)) => {
+                        folders.extend(is_folder(&path).then(|| path.clone()));
+                        side.entries.insert(path, entry);
+                    }
+                    Err(reason) => drop(side.left_out.insert(path, reason)),
+                }
             }
         }
+        Ok(side)
     }
-    Ok(side)
-}
 
-/// Reads only as much of `dir` as a copy of `source` can touch: it may be a whole home directory.
-///
-/// # Errors
-/// If `dir` exists, and cannot be read.
-pub fn walk_along(
-    files: &dyn FileSystem,
-    source: &Side,
-    dir: &Path,
-    prefix: &str,
-    with_links: bool,
-) -> Result<Side, Error> {
-    if files.metadata(dir).is_err() {
-        return Ok(Side::default());
+    /// Reads only as much of `dir` as a copy of `source` can touch: it may be a whole home directory.
+    ///
+    /// # Errors
+    /// If `dir` exists, and cannot be read.
+    pub fn walk_along(
+        files: &dyn FileSystem,
+        source: &Side,
+        dir: &Path,
+        prefix: &str,
+        with_links: bool,
+    ) -> Result<Side, Error> {
+        if files.metadata(dir).is_err() {
+            return Ok(Side::default());
+        }
+        let paths: BTreeSet<_> = source.entries.keys().map(|path| folded(path)).collect();
+        Side::walk(files, dir, prefix, with_links, |path| {
+            !paths.contains(&folded(&String::from_utf8_lossy(path)))
+        })
     }
-    let paths: BTreeSet<_> = source.entries.keys().map(|path| folded(path)).collect();
-    walk(files, dir, prefix, with_links, |path| {
-        !paths.contains(&folded(&String::from_utf8_lossy(path)))
-    })
 }
 
 fn examine(

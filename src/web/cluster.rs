@@ -7,7 +7,7 @@ use std::time::Duration;
 use actix_rt::{System, SystemRunner};
 use jangada_client::{Client, Endpoint, Options, ReadOptions, Status};
 use jangada_console::internal::{Transcript, server_status};
-use jangada_engine::internal::{ClockExt, ClusterStatusExt};
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Clock, ClusterStatus, Condition, Consistency};
 use jangada_lab::run::{Screen, Table};
 use jangada_raft::{Index, ServerId, Time};

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use jangada_host::internal::hash_token;
+use jangada_host::hash_token;
 use jangada_raft::ServerId;
 use jangada_raft::internal::NEWEST_LEVEL;
 use uuid::Uuid;

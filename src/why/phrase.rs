@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use jangada_engine::internal::OrderExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Order, Servers};
 use jangada_raft::ServerId;
 use jangada_script::internal::{Percent, Time, pluralize};

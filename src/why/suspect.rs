@@ -26,42 +26,47 @@ pub struct Suspect {
     undone: Vec<Option<Time>>,
 }
 
-/// Returns the steps that gave orders before this sequence number, oldest first, and the steps
-/// whose orders were all refused.
-pub fn suspects(run_log: &RunLog, before: u64) -> (Vec<Suspect>, Vec<usize>) {
-    let mut suspects: Vec<Suspect> = Vec::new();
-    let mut refused = Vec::new();
-    let mut step = None;
-    // The orders that are not undone yet, each as the indexes of its suspect and among its orders.
-    let mut in_force: Vec<(usize, usize)> = Vec::new();
-    for event in run_log.events().take_while(|event| event.seq < before) {
-        match (&event.what, step) {
-            (Event::Step(begun), _) => step = Some(*begun),
-            (Event::Ordered { refused: true, .. } | Event::Intervened { refused: true, .. }, _) => {
-                refused.extend(step);
+impl RunLog {
+    /// Returns the steps that gave orders before this sequence number, oldest first, and the steps
+    /// whose orders were all refused.
+    pub fn suspects(&self, before: u64) -> (Vec<Suspect>, Vec<usize>) {
+        let mut suspects: Vec<Suspect> = Vec::new();
+        let mut refused = Vec::new();
+        let mut step = None;
+        // The orders that are not undone yet, each as the indexes of its suspect and among its orders.
+        let mut in_force: Vec<(usize, usize)> = Vec::new();
+        for event in self.events().take_while(|event| event.seq < before) {
+            match (&event.what, step) {
+                (Event::Step(begun), _) => step = Some(*begun),
+                (
+                    Event::Ordered { refused: true, .. } | Event::Intervened { refused: true, .. },
+                    _,
+                ) => {
+                    refused.extend(step);
+                }
+                (Event::Ordered { order, .. }, Some(step)) => {
+                    in_force.retain(|(suspect, place)| {
+                        let suspect = &mut suspects[*suspect];
+                        let is_undone = undoes(order, &suspect.orders[*place]);
+                        suspect.undone[*place] = is_undone.then_some(event.at);
+                        !is_undone
+                    });
+                    let place = place_of(step, event, &mut suspects);
+                    let (suspect, is_over) = (&mut suspects[place], is_over_at_once(order));
+                    in_force.extend((!is_over).then_some((place, suspect.orders.len())));
+                    suspect.orders.push(order.clone());
+                    suspect.undone.push(is_over.then_some(event.at));
+                }
+                (Event::Intervened { order, .. }, Some(step)) => {
+                    let place = place_of(step, event, &mut suspects);
+                    suspects[place].interventions.push(order.clone());
+                }
+                _ => {}
             }
-            (Event::Ordered { order, .. }, Some(step)) => {
-                in_force.retain(|(suspect, place)| {
-                    let suspect = &mut suspects[*suspect];
-                    let is_undone = undoes(order, &suspect.orders[*place]);
-                    suspect.undone[*place] = is_undone.then_some(event.at);
-                    !is_undone
-                });
-                let place = place_of(step, event, &mut suspects);
-                let (suspect, is_over) = (&mut suspects[place], is_over_at_once(order));
-                in_force.extend((!is_over).then_some((place, suspect.orders.len())));
-                suspect.orders.push(order.clone());
-                suspect.undone.push(is_over.then_some(event.at));
-            }
-            (Event::Intervened { order, .. }, Some(step)) => {
-                let place = place_of(step, event, &mut suspects);
-                suspects[place].interventions.push(order.clone());
-            }
-            _ => {}
         }
+        refused.retain(|step| suspects.binary_search_by_key(step, |it| it.step).is_err());
+        (suspects, refused)
     }
-    refused.retain(|step| suspects.binary_search_by_key(step, |it| it.step).is_err());
-    (suspects, refused)
 }
 
 /// Returns the index of the suspect for this step. If there is none, it begins with this event.
@@ -266,7 +271,7 @@ mod tests {
                     &format!("0.00000{seq} order: {order}").parse().unwrap(),
                 ));
             }
-            let (suspects, _) = suspects(&run_log, u64::MAX);
+            let (suspects, _) = run_log.suspects(u64::MAX);
             suspects[0].undone.iter().all(Option::is_some)
         };
         for orders in [

@@ -21,7 +21,7 @@ use jangada::client::{
     Verification, Watch, for_each, run,
 };
 use jangada::files::Attributes;
-use jangada_client::internal::LockExt;
+use jangada_client::internal::prelude::*;
 use socket2::SockRef;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;

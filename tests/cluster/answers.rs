@@ -8,7 +8,7 @@ use jangada::files::{
     IdempotencyKey, Multipart, PartLabel, Refusal, Request, Selection, Test,
 };
 use jangada::storage::{DiskFault, DiskKind};
-use jangada_actors::internal::{ClientSessionExt, ClientSettingsExt};
+use jangada_actors::internal::prelude::*;
 
 use crate::support::*;
 

@@ -7,7 +7,7 @@ use jangada::actors::{Client, ClientError, Order, Sandbox, SandboxOptions, Serve
 use jangada::files::{Answer, ChangeKind, Command, FileStore, LockToken, Query, Refusal};
 use jangada::raft::ServerId;
 use jangada::storage::{DiskFault, DiskKind};
-use jangada_actors::internal::{ClientExt, ClientSettingsExt};
+use jangada_actors::internal::prelude::*;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use jangada::actors::{Client, ClientError, Lock, Loss, Order, Sandbox, Servers};
 use jangada::files::{Command, Refusal};
 use jangada::raft::Index;
-use jangada_actors::internal::ClientSessionExt;
+use jangada_actors::internal::prelude::*;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout};
 

@@ -11,7 +11,7 @@ use jangada::files::{
     Selection, Span, Test,
 };
 use jangada::storage::{DiskFault, DiskKind};
-use jangada_actors::internal::ClientSettingsExt;
+use jangada_actors::internal::prelude::*;
 
 use crate::support::*;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use jangada::actors::{CallError, Client, ClientError, Order, Response, Sandbox, Servers};
 use jangada::files::{Answer, Command, LockToken, MAX_WAITERS, Query, Refusal};
 use jangada::net::Consistency;
-use jangada_actors::internal::ClientLocksExt;
+use jangada_actors::internal::prelude::*;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, timeout};
 

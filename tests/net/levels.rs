@@ -8,7 +8,8 @@ use jangada::net::handshake::{Hello, Lane};
 use jangada::net::packet::Frame;
 use jangada::net::{Attachment, ByteStream, Peers, Role, Transport};
 use jangada::raft::ServerId;
-use jangada_net::internal::{Levels, PeersExt};
+use jangada_net::internal::Levels;
+use jangada_net::internal::prelude::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::connections::{closes, greeting, say, simulation};

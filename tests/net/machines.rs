@@ -6,7 +6,7 @@ use std::time::Duration;
 use jangada::net::handshake::{Lane, decode_reply};
 use jangada::net::{Peers, Role, Transport};
 use jangada::raft::{MachineName, ServerId};
-use jangada_net::internal::PeersExt;
+use jangada_net::internal::prelude::*;
 
 use crate::connections::{closes, greeting, say, simulation};
 use crate::golden::golden;

@@ -9,9 +9,8 @@ use futures_util::TryStreamExt;
 use jangada_client::Error;
 use jangada_client::internal::StoreSettings;
 use jangada_client::internal::api::Credentials;
-use jangada_files::internal::{
-    ArchivedFile, FileStoreArchiveExt, Losses, RestoreExt, files_with_tail,
-};
+use jangada_files::internal::prelude::*;
+use jangada_files::internal::{ArchivedFile, Losses, files_with_tail};
 use jangada_files::{Answer, ChunkStore, ContentHash, FileStore, Query, RestoreError, Selection};
 use jangada_raft::ChunkId;
 use jangada_storage::internal::is_list;

@@ -7,7 +7,7 @@ mod files;
 mod garbage;
 mod prefetch;
 mod restore;
-mod verify;
+pub(crate) mod verify;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,8 +18,7 @@ pub use files::Files;
 pub(crate) use garbage::Garbage;
 use jangada_client::{ArchivePoint, Error};
 use jangada_raft::ChunkId;
-pub use restore::{OnFetched, intact_extents};
-pub use verify::Verdict;
+pub use restore::intact_extents;
 
 use crate::Result;
 use crate::format::catalogue::{Catalogue, PointRecord};

@@ -21,7 +21,7 @@ use crate::Result;
 use crate::store::Pending;
 
 /// Is called with the size of each piece of content that has been fetched.
-pub type OnFetched = Arc<dyn Fn(u64) + Send + Sync>;
+pub(crate) type OnFetched = Arc<dyn Fn(u64) + Send + Sync>;
 
 /// Files that are only read, so a panic cannot leave them half changed.
 struct Contents(AssertUnwindSafe<Files>, AssertUnwindSafe<OnFetched>);

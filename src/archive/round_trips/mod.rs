@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 use jangada_client::Error;
 use jangada_client::internal::api::ArchiveStatus;
-use jangada_engine::internal::ReplicaExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClockKind, Replica, ReplicaOptions, run};
 use jangada_files::{Attributes, FeatureLevel, FileStore};
 use jangada_net::internal::lock;
@@ -26,7 +26,8 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use crate::format::Archive;
-use crate::read::{Files, Point, Verdict};
+use crate::read::verify::Verdict;
+use crate::read::{Files, Point};
 use crate::store::{Bucket, Listing, MemoryBucket, Pending};
 use crate::write::{Archiver, Plan, Progress};
 

@@ -48,7 +48,7 @@ pub struct Patience {
 type OnRetry = dyn Fn(&Error, Duration) + Send + Sync;
 
 /// Returns a new client if the credentials have changed since the last call.
-pub type Reopen = Box<dyn FnMut() -> Option<Arc<dyn Bucket>> + Send>;
+pub(crate) type Reopen = Box<dyn FnMut() -> Option<Arc<dyn Bucket>> + Send>;
 
 /// A bucket that retries the requests to another one. Its `get` fails with [`Error::Damaged`] only
 /// if the object is unreadable although the store works.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
-use jangada_net::internal::PeersExt;
+use jangada_net::internal::prelude::*;
 use jangada_raft::{Configuration, ServerId};
 use tokio::time::{Instant, sleep};
 

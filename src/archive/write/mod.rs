@@ -41,7 +41,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use jangada_client::Error;
 use jangada_client::internal::api::ArchiveStatus;
-use jangada_engine::internal::ReplicaHandleArchiveExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Consistency, ReplicaHandle};
 use jangada_net::Peers;
 use jangada_raft::{ChunkId, Index, RoleKind};

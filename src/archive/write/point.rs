@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use jangada_client::internal::FrameReader;
-use jangada_engine::internal::{ReplicaHandleArchiveExt, StateSummary};
+use jangada_engine::internal::StateSummary;
+use jangada_engine::internal::prelude::*;
 use jangada_files::internal::checksum;
 use jangada_raft::{ChunkId, Configuration, Index};
 use jangada_storage::internal::{is_list, list_id, listed};

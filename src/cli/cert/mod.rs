@@ -30,7 +30,7 @@ enum CertCommand {
         dir: PathBuf,
         /// The cluster's UUID, or the cluster name that an embedding application uses [default: a
         /// new UUID]
-        #[arg(long, value_name = "UUID", value_parser = jangada_daemon::internal::cluster_uuid)]
+        #[arg(long, value_name = "UUID", value_parser = jangada_host::internal::cluster_uuid)]
         cluster: Option<Uuid>,
     },
     /// Issue a server certificate.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use jangada::net::tls::Validity;
 use jangada::raft::ServerId;
-use jangada_client::internal::ClientMembersExt;
+use jangada_client::internal::prelude::*;
 use jangada_daemon::internal::Holdings;
 
 use super::Days;

@@ -8,9 +8,9 @@ use clap::Args;
 use jangada::client::Error;
 use jangada::daemon::config::ArchiveSettings;
 use jangada_archive::internal::{Credentials, Location};
-use jangada_daemon::internal::{
-    ArchiveSettingsExt, Environment, OpenArchive, replace, toml_string,
-};
+use jangada_daemon::internal::replace;
+use jangada_host::internal::prelude::*;
+use jangada_host::internal::{Environment, OpenArchive, toml_string};
 use uuid::Uuid;
 
 use super::folder::{Folder, Shape, lock, read_settings};

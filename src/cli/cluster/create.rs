@@ -19,7 +19,7 @@ use jangada::net::Role;
 use jangada::net::tls::{Authority, Validity};
 use jangada::raft::ServerId;
 use jangada_client::internal::layout_warnings;
-use jangada_daemon::internal::toml_string;
+use jangada_host::internal::toml_string;
 use uuid::Uuid;
 
 use super::address::Machine;

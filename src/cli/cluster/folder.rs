@@ -23,7 +23,8 @@ use jangada::net::Role;
 use jangada::net::tls::{Authority, CertError, Validity};
 use jangada::raft::ServerId;
 use jangada_console::internal::{ServerFolder, init_server};
-use jangada_daemon::internal::{replace, toml_string};
+use jangada_daemon::internal::replace;
+use jangada_host::internal::toml_string;
 use serde_json::Value;
 use uuid::Uuid;
 

@@ -10,7 +10,8 @@ use std::time::Duration;
 use clap::Args;
 use jangada::client::{Client, Error, Membership, Options, Status, read_token};
 use jangada::raft::ServerId;
-use jangada_client::internal::{ClientMembersExt, Procedure, host_of, record_exposure};
+use jangada_client::internal::prelude::*;
+use jangada_client::internal::{Procedure, host_of, record_exposure};
 use jangada_daemon::internal::replace;
 use tokio::time::{Instant, sleep};
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use jangada::client::{self, Client, Options};
 use jangada::storage::DataDir;
 use jangada_console::internal::{ChildProcess, ServerFolder};
-use jangada_storage::internal::DataDirExt;
+use jangada_storage::internal::prelude::*;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};

@@ -9,8 +9,8 @@ use jangada::daemon::config::KEYS;
 use jangada::net::Role;
 use jangada::net::tls::{Authority, CertificateInfo, Validity};
 use jangada::raft::ServerId;
-use jangada_daemon::internal::{AllLayers, toml_string};
-use jangada_net::internal::AuthorityExt;
+use jangada_host::internal::{Layers, toml_string};
+use jangada_net::internal::prelude::*;
 use uuid::Uuid;
 
 use super::address::Machine;
@@ -27,7 +27,7 @@ const OUTDATED: [&str; 3] = ["founders", "tls-cert", "tls-key"];
 pub(super) struct Template {
     pub(super) machine: Machine,
     folder: PathBuf,
-    settings: AllLayers,
+    settings: Layers,
 }
 
 impl Template {
@@ -44,7 +44,7 @@ impl Template {
     fn read(number: u16, file: &Path) -> Result<Self> {
         // Without `portable`, paths stay as they are written.
         let settings =
-            AllLayers::new(&[("portable", "false".to_owned())].into(), |_| None, Some(file))
+            Layers::new(&[("portable", "false".to_owned())].into(), |_| None, Some(file))
                 .map_err(|it| it.to_string())?;
         let address = settings.given("advertise-http").ok_or_else(|| {
             format!(

@@ -9,7 +9,8 @@ use jangada::actors::Consistency;
 use jangada::client::{ChangeMembers, Client, Error, Member, Membership, NewMember};
 use jangada::files::{ByteSize, FeatureLevel, escape_control};
 use jangada_client::internal::api::Checkup;
-use jangada_client::internal::{ClientMembersExt, record_exposure};
+use jangada_client::internal::prelude::*;
+use jangada_client::internal::record_exposure;
 use serde_json::json;
 
 use super::failure::{Failure, UNAVAILABLE, code_of};

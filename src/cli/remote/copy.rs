@@ -7,7 +7,7 @@ use clap::Args;
 use jangada::actors::Consistency;
 use jangada::client::{Client, Error, FileInfo, Precondition};
 use jangada::files::Attributes;
-use jangada_sync::internal::{Route, Settings, StoredFolder, nothing_below, transfer};
+use jangada_sync::internal::{Route, Settings, StoredFolder, nothing_below};
 
 use super::attributes::AttributeArguments;
 use super::report::Report;
@@ -73,7 +73,7 @@ impl Cp {
         };
         let report = Report::of_count(screen, "copied", &self.from);
         let route = Route::Within(&from, &to, &|own| self.attributes_of_copy(own));
-        transfer(route, &source, dest, settings, &report).await;
+        route.transfer(&source, dest, settings, &report).await;
         report.finish()
     }
 }

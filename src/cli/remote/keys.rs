@@ -3,7 +3,7 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 use jangada::client::{AccessKey, Client, KeyRequest};
-use jangada_client::internal::KeyRequestExt;
+use jangada_client::internal::prelude::*;
 use serde_json::json;
 
 use super::failure::{Failure, NOT_FOUND};

@@ -4,7 +4,7 @@
 use clap::Args;
 use jangada::client::{Client, NewLimits};
 use jangada::files::ByteSize;
-use jangada_client::internal::ClientMembersExt;
+use jangada_client::internal::prelude::*;
 use serde_json::json;
 
 use super::{ClientCommand, Failure, Screen};

@@ -35,7 +35,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use jangada::client::Client;
 use jangada::files::LockToken;
-use jangada_client::internal::ClientTuningExt;
+use jangada_client::internal::prelude::*;
 
 use self::buckets::Written;
 use self::failure::{CONFLICT, FAILED, Failure};

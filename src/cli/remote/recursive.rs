@@ -9,7 +9,7 @@ use jangada::actors::Consistency;
 use jangada::client::{Client, Precondition, PutOptions};
 use jangada_sync::internal::{
     LocalFolder, RealFileSystem, Reason, Reporter, Route, Settings, Side, StoredFolder,
-    nothing_below, transfer, walk, walk_along,
+    nothing_below,
 };
 
 use super::report::Report;
@@ -36,7 +36,7 @@ impl Tree {
         links: bool,
     ) -> Result<Self, Failure> {
         let prefix = folder::prefix(name)?;
-        let found = walk(&RealFileSystem, dir, &prefix, links, |_| false)?;
+        let found = Side::walk(&RealFileSystem, dir, &prefix, links, |_| false)?;
         let mut wrong = String::new();
         for (path, reason) in &found.left_out {
             if let Reason::BadName(why) = reason {
@@ -85,7 +85,7 @@ impl Tree {
         match dest {
             Ok(dest) => {
                 let route = Route::Up(&local, &stored, options);
-                transfer(route, &self.found, dest, settings, &report).await;
+                route.transfer(&self.found, dest, settings, &report).await;
             }
             Err(error) => {
                 report.fail("", &error);
@@ -118,9 +118,9 @@ pub(super) async fn get(
     if source.entries.is_empty() {
         return Err(nothing_below(&prefix).into());
     }
-    let dest = walk_along(&RealFileSystem, &source, dir, &prefix, links)?;
+    let dest = Side::walk_along(&RealFileSystem, &source, dir, &prefix, links)?;
     let settings = Settings { preserve, folders: true, ..Settings::default() };
     let report = Report::of_count(screen, "fetched", &prefix);
-    transfer(Route::Down(&stored, &local), &source, dest, settings, &report).await;
+    Route::Down(&stored, &local).transfer(&source, dest, settings, &report).await;
     report.finish()
 }

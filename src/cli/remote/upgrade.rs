@@ -4,7 +4,7 @@
 use clap::{Args, value_parser};
 use jangada::client::{Client, ClusterLevel, Error, MachineVersions, MemberLevel, MemberVersion};
 use jangada::files::FeatureLevel;
-use jangada_client::internal::ClusterLevelExt;
+use jangada_client::internal::prelude::*;
 use serde_json::json;
 
 use super::failure::Failure;

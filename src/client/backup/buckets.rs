@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jangada_engine::Consistency;
-use jangada_files::internal::BucketSettingsExt;
+use jangada_files::internal::prelude::*;
 use jangada_files::{Bucket, BucketChange, BucketSettings, Timestamp};
 
 use super::plan::{Expired, RestoreOptions};

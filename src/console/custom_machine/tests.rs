@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use jangada_lab::internal::{SimulationExt, TimelineExt};
+use jangada_lab::internal::prelude::*;
 use jangada_machine::Machine;
 use serde::{Deserialize, Serialize};
 

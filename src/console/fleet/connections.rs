@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_client::{Endpoint, Member, Membership, Status};
-use jangada_engine::internal::{ClientReadExt, ClockExt, ConnectionExt, RecorderExt, ServersExt};
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{
     Client, ClientError, Clock, Connection, Consistency, EventKind, NotDone, Order, OrderError,
     Recorder, Servers,

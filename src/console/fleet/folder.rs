@@ -13,7 +13,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use jangada_daemon::internal::toml_string;
+use jangada_host::internal::toml_string;
 use jangada_raft::ServerId;
 
 /// The files of a server that is run by a scenario, a benchmark or `jangada cluster`.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jangada_daemon::BootstrapError;
-use jangada_engine::internal::{ClusterStatusExt, MeantExt, OrderExt, RecorderExt, ServersExt};
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{
     Client, ClusterStatus, Condition, EventKind, LogLine, Meant, Order, OrderError, Recorder,
     Servers,

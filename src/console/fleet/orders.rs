@@ -3,7 +3,7 @@
 //! sent to the leader.
 
 use jangada_client::{ChangeMembers, NewMember, Priority};
-use jangada_engine::internal::OrderExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Order, OrderError, Servers};
 use jangada_raft::ServerId;
 

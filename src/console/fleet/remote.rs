@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::path::PathBuf;
 
 use jangada_client::{Endpoint, Member};
-use jangada_engine::internal::{ClusterStatusExt, MeantExt};
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{
     Client, ClusterStatus, Condition, LogLine, Meant, Order, OrderError, Recorder, Servers,
 };

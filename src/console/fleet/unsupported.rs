@@ -8,7 +8,8 @@ use jangada_engine::Order;
 use jangada_lab::internal::ONLY_IN_A_SANDBOX;
 use jangada_lab::run::read_scenario;
 use jangada_script::Scenario;
-use jangada_script::internal::{MAX_BYTES, ScenarioExt, Setting, Statement, Variables, parse};
+use jangada_script::internal::prelude::*;
+use jangada_script::internal::{MAX_BYTES, Setting, Statement, Variables, parse};
 use jangada_storage::DiskKind;
 
 /// The most levels of nested `submit` that are checked.

@@ -1,9 +1,9 @@
 //! Converts the status that servers report over HTTP to the types of the console and of scenarios.
 
 use jangada_client::{Member, Membership, Progress, Status};
-use jangada_engine::internal::ServerStatusExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Condition, ServerStatus};
-use jangada_raft::internal::{ConfigurationExt, RoleKindExt};
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{
     Configuration, Fetched, Index, PeerStatus, Position, RoleKind, ServerId, Term, Time,
 };

@@ -12,9 +12,9 @@ use std::time::Duration;
 use jangada_engine::internal::has_student_servers;
 use jangada_files::escape_control;
 use jangada_lab::internal::lesson::Attempt;
+use jangada_lab::internal::prelude::*;
 use jangada_lab::internal::{
-    Debugger, Flow, ReplayOutput, StepExt, Submitted, TimelineExt, Watcher, explain_failure,
-    explain_unless, show_remarks,
+    Debugger, Flow, ReplayOutput, Submitted, Watcher, explain_failure, explain_unless, show_remarks,
 };
 use jangada_lab::replay::{Step, StopReason, Timeline, Until};
 use jangada_lab::run::{Failure, Screen};

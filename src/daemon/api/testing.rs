@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use jangada_engine::{Client, Sandbox, SandboxOptions};
 use jangada_files::FeatureLevel;
-use jangada_host::internal::{Limits, Worker};
+use jangada_host::Limits;
+use jangada_host::internal::Worker;
 
 use super::FileApi;
 

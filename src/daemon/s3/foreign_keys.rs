@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use jangada_engine::internal::ClientExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Consistency, ReplicaHandle};
 use jangada_net::internal::lock;
 

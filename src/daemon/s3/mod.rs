@@ -11,7 +11,8 @@ mod secret;
 use std::sync::{Arc, Mutex};
 
 use jangada_files::AccessKey;
-use jangada_host::internal::{FileSystem, RateLimiter, S3Settings, ServerError};
+use jangada_host::internal::{FileSystem, RateLimiter};
+use jangada_host::{S3Settings, ServerError};
 use jangada_net::internal::{Https, LogLimiter, lock};
 use metrics::S3Metrics;
 use secret::Secret;

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use jangada_files::AccessKey;
-use jangada_host::internal::{ConfigError, ConfigErrorExt, FileSystem, read_text};
+use jangada_host::ConfigError;
+use jangada_host::internal::prelude::*;
+use jangada_host::internal::{FileSystem, read_text};
 use jangada_text::{expand_home, name, trim};
 
 use super::gateway::{RootKey, root_key};

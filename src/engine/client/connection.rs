@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use easy_ext::ext;
-use jangada_net::internal::PeersExt;
+use jangada_net::internal::prelude::*;
 use jangada_net::{Delivery, Peers, PeersConfig, PeersError};
 use jangada_raft::{MachineName, ServerId};
 

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_files::internal::{FileStoreExpiryExt, Sweep, expire_by_rules};
+use jangada_files::internal::prelude::*;
+use jangada_files::internal::{Sweep, expire_by_rules};
 use jangada_files::{FileStore, Timestamp};
 use jangada_raft::{Term, Time};
 

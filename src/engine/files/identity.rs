@@ -19,9 +19,10 @@ use std::collections::BTreeSet;
 
 use jangada_files::FileStore;
 use jangada_files::internal::{Sample, begins_snapshot, sample_of};
-use jangada_raft::internal::MachineNameExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Entries, Index, MachineName, Payload};
-use jangada_storage::internal::{ChunkWalk, MachineMismatchExt, is_list};
+use jangada_storage::internal::prelude::*;
+use jangada_storage::internal::{ChunkWalk, is_list};
 use jangada_storage::{MachineMismatch, Storage};
 
 use crate::runtime::start_error::StartError;

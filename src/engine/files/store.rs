@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
-use jangada_files::internal::{FileStoreExt, FileStoreSnapshotExt};
+use jangada_files::internal::FileStoreExt;
+use jangada_files::internal::prelude::*;
 use jangada_files::{Answer, ChunkStore, ContentHash, FileStore};
 use jangada_raft::{ChunkId, Index, MachineName, Time};
 use jangada_storage::ChunkReader;

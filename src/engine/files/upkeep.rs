@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use jangada_files::internal::prelude::*;
 use jangada_files::internal::{
-    FileStoreArchiveExt, FileStoreCleanupExt, FileStoreExpiryExt, FileStoreExt, LoggedRequest,
-    awaited_turn, expire_multiparts, reports_ages, request_of, timed,
+    LoggedRequest, awaited_turn, expire_multiparts, reports_ages, request_of, timed,
 };
 use jangada_files::{Answer, ChangeKind, Command, FeatureLevel, FileStore};
 use jangada_invariants::internal::LockFact;

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use actix::Recipient;
 use jangada_net::CallError;
-use jangada_net::internal::{RequestExt, lock};
+use jangada_net::internal::lock;
+use jangada_net::internal::prelude::*;
 use jangada_raft::Refusal;
 
 use crate::messages::CallsQueued;

@@ -16,7 +16,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_net::internal::{LinkOutcome, LinkRuleExt, Room};
+use jangada_net::internal::prelude::*;
+use jangada_net::internal::{LinkOutcome, Room};
 use jangada_net::{Attachment, Audit, CallError, LinkRule};
 use jangada_raft::{
     Configuration, HandoverRefusal, Index, Message, Refusal, RoleKind, ServerId, Time,

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use jangada_net::handshake::Lane;
-use jangada_net::internal::PacketExt;
+use jangada_net::internal::prelude::*;
 use jangada_net::packet::Packet;
 use jangada_raft::ServerId;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use easy_ext::ext;
 use jangada_net::LinkRule;
-use jangada_raft::internal::ConfigurationExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{
     Configuration, Index, Position, RoleKind, ServerId, Status, Term, Time, Timing,
 };

@@ -6,7 +6,7 @@
 use actix::prelude::{Context, Handler};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
-use jangada_raft::internal::NodeInspectExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Index, RoleKind};
 
 use super::Server;

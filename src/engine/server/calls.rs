@@ -8,7 +8,7 @@ use actix::prelude::{AsyncContext, Context, Handler};
 use bytes::Bytes;
 use jangada_invariants::internal::Fact;
 use jangada_net::{CallError, Consistency, Request, Response};
-use jangada_raft::internal::NodeInspectExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Entries, Entry, Index, Input, Payload, Refusal, RoleKind, Ticket};
 
 use super::{InputData, Server};

@@ -19,7 +19,7 @@ use std::time::Duration;
 use actix::prelude::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use bytes::Bytes;
 use jangada_net::{Audit, Request};
-use jangada_raft::internal::NodeInspectExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Entries, Index, Refusal, RoleKind, ServerId, Time};
 use jangada_storage::Reserve;
 

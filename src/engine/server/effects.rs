@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
-use jangada_invariants::internal::{BlackBoxExt, EntryDigest, Fact};
+use jangada_invariants::internal::prelude::*;
+use jangada_invariants::internal::{EntryDigest, Fact};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_net::{Attachment, CallError};
-use jangada_raft::internal::{NodeInspectExt, NodeRejoinExt};
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{
     Configuration, Effect, Entries, Entry, Index, Payload, Position, Refusal, RoleKind, ServerId,
     Term, Time,

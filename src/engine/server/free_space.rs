@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use jangada_net::internal::Room;
-use jangada_raft::internal::NodeInspectExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Configuration, Index, RoleKind, ServerId, Time};
 
 use super::Server;

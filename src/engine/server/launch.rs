@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use actix::prelude::{Actor, Addr, AsyncContext, Context};
 use jangada_invariants::blackbox::BlackBox;
-use jangada_invariants::internal::{BlackBoxExt, DiskState, EntryDigest, Fact};
+use jangada_invariants::internal::prelude::*;
+use jangada_invariants::internal::{DiskState, EntryDigest, Fact};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
-use jangada_raft::internal::{NodeBusyLinksExt, NodeInspectExt, PersistentStateExt};
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Index, Node, Options, PersistentState, ServerId, Ticket};
 use jangada_storage::internal::read_in_batches;
 use jangada_storage::{Durable, Recovered, Storage};

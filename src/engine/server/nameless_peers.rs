@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use jangada_net::Attachment;
-use jangada_raft::internal::NodeInspectExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{AppendEntries, MachineName, ServerId};
 
 use super::Server;

@@ -4,7 +4,7 @@
 use actix::prelude::{Addr, AsyncContext, Context, Handler};
 use jangada_invariants::internal::Fact;
 use jangada_net::Attachment;
-use jangada_raft::internal::{NodeBusyLinksExt, NodeInspectExt};
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{
     AppendEntries, AppendEntriesReply, Input, Message, RequestVote, RequestVoteReply, ServerId,
 };

@@ -19,7 +19,8 @@ use std::time::Duration;
 
 use actix::prelude::{Context, Handler};
 use jangada_net::Audit;
-use jangada_raft::internal::{NodeInspectExt, majority};
+use jangada_raft::internal::majority;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Index, RoleKind, ServerId, Time};
 use jangada_storage::StorageError;
 

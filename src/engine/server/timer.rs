@@ -2,7 +2,7 @@
 //! scrubber, and so drives elections, heartbeats and all periodic work.
 
 use actix::prelude::{Actor, AsyncContext, Context, Handler};
-use jangada_raft::internal::{NodeBusyLinksExt, NodeManualControlExt};
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Input, RoleKind, Time};
 use rand::Rng;
 use tokio::task::JoinHandle;

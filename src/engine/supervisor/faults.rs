@@ -6,7 +6,8 @@ use std::time::Duration;
 use jangada_invariants::internal::Fact;
 use jangada_raft::Time;
 use jangada_storage::DiskFault;
-use jangada_storage::internal::{DiskFaultExt, ServerDiskError};
+use jangada_storage::internal::ServerDiskError;
+use jangada_storage::internal::prelude::*;
 
 use super::Supervisor;
 use super::hosts::Host;

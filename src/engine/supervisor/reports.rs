@@ -2,7 +2,7 @@
 //! their states.
 
 use actix::prelude::{Context, Handler, Message as ActixMessage, MessageResult, ResponseFuture};
-use jangada_net::internal::LinkRuleExt;
+use jangada_net::internal::prelude::*;
 use jangada_raft::{Entry, Index, Payload, ServerId};
 
 use super::Supervisor;

@@ -68,7 +68,7 @@ fn key(file: &File) -> Option<ContentHash> {
 #[cfg(test)]
 mod tests {
     use crate::FeatureLevel;
-    use crate::internal::{FileStoreCleanupExt, FileStoreExt};
+    use crate::internal::prelude::*;
     use crate::testing::objects::complete;
     use crate::testing::{Harness, MemoryChunkStore, create_from, pattern, uuid};
 

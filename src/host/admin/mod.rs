@@ -14,13 +14,14 @@ use jangada_archive::internal::Progress as ArchiveProgress;
 use jangada_client::internal::api::{
     ChangeMembers, Checkup, ClusterLevel, Member, Membership, Progress, Status,
 };
-use jangada_engine::internal::{ReplicaHandleExt, ReplicaHandleRoomExt};
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{
     ClusterView, Observation, Order, OrderError, Replica, ReplicaHandle, TraceEvent,
 };
 use jangada_net::Peers;
-use jangada_net::internal::{NEWEST_LEVEL, PeersExt};
-use jangada_raft::internal::ConfigurationExt;
+use jangada_net::internal::NEWEST_LEVEL;
+use jangada_net::internal::prelude::*;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{
     Change, ChangeRefusal, ChangeRequest, HandoverRefusal, Index, MachineName, ServerId,
 };

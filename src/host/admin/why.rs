@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use jangada_engine::internal::ReplicaExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Event, EventKind, Replica, ReplicaHandle, TraceEvent};
 use jangada_raft::{Index, Status, Time};
 use jangada_script::internal::{AnyInquiry, AnyQuestion};
@@ -114,7 +114,6 @@ pub(crate) fn initial_members(raft: &Status) -> TraceEvent {
 mod tests {
     use super::*;
     use jangada_engine::ServerStatus;
-    use jangada_engine::internal::ServerStatusExampleExt;
     use jangada_raft::RoleKind;
 
     #[test]

@@ -10,16 +10,17 @@
 use std::sync::Arc;
 
 use jangada_client::internal::api::{ClusterLevel, MemberLevel};
-use jangada_client::internal::{ClusterLevelExt, MemberLevelExt};
-use jangada_engine::internal::ReplicaExt;
+use jangada_client::internal::prelude::*;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{EventKind, Observation, Replica, ReplicaHandle};
 use jangada_files::FeatureLevel;
 use jangada_files::internal::raise_level;
 use jangada_net::Peers;
-use jangada_net::internal::{Levels, NEWEST_LEVEL, PeersExt};
+use jangada_net::internal::prelude::*;
+use jangada_net::internal::{Levels, NEWEST_LEVEL};
 use jangada_raft::ServerId;
 use jangada_storage::DataDir;
-use jangada_storage::internal::DataDirExt;
+use jangada_storage::internal::prelude::*;
 
 use crate::http::problem::{Code, Problem};
 

@@ -17,13 +17,15 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use jangada_engine::ReplicaHandle;
-use jangada_net::internal::{Founding, FoundingError, TlsFilesExt, lock};
+use jangada_net::internal::prelude::*;
+use jangada_net::internal::{Founding, FoundingError, lock};
 use jangada_net::{Attachment, Delivery, Peers};
 use jangada_raft::{
     Configuration, Index, Message, PersistentState, Position, RequestVote, ServerId, Timing,
     VoteRefusal,
 };
-use jangada_storage::internal::{DataDirExt, DataPath, NEWEST_FORMAT};
+use jangada_storage::internal::prelude::*;
+use jangada_storage::internal::{DataPath, NEWEST_FORMAT};
 use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;

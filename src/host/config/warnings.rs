@@ -13,30 +13,34 @@ use super::layers::Layers;
 /// A size without a unit that is below this was probably meant in a larger unit.
 const PLAUSIBLE_BYTES: u64 = 1024;
 
-/// Returns a warning for each doubtful setting.
-pub fn setting_warnings(layers: &Layers) -> Vec<String> {
-    let mut warnings = months_warnings(layers);
-    for key in KEYS {
-        let Some((text, origin)) = layers.0.get(key.name) else { continue };
-        let doubt = match (key.name, key.value) {
-            ("http-hosts" | "http-origins", _) => list(text).find_map(never_matches),
-            ("advertise" | "advertise-http", _) => is_unspecified(text).then(|| {
-                "other hosts cannot connect to this address: use this host's name or IP address"
-                    .to_owned()
-            }),
-            (_, Some("FILE" | "DIR")) => is_switch(text).then(|| {
-                "the value is treated as a file name: to use no file, remove the setting".to_owned()
-            }),
-            ("archive-keep" | "archive-interval" | "archive-grace", _) => {
-                (key.default != Some(text) && matches!(layers.archive(), Ok(None)))
-                    .then(|| "this setting has no effect while `archive` is off".to_owned())
-            }
-            (_, Some("SIZE")) => missing_unit(trim(text)),
-            _ => None,
-        };
-        warnings.extend(doubt.map(|why| format!("`{}` = `{text}` ({origin}): {why}", key.name)));
+impl Layers {
+    /// Returns a warning for each doubtful setting.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = months_warnings(self);
+        for key in KEYS {
+            let Some((text, origin)) = self.0.get(key.name) else { continue };
+            let doubt = match (key.name, key.value) {
+                ("http-hosts" | "http-origins", _) => list(text).find_map(never_matches),
+                ("advertise" | "advertise-http", _) => is_unspecified(text).then(|| {
+                    "other hosts cannot connect to this address: use this host's name or IP address"
+                        .to_owned()
+                }),
+                (_, Some("FILE" | "DIR")) => is_switch(text).then(|| {
+                    "the value is treated as a file name: to use no file, remove the setting"
+                        .to_owned()
+                }),
+                ("archive-keep" | "archive-interval" | "archive-grace", _) => {
+                    (key.default != Some(text) && matches!(self.archive(), Ok(None)))
+                        .then(|| "this setting has no effect while `archive` is off".to_owned())
+                }
+                (_, Some("SIZE")) => missing_unit(trim(text)),
+                _ => None,
+            };
+            warnings
+                .extend(doubt.map(|why| format!("`{}` = `{text}` ({origin}): {why}", key.name)));
+        }
+        warnings
     }
-    warnings
 }
 
 /// Checks a host or an origin, which the server compares literally with a header.
@@ -89,7 +93,7 @@ mod tests {
             let flags = flags.map(|(key, value)| (key, value.to_owned())).into();
             let layers = Layers::new(&flags, |_| None, None).unwrap();
             layers.config().unwrap();
-            let warnings = setting_warnings(&layers).concat();
+            let warnings = layers.warnings().concat();
             assert!(warnings.contains(advice), "{value}: {warnings}");
             assert_eq!(warnings.is_empty(), advice.is_empty(), "{warnings}");
         }

@@ -65,7 +65,7 @@ pub struct Workers {
 }
 
 /// Serves a connection, given with the address of its client, until it is closed.
-pub type ConnectionService =
+pub(crate) type ConnectionService =
     BoxServiceFactory<(), (Box<dyn ClientSocket>, SocketAddr), (), DispatchError, ()>;
 
 /// Returns a future that completes when the acceptor begins to stop.

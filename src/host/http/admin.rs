@@ -20,7 +20,7 @@ use crate::members::goal::Missed;
 use crate::monitoring::audit::AuditLog;
 
 /// The result of a method of [`Admin`], which may have to wait for the actors.
-pub type AdminFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Problem>> + Send + 'a>>;
+pub(crate) type AdminFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Problem>> + Send + 'a>>;
 
 /// Administers one server. Shared by all workers of the HTTP server.
 pub trait Admin: Send + Sync + 'static {
@@ -120,7 +120,7 @@ pub trait Admin: Send + Sync + 'static {
 }
 
 /// The result of a health check: every reason why it failed.
-pub type HealthResult = Result<(), Vec<String>>;
+pub(crate) type HealthResult = Result<(), Vec<String>>;
 
 /// What the admin port asks of a program's own machine. No method blocks, and each channel is
 /// closed if the server ends.

@@ -538,7 +538,7 @@ pub struct Leader {
 mod tests {
     use std::collections::BTreeSet;
 
-    use jangada_client::internal::RefusalExt;
+    use jangada_client::internal::prelude::*;
     use uuid::Uuid;
 
     use super::*;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use jangada_client::internal::ClusterLevelExt;
 use jangada_client::internal::api::{ChangeMembers, Checkup, ClusterLevel, Status};
+use jangada_client::internal::prelude::*;
 use jangada_files::FeatureLevel;
 use jangada_raft::ServerId;
 

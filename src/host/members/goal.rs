@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use jangada_raft::internal::ConfigurationExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Change, ChangeRequest, Configuration, ServerId};
 use tokio::time::{Instant, sleep};
 

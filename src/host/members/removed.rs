@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use jangada_engine::{EventKind, Recorder};
 use jangada_net::Peers;
-use jangada_net::internal::{PeersExt, Roster, Ticket, lock};
+use jangada_net::internal::prelude::*;
+use jangada_net::internal::{Roster, Ticket, lock};
 use jangada_raft::{Index, ServerId};
 
 use super::tickets::Tickets;

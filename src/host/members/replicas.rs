@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use jangada_engine::ReplicaHandle;
 use jangada_net::Peers;
-use jangada_raft::internal::ConfigurationExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Change, ChangeRequest, Configuration, ServerId};
 
 use crate::config::pod::read_replicas;

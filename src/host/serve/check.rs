@@ -1,7 +1,7 @@
 //! `jangada serve --check` finds out whether a server would start, without starting it. It reads
 //! the identity of the data directory, the certificates and the tokens, and resolves the addresses.
 
-use jangada_net::internal::TlsFilesExt;
+use jangada_net::internal::prelude::*;
 use jangada_storage::{DataDirError, ExpectedIdentity};
 
 use super::archive::Archiving;

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use jangada_net::Role;
-use jangada_net::internal::{Https, TlsExt};
+use jangada_net::internal::Https;
+use jangada_net::internal::prelude::*;
 use jangada_net::tls::Tls;
 use uuid::Uuid;
 

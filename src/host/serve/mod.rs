@@ -24,7 +24,7 @@ use addresses::to_listen_at;
 use archive::Archiving;
 use credentials::Credentials;
 use jangada_engine::{Recorder, Replica};
-use jangada_net::internal::PeersExt;
+use jangada_net::internal::prelude::*;
 use jangada_net::{BoxFuture, Peers};
 use jangada_storage::DataDir;
 use listeners::{advertised_http, listen_error, listen_for_http, peers_config, start_http};

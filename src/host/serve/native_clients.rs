@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use jangada_files::Via;
 use jangada_files::internal::{Author, reads_tokens};
-use jangada_net::internal::{CallerExt, LogLimiter, Origin, Proof, lock};
+use jangada_net::internal::prelude::*;
+use jangada_net::internal::{LogLimiter, Origin, Proof, lock};
 use jangada_net::{Delivery, Request, Role};
 
 use crate::http::access::tokens::Tokens;

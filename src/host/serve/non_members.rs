@@ -12,7 +12,8 @@ use jangada_engine::ReplicaHandle;
 use jangada_files::internal::reads_tokens;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
-use jangada_net::internal::{CallerExt, LogLimiter, lock};
+use jangada_net::internal::prelude::*;
+use jangada_net::internal::{LogLimiter, lock};
 use jangada_net::{CallError, Delivery, Request, Role};
 use jangada_raft::{Message, ServerId, Timing};
 

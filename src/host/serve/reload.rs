@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jangada_net::Peers;
-use jangada_net::internal::{Partner, TlsSuccessionExt, lock};
+use jangada_net::internal::prelude::*;
+use jangada_net::internal::{Partner, lock};
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::credentials::{Credentials, read_tokens};

@@ -5,13 +5,14 @@
 use std::path::Path;
 use std::rc::Rc;
 
-use jangada_engine::internal::{ReplicaExt, claim_disk};
+use jangada_engine::internal::claim_disk;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{EventKind, Recorder, Replica, ReplicaOptions};
 use jangada_invariants::blackbox::{self, BlackBox};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_raft::{Limits, MachineName, Options};
-use jangada_storage::internal::DataDirExt;
+use jangada_storage::internal::prelude::*;
 use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
 use prometheus_client::registry::Registry;
 use tokio::sync::oneshot;

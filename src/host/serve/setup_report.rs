@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use jangada_client::internal::api::Checkup;
-use jangada_net::internal::{TlsSuccessionExt, lock};
+use jangada_net::internal::lock;
+use jangada_net::internal::prelude::*;
 
 use super::credentials::Credentials;
 use crate::config::Settings;

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::sync::Arc;
 
-use jangada_raft::internal::{NodeInspectExt, Seconds};
+use jangada_raft::internal::Seconds;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{AppendOutcome, Configuration, Index, Message, Node, Position, ServerId, Time};
 
 use super::digest::fingerprint;

@@ -31,7 +31,7 @@
 
 use bytes::Buf;
 use crc32fast::Hasher;
-use jangada_raft::internal::NodeBusyLinksExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{ServerId, Time};
 use uuid::Uuid;
 

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use jangada_raft::internal::NodeInspectExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Index, Node};
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 
-use jangada_raft::internal::{NodeInspectExt, NodeRejoinExt, ServerIdExt};
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Index, Message, Node, ServerId, Term, Time};
 
 use super::cluster_view::{ClusterView, SKEW};

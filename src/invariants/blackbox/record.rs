@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use jangada_raft::internal::NodeInspectExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{
     ChangeRequest, Configuration, Entries, EntryMeta, Fetched, Index, Input, Message, Node,
     Payload, Position, RoleKind, ServerId, SnapshotMeta, SnapshotPart, Term, Ticket, Time, Timing,

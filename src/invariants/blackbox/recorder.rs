@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use easy_ext::ext;
-use jangada_raft::internal::{NodeBusyLinksExt, NodeInspectExt};
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Effect, Entries, Entry, Index, Input, Node, RandomSource, Time};
 use uuid::Uuid;
 

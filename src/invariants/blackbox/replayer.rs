@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use jangada_raft::internal::{NodeInspectExt, NodeRejoinExt};
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{
     Configuration, Effect, Index, Input, Message, Node, Position, RoleChangeReason, RoleKind,
     ServerId, SnapshotMeta, Term, Time,

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use jangada_raft::internal::ConfigurationExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{AppendOutcome, Entry, Message, Payload, Round, ServerId, VoteRefusal};
 
 use super::symmetry::Permutation;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use jangada_invariants::Violation;
 use jangada_invariants::internal::{DiskState, EntryDigest, Fact, Monitor, panic_message, vote_in};
-use jangada_raft::internal::NodeInspectExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{
     AppendOutcome, Change, ChangeRequest, Configuration, Effect, Entry, Index, Input, Limits,
     Message, Node, Options, Payload, PersistentState, Position, RoleChangeReason, RoleKind,

@@ -1,9 +1,8 @@
 //! A lesson allows only some commands. This module classifies each statement as a [`Move`], and
 //! decides whether the lesson permits it.
 
-use jangada_script::internal::{
-    Binding, Content, Expectation, FileCall, FileCommand, ScenarioExt, Statement,
-};
+use jangada_script::internal::prelude::*;
+use jangada_script::internal::{Binding, Content, Expectation, FileCall, FileCommand, Statement};
 
 use super::Lesson;
 use super::file::scenario;

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use jangada_script::Scenario;
-use jangada_script::internal::{ScenarioExt, Setting, Statement, Variables};
+use jangada_script::internal::prelude::*;
+use jangada_script::internal::{Setting, Statement, Variables};
 
 use super::file::scenario;
 use super::moves::Move;

@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_engine::internal::RecorderExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Consistency, Recorder};
 use jangada_machine::internal::Blueprint;
 use jangada_machine::internal::wire::{self, Item, Items, Message};

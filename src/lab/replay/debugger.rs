@@ -7,7 +7,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_engine::internal::RecorderExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Event, Sandbox};
 use jangada_raft::Time;
 use jangada_script::internal::{Expectation, Statement, Variables};

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use jangada_engine::{TraceEvent, TraceKind};
 use jangada_script::Scenario;
-use jangada_script::internal::{ScenarioExt, Setting, Statement, Variables};
+use jangada_script::internal::prelude::*;
+use jangada_script::internal::{Setting, Statement, Variables};
 
 use super::timeline::Timeline;
 

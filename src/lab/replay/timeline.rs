@@ -13,7 +13,8 @@ use jangada_engine::SandboxOptions;
 use jangada_machine::internal::Blueprint;
 use jangada_raft::Time;
 use jangada_script::Scenario;
-use jangada_script::internal::{ScenarioExt, Statement};
+use jangada_script::internal::Statement;
+use jangada_script::internal::prelude::*;
 use jangada_storage::DiskKind;
 
 use super::fingerprint::TraceCheckpoints;

@@ -1,7 +1,7 @@
 //! This module executes the statements that show and change the attributes of files, and the limits
 //! of the store.
 
-use jangada_engine::internal::ClientReadExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{ClientError, ClientResponse, Consistency};
 use jangada_files::{
     Answer, Attributes, ByteSize, Command, FileInfo, Query, Refusal, Selection, Span, Usage,

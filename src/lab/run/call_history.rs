@@ -8,7 +8,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 use jangada_engine::ClientError;
 use jangada_files::Refusal;
-use jangada_invariants::internal::{HistoryExt, LockAnswer, LockCall, LockOperation, LockOutcome};
+use jangada_invariants::internal::prelude::*;
+use jangada_invariants::internal::{LockAnswer, LockCall, LockOperation, LockOutcome};
 use jangada_invariants::{
     Answer, Call, Content, History, LinearizabilityError, Operation, Outcome, Summary,
     check_linearizable,

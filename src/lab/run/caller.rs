@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_engine::internal::ClientExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError, ClientResponse, Clock, ClockKind, Consistency};
 use jangada_files::{
     Answer, ByteSize, Command, FileInfo, MAX_DATA, Query, Refusal, VersionInfo, Written,

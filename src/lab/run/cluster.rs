@@ -4,7 +4,8 @@
 //! A cluster is a [`Sandbox`] in virtual time, one in real time, or servers that are separate
 //! processes. The same scenario has the same verdict on each.
 
-use jangada_engine::internal::{RecorderExt, SandboxExt};
+use jangada_engine::internal::SandboxExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{
     Client, Clock, ClusterStatus, LogLine, Meant, Order, OrderError, Recorder, Sandbox, Servers,
 };

@@ -7,7 +7,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use easy_ext::ext;
-use jangada_engine::internal::{ClientAcquireExt, ClientExt, ClientGuardExt, LockRequest, Tenure};
+use jangada_engine::internal::prelude::*;
+use jangada_engine::internal::{LockRequest, Tenure};
 use jangada_engine::{Client, ClientError, Loss};
 use jangada_files::{LockInfo, LockToken, Refusal};
 use jangada_raft::Time;

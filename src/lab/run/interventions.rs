@@ -1,7 +1,8 @@
 //! This module executes interventions, which are the orders that only a sandbox can carry out. It
 //! also shows the messages in flight.
 
-use jangada_engine::internal::{Intervention, MessageAction, MessageChoice, SandboxExt};
+use jangada_engine::internal::prelude::*;
+use jangada_engine::internal::{Intervention, MessageAction, MessageChoice};
 use jangada_engine::{InFlight, OrderError, Sandbox, Servers};
 use jangada_script::internal::{Statement, pluralize};
 

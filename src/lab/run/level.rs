@@ -2,7 +2,7 @@
 //! an upgrade of the servers.
 
 use jangada_engine::Consistency;
-use jangada_engine::internal::ClientSettingsExt;
+use jangada_engine::internal::prelude::*;
 use jangada_files::{Answer, FeatureLevel, Query};
 
 use super::{Cluster, Failure, Runner};

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use easy_ext::ext;
-use jangada_engine::internal::SandboxExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Consistency, Sandbox, Servers};
 use jangada_machine::internal::{Blueprint, SessionClient, wire};
 use jangada_raft::{Index, ServerId, Time};
-use jangada_script::internal::{FileCommand, Json, Part, Program, ScenarioExt, Schema, Statement};
+use jangada_script::internal::prelude::*;
+use jangada_script::internal::{FileCommand, Json, Part, Program, Schema, Statement};
 use jangada_script::{LineError, Scenario, Step};
 
 use super::caller::Caller;

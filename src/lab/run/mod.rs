@@ -70,7 +70,7 @@ use self::record::{CommandOutcome, Recording};
 use self::references::for_each_reference;
 use self::shown_calls::ShownCalls;
 use crate::run::saving::RunnerSavingExt;
-use jangada_engine::internal::{OrderExt, RecorderExt};
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{
     Client, ClockKind, Consistency, Event, EventKind, Membership, Order, OrderError, Sandbox,
     ServerStatus, Servers,
@@ -78,9 +78,10 @@ use jangada_engine::{
 use jangada_invariants::History;
 use jangada_machine::internal::Blueprint;
 use jangada_raft::{Index, ServerId, Time};
+use jangada_script::internal::prelude::*;
 use jangada_script::internal::{
-    Binding, FileCall, FileCommand, OneServer, Reference, ScenarioExt, Setting, Statement, StepExt,
-    Value, Variables, Wait, help, help_for, parse, with_remarks,
+    Binding, FileCall, FileCommand, OneServer, Reference, Setting, Statement, Value, Variables,
+    Wait, help, help_for, parse, with_remarks,
 };
 use jangada_script::{LineError, Scenario};
 pub(crate) use workload::contenders::LOCKS;

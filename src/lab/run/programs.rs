@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use jangada_engine::internal::SandboxExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Order, OrderError, Sandbox, Servers};
 use jangada_machine::internal::Blueprint;
 use jangada_raft::ServerId;

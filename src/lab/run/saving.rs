@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use easy_ext::ext;
-use jangada_invariants::internal::HistoryExt;
+use jangada_invariants::internal::prelude::*;
 use jangada_script::Snapshots;
 use jangada_script::internal::{Setting, Statement, pluralize};
 use jangada_storage::DiskKind;

@@ -3,7 +3,8 @@
 
 use std::mem::discriminant;
 
-use jangada_script::internal::{ScenarioExt, Setting};
+use jangada_script::internal::Setting;
+use jangada_script::internal::prelude::*;
 
 use super::{Cluster, Failure, Runner, scenario_file};
 

@@ -9,11 +9,12 @@ use std::time::Duration;
 use std::{fmt, io};
 
 #[cfg(test)]
-use jangada_engine::internal::TrafficExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{ClockKind, Event, EventKind, Sandbox, SandboxOptions};
 use jangada_machine::internal::Blueprint;
 use jangada_raft::RoleKind;
-use jangada_script::internal::{Expectation, Statement, StepExt, Variables};
+use jangada_script::internal::prelude::*;
+use jangada_script::internal::{Expectation, Statement, Variables};
 use jangada_script::{Scenario, Step};
 use serde::Serialize;
 

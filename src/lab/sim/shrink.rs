@@ -7,13 +7,13 @@
 use std::io;
 use std::time::Duration;
 
-use jangada_engine::internal::OrderExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Order, Servers};
 use jangada_raft::ServerId;
 use jangada_script::Scenario;
+use jangada_script::internal::prelude::*;
 use jangada_script::internal::{
-    Clients, FileCall, MAX_DURATION, OneServer, ScenarioExt, Setting, Statement, StepExt,
-    Variables, Wait,
+    Clients, FileCall, MAX_DURATION, OneServer, Setting, Statement, Variables, Wait,
 };
 
 use super::{Violation, World, WorldOptions, run_scenario};

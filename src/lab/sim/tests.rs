@@ -9,7 +9,8 @@ use jangada_engine::Order;
 use jangada_files::FeatureLevel;
 use jangada_invariants::Undecided;
 use jangada_script::Scenario;
-use jangada_script::internal::{ClusterState, ScenarioExt, Setting, Statement, Wait};
+use jangada_script::internal::prelude::*;
+use jangada_script::internal::{ClusterState, Setting, Statement, Wait};
 
 use super::faults::{FaultInjector, ScenarioBuilder};
 use super::random::SimRng;

@@ -14,7 +14,8 @@ use std::time::Duration;
 use jangada_engine::internal::Intervention;
 use jangada_engine::{Consistency, Order, Servers};
 use jangada_raft::ServerId;
-use jangada_script::internal::{Clients, ScenarioExt, Setting, Statement, Workload};
+use jangada_script::internal::prelude::*;
+use jangada_script::internal::{Clients, Setting, Statement, Workload};
 use jangada_script::{Scenario, Snapshots};
 use jangada_storage::{DiskFault, DiskKind};
 

@@ -9,9 +9,8 @@ use jangada_raft::Time;
 use jangada_script::Inquiry;
 use jangada_script::internal::{AnyInquiry, Statement};
 use jangada_why::Answer;
-use jangada_why::internal::{
-    AnswerExt, RunLog, Suspect, Symptom, chain, compose_answer, observation_times, suspects,
-};
+use jangada_why::internal::prelude::*;
+use jangada_why::internal::{RunLog, Suspect, Symptom, observation_times};
 
 use super::cause;
 use super::trial::{self, Trial, Trials};
@@ -78,9 +77,9 @@ pub fn explain_unless(
     let run_log = &observation.run_log;
     if !run_log.has_all_events() {
         // The log has dropped events, which may include orders, so no cause can be confirmed.
-        return Ok(compose_answer(symptom, None, &observation, timing));
+        return Ok(symptom.into_answer(None, &observation, timing));
     }
-    let (mut suspects, refused) = suspects(run_log, symptom.seq());
+    let (mut suspects, refused) = run_log.suspects(symptom.seq());
     suspects.retain(|suspect| !added.contains(&suspect.step));
     let mut played = replayer.played()[..run_log.steps_before(symptom.seq())].to_vec();
     drop(replayer);
@@ -101,7 +100,7 @@ pub fn explain_unless(
     let (replays, examined) = (trials.count(), trials.examined(suspects.len(), given));
     let causes: BTreeSet<usize> = verdict.causes().iter().map(|cause| cause.step).collect();
     let named: Vec<&Suspect> = suspects.iter().filter(|it| causes.contains(&it.step)).collect();
-    let chain = chain(&symptom, &named, &observation, timing);
+    let chain = symptom.chain(&named, &observation, timing);
     let elected = run_log.elected();
     Ok(Answer { chain, replays, examined, elected, ..Answer::of(symptom, verdict) })
 }

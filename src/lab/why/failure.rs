@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use jangada_engine::internal::RecorderExt;
+use jangada_engine::internal::prelude::*;
 use jangada_raft::Time;
 use jangada_script::internal::{
     AnyInquiry, AnyQuestion, ClusterState, Expectation, Statement, pluralize,

@@ -9,7 +9,7 @@ use jangada_raft::{Time, Timing};
 use jangada_script::Inquiry;
 use jangada_script::internal::AnyInquiry;
 use jangada_why::Answer;
-use jangada_why::internal::{RunLog, TraceItem, from_trace_alone};
+use jangada_why::internal::{RunLog, TraceItem};
 
 use super::explain_unless;
 use crate::diagram::TraceLines;
@@ -37,7 +37,7 @@ pub fn explain_any_trace(trace: impl BufRead, inquiry: &AnyInquiry) -> io::Resul
         let end = timeline.finish().map_err(runtime)?.min(latest);
         return explain_unless(&|| false, &timeline, &[], inquiry, end).map_err(runtime);
     }
-    Ok(from_trace_alone(run_log, Timing::default(), inquiry))
+    Ok(run_log.explain(Timing::default(), inquiry))
 }
 
 /// Whether the trace of this run has the same fingerprint at this time, which is in whole

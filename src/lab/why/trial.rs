@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 
-use jangada_engine::internal::RecorderExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{EventKind, OrderError};
 use jangada_raft::{Time, Timing};
 use jangada_why::Cause;

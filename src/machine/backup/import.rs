@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_engine::internal::StateMachineClientExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Consistency, NotDone, Response, StateMachineClient};
 use jangada_net::Request;
 use jangada_raft::ServerId;

@@ -35,5 +35,5 @@ mod staging;
 mod tests;
 
 pub use export::Export;
-pub use import::{ImportError, Imported, abandon_stalled_imports, import};
+pub use import::{ImportError, abandon_stalled_imports, import};
 pub(crate) use portable::{Portable, Replaceable};

@@ -12,8 +12,8 @@ use jangada_engine::internal::{Checkpoint, DetachedQuery, ExportedChunks, OpenMa
 use jangada_raft::Index;
 use uuid::Uuid;
 
-use super::Imported;
 use super::description::Description;
+use super::import::Imported;
 use super::spool::Spool;
 use super::staging::{Progress, Staging, clean_up};
 use crate::instance::Instance;

@@ -6,7 +6,8 @@ use std::time::Duration;
 use std::{fs, iter};
 
 use bytes::Bytes;
-use jangada_engine::internal::{Checkpoint, OpenMachine, RecorderExt, SandboxExt};
+use jangada_engine::internal::prelude::*;
+use jangada_engine::internal::{Checkpoint, OpenMachine};
 use jangada_engine::{ClockKind, Consistency, Order, Sandbox, SandboxOptions, Servers, run};
 use jangada_files::internal::checksum::mix;
 use jangada_raft::{Index, ServerId};
@@ -16,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::*;
+use crate::backup::import::Imported;
 use crate::machine::recipe::Recipe;
 use crate::tests::formats::assert_golden;
 use crate::unopened::Unopened;

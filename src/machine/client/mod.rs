@@ -17,9 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::ThreadId;
 use std::time::Duration;
 
-use jangada_engine::internal::SandboxExt;
-#[cfg(feature = "tcp")]
-use jangada_engine::internal::{ReplicaHandleBesideExt, ReplicaHandleExt};
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Consistency, Response, Sandbox};
 use jangada_raft::ServerId;
 use serde::de::DeserializeOwned;

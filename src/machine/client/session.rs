@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_engine::internal::StateMachineClientExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Consistency, Response, StateMachineClient};
 use jangada_net::Request;
 use jangada_raft::{Index, ServerId};

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_engine::Consistency::Linearizable;
-use jangada_engine::internal::StateMachineActorExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Response, StateMachineActor};
 use jangada_raft::{Index, ServerId};
 use tokio::task::spawn_local;

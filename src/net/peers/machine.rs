@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use jangada_raft::internal::MachineNameExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{MachineName, ServerId};
 use tokio::sync::watch;
 

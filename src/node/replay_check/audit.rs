@@ -13,11 +13,13 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use jangada_engine::ReplicaHandle;
-use jangada_engine::internal::{Gate, ReplicaHandleExt};
+use jangada_engine::internal::Gate;
+use jangada_engine::internal::prelude::*;
 use jangada_machine::internal::wire;
 use jangada_net::internal::lock;
 use jangada_raft::ServerId;
-use jangada_raft::internal::{ServerIdExt, majority};
+use jangada_raft::internal::majority;
+use jangada_raft::internal::prelude::*;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::testimony::{Question, Scan, ask};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use jangada_raft::internal::ServerIdExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Index, ServerId};
 
 use super::journal::Mark;

@@ -18,7 +18,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use jangada_engine::ReplicaHandle;
-use jangada_engine::internal::{Gate, ReplicaHandleExt};
+use jangada_engine::internal::Gate;
+use jangada_engine::internal::prelude::*;
 use jangada_machine::internal::Controls;
 use jangada_net::internal::lock;
 use jangada_raft::{Configuration, Index, ServerId};

@@ -7,7 +7,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_engine::internal::{Gate, ReplicaHandleBesideExt, ReplicaHandleExt};
+use jangada_engine::internal::Gate;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Observation, ReplicaHandle};
 use jangada_machine::AnyMachine;
 use jangada_net::internal::lock;

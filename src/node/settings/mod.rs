@@ -6,8 +6,9 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use jangada_host::internal::{Config, Layers, PeerAddresses, cluster_uuid, parse_address};
-use jangada_net::internal::TlsFilesExt;
+use jangada_host::PeerAddresses;
+use jangada_host::internal::{Config, Layers, cluster_uuid, parse_address};
+use jangada_net::internal::prelude::*;
 use jangada_net::tls::TlsFiles;
 use jangada_raft::{MachineName, ServerId};
 use uuid::Uuid;

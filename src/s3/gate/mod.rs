@@ -6,7 +6,7 @@ pub(crate) mod admission;
 mod chunks;
 mod claim;
 mod names;
-mod operation;
+pub(crate) mod operation;
 mod setting;
 pub(crate) mod signature;
 
@@ -19,7 +19,6 @@ use http02::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 
 pub(crate) use chunks::Chunks;
 pub(crate) use claim::{Claim, Scheme, V4, split_credential};
-pub use operation::OPERATIONS;
 pub(crate) use operation::Operation;
 pub(crate) use setting::{Element, Setting, Unset, is_subresource};
 

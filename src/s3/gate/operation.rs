@@ -11,7 +11,7 @@ macro_rules! operations {
         pub(crate) enum Operation { $($name),* }
 
         /// The names of all operations. What is none of the others is `Unknown`.
-        pub const OPERATIONS: &[&str] = &[$(stringify!($name)),*];
+        pub(crate) const OPERATIONS: &[&str] = &[$(stringify!($name)),*];
     };
 }
 

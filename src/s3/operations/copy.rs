@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use http02::StatusCode;
-use jangada_engine::internal::ClientExt;
+use jangada_engine::internal::prelude::*;
 use jangada_files::{
     Access, Answer, Attributes, Command, Condition, FileDetails, PartLabel, Written,
 };

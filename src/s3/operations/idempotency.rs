@@ -7,7 +7,7 @@
 //! the key.
 
 use http02::StatusCode;
-use jangada_engine::internal::{ClientAnswersExt, ClientExt};
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError, ClientResponse, Source, Staged};
 use jangada_files::{Answer, CHUNK_BYTES, Command, IdempotencyKey, KEY_WINDOW, Refusal};
 use jangada_museum::Bug;

@@ -19,7 +19,7 @@ mod settings;
 use std::time::Duration;
 
 use jangada_engine::Client;
-use jangada_engine::internal::ClientExt;
+use jangada_engine::internal::prelude::*;
 use jangada_files::internal::Author;
 use jangada_files::{Access, AccessKey, FileName, NameError, Timestamp, Via};
 

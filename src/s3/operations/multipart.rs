@@ -3,7 +3,7 @@
 
 use http02::StatusCode;
 use jangada_engine::Client;
-use jangada_engine::internal::{ClientExt, ClientStagedExt};
+use jangada_engine::internal::prelude::*;
 use jangada_files::{
     Access, Answer, Command, Completion, MAX_LISTING, MAX_PARTS, Multipart, MultipartInfo,
     PartLabel, PartListing,

@@ -1,7 +1,7 @@
 //! The S3 operation `PutObject`, which writes an object or, with an offset, appends to one.
 
 use http02::StatusCode;
-use jangada_engine::internal::{ClientBucketsExt, ClientExt, ClientStagedExt};
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError, Staged};
 use jangada_files::{Access, Answer, Attributes, Command, Refusal, Test};
 

@@ -4,7 +4,7 @@
 
 use http02::StatusCode;
 use jangada_engine::ClientError;
-use jangada_files::internal::BucketSettingsExt;
+use jangada_files::internal::prelude::*;
 use jangada_files::{Access, BucketChange, BucketSettings, FileDetails, Refusal, Test};
 
 use super::Call;

@@ -93,7 +93,10 @@ fn every_operation_needs_a_living_key_with_the_right() {
                 seen.push(reply.operation);
             }
         }
-        assert_eq!(crate::gate::OPERATIONS.iter().find(|name| !seen.contains(name)), None);
+        assert_eq!(
+            crate::gate::operation::OPERATIONS.iter().find(|name| !seen.contains(name)),
+            None
+        );
         assert_eq!(rig.error(Request::new("GET /").by("REVOKED")).await, "403 InvalidAccessKeyId");
         assert_eq!(rig.ok("GET /box").await.all("ETag"), [etag_of("kept")]);
         assert_eq!(rig.ok("GET /box?uploads").await.all("UploadId"), [upload]);

@@ -3,7 +3,7 @@
 
 use jangada_engine::Servers;
 use jangada_invariants::Property;
-use jangada_invariants::internal::PropertyExt;
+use jangada_invariants::internal::prelude::*;
 use jangada_raft::{Index, Position, Term};
 
 use super::keywords::{Grammar, Keyword};

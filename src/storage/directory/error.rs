@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use jangada_raft::MachineName;
-use jangada_raft::internal::MachineNameExt;
+use jangada_raft::internal::prelude::*;
 use rustix::process::geteuid;
 
 use super::{DataPath, Identity};

@@ -73,22 +73,24 @@ struct Run<'a> {
 /// An entry of the source that the destination may not have as it is.
 type Step<'a> = (&'a str, Difference);
 
-/// Makes the destination like the source, as far as the settings say. All errors go to the report.
-pub async fn transfer(
-    route: Route<'_>,
-    source: &Side,
-    mut dest: Side,
-    settings: Settings,
-    report: &dyn Reporter,
-) {
-    let respelled = match route {
-        Route::Down(_, local) => {
-            spelling::match_spellings(source, &mut dest, |path| local.find(path).ok())
-        }
-        Route::Up(..) | Route::Within(..) => BTreeMap::new(),
-    };
-    let unusable = RefCell::default();
-    Run { route, source, dest, settings, report, respelled, unusable }.run().await;
+impl Route<'_> {
+    /// Makes the destination like the source, as far as the settings say. All errors go to the report.
+    pub async fn transfer(
+        self,
+        source: &Side,
+        mut dest: Side,
+        settings: Settings,
+        report: &dyn Reporter,
+    ) {
+        let respelled = match self {
+            Route::Down(_, local) => {
+                spelling::match_spellings(source, &mut dest, |path| local.find(path).ok())
+            }
+            Route::Up(..) | Route::Within(..) => BTreeMap::new(),
+        };
+        let unusable = RefCell::default();
+        Run { route: self, source, dest, settings, report, respelled, unusable }.run().await;
+    }
 }
 
 impl<'a> Run<'a> {

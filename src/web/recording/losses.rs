@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use jangada_raft::internal::NodeInspectExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Index, Node, Position, ServerId, Time};
 
 use crate::chronicle::{Chronicle, MAX_ENTRIES, push_bounded};

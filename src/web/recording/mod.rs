@@ -16,12 +16,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use jangada_console::internal::{LineKind, Transcript};
-use jangada_engine::internal::{ClusterStatusExt, ServerStatusExt};
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{ClusterStatus, Condition, ServerStatus, TraceEvent, TraceKind};
 use jangada_invariants::blackbox::{Recording, Report};
-use jangada_invariants::internal::{ReportExt, replay_watched};
+use jangada_invariants::internal::prelude::*;
+use jangada_invariants::internal::replay_watched;
 use jangada_lab::run::{Screen, Table};
-use jangada_raft::internal::{NodeInspectExt, NodeRejoinExt, Seconds};
+use jangada_raft::internal::Seconds;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Index, Node, ServerId, Status, Term, Time, Timing};
 use jangada_script::internal::{AnyInquiry, Statement, TimeTravel, Variables};
 

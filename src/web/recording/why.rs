@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 
 use jangada_engine::{ClusterStatus, TraceEvent, TraceKind};
-use jangada_raft::internal::ServerIdExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{ServerId, Time};
 use jangada_script::internal::{AnyInquiry, AnyQuestion};
 use jangada_why::Answer;
-use jangada_why::internal::{AnswerExt, Observation, RunLog, Symptom, TraceItem, compose_answer};
+use jangada_why::internal::prelude::*;
+use jangada_why::internal::{Observation, RunLog, Symptom, TraceItem};
 
 use super::{DISTANCE, Incident, Item, RecordingEngine, WINDOW, is_routine, replay};
 
@@ -56,7 +57,7 @@ impl Incident {
             observation = self.observe(question, then)?;
             found = Symptom::find(question, then, &observation);
         }
-        Ok(found.map_or_else(Answer::not_true, |it| compose_answer(it, None, &observation, timing)))
+        Ok(found.map_or_else(Answer::not_true, |it| it.into_answer(None, &observation, timing)))
     }
 
     /// Gathers all events and votes up to this moment, and the other messages of the last

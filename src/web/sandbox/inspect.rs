@@ -4,13 +4,15 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use jangada_engine::internal::{Intervention, RecorderExt, SandboxExt};
+use jangada_engine::internal::Intervention;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{ClusterStatus, InFlight, ServerStatus};
 use jangada_files::{Answer, FileInfo, Query};
 use jangada_invariants::Violation;
-use jangada_lab::internal::{Debugger, ReplayerExt, ShownCall, TimelineExt, Watcher, lesson};
+use jangada_lab::internal::prelude::*;
+use jangada_lab::internal::{Debugger, ShownCall, Watcher, lesson};
 use jangada_lab::run::Screen;
-use jangada_net::internal::LinkRuleExt;
+use jangada_net::internal::prelude::*;
 use jangada_raft::{Index, ServerId, Time};
 use jangada_script::internal::{AnyInquiry, CompletionContext, FileCall, OneServer};
 use jangada_storage::DiskKind;

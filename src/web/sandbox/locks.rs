@@ -1,10 +1,11 @@
 //! This module lists the locks for a frame of the page: who holds each according to the servers,
 //! and what its clients believe.
 
-use jangada_engine::internal::SandboxExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{ClusterStatus, Condition};
 use jangada_files::{Answer, LockToken, Query};
-use jangada_lab::internal::{ReplayerExt, Standing};
+use jangada_lab::internal::Standing;
+use jangada_lab::internal::prelude::*;
 use jangada_lab::replay::Replayer;
 
 use crate::protocol::{Claim, Lock, Moment, milliseconds};

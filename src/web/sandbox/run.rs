@@ -7,7 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_console::internal::{LineKind, Session, Transcript};
-use jangada_engine::internal::{RecorderExt, has_student_servers};
+use jangada_engine::internal::has_student_servers;
+use jangada_engine::internal::prelude::*;
 use jangada_lab::internal::Debugger;
 use jangada_lab::internal::lesson::{Attempt, Lesson};
 use jangada_lab::replay::{StopReason, Timeline, Until};

@@ -1,7 +1,7 @@
 //! The tape is the time axis on the page. This module builds it for a sandbox, from the terms of
 //! the run, its lines, and the comments of its scenario.
 
-use jangada_lab::internal::StepExt;
+use jangada_lab::internal::prelude::*;
 use jangada_lab::replay::Step;
 
 use super::run::Run;

@@ -13,7 +13,8 @@ use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use jangada_daemon::internal::file_store_from;
-use jangada_host::internal::{Environment, Layers, Port, ServerError, run_server};
+use jangada_host::ServerError;
+use jangada_host::internal::{Environment, Layers, Port, run_server};
 use jangada_raft::{RoleKind, ServerId};
 use jangada_storage::Identity;
 use tokio::sync::{mpsc, oneshot};

@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use std::iter::once;
 use std::rc::Rc;
 
-use jangada_engine::internal::RecorderExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{EventKind, Recorder};
 use jangada_raft::{Entry, Payload, ServerId};
 

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_files::internal::{AnswerExt, FileStoreExt, expiry_by_rules_of, keeps_time};
+use jangada_files::internal::prelude::*;
+use jangada_files::internal::{expiry_by_rules_of, keeps_time};
 use jangada_files::{
     Answer, BucketSettings, ChangeKind, FileDetails, FileInfo, FileStore, PartListing, Query,
     Selection, Span,

@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 use jangada_daemon::internal::Holdings;
 use jangada_net::Role;
-use jangada_net::internal::{Partner, TlsExt, TlsSuccessionExt};
+use jangada_net::internal::Partner;
+use jangada_net::internal::prelude::*;
 use jangada_net::tls::{Authority, Tls, TlsFiles, Validity};
 use jangada_raft::ServerId;
 use tempfile::TempDir;

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_client::internal::ClientMembersExt;
+use jangada_client::internal::prelude::*;
 use jangada_client::{ChangeMembers, NewMember, Status};
 use jangada_engine::Consistency;
 use jangada_raft::ServerId;

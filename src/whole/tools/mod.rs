@@ -8,7 +8,7 @@ mod sync;
 
 use std::time::Duration;
 
-use jangada_client::internal::ClientTuningExt;
+use jangada_client::internal::prelude::*;
 use jangada_client::{Client, Error};
 use tokio::time::{sleep, timeout};
 

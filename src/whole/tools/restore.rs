@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use jangada_client::internal::BackupSourceFolderExt;
+use jangada_client::internal::prelude::*;
 use jangada_client::{BackupSource, Error, FailedFile, RestoreReport};
 use jangada_engine::Consistency;
 use jangada_files::{FeatureLevel, FileName};

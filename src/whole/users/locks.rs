@@ -10,8 +10,8 @@ use std::fmt::Debug;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_client::internal::HolderExt;
 use jangada_client::internal::api::MAX_VALUE_BYTES;
+use jangada_client::internal::prelude::*;
 use jangada_client::{Client, Content, Error, Holder, Lock, Precondition};
 use jangada_engine::Loss;
 use jangada_files::LockToken;

@@ -58,47 +58,49 @@ struct ChainBuilder<'a> {
     links: BTreeMap<(u64, usize), (Rank, ChainLink)>,
 }
 
-/// Returns the chain that leads from these causes to a symptom, oldest first: at most ten links.
-pub fn chain(
-    symptom: &Symptom,
-    causes: &[&Suspect],
-    observation: &Observation,
-    timing: Timing,
-) -> Vec<ChainLink> {
-    let ends = |order: &Order| matches!(order, Order::Crash(_) | Order::Stop(_));
-    let ends = causes.iter().filter(|it| it.orders.iter().any(ends)).map(|it| it.at).collect();
-    let clocks = causes.iter().flat_map(|it| &it.orders).filter_map(|order| match order {
-        Order::ClockRate { servers, .. } | Order::ClockJump { servers, .. } => {
-            Some(servers.clone())
+impl Symptom {
+    /// Returns the chain that leads from these causes to a symptom, oldest first: at most ten links.
+    pub fn chain(
+        &self,
+        causes: &[&Suspect],
+        observation: &Observation,
+        timing: Timing,
+    ) -> Vec<ChainLink> {
+        let ends = |order: &Order| matches!(order, Order::Crash(_) | Order::Stop(_));
+        let ends = causes.iter().filter(|it| it.orders.iter().any(ends)).map(|it| it.at).collect();
+        let clocks = causes.iter().flat_map(|it| &it.orders).filter_map(|order| match order {
+            Order::ClockRate { servers, .. } | Order::ClockJump { servers, .. } => {
+                Some(servers.clone())
+            }
+            _ => None,
+        });
+        let clocks = clocks.collect();
+        let members = observation.statuses.last().and_then(ClusterStatus::configuration).cloned();
+        let members = members
+            .unwrap_or_else(|| observation.run_log.configuration(observation.servers, self.seq()));
+        let mut builder =
+            ChainBuilder { observation, members, timing, ends, clocks, links: BTreeMap::new() };
+        for cause in causes {
+            let text = match (&cause.orders[..], &cause.interventions[..]) {
+                ([], [order, ..]) => format!("`{order}` was ordered"),
+                (orders, _) => phrase::describe(orders, &observation.run_log.started(cause.seq)),
+            };
+            builder.add(Rank::End, cause.seq, cause.at, text);
         }
-        _ => None,
-    });
-    let clocks = clocks.collect();
-    let members = observation.statuses.last().and_then(ClusterStatus::configuration).cloned();
-    let members = members
-        .unwrap_or_else(|| observation.run_log.configuration(observation.servers, symptom.seq()));
-    let mut builder =
-        ChainBuilder { observation, members, timing, ends, clocks, links: BTreeMap::new() };
-    for cause in causes {
-        let text = match (&cause.orders[..], &cause.interventions[..]) {
-            ([], [order, ..]) => format!("`{order}` was ordered"),
-            (orders, _) => phrase::describe(orders, &observation.run_log.started(cause.seq)),
-        };
-        builder.add(Rank::End, cause.seq, cause.at, text);
+        match self {
+            Symptom::NoLeader { at, since, last } => builder.no_leader(*at, *since, *last),
+            Symptom::LostLeadership { server, term, at, seq, how, .. } => {
+                builder.elected(*server, *term, Rank::Far);
+                builder.lost_leadership(*server, *term, (*at, *seq), how, Rank::End);
+            }
+            Symptom::NotCommitted { index, at, .. } => builder.not_committed(*index, *at),
+            Symptom::Overwritten { seq, .. } => builder.overwritten(*seq),
+            Symptom::RefusedVote { voter, candidate, at, seq, term, pre_vote, reason } => {
+                builder.refused_vote((*voter, *candidate), (*at, *seq), *term, *pre_vote, *reason);
+            }
+        }
+        builder.finish()
     }
-    match symptom {
-        Symptom::NoLeader { at, since, last } => builder.no_leader(*at, *since, *last),
-        Symptom::LostLeadership { server, term, at, seq, how, .. } => {
-            builder.elected(*server, *term, Rank::Far);
-            builder.lost_leadership(*server, *term, (*at, *seq), how, Rank::End);
-        }
-        Symptom::NotCommitted { index, at, .. } => builder.not_committed(*index, *at),
-        Symptom::Overwritten { seq, .. } => builder.overwritten(*seq),
-        Symptom::RefusedVote { voter, candidate, at, seq, term, pre_vote, reason } => {
-            builder.refused_vote((*voter, *candidate), (*at, *seq), *term, *pre_vote, *reason);
-        }
-    }
-    builder.finish()
 }
 
 impl<'a> ChainBuilder<'a> {

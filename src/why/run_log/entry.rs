@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use jangada_invariants::internal::{EntryDigest, Fact};
-use jangada_raft::internal::NodeInspectExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{Index, Node, Position, ServerId, Term};
 
 use super::Event;

@@ -5,7 +5,8 @@ mod entry;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use jangada_engine::internal::{Intervention, OrderExt};
+use jangada_engine::internal::Intervention;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Order, Servers, TraceEvent, TraceKind};
 use jangada_invariants::internal::Fact;
 use jangada_raft::{

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use jangada::files::{Attributes, PartLabel};
-use jangada_actors::internal::ClientExt;
+use jangada_actors::internal::prelude::*;
 
 use super::*;
 

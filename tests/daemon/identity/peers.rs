@@ -4,7 +4,7 @@ use jangada::actors::{ClientError, Connection, Consistency, NotDone, RequestErro
 use jangada::net::{PeersConfig, Role, Security};
 use jangada::raft::{Change, ChangeRequest, MachineName, ServerId};
 use jangada_machine::{Client, Machine};
-use jangada_net::internal::PeersExt;
+use jangada_net::internal::prelude::*;
 
 use super::directories::founded;
 use super::program::{Kind, Program};

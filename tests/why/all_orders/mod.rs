@@ -16,7 +16,7 @@ use jangada::replay::{Replayer, StopReason, Timeline, Until};
 use jangada::script::Scenario;
 use jangada::why::{Answer, Verdict};
 use jangada_actors::internal::Chronicle;
-use jangada_actors::internal::RecorderExt;
+use jangada_actors::internal::prelude::*;
 use jangada_actors::{TraceEvent, TraceKind};
 use jangada_lab::internal::explain_unless;
 use jangada_script::internal::{AnyInquiry, AnyQuestion, CompletionContext, complete};

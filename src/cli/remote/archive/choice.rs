@@ -8,7 +8,8 @@ use clap::Args;
 use jangada::client::Error;
 use jangada::daemon::config::ArchiveSettings;
 use jangada_archive::internal::{Archive, Patience, Point, Points, open_bucket};
-use jangada_daemon::internal::{ArchiveSettingsExt, Environment};
+use jangada_host::internal::Environment;
+use jangada_host::internal::prelude::*;
 use tokio::time::Instant;
 
 use super::{Failure, Screen, moment, not_found, print_error};

@@ -9,7 +9,7 @@ use clap::Args;
 use jangada::client::{Client, Error, MachineBackup, MachineSource};
 use jangada::files::BucketSettings;
 use jangada_archive::internal::{Files, Point};
-use jangada_client::internal::{ClientMembersExt, MachineBackupExt};
+use jangada_client::internal::prelude::*;
 use jangada_sync::internal::{Extracted, extract, local_error, plan_extraction};
 use jangada_text::internal::replace_durably;
 use serde_json::json;

@@ -6,7 +6,7 @@ use std::io::{Cursor, Read, Seek};
 use std::path::Path;
 
 use jangada::client::{Client, Error, MachineBackup, MachineSource};
-use jangada_client::internal::MachineBackupExt;
+use jangada_client::internal::prelude::*;
 use serde_json::json;
 
 use super::super::{Failure, Screen};

@@ -17,9 +17,8 @@ use jangada::actors::Consistency;
 use jangada::client::{
     self, BackupSource, Client, Content, Error, MachineBackup, MachineSource, Verification,
 };
-use jangada_client::internal::{
-    BackupSourceArchiveExt, ClientRestoreExt, Expired, Procedure, RestoreOptions,
-};
+use jangada_client::internal::prelude::*;
+use jangada_client::internal::{Expired, Procedure, RestoreOptions};
 use serde_json::{Value, json};
 
 use self::machine::Input;

@@ -18,7 +18,7 @@ use jangada::actors::Loss;
 use jangada::client::{Client, Error, Lock};
 use jangada::files::{LockToken, MAX_TTL, MIN_TTL, Refusal, escape_control};
 use jangada::script::parse_duration;
-use jangada_client::internal::LockExt;
+use jangada_client::internal::prelude::*;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};

@@ -11,7 +11,7 @@
 //! it responds with "key reused". The server then asks again with the other fingerprint.
 
 use blake3::Hash;
-use jangada_engine::internal::ClientAnswersExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError, ClientResponse};
 use jangada_files::{IdempotencyKey, Refusal};
 use jangada_host::internal::{Code, Problem};

@@ -7,12 +7,12 @@ use actix_web::body::to_bytes;
 use actix_web::http::Method;
 use actix_web::test::TestRequest;
 use bytes::Bytes;
-use jangada_engine::internal::ClientSettingsExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{
     Client, ClientError, ClockKind, Order, Sandbox, SandboxOptions, Servers, run,
 };
 use jangada_files::{Attributes, CHUNK_BYTES, FeatureLevel, FileStore, Selection};
-use jangada_host::internal::Limits;
+use jangada_host::Limits;
 use jangada_storage::{DiskFault, DiskKind};
 use serde_json::{Value, json};
 

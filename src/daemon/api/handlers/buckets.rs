@@ -3,7 +3,7 @@
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_client::internal::api::{BucketPage, NewTags};
 use jangada_engine::{ClientError, Consistency};
-use jangada_files::internal::BucketSettingsExt;
+use jangada_files::internal::prelude::*;
 use jangada_files::{Answer, BucketSettings, Command, Condition, FeatureLevel, FileName, Query};
 use jangada_host::internal::{Body, Call, Code, Problem, Token, json, parse_json, query};
 use serde::Deserialize;

@@ -5,7 +5,7 @@ use actix_web::dev::Payload;
 use actix_web::http::header::CACHE_CONTROL;
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_client::internal::api::{AccessKey, AccessKeys, KeyRequest, Link, LinkRequest};
-use jangada_client::internal::{AccessKeyExt, KeyRequestExt};
+use jangada_client::internal::prelude::*;
 use jangada_engine::{ClientError, Consistency};
 use jangada_files::{Access, Command};
 use jangada_host::internal::{AuthContext, Code, Problem, json, parse_json};

@@ -4,7 +4,7 @@
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_client::internal::api::{NewLimits, StoreLimits};
-use jangada_engine::internal::ClientBucketsExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError, Consistency};
 use jangada_files::{Answer, ByteSize, CHUNK_BYTES, Command, FeatureLevel, Query, Refusal, Usage};
 use jangada_host::internal::{AuthContext, Code, Problem, json, parse_json};

@@ -8,9 +8,9 @@ use std::time::Duration;
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
-use jangada_client::internal::HolderExt;
 use jangada_client::internal::api::{Holder, MAX_VALUE_BYTES};
-use jangada_engine::internal::{ClientAnswersExt, ClientExt, ClientLocksExt, ClientSessionExt};
+use jangada_client::internal::prelude::*;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError, ClientResponse, Consistency, NotDone};
 use jangada_files::{
     Answer, Command, FileName, IdempotencyKey, LockInfo, LockToken, MIN_TTL, Query, Refusal,

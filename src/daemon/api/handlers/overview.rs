@@ -2,8 +2,8 @@
 //! of folders, all locks, the free space, and what the sender may do.
 
 use actix_web::{HttpRequest, HttpResponse};
-use jangada_client::internal::HolderExt;
 use jangada_client::internal::api::{Holder, HolderPage, Overview};
+use jangada_client::internal::prelude::*;
 use jangada_engine::Consistency;
 use jangada_files::{Answer, Excerpt, Query};
 use jangada_host::internal::{AuthContext, Problem, Role, Token, json, query};

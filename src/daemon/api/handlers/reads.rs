@@ -14,10 +14,10 @@ use actix_web::http::header::{
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
-use jangada_client::internal::StatExt;
 use jangada_client::internal::api::attributes::PARTS;
 use jangada_client::internal::api::blocks::{self, Blocks};
 use jangada_client::internal::api::{File, FilePart, Page, Stat};
+use jangada_client::internal::prelude::*;
 use jangada_engine::internal::{ContentSource, Download};
 use jangada_engine::{Client, ClientError, ClientResponse, Consistency};
 use jangada_files::{

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use actix_web::{HttpMessage, HttpRequest};
 use jangada_engine::Client;
-use jangada_engine::internal::ClientExt;
+use jangada_engine::internal::prelude::*;
 use jangada_files::internal::Author;
 use jangada_files::{Command, LockToken, Via};
 use jangada_host::internal::{AuthContext, Code, Problem, Token};

@@ -5,9 +5,8 @@ use actix_web::{HttpRequest, HttpResponse};
 use jangada_client::internal::api::{Credentials, NewToken, TokenList, check_credential_name};
 use jangada_engine::{ClientError, Consistency};
 use jangada_files::{AccessKey, Answer, BearerToken, Command, FeatureLevel, Query, Refusal};
-use jangada_host::internal::{
-    AuthContext, Call, Code, Problem, Token, TokensExt, json, parse_json,
-};
+use jangada_host::internal::prelude::*;
+use jangada_host::internal::{AuthContext, Call, Code, Problem, Token, json, parse_json};
 
 use super::sender::unexpected;
 use crate::api::FileApi;

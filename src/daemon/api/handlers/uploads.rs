@@ -6,10 +6,10 @@ use std::sync::Arc;
 use actix_web::dev::Payload;
 use actix_web::http::header::LOCATION;
 use actix_web::{HttpRequest, HttpResponse};
-use jangada_client::internal::UploadExt;
 use jangada_client::internal::api::{self, Mark, Part, Parts, UPLOAD, UploadPage, encode_path};
+use jangada_client::internal::prelude::*;
 use jangada_engine::Consistency;
-use jangada_engine::internal::{ClientExt, ClientStagedExt};
+use jangada_engine::internal::prelude::*;
 use jangada_files::{
     Answer, Command, Completion, FileName, MAX_PARTS, Multipart, PartLabel, Selection,
 };

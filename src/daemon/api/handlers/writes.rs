@@ -7,12 +7,12 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{ETAG, HeaderName, HeaderValue, LOCATION};
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
-use jangada_client::internal::DeletedExt;
 use jangada_client::internal::api::attributes::to_parameters;
 use jangada_client::internal::api::{
     Appended, Deleted, File, Names, Renamed, Version, etag, file_location,
 };
-use jangada_engine::internal::{ClientExt, ClientStagedExt};
+use jangada_client::internal::prelude::*;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientResponse};
 use jangada_files::{
     Answer, Attributes, CHUNK_BYTES, Command, Deletion, FeatureLevel, FileName, IdempotencyKey,

@@ -3,7 +3,7 @@
 
 use actix_web::HttpRequest;
 use jangada_engine::Client;
-use jangada_engine::internal::ClientExt;
+use jangada_engine::internal::prelude::*;
 use jangada_host::internal::preferred_wait;
 
 /// Returns the same client, which retries refusals no longer than the request prefers to wait.

@@ -6,7 +6,7 @@
 //! response is only [recalled](Client::recall), with a query.
 
 use easy_ext::ext;
-use jangada_files::internal::RefusalExt;
+use jangada_files::internal::prelude::*;
 use jangada_files::{Answer, Query, Refusal};
 use jangada_net::{Consistency, Request};
 

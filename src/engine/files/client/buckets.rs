@@ -2,7 +2,7 @@
 //! their settings.
 
 use easy_ext::ext;
-use jangada_files::internal::FolderExt;
+use jangada_files::internal::prelude::*;
 use jangada_files::{Answer, Bucket, BucketChange, Command, Folder, Query, Refusal, Selection};
 
 use super::{Client, ClientError, ClientExt, answer};

@@ -32,7 +32,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use easy_ext::ext;
-use jangada_files::internal::{AnswerExt, Author};
+use jangada_files::internal::Author;
+use jangada_files::internal::prelude::*;
 use jangada_files::{Access, Answer, Command, Condition, IdempotencyKey, LockToken, Query};
 use jangada_net::{Consistency, Request, Response};
 use jangada_raft::{Index, MachineName, ServerId};

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Mutex;
 
 use easy_ext::ext;
-use jangada_files::internal::RefusalExt;
+use jangada_files::internal::prelude::*;
 use jangada_files::{Answer, Command, IdempotencyKey, Query, Refusal};
 use jangada_net::Request;
 use jangada_net::internal::lock;

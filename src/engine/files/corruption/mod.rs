@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use jangada_files::internal::{Damage, FileStoreExt, RestoreExt, request_of};
+use jangada_files::internal::prelude::*;
+use jangada_files::internal::{Damage, request_of};
 use jangada_files::{
     Answer, ChangeKind, ContentHash, FileStore, Refusal, RestoreError, close_session,
 };

@@ -202,7 +202,7 @@ impl Countdown {
 
 #[cfg(test)]
 mod tests {
-    use jangada_files::internal::FileStoreExt;
+    use jangada_files::internal::prelude::*;
     use jangada_files::{Answer, Command, FeatureLevel, FileStore, Request, open_session};
     use uuid::Uuid;
 

@@ -3,7 +3,8 @@
 //! checks.
 
 use bytes::Bytes;
-use jangada_files::internal::{FileStoreExt, command_of};
+use jangada_files::internal::command_of;
+use jangada_files::internal::prelude::*;
 use jangada_files::{Answer, ChangeKind, Command, FileStore};
 use jangada_invariants::internal::LockEvent;
 use jangada_raft::Index;

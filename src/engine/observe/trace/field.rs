@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use jangada_raft::internal::{ConfigurationExt, RoleKindExt, ServerIdExt};
+use jangada_raft::internal::prelude::*;
+use jangada_raft::internal::{RoleKindExt, ServerIdExt};
 use jangada_raft::{
     ChunkId, Configuration, HandoverReason, Index, Position, RoleChangeReason, RoleKind, ServerId,
     Term,

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use jangada_raft::internal::ConfigurationExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{
     ChunkId, Configuration, HandoverReason, Index, Message, Position, RoleChangeReason, RoleKind,
     ServerId, Term,

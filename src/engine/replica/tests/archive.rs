@@ -1,6 +1,6 @@
 //! Tests how a leader lends its snapshots to an archive.
 
-use jangada_storage::internal::MemoryDiskExt;
+use jangada_storage::internal::prelude::*;
 
 use super::*;
 use crate::replica::archive::ReplicaHandleArchiveExt;

@@ -17,7 +17,8 @@ use jangada_net::{Attachment, Audit, CallError, Consistency, LinkRule, Request};
 use jangada_raft::{
     Change, ChunkId, Configuration, HandoverRefusal, Index, Message, PersistentState,
 };
-use jangada_storage::internal::{ChunkWalk, MemoryDiskExt, ServerDisk, is_list};
+use jangada_storage::internal::prelude::*;
+use jangada_storage::internal::{ChunkWalk, ServerDisk, is_list};
 use jangada_storage::{ChunkReader, DiskFault, DiskKind, DiskSpeed, MemoryDisk};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;

@@ -1,7 +1,8 @@
 //! Tests that a server gets another snapshot when its disk has lost a chunk that no other server
 //! has.
 
-use jangada_storage::internal::{MemoryDiskExt, ServerDisk};
+use jangada_storage::internal::ServerDisk;
+use jangada_storage::internal::prelude::*;
 use jangada_storage::{DiskFault, DiskKind};
 
 use super::*;

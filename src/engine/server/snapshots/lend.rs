@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use actix::prelude::{Context, Handler, Message};
 use bytes::Bytes;
-use jangada_raft::internal::NodeInspectExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{ChunkId, Index, Input, RoleKind};
 use jangada_storage::{MAX_CHUNK_BYTES, Snapshot};
 

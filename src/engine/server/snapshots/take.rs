@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use jangada_raft::internal::NodeInspectExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{ChunkId, Index, Input, ServerId, Time};
 use jangada_storage::Snapshot;
 use jangada_storage::internal::{is_list, listed};

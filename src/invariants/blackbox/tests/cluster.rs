@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_raft::internal::{NodeBusyLinksExt, NodeInspectExt};
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{
     Configuration, Effect, Entries, Entry, Index, Input, Message, Node, Options, Payload,
     PersistentState, ServerId, SnapshotMeta, Term, Time,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cluster::{SERVERS, TestCluster, replayed};
-use jangada_raft::internal::NodeBusyLinksExt;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{
     AppendEntries, AppendEntriesReply, AppendOutcome, Configuration, Entries, Entry, Index, Input,
     Message, Payload, Position, Round, ServerId, Term, TimeoutNow,

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_engine::internal::{RecorderExt, VirtualTime};
+use jangada_engine::internal::VirtualTime;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{ClockKind, Event, EventKind, Sandbox, SandboxOptions, TraceEvent, TraceKind};
 use jangada_invariants::internal::Fact;
 use jangada_raft::{ServerId, Time};

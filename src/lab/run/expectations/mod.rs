@@ -5,7 +5,8 @@ mod past;
 
 use std::time::Duration;
 
-use jangada_engine::internal::{Chronicle, SandboxExt, has_student_servers};
+use jangada_engine::internal::prelude::*;
+use jangada_engine::internal::{Chronicle, has_student_servers};
 use jangada_engine::{
     ClientError, ClusterStatus, Consistency, LogLine, Membership, OrderError, ServerStatus,
     Servers, Source,

@@ -2,7 +2,8 @@
 //! This module checks them against the logs and the monitor's records.
 
 use jangada_engine::ClusterStatus;
-use jangada_engine::internal::{Chronicle, RecorderExt};
+use jangada_engine::internal::Chronicle;
+use jangada_engine::internal::prelude::*;
 use jangada_invariants::Property;
 use jangada_raft::{Position, ServerId};
 

@@ -1,7 +1,7 @@
 //! These tests cover the expectations that lessons use as goals. Each is seen both to hold and to
 //! fail.
 
-use jangada_engine::internal::RecorderExt;
+use jangada_engine::internal::prelude::*;
 
 use super::interventions::{STAGE, attempt, played, refusal, staged};
 use super::*;

@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_engine::internal::RecorderExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError, Lock};
 use jangada_files::{LockToken, Refusal};
 use jangada_invariants::internal::{LockFact, LockOperation, LockOutcome};

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_engine::internal::ClientExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Consistency, Recorder};
 use jangada_files::CHUNK_BYTES;
 use jangada_raft::{ServerId, Time};

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use jangada_engine::{Order, Servers};
 use jangada_files::escape_control;
 use jangada_script::Scenario;
-use jangada_script::internal::{Program, ScenarioExt, Statement, pluralize};
+use jangada_script::internal::prelude::*;
+use jangada_script::internal::{Program, Statement, pluralize};
 
 use super::SCENARIO_VARIABLE;
 use super::run::{ERROR, INVARIANT, IS_BROKEN, PANIC, PROPERTY, UPGRADE};

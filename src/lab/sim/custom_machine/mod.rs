@@ -38,7 +38,8 @@ use easy_ext::ext;
 use jangada_machine::AnyMachine;
 use jangada_machine::internal::{Blueprint, Shapes};
 use jangada_script::Scenario;
-use jangada_script::internal::{Json, MAX_LINE, ScenarioExt, Statement};
+use jangada_script::internal::prelude::*;
+use jangada_script::internal::{Json, MAX_LINE, Statement};
 use serde::Serialize;
 
 pub use counterexample::Counterexample;

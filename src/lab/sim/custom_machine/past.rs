@@ -23,7 +23,8 @@ use jangada_machine::internal::Shapes;
 use jangada_machine::internal::specimen::decode;
 use jangada_raft::Index;
 use jangada_script::Scenario;
-use jangada_script::internal::{FileCommand, Json, ScenarioExt, Statement};
+use jangada_script::internal::prelude::*;
+use jangada_script::internal::{FileCommand, Json, Statement};
 
 use super::Random;
 use crate::run::{Answered, Drawer};

@@ -14,8 +14,9 @@ use jangada_engine::{Consistency, Order, Servers};
 use jangada_machine::internal::Blueprint;
 use jangada_machine::internal::specimen::{self, Input};
 use jangada_raft::{Index, ServerId};
+use jangada_script::internal::prelude::*;
 use jangada_script::internal::{
-    Expectation, FileCall, FileCommand, Json, Program, ScenarioExt, Setting, Statement, Wait,
+    Expectation, FileCall, FileCommand, Json, Program, Setting, Statement, Wait,
 };
 use jangada_script::{Scenario, Snapshots};
 

@@ -11,7 +11,8 @@ use jangada_engine::{ClusterStatus, Order, TraceEvent};
 use jangada_raft::{Time, VoteRefusal};
 use jangada_script::internal::{AnyInquiry, AnyQuestion, Statement, Variables};
 use jangada_storage::DiskKind;
-use jangada_why::internal::{AnswerExt, Observation, RunLog, Symptom, VerdictExt, compose_answer};
+use jangada_why::internal::prelude::*;
+use jangada_why::internal::{Observation, RunLog, Symptom};
 use jangada_why::{Answer, Verdict};
 
 use super::explain_unless;
@@ -99,7 +100,7 @@ pub fn explain_live(
         },
         None => None,
     };
-    Ok(compose_answer(symptom, answer, &observation, timing))
+    Ok(symptom.into_answer(answer, &observation, timing))
 }
 
 /// Handles a replay in which another server leads, so that what was done to the last leader has no
@@ -168,7 +169,7 @@ mod tests {
 
     use super::*;
     use crate::run::{NoScreen, Runner, RunnerExt};
-    use jangada_engine::internal::RecorderExt;
+    use jangada_engine::internal::prelude::*;
     use jangada_engine::{ClockKind, Sandbox, SandboxOptions};
     use jangada_raft::{Index, ServerId};
 

@@ -10,7 +10,8 @@ use jangada_engine::{TraceEvent, TraceKind};
 use jangada_raft::{RoleChangeReason, Time};
 use jangada_script::internal::{AnyInquiry, AnyQuestion, Statement, Variables};
 use jangada_why::Answer;
-use jangada_why::internal::{AnswerExt, RunLog};
+use jangada_why::internal::RunLog;
+use jangada_why::internal::prelude::*;
 
 use super::LiveRun;
 use crate::replay::Timeline;

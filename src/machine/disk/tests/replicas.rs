@@ -6,13 +6,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use jangada_engine::internal::ReplicaExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{
     CallError, ClockKind, EventKind, PeerTransport, Replica, ReplicaHandle, ReplicaOptions, run,
 };
 use jangada_net::{Attachment, Audit, Delivery, Request};
 use jangada_raft::{Configuration, Message, PersistentState, Refusal, ServerId};
-use jangada_storage::internal::MemoryDiskExt;
+use jangada_storage::internal::prelude::*;
 use jangada_storage::{Identity, MemoryDisk};
 use tempfile::TempDir;
 use tokio::task::spawn_local;

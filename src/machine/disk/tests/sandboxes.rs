@@ -1,7 +1,7 @@
 //! These tests restart disk machines and send them snapshots in a sandbox, in virtual time and with
 //! the invariants checked.
 
-use jangada_engine::internal::RecorderExt;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{ClockKind, Order, Sandbox, SandboxOptions, Servers, run};
 use jangada_raft::ServerId;
 use jangada_storage::{DiskFault, DiskKind, StorageError};

@@ -11,7 +11,7 @@ use std::time::Duration;
 use jangada_engine::internal::TemporaryFile;
 use jangada_host::internal::{FileStatus, FileSystem};
 use jangada_invariants::blackbox::BlackBox;
-use jangada_invariants::internal::BlackBoxExt;
+use jangada_invariants::internal::prelude::*;
 use jangada_net::internal::lock;
 use jangada_storage::DataDirError;
 use jangada_storage::internal::{

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use jangada_client::internal::ReadFolder;
 use jangada_client::internal::api::{FilePart, attributes};
-use jangada_client::internal::{ClientFolderExt, ReadFolder, VerificationExt};
+use jangada_client::internal::prelude::*;
 use jangada_client::{Backup, BackupEntry, Verification};
 use jangada_engine::Consistency;
 use jangada_files::BucketSettings;

@@ -5,7 +5,7 @@ use std::fmt::{Debug, Display};
 
 use bytes::Bytes;
 use http::Response;
-use jangada_client::internal::RefusalExt;
+use jangada_client::internal::prelude::*;
 use jangada_client::{Error, Refusal};
 
 use super::User;

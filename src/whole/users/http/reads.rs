@@ -4,7 +4,7 @@ use std::cmp::max_by_key;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use jangada_client::internal::StatExt;
+use jangada_client::internal::prelude::*;
 use jangada_client::{Download, Error, FileDetails, FileInfo, ReadOptions};
 use jangada_engine::Consistency;
 use tokio::time::sleep;

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use jangada_client::internal::KeyRequestExt;
+use jangada_client::internal::prelude::*;
 use jangada_client::{AccessKey, Error, KeyRequest};
 
 use super::object::SMALL_BUCKET;

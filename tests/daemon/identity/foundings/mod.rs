@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use jangada::net::{Peers, PeersConfig, Role};
 use jangada::raft::ServerId;
-use jangada_net::internal::PeersExt;
+use jangada_net::internal::prelude::*;
 use serde_json::{Value, json};
 
 use crate::levels::{endpoints, founders};

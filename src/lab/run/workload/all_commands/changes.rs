@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_engine::internal::ClientExt;
+use jangada_engine::internal::prelude::*;
 use jangada_files::{
     Access, AccessKey, Attributes, Command, Completion, Condition, Deletion, IdempotencyKey,
     KEY_WINDOW, Multipart, PartLabel, Test, Timestamp,

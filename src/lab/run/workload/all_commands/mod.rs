@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_engine::internal::{ClientSessionExt, RecorderExt};
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{ClientError, ClientResponse, Consistency, Servers};
 use jangada_files::{Capacity, Command, IdempotencyKey, Query};
 
