@@ -2,7 +2,7 @@
 //! a transfer is called the *top*. In the file store, a folder's own attributes are kept in its
 //! *marker*, an empty file whose name ends in `/`.
 //!
-//! Each command lists its source and its destination as a `Side`, and passes both to `transfer`.
+//! Each command lists its source and its destination as a `Side`, and passes both to a `Route`.
 //! `plan` compares them, and `run` orders the steps, which a `LocalFolder` or a `StoredFolder`
 //! executes. Every step first checks that its destination has not changed since the listing. A
 //! `Reporter` receives each change, skip and failure.

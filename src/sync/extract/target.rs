@@ -15,8 +15,8 @@ use jangada_files::internal::ArchivedFile;
 
 use super::{form_of, name_of};
 use crate::error::local_error;
-use crate::file_system::attributes::{TimeAndMode, timestamps};
-use crate::file_system::destination::TEMPORARY_PREFIX;
+use crate::file_system::attributes::TimeAndMode;
+use crate::file_system::destination::{TEMPORARY_PREFIX, timestamps};
 use crate::file_system::{FileSystem, Kind, RealFileSystem};
 use crate::local::{MAX_TARGET, is_refusal};
 

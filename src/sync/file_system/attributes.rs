@@ -6,11 +6,8 @@ use std::path::Path;
 
 use jangada_client::PutOptions;
 use jangada_files::{Attributes, Timestamp};
-use rustix::fs::{Timespec, Timestamps, UTIME_OMIT};
 
 use crate::file_system::{FileSystem, Metadata, NewFile};
-
-pub(super) const NANOS: i64 = 1_000_000_000;
 
 /// The time and the permissions of a file, as far as they are known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -98,15 +95,4 @@ pub fn with_guessed_type(mut options: PutOptions, name: &str) -> PutOptions {
     let guess = mime_guess::from_path(name).first_raw().filter(|_| !name.ends_with('/'));
     options.guessed_type = guess.map(str::to_owned);
     options
-}
-
-/// The bits of an `st_mode` that do not tell its type.
-pub(super) const MODE_BITS: u32 = 0o7777;
-
-/// The argument that sets the modification time of a file, and keeps its access time.
-pub(crate) fn timestamps(modified: Timestamp) -> Timestamps {
-    let nanos = modified.nanos();
-    let (tv_sec, tv_nsec) = (nanos.div_euclid(NANOS), nanos.rem_euclid(NANOS) as _);
-    let last_access = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
-    Timestamps { last_access, last_modification: Timespec { tv_sec, tv_nsec } }
 }

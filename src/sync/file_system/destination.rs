@@ -8,10 +8,10 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use jangada_files::Timestamp;
-use rustix::fs::{AtFlags, CWD, futimens, linkat};
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, futimens, linkat};
 use tempfile::TempPath;
 
-use super::attributes::{MODE_BITS, TimeAndMode, timestamps};
+use super::attributes::TimeAndMode;
 use super::{Metadata, NewFile};
 
 /// The temporary names of downloads begin with this.
@@ -181,4 +181,17 @@ fn end_of_links(path: &Path) -> PathBuf {
         end.push(next);
     }
     end
+}
+
+pub(super) const NANOS: i64 = 1_000_000_000;
+
+/// The bits of an `st_mode` that do not tell its type.
+pub(super) const MODE_BITS: u32 = 0o7777;
+
+/// The argument that sets the modification time of a file, and keeps its access time.
+pub(crate) fn timestamps(modified: Timestamp) -> Timestamps {
+    let nanos = modified.nanos();
+    let (tv_sec, tv_nsec) = (nanos.div_euclid(NANOS), nanos.rem_euclid(NANOS) as _);
+    let last_access = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
+    Timestamps { last_access, last_modification: Timespec { tv_sec, tv_nsec } }
 }

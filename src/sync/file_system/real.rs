@@ -12,8 +12,7 @@ use jangada_files::Timestamp;
 use rustix::fs::{AtFlags, CWD, utimensat};
 use rustix::process::geteuid;
 
-use super::attributes::{MODE_BITS, NANOS, timestamps};
-use super::destination::{Destination, TEMPORARY_PREFIX, folder_of};
+use super::destination::{Destination, MODE_BITS, NANOS, TEMPORARY_PREFIX, folder_of, timestamps};
 use super::{Child, FileSystem, Kind, Metadata, NewFile};
 
 /// The file system of this machine.
