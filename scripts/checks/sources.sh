@@ -68,6 +68,8 @@ check_scripts() {
         written_in python3 scripts | xargs "$linters/ruff" check --no-cache || failed=1
         written_in python3 scripts |
             xargs "$linters/mypy" --strict --scripts-are-modules --cache-dir target/tools/mypy || failed=1
+        # This fails if the script names a module that has moved.
+        scripts/coverage --help >/dev/null || failed=1
         "$linters/mypy" --strict --cache-dir target/tools/mypy src/exercise/solutions/python || failed=1
     fi
     return "$failed"

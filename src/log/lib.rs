@@ -107,6 +107,15 @@ macro_rules! trace {
 #[cfg(test)]
 mod tests {
     #[test]
+    fn each_moved_module_exists() {
+        for (module, _) in super::MOVED {
+            let path =
+                std::path::Path::new("..").join(module["jangada_".len()..].replace("::", "/"));
+            assert!(path.is_dir() || path.with_extension("rs").is_file(), "{module}");
+        }
+    }
+
+    #[test]
     fn targets_are_paths_of_the_package() {
         for (module, target) in [
             ("jangada_net::peers::dial", "jangada::net::peers::dial"),

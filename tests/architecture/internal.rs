@@ -5,7 +5,7 @@ use crate::{Source, sources};
 
 /// All fields of `Answer` are public, so hiding them any further would break a program that builds
 /// one with `..Default::default()`.
-const RELEASED_FIELDS: &str = "why/answer";
+pub(super) const RELEASED_FIELDS: &str = "why/answer";
 
 /// Returns the first line of each item that is marked as hidden.
 fn hidden_items(source: &Source) -> impl Iterator<Item = &str> {

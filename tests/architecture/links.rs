@@ -32,7 +32,7 @@ fn resolves(link: &str, page: &Path) -> bool {
 #[test]
 fn no_link_of_the_manual_is_dead() {
     let mut dead = Vec::new();
-    for page in pages(".").chain(pages("docs")) {
+    for page in [".", "docs", "examples", "src"].into_iter().flat_map(pages) {
         let text = fs::read_to_string(&page).unwrap();
         let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         let broken = links.filter(|link| !link.contains("://") && !resolves(link, &page));

@@ -2,13 +2,15 @@
 //! contain, and the form of the sources.
 
 mod crates;
+mod cycles;
 mod dependencies;
+mod file_store;
 mod internal;
 mod links;
-mod rooms;
+mod map;
 mod tiers;
 
-use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -27,7 +29,9 @@ const FORBIDDEN_WORDS: &[(&str, &[&str])] = &[
     ("engine/supervisor", FILE_STORE),
     ("client/backup/folder", OUTSIDE_WORLD),
     ("sync", &["fs::", "rustix", "tempfile", ".metadata()", ".exists()", "Content::from_file"]),
-    ("sync/file_system", &[]),
+    ("sync/extract", &[]),
+    ("sync/file_system/destination", &[]),
+    ("sync/file_system/real", &[]),
     ("host", OUTSIDE_WORLD),
     ("host/environment/system", &[]),
     // Only a real process has standard output and standard error.
@@ -38,7 +42,7 @@ const FORBIDDEN_WORDS: &[(&str, &[&str])] = &[
     ("host/config", OUTSIDE_WORLD.split_at(1).1),
     ("daemon/server", &[]),
     // These are an operator's commands for the directory of a server that does not run.
-    ("host/founding/bootstrap", &[]),
+    ("host/bootstrap/data_directory", &[]),
     ("daemon/salvage", &[]),
     // These work on the operator's own folder, which in the simulation is a temporary one.
     ("daemon/durable", &[]),
@@ -120,7 +124,7 @@ const MAX_FILE_LINES: usize = 1000;
 const MAY_SWITCH_BUGS: [&str; 4] = [
     "museum/run",
     "museum/internal",
-    "engine/sandbox/virtual_time",
+    "engine/runtime/virtual_time",
     "engine/supervisor/interventions",
 ];
 
@@ -128,6 +132,16 @@ const MAY_SWITCH_BUGS: [&str; 4] = [
 fn sources_follow_the_rules() {
     let faults: Vec<_> = sources().iter().flat_map(Source::faults).collect();
     assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+/// A rule for code that has moved would pass without checking anything.
+#[test]
+fn each_rule_names_a_path_that_exists() {
+    let sources = sources();
+    let paths = FORBIDDEN_WORDS.iter().map(|(path, _)| *path).chain(MAY_SWITCH_BUGS);
+    for path in paths.chain([internal::RELEASED_FIELDS]) {
+        assert!(sources.iter().any(|it| it.path.starts_with(path)), "src/{path} does not exist");
+    }
 }
 
 #[test]
@@ -142,8 +156,8 @@ fn rules_detect_violations() {
     assert_eq!(faults("raft", "let index = if is_on(Bug::A) { 0 } else { last };"), 1);
     assert_eq!(faults("engine/server/calls", "use jangada_files::internal::renews;"), 1);
     assert_eq!(faults("engine/supervisor/mod", "use super::files::Client;"), 1);
-    assert_eq!(faults("engine/state_machine/actor/mod", "use crate::files::Client;"), 1);
-    assert_eq!(faults("engine/state_machine/actor/mod", "machine.file_store();"), 1);
+    assert_eq!(faults("engine/state_machine/mod", "use crate::files::Client;"), 1);
+    assert_eq!(faults("engine/state_machine/mod", "machine.file_store();"), 1);
     assert_eq!(faults("engine/files/upkeep", "use jangada_files::internal::renews;"), 0);
     assert_eq!(faults("storage/log", "use std::fs;"), 1);
     assert_eq!(faults("storage/directory/folder", "use std::fs;"), 0);
@@ -153,34 +167,6 @@ fn rules_detect_violations() {
     assert_eq!(faults("files", "#[error(transparent)]\nA(#[from] B),\n#[error(\"no\")]\nC,"), 0);
     assert_eq!(faults("files", "#[error(\"it says: {0}\")]\nA(#[from] B),"), 1);
     assert_eq!(faults("files", &"\n".repeat(MAX_FILE_LINES + 1)), 1);
-}
-
-/// The root of `engine` re-exports these names from its `files/`, which would hide where they are from.
-#[test]
-fn the_actors_use_no_re_export_of_the_file_store() {
-    let sources = sources();
-    let words = |text: &str| -> BTreeSet<String> {
-        let words = text.split(|it: char| !it.is_alphanumeric() && it != '_');
-        words.filter(|it| !it.is_empty()).map(str::to_owned).collect()
-    };
-    let after = |text: &str, start| -> BTreeSet<_> {
-        text.split(start)
-            .skip(1)
-            .filter_map(|rest| rest.split([';', '(']).next())
-            .flat_map(words)
-            .collect()
-    };
-    let roots = sources.iter().filter(|it| {
-        ["engine/lib", "engine/internal"].iter().any(|root| it.path == Path::new(root))
-    });
-    let names: BTreeSet<_> = roots.flat_map(|it| after(&it.text, "files::")).collect();
-    assert!(names.contains("Staged"));
-    for (folder, _) in FORBIDDEN_WORDS.iter().filter(|(_, words)| *words == FILE_STORE) {
-        for source in sources.iter().filter(|it| it.path.starts_with(folder)) {
-            let used = &after(source.without_tests(), "crate::") & &names;
-            assert!(used.is_empty(), "{} uses {used:?}", source.path.display());
-        }
-    }
 }
 
 /// A source file without its comments.
@@ -196,7 +182,7 @@ fn sources() -> Vec<Source> {
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).expect("src can be read") {
             let path = entry.expect("src can be read").path();
-            if path.is_dir() && !path.is_symlink() {
+            if path.is_dir() && !path.is_symlink() && !path.ends_with("node_modules") {
                 folders.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let inner = path.strip_prefix(&root).expect("below src").to_owned();
@@ -252,7 +238,10 @@ impl Source {
     }
 
     fn without_tests(&self) -> &str {
-        let is_test = self.path.iter().any(|part| part == "tests" || part == "testing");
+        let is_test = self
+            .path
+            .iter()
+            .any(|part| ["tests", "testing", "round_trips"].map(OsStr::new).contains(&part));
         match self.text.find("#[cfg(test)]\nmod tests {") {
             _ if is_test => "",
             Some(tests) => &self.text[..tests],

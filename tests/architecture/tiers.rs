@@ -25,7 +25,10 @@ fn files(folder: impl AsRef<Path>, extension: &str) -> Vec<(PathBuf, String)> {
     let entries = fs::read_dir(Path::new(ROOT).join(folder)).expect("the folder can be read");
     let mut found = Vec::new();
     for path in entries.map(|entry| entry.expect("the folder can be read").path()) {
-        if path.is_dir() && !path.is_symlink() && !path.ends_with("target") {
+        if path.is_dir()
+            && !path.is_symlink()
+            && !["target", "node_modules"].iter().any(|it| path.ends_with(it))
+        {
             found.extend(files(path, extension));
         } else if path.extension().is_some_and(|it| it == extension) {
             let text = fs::read_to_string(&path).expect("sources are UTF-8");
@@ -35,8 +38,8 @@ fn files(folder: impl AsRef<Path>, extension: &str) -> Vec<(PathBuf, String)> {
     found
 }
 
-/// Returns cargo's description of all targets of one kind.
-fn targets(kind: &str) -> Vec<Value> {
+/// Returns cargo's description of the workspace's packages.
+pub(super) fn packages() -> Vec<Value> {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["metadata", "--no-deps", "--format-version", "1"]).current_dir(ROOT);
     let output = cargo.output().expect("cargo runs tests");
@@ -49,7 +52,13 @@ fn targets(kind: &str) -> Vec<Value> {
         tested.len(),
         "`cargo test` skips a crate: add it to default-members"
     );
-    let targets = packages.iter().flat_map(|package| list(&package["targets"]));
+    packages
+}
+
+/// Returns cargo's description of all targets of one kind.
+fn targets(kind: &str) -> Vec<Value> {
+    let of = |package: Value| package["targets"].as_array().expect("it is a list").clone();
+    let targets = packages().into_iter().flat_map(of);
     targets.filter(|target| target["kind"][0] == kind).collect()
 }
 

@@ -21,6 +21,7 @@ mod damage;
 mod durability;
 mod execution_modes;
 mod faults;
+mod fsync;
 mod guards;
 mod identity;
 mod levels;

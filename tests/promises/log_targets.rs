@@ -25,7 +25,7 @@ fn every_module_that_logs_keeps_its_target() {
 fn find_targets(folder: &Path, parent: &str, targets: &mut Facts) {
     for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
         let module = match path.file_stem().unwrap().to_str().unwrap() {
-            "tests" => continue,
+            "tests" | "node_modules" => continue,
             "lib" | "mod" => parent.to_owned(),
             name => format!("{parent}::{name}"),
         };
