@@ -84,7 +84,7 @@
 //!
 //! The modules re-export the crates of the workspace. A program that needs less depends on one of
 //! those: [`jangada_raft`] is the protocol alone, and [`jangada_actors`] the sandbox without disks
-//! and TCP. `docs/architecture.md` says which crate uses which, and follows one write through them.
+//! and TCP. `src/README.md` is a map of the crates.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! Adjusts how clap treats the environment variables that stand in for flags.
+//! Adjusts how clap treats the environment variables that stand in for flags, and formats the
+//! variables that a command prints for a shell.
 
 use std::borrow::Cow;
 use std::ffi::OsStr;

@@ -15,8 +15,8 @@
 //! | `sandbox.rs`, `translate.rs` | such servers in the laboratory |
 //! | `overview.rs` | the checks that need to know all servers |
 //! | `clients.rs` | the clients of the key-value service, and their history |
-//! | `stage.rs`, `situations/`, `random.rs` | the scenarios of each stage |
-//! | `check.rs`, `shrink.rs` | run those, and shrink a failure |
+//! | `stage/` | the scenarios of each stage |
+//! | `check/` | runs those, and shrinks a failure |
 //! | `skeleton.rs`, `solutions/` | creates a student's directory from a solution |
 //! | `blanks.rs` | where in that directory a mistake can be |
 //! | `node.rs` | one server in real time, on a port |

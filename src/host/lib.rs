@@ -2,7 +2,7 @@
 //! this crate directly: `jangada-daemon` builds the file server on it, and `jangada-node` builds a
 //! node for a custom state machine.
 //!
-//! The process reads its settings (`config`), creates or opens its data directory (`founding`), and
+//! The process reads its settings (`config`), creates or opens its data directory (`bootstrap`), and
 //! starts the actors and their connections (`serve`). While it runs, it keeps track of the other
 //! servers (`members`), reports on itself (`monitoring`), and accepts administrative commands
 //! (`admin`) through an HTTP server (`http`), to which the state machine can add routes (`hosted`).

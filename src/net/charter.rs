@@ -1,6 +1,6 @@
 //! A cluster that is bootstrapped a second time has the same uuid, certificates and settings as
 //! before. Its [`Charter`] distinguishes the two bootstraps: it lists a random number for the disk
-//! of each initial member. This module has the data types, and `peers/founding/` says how servers
+//! of each initial member. This module has the data types, and `peers/bootstrap/` says how servers
 //! agree on a charter.
 
 use std::collections::BTreeMap;

@@ -16,7 +16,7 @@
 //! 3. **The name of the state machine** (`peers/machine.rs`). A client that works with any state
 //!    machine sends an empty name. If the greeting has a name, then a welcome, or a refusal because
 //!    of the state machine, is followed by a level and a name, too.
-//! 4. **The bootstrap status** (`peers/founding/`). If the greeting has one, so may the welcome; a
+//! 4. **The bootstrap status** (`peers/bootstrap/`). If the greeting has one, so may the welcome; a
 //!    refusal because of the bootstrap ID always has one. A sender with a status but without a name
 //!    puts bytes that are not UTF-8 in the name's place.
 

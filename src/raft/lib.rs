@@ -24,6 +24,9 @@
 //!
 //! # Figure 2 in the code
 //!
+//! The methods are in `node/`, as are the files that this page names. The other modules define the
+//! types that they work on.
+//!
 //! | figure 2 | method or type |
 //! |---|---|
 //! | State | `Node`; for `nextIndex` and `matchIndex`, `Progress` |

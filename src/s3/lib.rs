@@ -4,10 +4,10 @@
 //! `Host` has the connections and the clients, and the cluster has buckets, objects and keys. A
 //! bucket is a top-level folder, and an object a file in it. A request passes through these stages:
 //!
-//! 1. `gate`, which finds its operation and its one signature;
-//! 2. `signature`, which verifies the signature with a secret that is derived from the `RootKey`;
-//! 3. `gate` again, which refuses a write if a part of its meaning would be ignored;
-//! 4. `operations`, which read the body through `payload`, with all its checksums, and turn the
+//! 1. `gate` finds its operation and its one signature;
+//! 2. `gate/signature.rs` verifies that with a secret that is derived from the `RootKey`;
+//! 3. `gate/admission.rs` refuses a write if a part of its meaning would be ignored;
+//! 4. `operations` read the body through `payload`, with all its checksums, and turn the
 //!    request into one command or query, which carries the access key, the bucket and the
 //!    conditions, so the state machine tests them in the same step in which it acts.
 //!

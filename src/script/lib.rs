@@ -3,7 +3,7 @@
 //!
 //! The language is typed at the prompt, read from `*.jangada` files, and written by `save`. Each
 //! line is one statement, its words separated by whitespace; keywords are accepted in any case. The
-//! table in `keywords` is the single source for parsing, help, completion and suggestions.
+//! table in `grammar/keywords/` is the single source for parsing, help, completion and suggestions.
 //!
 //! # Words, quotes, comments
 //!

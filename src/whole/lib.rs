@@ -14,7 +14,7 @@
 //! | `faults`, `operator` | fault injection and administration |
 //! | `nodes` | a second cluster, whose nodes replicate a custom state machine |
 //! | `history`, `idle`, `heap` | the checks of every response, and of an idle cluster |
-//! | `cluster`, `setup`, `machine` | the servers of an era, their settings, and their processes |
+//! | `cluster`, `setup` | the servers of an era with their processes, and their settings |
 //! | `environment`, `network`, `drive` | what stands in for the operating system |
 //!
 //! The crate implements `jangada sim --whole`, and has no stable API.

@@ -1,6 +1,6 @@
 //! These tests use the HTTP API as clients do, with real servers, real sockets and curl.
 //!
-//! docs/http.md describes it. `raw_client.rs` sends requests that are as slow and as malformed as a
+//! docs/http.md describes it. `support/raw_client.rs` sends requests that are as slow and as malformed as a
 //! test needs.
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]

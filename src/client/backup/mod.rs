@@ -5,8 +5,8 @@
 //! any file system, and `b3sum` can check a content. The manifest is written last: without it,
 //! there is no backup.
 //!
-//! [`gather`] reads the files from a cluster that stays in use, into a [`folder`] or an
-//! [`archive`]. [`source`] checks what was saved, [`plan`] works out what a restore would change, and
+//! [`gather`] reads the files from a cluster that stays in use, into a [`folder`] or a
+//! [`tar`](self::tar) file. [`source`] checks what was saved, [`plan`] works out what a restore would change, and
 //! [`restore`] stores the files in a cluster again.
 //!
 //! The backup of a custom state machine is one [file](machine_file), which a node [writes and

@@ -8,7 +8,7 @@
 //! | `locks` | keeps what one server knows about locks |
 //! | `expiry` | paces the search for files that have expired |
 //! | `identity` | tells the data of the file store from that of other state machines |
-//! | `damage` | recovers the intact data from a disk that has lost chunks |
+//! | `corruption` | recovers the intact data from a disk that has lost chunks |
 //! | `client` | is the [`Client`] of the file store |
 
 mod admission;

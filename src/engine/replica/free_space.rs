@@ -1,5 +1,5 @@
 //! Checks whether an upload fits on the disks of a majority, so that it can be refused before it is
-//! sent. The check uses the free space that each server last reported (`server/room.rs`).
+//! sent. The check uses the free space that each server last reported (`server/free_space.rs`).
 
 use easy_ext::ext;
 use jangada_files::{ByteSize, CHUNK_BYTES};

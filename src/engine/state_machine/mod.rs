@@ -1,9 +1,8 @@
-//! This module defines the actor that owns one server's state machine, and the messages that it
-//! handles.
+//! The [`StateMachineActor`] owns one server's copy of the state machine.
 //!
 //! The actor forwards each message to one of two drivers, chosen when the actor is created.
 //! `memory/` runs an in-memory state machine on the server's thread, in short time slices. `disk/`
-//! runs a state machine that may block on a worker thread.
+//! runs a state machine that may block on a worker thread. `base/` has what both share.
 //!
 //! Section numbers refer to the Raft paper.
 

@@ -2,7 +2,7 @@
 //!
 //! All that can be said about a command without looking at a store is here: which feature level it
 //! needs, whether it has data, whether it may be part of a batch, and how it is shown to people.
-//! `store/execute.rs` carries it out.
+//! `store/execute/` carries it out.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -6,7 +6,7 @@
 //! not to scale: pauses, redundant heartbeats and repeatedly failing pre-votes are folded into a
 //! single row with their duration and count.
 //!
-//! `trace` reads the lines, `redundancy` finds those to fold, `timeline` groups the events,
+//! `trace` reads the lines, `timeline` groups the events and folds the redundant ones,
 //! `layout` positions them, `svg` writes the result.
 
 mod layout;

@@ -1,5 +1,5 @@
 //! This module is a model of the file store. In simulations, it predicts every response to the
-//! clients of `run/all_commands`, which exercise the whole API.
+//! clients of `run/workload/all_commands`, which exercise the whole API.
 //!
 //! Their history needs no search for an order: the log proposes one. The model executes their
 //! requests as they are first applied, on plain maps and bytes, and shares no logic with the store.

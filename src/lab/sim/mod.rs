@@ -21,7 +21,7 @@
 //! | `shrink.rs` | searches for a short scenario that fails in the same way |
 //! | `batch.rs` | runs many seeds on several threads |
 //! | `tally.rs` | counts what happened |
-//! | `own_machine/` | all this for a custom state machine: [`Simulation`] |
+//! | `custom_machine/` | all this for a custom state machine: [`Simulation`] |
 
 mod all_commands;
 mod batch;

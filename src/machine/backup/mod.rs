@@ -19,7 +19,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `description.rs` | a backup's metadata, and whether a binary can read it |
-//! | `messages.rs` | the entries and the queries |
+//! | `../wire/backup.rs` | the entries and the queries |
 //! | `portable.rs` | wraps a state machine on its thread, and handles these messages |
 //! | `staging.rs` | an import that is in progress, and its part of a snapshot |
 //! | `spool.rs` | the temporary file |

@@ -1,6 +1,6 @@
-//! An application whose state is in a database of its own implements [`DiskMachine`]. Such a state
-//! machine runs on its own thread, and commits the last applied index and the clients' sessions
-//! together with its data, so that each command takes effect once even across a crash.
+//! Runs a [`DiskMachine`]. Such a state machine has its own thread, and commits the last applied
+//! index and the clients' sessions together with its data, so that each command takes effect once
+//! even across a crash.
 
 mod directory;
 mod format;

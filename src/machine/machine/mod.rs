@@ -1,6 +1,6 @@
-//! An application implements [`Machine`] for a state that it keeps in memory. [`AnyMachine`] covers
-//! both those state machines and the ones on disk, and is what clients, nodes and simulations are
-//! generic over.
+//! The traits that an application implements, and the types that their methods take. [`Machine`] is
+//! for a state in memory, and `disk.rs` has the trait for a database. `any.rs` covers both, and is
+//! what clients, nodes and simulations are generic over.
 
 pub(crate) mod any;
 pub(crate) mod context;

@@ -1,5 +1,5 @@
-//! [`Replicated`] adapts a [`Machine`] in memory to the byte-level state machine that a server
-//! drives. It adds snapshots and state hashes to the instance that applies the entries.
+//! Runs a [`Machine`] in memory. [`Replicated`] adapts it to the byte-level state machine that a
+//! server drives, and adds snapshots and state hashes to the instance that applies the entries.
 
 mod export;
 pub(crate) mod threaded;

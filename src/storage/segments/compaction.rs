@@ -9,7 +9,7 @@
 //! from lost ones.
 //!
 //! A new segment is created for this alone only if that frees two or more, or a corrupted one. A
-//! disk that can tell how much free space it has follows further rules (`room.rs`).
+//! disk that can tell how much free space it has follows further rules (`free_space.rs`).
 
 use std::collections::VecDeque;
 

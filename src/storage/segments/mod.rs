@@ -11,7 +11,7 @@
 //! - `extents.rs`: where the entries are on the disk.
 //! - `packs/`: where the chunks are; `payload_index.rs`: which of them are in the log itself.
 //! - `batches.rs`: what is submitted to the disk, and when; `disk_full.rs`: what happens to that
-//!   when there is no space; `room.rs`: how much there is.
+//!   when there is no space; `free_space.rs`: how much there is.
 //!
 //! **Detecting corruption.** Every record states how far the log was known to be fsynced when the
 //! record was written. Record `n` is therefore protected once a record written after its fsync is

@@ -3,7 +3,7 @@
 //! data silently.
 //!
 //! - `file.rs` and `folder.rs` hold what is stored, and know what a power failure leaves of it.
-//! - `mount.rs` serves the system calls of one process, and `black_box.rs` those of its recording.
+//! - `mount/` serves the system calls of one process and of its black box.
 //! - `commands.rs` has the operator's commands for a server that does not run.
 //! - `rot.rs` corrupts stored bytes.
 
