@@ -3,13 +3,12 @@
 //! only in a build with the feature `museum`.
 
 use std::fmt::Write as _;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
+use std::{fs, io};
 
 use clap::Args;
 use jangada::museum::{self, Bug, BugInfo, FOUND_BY_TEST};

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use jangada_raft::{Configuration, Index, RoleKind, ServerId, Term};
 
 use super::configurations::{Configurations, IndexedConfiguration};
-use super::fact::{DiskState, EntryDigest};
 use crate::entry_link::Link;
-use crate::fact::Vote;
+use crate::fact::{DiskState, EntryDigest, Vote};
 
 /// A server. Its log always begins at index 1, even if its disk has a snapshot instead: the entries
 /// there are the committed ones.

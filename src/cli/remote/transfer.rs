@@ -1,12 +1,11 @@
 //! The commands that move the content of one file: `jangada put` and `append` send a local file or
 //! standard input, and `get` and `cat` fetch a stored file.
 
-use std::fs;
 use std::io::{self, Write};
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::slice;
+use std::{fs, slice};
 
 use clap::Args;
 use jangada::client::{Client, Content, Download, Error, Precondition, PutOptions, ReadOptions};

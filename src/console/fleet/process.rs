@@ -1,9 +1,8 @@
 //! Tracks one server of a [`LocalCluster`](super::LocalCluster) across its restarts: its directory,
 //! its ports, its current process, and whether it is running, paused or down.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use jangada_engine::Condition;
 use jangada_raft::ServerId;

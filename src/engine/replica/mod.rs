@@ -36,7 +36,6 @@ pub use faults::DisturbError;
 
 use super::MetricsSink;
 use super::client::{Requester, StateMachineClient};
-use super::files::{Client, check_disk_is_unnamed, claim_disk, name_of};
 use super::messages::{
     AdminCall, AdminRequest, CheckState, End, Observation, Observe, PeerAudit, PeerGone, Synced,
     TakeSnapshot,
@@ -45,7 +44,7 @@ use super::network::{AnyServer, Network};
 use super::server::{Launch, RunningServer, Server, SnapshotPolicy, deliver_rpc, launch};
 use super::state_machine::StateMachineActor;
 use crate::client::upload_window::UploadWindow;
-use crate::files::choose_seam;
+use crate::files::{Client, check_disk_is_unnamed, choose_seam, claim_disk, name_of};
 use crate::messages::call::{Call, Proposer, Reply, answer};
 use crate::messages::call_queue::CallQueue;
 use crate::messages::order::OrderError;

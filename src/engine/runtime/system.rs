@@ -5,9 +5,8 @@ use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 
-use super::current_thread::try_quietly;
+use super::current_thread::{check_outside_runtime, try_quietly};
 use super::virtual_time::{Main, VirtualTime, block_on_with_bug, erase};
-use crate::runtime::current_thread::check_outside_runtime;
 
 /// The clock that drives a sandbox.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

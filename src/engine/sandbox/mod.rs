@@ -19,14 +19,13 @@ use jangada_raft::{Index, ServerId};
 use jangada_storage::DiskKind;
 
 use super::client::{Requester, StateMachineClient};
-use super::files::Client;
 use super::messages::{End, Peek};
 use super::network::{InFlight, Network};
 use super::supervisor::{
     ExecuteOrder, GetLog, GetStates, GetStatus, Intervene, Probe, ServerOptions, Staging,
     Supervisor,
 };
-use crate::files::choose_seam;
+use crate::files::{Client, choose_seam};
 use crate::messages::call::Proposer;
 use crate::messages::order::{Intervention, LinkSet, Meant, Order, OrderError, Rate, Servers};
 use crate::observe::record::{Recorder, RecorderExt};

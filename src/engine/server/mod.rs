@@ -56,7 +56,6 @@ use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinHandle;
 
 use super::messages::{End, Synced};
-use super::seam::Admission;
 use super::state_machine::StateMachineActor;
 use crate::messages::call::{Call, Reply};
 use crate::messages::call_queue::CallQueue;
@@ -64,8 +63,8 @@ use crate::messages::links::Links;
 use crate::observe::event::EventKind;
 use crate::observe::record::{PanicGuard, Recorder, RecorderExt};
 use crate::runtime::clock::{Clock, LocalClock};
-use crate::seam::IsForeign;
 use crate::seam::shared_status::SharedStatus;
+use crate::seam::{Admission, IsForeign};
 use admin::AdminCalls;
 use calls::Proposals;
 use disk_space::DiskSpace;

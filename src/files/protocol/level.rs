@@ -76,15 +76,13 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::Timestamp;
-    use crate::protocol::operation::Operation;
     use crate::protocol::operation::{
-        expire_locks, open_session_at, raise_level, raised_level, report_ages,
+        Operation, expire_locks, expire_multiparts, open_session_at, raise_level, raised_level,
+        report_ages, with_cluster,
     };
-    use crate::protocol::operation::{expire_multiparts, with_cluster};
     use crate::testing::objects::{put, typed};
     use crate::testing::{Harness, acquire, append, uuid};
-    use crate::{Answer, Command, IdempotencyKey, LockToken, Query, Request, renew};
+    use crate::{Answer, Command, IdempotencyKey, LockToken, Query, Request, Timestamp, renew};
 
     const NEEDS_LOCKS: Refusal =
         Refusal::NeedsLevel { needed: FeatureLevel::LOCKS, level: FeatureLevel::FIRST };

@@ -5,9 +5,8 @@ use std::path::Path;
 
 use jangada_text::{name, plain_blanks};
 
-use super::ConfigError;
 use super::keys::{KEYS, Key};
-use crate::config::ConfigErrorExt;
+use super::{ConfigError, ConfigErrorExt};
 use crate::environment::{Environment, FileSystem};
 
 /// The largest configuration file.

@@ -126,36 +126,19 @@ impl Layers {
         let (audit_log, archive) = (self.get("audit-log", path)?, self.archive()?);
         self.required("portable", boolean)?;
         let (secure, s3) = (settings.http_settings.secure, self.s3()?);
-        let why = match (self.get("https-cert", path)?, self.get("https-key", path)?) {
+        let invalid = |why: &str| Err(ConfigError(why.to_owned()));
+        let https = match (self.get("https-cert", path)?, self.get("https-key", path)?) {
             (None, None) if secure && settings.tls.is_none() => {
                 return Err(ConfigError::https_without_certificate());
             }
-            (None, None) => {
-                return Ok(Config {
-                    founders,
-                    replicas_file,
-                    s3,
-                    audit_log,
-                    archive,
-                    ..settings.into()
-                });
+            (None, None) => None,
+            (Some(certificate), Some(key)) if secure => Some(IdentityFiles { certificate, key }),
+            (Some(_), Some(_)) => {
+                return invalid("`https-cert` is set, but `https` is off: remove one of them");
             }
-            (Some(certificate), Some(key)) if secure => {
-                let https = Some(IdentityFiles { certificate, key });
-                return Ok(Config {
-                    https,
-                    founders,
-                    replicas_file,
-                    s3,
-                    audit_log,
-                    archive,
-                    ..settings.into()
-                });
-            }
-            (Some(_), Some(_)) => "`https-cert` is set, but `https` is off: remove one of them",
-            _ => "`https-cert` and `https-key` must be given together",
+            _ => return invalid("`https-cert` and `https-key` must be given together"),
         };
-        Err(ConfigError(why.to_owned()))
+        Ok(Config { https, founders, replicas_file, s3, audit_log, archive, ..settings.into() })
     }
 
     /// Parses the values, for a program that needs no more than [`Settings`].

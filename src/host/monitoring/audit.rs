@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jangada_client::internal::api::attributes::format_time;
-use jangada_files::internal::is_control;
 use jangada_files::Timestamp;
+use jangada_files::internal::is_control;
 use jangada_net::internal::lock;
 use serde::Serialize;
 use serde_json::json;

@@ -11,9 +11,8 @@ use jangada_engine::{Observation, ReplicaHandle};
 use jangada_net::Peers;
 use jangada_net::internal::lock;
 use jangada_raft::{Configuration, ServerId, Status};
-use jangada_storage::DataDir;
-use jangada_storage::DiskUsage;
 use jangada_storage::internal::DataPath;
+use jangada_storage::{DataDir, DiskUsage};
 use tokio::time::Instant;
 
 use super::disk_trend::{DiskTrend, Measurement};

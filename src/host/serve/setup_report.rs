@@ -11,7 +11,6 @@ use jangada_net::internal::prelude::*;
 use super::credentials::Credentials;
 use crate::config::Settings;
 use crate::environment::Environment;
-
 use crate::http::access::tokens::{Tokens, TokensExt};
 
 /// Returns the function that begins each checkup.

@@ -13,7 +13,6 @@ use jangada_raft::{Configuration, Index, Position, RoleKind, ServerId, Term, Tim
 use super::acknowledged_is_kept::AcknowledgedIsKept;
 use super::cluster::Cluster;
 use super::election_safety::ElectionSafety;
-use super::fact::{DiskState, EntryDigest, Fact};
 use super::fresh_reads::FreshReads;
 use super::leader_completeness::LeaderCompleteness;
 use super::locks::{LockFact, Locks};
@@ -26,7 +25,7 @@ use super::{
     committed_is_fixed, configuration, leader_append_only, log_matching, memory_bounds, monotonic,
     stable_storage, state_machine_safety,
 };
-use crate::fact::Vote;
+use crate::fact::{DiskState, EntryDigest, Fact, Vote};
 
 /// Checks a cluster from the outside: it observes every [`Fact`], and reports the first one that
 /// violates a property. It is a plain value without a clock, which any driver of servers can use.

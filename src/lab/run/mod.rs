@@ -68,7 +68,6 @@ use self::jobs::Jobs;
 use self::machine::OwnMachine;
 use self::record::{CommandOutcome, Recording};
 use self::references::for_each_reference;
-use self::shown_calls::ShownCalls;
 use crate::run::saving::RunnerSavingExt;
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{
@@ -84,6 +83,7 @@ use jangada_script::internal::{
     Wait, help, help_for, parse, with_remarks,
 };
 use jangada_script::{LineError, Scenario};
+use shown_calls::ShownCalls;
 pub(crate) use workload::contenders::LOCKS;
 
 /// Returns the error for a setting that is typed when the cluster is already running.

@@ -3,7 +3,8 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 
 use super::upgrades::{Jobs, Quiet, Trio, assert_has, catch_up, failure, journal, patient, until};
 use super::*;

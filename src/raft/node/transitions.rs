@@ -6,10 +6,9 @@ use std::time::Duration;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 
-use super::role::StallDetector;
+use super::role::{Campaign, Follower, KnownLeader, Leader, Role, StallDetector};
 use super::{Context, Node};
 use crate::node::progress::Progress;
-use crate::node::role::{Campaign, Follower, KnownLeader, Leader, Role};
 use crate::{
     Configuration, Effect, ForcedBy, Index, RoleChangeReason, Round, ServerId, Term, Time,
 };

@@ -7,12 +7,11 @@ use std::time::Duration;
 use jangada_files::{FeatureLevel, MIN_TTL};
 
 use super::statement::Statement;
-use super::value;
 use super::value::Time;
+use super::{files, value};
 use crate::ParseError;
 use crate::grammar::cursor::{Cursor, Result};
 use crate::grammar::display::MaybeQuoted;
-use crate::grammar::files;
 use crate::grammar::files::FileCommand;
 use crate::grammar::keywords::{Grammar, Keyword};
 

@@ -10,12 +10,11 @@ use super::statement::{
     Binding, Clients, Expectation, FileCall, OneServer, Setting, Statement, Variables, Wait,
     Workload,
 };
-use super::value;
+use super::{files, keywords, value};
 use crate::grammar::cursor::{Cursor, Result, Token};
 use crate::grammar::error::quoted;
 use crate::grammar::expect::EXPECTATIONS;
 use crate::grammar::keywords::{Grammar, Keyword};
-use crate::grammar::{files, keywords};
 use crate::{ParseError, Snapshots};
 
 /// Parses one line; `None` if it is blank or only a comment.

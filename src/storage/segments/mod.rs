@@ -77,7 +77,6 @@ use jangada_raft::{
     ChunkId, Entries, Entry, Index, PersistentState, Position, ServerId, Term, Time,
 };
 
-use super::disk::{Change, Disk, Outcome};
 use super::internal::read_in_batches;
 use super::label::Label;
 use super::memory_log::MemoryLog;
@@ -86,7 +85,7 @@ use super::{
     ChunkReader, ChunkWrite, Durable, FileId, Recovered, Reserve, Snapshot, Storage, StorageError,
     TornTail, WriteId,
 };
-use crate::disk::DiskUsage;
+use crate::disk::{Change, Disk, DiskUsage, Outcome};
 use crate::identity::Identity;
 
 /// How long the log has to be idle before the sync mark is written.

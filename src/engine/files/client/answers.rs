@@ -10,10 +10,9 @@ use jangada_files::internal::prelude::*;
 use jangada_files::{Answer, Query, Refusal};
 use jangada_net::{Consistency, Request};
 
-use super::session::is_disk_full;
+use super::session::{ClientSessionExt, is_disk_full};
 use super::{Client, ClientError, ClientResponse};
 use crate::client::NotDone;
-use crate::files::client::session::ClientSessionExt;
 
 impl Client {
     pub(super) async fn recall_by(

@@ -42,12 +42,11 @@ use uuid::Uuid;
 
 use crate::client::upload_window::Permit;
 use crate::client::{Attempts, NotDone, Outcome, RequestError, Requester};
-use crate::files::client::session::ClientSessionExt;
 pub use acquire::LockRequest;
 pub use cutter::Source;
 pub use guard::Lock;
 pub use holders::Holder;
-use session::Serials;
+use session::{ClientSessionExt, Serials};
 pub use staged::Staged;
 use tasks::Twin;
 pub use tenure::{Loss, Renewal, Tenure};

@@ -18,12 +18,11 @@ use jangada_storage::internal::ChunkWalk;
 use jangada_storage::{ChunkReader, Storage};
 use tokio::time::Instant;
 
-use chunk_reader::TrackingChunkReader;
-
 use super::{Base, Context, Driver};
 use crate::messages::SnapshotReply;
 use crate::seam::Upkeep;
 use crate::seam::machine::{StateRestorer, StateSnapshot};
+use chunk_reader::TrackingChunkReader;
 
 /// The longest that the state machine works on entries, queries or snapshots before it yields to
 /// other tasks. This is far less than the shortest election timeout.

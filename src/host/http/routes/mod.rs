@@ -10,14 +10,13 @@ pub(crate) mod operation;
 mod pages;
 pub(crate) mod parameters;
 
+use super::access::tokens::Role;
+use super::problem::{Code, Problem};
+use super::worker::Worker;
 use cluster::{health, version};
 use operation::{Call, Hosts, Media, Operation, Reply, Route, choose_by_method};
 use pages::{home, openapi};
 use parameters::{ANY, CONSISTENCY, QUESTION, REDIRECT, REPLACE_STATE};
-
-use super::access::tokens::Role;
-use super::problem::{Code, Problem};
-use super::worker::Worker;
 
 type Handler = for<'a> fn(&'a Worker, Call<'a>) -> Reply<'a>;
 

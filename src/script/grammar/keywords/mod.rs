@@ -8,9 +8,8 @@ pub(crate) use guesses::suggestion;
 use orders::{BY_HAND, DISKS, LINKS, MEMBERS, SERVERS};
 
 use super::statement::{Statement, TimeTravel};
-use super::{parse, time_travel, why};
+use super::{files, parse, time_travel, why};
 use crate::grammar::cursor::{Cursor, Result};
-use crate::grammar::files;
 use crate::grammar::files::FileCommand;
 
 /// A keyword of the language: how it is parsed, explained and completed.

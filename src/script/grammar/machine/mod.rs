@@ -9,11 +9,10 @@ use jangada_engine::internal::{Intervention, check_kind_of_servers, has_student_
 use jangada_engine::{OrderError, Servers};
 
 use super::statement::{Binding, ClusterState, Expectation, Program, Statement};
-use super::{parse, value};
+use super::{files, parse, value};
 use crate::ParseError;
 use crate::grammar::cursor::{Cursor, Result};
 use crate::grammar::error::quoted;
-use crate::grammar::files;
 use crate::grammar::files::FileCommand;
 use crate::grammar::json::Json;
 use crate::grammar::keywords::{Grammar, Keyword};
