@@ -16,23 +16,10 @@ use jangada_net::tls::IdentityFiles;
 use jangada_raft::ServerId;
 
 #[doc(inline)]
-pub use jangada_host::ArchiveSettings;
-#[doc(inline)]
-pub use jangada_host::ConfigError;
-#[doc(inline)]
-pub use jangada_host::HttpSettings;
-#[doc(inline)]
-pub use jangada_host::KEYS;
-#[doc(inline)]
-pub use jangada_host::Key;
-#[doc(inline)]
-pub use jangada_host::LogFormat;
-#[doc(inline)]
-pub use jangada_host::S3Settings;
-#[doc(inline)]
-pub use jangada_host::Settings;
-#[doc(inline)]
-pub use jangada_host::log_filter;
+pub use jangada_host::{
+    ArchiveSettings, ConfigError, HttpSettings, KEYS, Key, LogFormat, S3Settings, Settings,
+    log_filter,
+};
 
 /// All settings of a server: [`Settings`], and those that are newer than that type.
 #[derive(Clone, PartialEq, Debug)]

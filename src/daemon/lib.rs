@@ -27,23 +27,10 @@ mod salvage;
 mod server;
 
 #[doc(inline)]
-pub use jangada_host::BootstrapError;
-#[doc(inline)]
-pub use jangada_host::PeerAddresses;
-#[doc(inline)]
-pub use jangada_host::ServerError;
-#[doc(inline)]
-pub use jangada_host::bootstrap;
-#[doc(inline)]
-pub use jangada_host::join;
-#[doc(inline)]
-pub use jangada_host::rejoin;
-#[doc(inline)]
-pub use jangada_host::rejoin_instructions;
-#[doc(inline)]
-pub use jangada_host::server_ids;
-#[doc(inline)]
-pub use jangada_host::start_logging;
+pub use jangada_host::{
+    BootstrapError, PeerAddresses, ServerError, bootstrap, join, rejoin, rejoin_instructions,
+    server_ids, start_logging,
+};
 pub use salvage::salvage;
 pub use server::{Server, check, serve};
 
@@ -53,11 +40,7 @@ pub use server::{Server, check, serve};
 /// it. docs/http.md describes the API for its users.
 pub mod http {
     #[doc(inline)]
-    pub use jangada_host::Limits;
-    #[doc(inline)]
-    pub use jangada_host::Tokens;
-    #[doc(inline)]
-    pub use jangada_host::hash_token;
+    pub use jangada_host::{Limits, Tokens, hash_token};
 }
 
 jangada_engine::impl_debug!(Server);
