@@ -4,7 +4,7 @@
 use std::io;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_util::codec::{Decoder, LengthDelimitedCodec, LengthDelimitedCodecError};
 
 /// The largest frame. An `AppendEntries` carries at most 256 KiB of payload, or one larger entry; a
@@ -124,11 +124,6 @@ impl FrameReader {
         }
     }
 }
-
-/// A stream of bytes in both directions.
-pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for T {}
 
 #[cfg(test)]
 mod tests {

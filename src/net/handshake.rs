@@ -30,9 +30,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::charter::{FoundingStatus, Stage};
-
-/// The wire version that this file describes.
-pub const WIRE_VERSION: u16 = 1;
+use crate::version::WIRE_VERSION;
 
 const MAGIC: [u8; 8] = *b"jangada\0";
 /// The oldest wire version that is still supported.

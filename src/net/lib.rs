@@ -44,12 +44,13 @@ pub mod packet;
 #[cfg(feature = "tcp")]
 mod peers;
 #[cfg(feature = "tcp")]
+mod stream;
+#[cfg(feature = "tcp")]
 pub mod tls;
+mod version;
 
 pub use attachment::{Attachment, Audit};
 pub use call::{CallError, Consistency, Request, Response};
-#[cfg(feature = "tcp")]
-pub use frame::ByteStream;
 pub use handshake::{AdvertisedAddresses, Role};
 pub use link_rule::LinkRule;
 #[cfg(feature = "tcp")]
@@ -57,5 +58,7 @@ pub use peers::{
     BoxFuture, Caller, Delivery, Listener, PeerStats, Peers, PeersConfig, PeersError, Security,
     Tcp, TokenCheck, Transport,
 };
+#[cfg(feature = "tcp")]
+pub use stream::ByteStream;
 
 // The items below serve the other crates of the workspace, and are not part of the public API.

@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use super::handshake::Lane;
 use super::{Attachment, Audit, CallError, Consistency, Request, Response};
 use crate::call::RequestExt;
-pub use crate::handshake::WIRE_VERSION;
+pub use crate::version::WIRE_VERSION;
 
 /// What servers and clients send each other.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -51,7 +51,7 @@ fn nothing_moves_behind_a_feature() {
 /// Finds the attributes that depend on a feature, as `CRATE: ATTRIBUTE CODE`.
 fn find_conditions(path: &Path, found: &mut Vec<String>) {
     let whole_path = Path::new(ROOT).join(path);
-    if whole_path.is_dir() && !path.ends_with("tests") {
+    if whole_path.is_dir() && !path.ends_with("tests") && !path.ends_with("node_modules") {
         for entry in fs::read_dir(whole_path).unwrap() {
             find_conditions(&path.join(entry.unwrap().file_name()), found);
         }

@@ -26,14 +26,16 @@ use super::outbox::Outbox;
 use super::transport::Listener;
 use super::{CONNECT_TIMEOUT, Caller, Delivery, Peer, Security, Shared, lock};
 use crate::charter::{FoundingStatus, Stage};
-use crate::frame::{ByteStream, FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
+use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
 use crate::handshake::{
     Appendix, Claim, ConnectionRefused, FIRST_LEVEL, HandshakeError, Hello, Lane, OLDEST_VERSION,
-    Reply, Role, WIRE_VERSION, Welcome, encode_reply,
+    Reply, Role, Welcome, encode_reply,
 };
 use crate::hosts::host_of;
 use crate::packet::Packet;
+use crate::stream::ByteStream;
 use crate::tls::{certificate_name, explain};
+use crate::version::WIRE_VERSION;
 
 /// The most connections whose handshake is pending; more are not accepted until one of these is
 /// done.

@@ -18,8 +18,9 @@ use super::load::{FrameWatch, LinkLoad, is_notice};
 use super::outbox::Outbox;
 use super::stats::Counters;
 use crate::CallError;
-use crate::frame::{ByteStream, FrameReader, MAX_FRAME, write_frame, write_frame_front};
+use crate::frame::{FrameReader, MAX_FRAME, write_frame, write_frame_front};
 use crate::packet::{Frame, Packet, PacketError};
+use crate::stream::ByteStream;
 
 /// How often each end sends a ping.
 const PING_INTERVAL: Duration = Duration::from_millis(500);

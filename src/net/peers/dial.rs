@@ -15,11 +15,12 @@ use super::log_limiter::LogLimiter;
 use super::machine::OtherMachine;
 use super::{CONNECT_TIMEOUT, Delivery, Peer, Security, Shared, lock};
 use crate::charter::{FoundingStatus, Stage};
-use crate::frame::{ByteStream, FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
+use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
 use crate::handshake::{
     Appendix, Claim, ConnectionRefused, HandshakeError, Lane, Role, decode_reply_with_appendix,
 };
 use crate::packet::Packet;
+use crate::stream::ByteStream;
 use crate::tls::explain;
 
 /// Why an attempt to connect failed.

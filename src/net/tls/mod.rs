@@ -44,7 +44,7 @@ use jangada_raft::ServerId;
 
 use super::handshake::Role;
 use super::mutex::lock;
-use crate::frame::ByteStream;
+use crate::stream::ByteStream;
 use chain::Chain;
 use files::{Identity, LoadedFiles};
 use verifier::ShortChains;
