@@ -3,11 +3,7 @@
 //! privilege and no other program. `tests/daemon/torture` does the same with many more faults.
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
-#![expect(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    reason = "processes take real time, and clients write from threads"
-)]
+#![expect(clippy::disallowed_methods, reason = "clients write from threads")]
 
 mod support;
 

@@ -80,7 +80,7 @@ pub trait Host {
 
 /// The response to a request, and what the request was.
 pub struct Answer {
-    /// One of [`OPERATIONS`](crate::gate::OPERATIONS).
+    /// One of the names in `gate/operation.rs`.
     pub operation: &'static str,
     /// The response, to which the host adds `Date` and `Content-Length`.
     pub response: http02::Response<Body>,

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use crate::helpers::{all_endpoints, run};
 use crate::process::{Cluster, output_of, shell};
-use crate::support::{all_endpoints, run};
 
 /// Returns a cluster with three files, of which two are equal and too large to wait in memory.
 fn stocked(folder: &Path) -> (Cluster, impl Fn(&str) -> String) {

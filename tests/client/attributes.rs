@@ -3,12 +3,13 @@
 
 use std::fs;
 use std::io::Write;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, mpsc};
 
 use crate::fake_servers::{answer_of, refuse, refusing_some, respond, server};
+use crate::helpers::{http, run, run_anywhere};
 use crate::process::{Cluster, ClusterOptions};
-use crate::support::{http, run, run_anywhere};
 use crate::sync::Place;
 
 #[test]

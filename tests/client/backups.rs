@@ -1,18 +1,18 @@
 //! These tests back up a cluster that is in use, and that keeps only a short history of changes.
 
-use std::fs;
 use std::io::{self, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
-use std::thread;
+use std::{fs, thread};
 
 use serde_json::Value;
 
 use crate::fake_servers::{TAG, answer_of, headers_of, message, refuse, server};
+use crate::helpers::{all_endpoints, http, listen, run, run_anywhere};
 use crate::process::{Cluster, send_signal, until};
-use crate::support::{all_endpoints, http, listen, run, run_anywhere};
 
 /// Stands before a server, and gives it lists of four files a page and a history that a test ends.
 #[derive(Default)]

@@ -11,8 +11,8 @@ use jangada::client::blocking::Client;
 use jangada::client::{Content, Error, Options, ReadOptions};
 use tokio::runtime::Builder;
 
+use crate::helpers::http;
 use crate::process::{Cluster, PATIENCE};
-use crate::support::http;
 use crate::support::manual::blocks_in;
 
 const HOUR: Duration = Duration::from_secs(3600);

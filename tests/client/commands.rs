@@ -9,8 +9,8 @@ use std::process::Command;
 
 use serde_json::json;
 
+use crate::helpers::{all_endpoints, client_command, http, run, run_anywhere};
 use crate::process::Cluster;
-use crate::support::{all_endpoints, client_command, http, run, run_anywhere};
 
 #[test]
 fn files_come_and_go_under_any_name() {

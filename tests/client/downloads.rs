@@ -3,8 +3,8 @@
 use std::io::Write;
 
 use crate::fake_servers::{REST, TAG, answer_of, answering, headers_of, refuse, server};
+use crate::helpers::{http, run, run_anywhere};
 use crate::process::Cluster;
-use crate::support::{http, run, run_anywhere};
 
 /// A download that breaks off resumes where it stopped.
 #[test]

@@ -13,8 +13,8 @@ use crate::fake_servers::{
     WATCH, answer_of, answering, lossy, message, mute, nobody, refuse, refusing, respond, server,
     website,
 };
+use crate::helpers::{all_endpoints, client_command, http, listen, run, run_anywhere};
 use crate::process::{Cluster, PATIENCE, until};
-use crate::support::{all_endpoints, client_command, http, listen, run, run_anywhere};
 
 #[test]
 fn a_change_whose_answers_are_lost_is_made_once() {

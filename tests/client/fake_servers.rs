@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
+use crate::helpers::listen;
 use crate::process::{PATIENCE, uninterrupted};
-use crate::support::listen;
 
 /// A server that handles each request with `handle`, and then closes the connection. A whole answer
 /// must say so: a client that sent its next request there could not know whether it had arrived.

@@ -10,8 +10,8 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::fake_servers::{answer_of, refuse, server};
+use crate::helpers::{all_endpoints, http, run};
 use crate::process::{Cluster, output_of, shell};
-use crate::support::{all_endpoints, http, run};
 
 /// Makes the folder `days` with two files.
 fn make_days(path: &Path) {

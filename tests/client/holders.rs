@@ -5,8 +5,8 @@ use std::process::{Child, ExitStatus};
 
 use tempfile::TempDir;
 
+use crate::helpers::{CommandOutput, run_anywhere};
 use crate::process::{Cluster, send_signal, shell, until};
-use crate::support::{CommandOutput, run_anywhere};
 
 /// A command in the background, in a folder of its own. It is killed when this is dropped.
 pub(crate) struct Holder {

@@ -8,9 +8,9 @@ use jangada::actors::Loss;
 use jangada::client::{Backup, Client, Options, run};
 
 use crate::fake_servers::{answer_of, lossy, refuse, server, stream};
+use crate::helpers::{all_endpoints, http};
 use crate::holders::{Holder, answered, jangada, until_waiting};
 use crate::process::{Cluster, PATIENCE, until};
-use crate::support::{all_endpoints, http};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 use jangada::actors::{ClockKind, run};
 use jangada::client::{Client, Content, Options, Precondition};
 
+use crate::helpers::{all_endpoints, http};
 use crate::process::{Cluster, output_of, shell};
 use crate::program;
 use crate::support::manual::blocks;
-use crate::support::{all_endpoints, http};
 
 const CLIENT: &str = include_str!("../../docs/client.md");
 const BACKUPS: &str = include_str!("../../docs/backups.md");

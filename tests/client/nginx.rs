@@ -4,9 +4,9 @@ use std::fs;
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
+use crate::helpers::{CommandOutput, client_command, http, run_anywhere};
 use crate::process::{Cluster, reserve_port, skip, until};
 use crate::support::manual::blocks_in;
-use crate::support::{CommandOutput, client_command, http, run_anywhere};
 
 /// nginx in front of a server. It is killed when this is dropped.
 struct Nginx {

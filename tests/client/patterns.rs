@@ -10,8 +10,8 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use crate::helpers::{http, run};
 use crate::process::{Cluster, output_of, shell, skip};
-use crate::support::{http, run};
 use crate::sync::Place;
 
 const NAMES: [&str; 16] =

@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::{fs, thread};
 
 use crate::fake_servers::{answer_of, refusing_some, server};
+use crate::helpers::{CommandOutput, http, listen, run};
 use crate::process::{Cluster, output_of, shell};
-use crate::support::{CommandOutput, http, listen, run};
 use crate::sync::Place;
 
 /// Runs a command, and a script as soon as the server has answered the first request whose first

@@ -7,8 +7,8 @@ use std::io::Write;
 use serde_json::{Value, json};
 
 use crate::fake_servers::{answer_of, nobody, refuse, refusing_some, server};
+use crate::helpers::{CommandOutput, http, run};
 use crate::process::{Cluster, ClusterOptions};
-use crate::support::{CommandOutput, http, run};
 use crate::sync::Place;
 
 fn jangada(place: &Place, endpoint: &str, command: &str) -> CommandOutput {

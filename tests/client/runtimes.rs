@@ -29,8 +29,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::fake_servers::{answer_of, message, nobody};
+use crate::helpers::{http, listen};
 use crate::process::{Cluster, PATIENCE};
-use crate::support::{http, listen};
 
 const ALWAYS: Precondition = Precondition::Always;
 

@@ -6,8 +6,8 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Stdio;
 
+use crate::helpers::{all_endpoints, client_command, run_anywhere};
 use crate::process::{Cluster, output_of, run as plain, shell};
-use crate::support::{all_endpoints, client_command, run_anywhere};
 
 #[test]
 fn a_closed_pipe_is_no_failure() {

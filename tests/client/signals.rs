@@ -9,10 +9,9 @@ use std::process::{Child, Stdio};
 
 use serde_json::json;
 
-use crate::fake_servers::{TAG, headers_of};
-use crate::fake_servers::{mute, nobody};
+use crate::fake_servers::{TAG, headers_of, mute, nobody};
+use crate::helpers::{client_command, listen};
 use crate::process::{send_signal, until};
-use crate::support::{client_command, listen};
 
 /// The beginning of a download that is never finished.
 fn head_of_content(length: usize) -> String {

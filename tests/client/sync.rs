@@ -6,8 +6,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::fake_servers::{answer_of, refuse, server};
+use crate::helpers::{http, run};
 use crate::process::{Cluster, output_of, shell};
-use crate::support::{http, run};
 
 /// Shell functions. `same` compares all that is kept of two trees. `fails` runs a command that must
 /// end with this code, and without the right of root to read and write everything.

@@ -13,8 +13,8 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, Stream};
 
 use crate::fake_servers::{gone, mute, nobody, refusing, server, website};
+use crate::helpers::{http, listen, run_anywhere};
 use crate::process::{Cluster, PATIENCE, until};
-use crate::support::{http, listen, run_anywhere};
 
 #[test]
 fn unreachable_servers_are_reported_quickly() {

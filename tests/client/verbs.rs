@@ -13,8 +13,8 @@ use jangada::machine::{self, Machine, state_machine};
 use jangada::net::{PeersConfig, Role};
 use serde::{Deserialize, Serialize};
 
+use crate::helpers::http;
 use crate::process::{Cluster, PATIENCE};
-use crate::support::http;
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -6,11 +6,11 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 
 use crate::fake_servers::nobody;
+use crate::helpers::{all_endpoints, http, run_anywhere};
 use crate::holders::{
     FAMILY, Holder, answered, assert_succeeded_by_another, jangada, until_waiting,
 };
 use crate::process::{Cluster, send_signal, shell, skip, until};
-use crate::support::{all_endpoints, http, run_anywhere};
 
 #[test]
 fn the_command_has_the_input_and_the_token_and_gives_its_status() {

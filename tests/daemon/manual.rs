@@ -10,7 +10,8 @@ use std::process::{Child, Stdio};
 
 use crate::process::{output_of, send_signal, shell, until};
 use crate::script::{ScriptCluster, commands, free_ports};
-use crate::support::manual::{block, blocks};
+pub(crate) use crate::support::manual::block;
+use crate::support::manual::blocks;
 
 const README: &str = include_str!("../../README.md");
 pub(crate) const SETUP: &str = include_str!("../../docs/setup.md");
@@ -82,7 +83,7 @@ fn every_block_is_run_or_there_is_a_reason_why_not() {
         [SETUP, SECURITY, OPERATIONS, UPGRADING, RECOVERY, TROUBLESHOOTING, TUTORIAL, STORAGE];
     let all: Vec<_> = pages.into_iter().flat_map(blocks).collect();
     assert_eq!(all.len(), known.len());
-    for block in all {
+    for (_, block) in all {
         assert!(known.iter().any(|known| block.starts_with(known)), "no test runs this:\n{block}");
     }
 }
@@ -93,7 +94,7 @@ fn a_cluster_on_one_machine_comes_up_and_serves_as_shown() {
     let folder = tempfile::tempdir().unwrap();
     let section = README.split("## A cluster of processes").nth(1).expect("the section is there");
     let section = section.split("\n## ").next().expect("invariant: a split has a first part");
-    let readme: String = blocks(section).collect();
+    let readme: String = blocks(section).map(|(_, text)| text).collect();
     let [readme, setup] = [&*readme, block(TUTORIAL, UP)].map(|block| commands(block.lines()));
     let ([up, rest @ ..], [same, more @ ..]) = (&readme[..], &setup[..]) else {
         panic!("a page has lost its commands: {readme:?} {setup:?}")

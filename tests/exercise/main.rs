@@ -1,10 +1,5 @@
 //! These tests use `jangada exercise` as students and teachers do.
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
-#![expect(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "processes take real time"
-)]
 
 mod commands;
 mod designs;

@@ -2,11 +2,6 @@
 //! on. A later release may add to it, but neither removes nor changes anything.
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
-#![expect(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    reason = "processes take real time, and are waited for"
-)]
 
 mod api;
 mod chart;

@@ -113,7 +113,7 @@ impl Arguments {
                 print_error(&format!(
                     "warning: {} is missing, so the old access keys cannot be restored",
                     secret.display()
-                ))
+                ));
             }
             _ => {}
         }

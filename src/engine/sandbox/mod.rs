@@ -57,7 +57,7 @@ pub struct Sandbox {
 }
 
 impl Sandbox {
-    /// Starts the servers, as tasks of this thread: inside [`run`], another actix system, or a
+    /// Starts the servers, as tasks of this thread: inside [`run`](crate::run), another actix system, or a
     /// `LocalSet`.
     ///
     /// # Errors

@@ -131,7 +131,7 @@ pub struct Settings {
     pub shutdown_timeout: Duration,
     /// Whether clients may inject faults.
     pub chaos: bool,
-    /// The log filter: a level, or one for each module, as [`log_filter`] accepts it.
+    /// The log filter: a level, or one for each module, as [`log_filter`](crate::log_filter) accepts it.
     pub log: String,
     /// The format of the log.
     pub log_format: LogFormat,
