@@ -15,7 +15,7 @@ fn a_replaced_file_is_fsynced_before_its_rename_and_its_directory_afterwards() {
     let path = folder.path().canonicalize().unwrap();
     fs::write(path.join("first.jangada"), "save second.jangada\n").unwrap();
     let mut strace = Command::new("strace");
-    isolate(&mut strace).args(["-qfy", "-o", "calls", "-e", "fsync,/rename"]).current_dir(&path);
+    isolate(&mut strace).args(["-qqfy", "-o", "calls", "-e", "fsync,/rename"]).current_dir(&path);
     let output = strace.args([env!("CARGO_BIN_EXE_jangada"), "run", "first.jangada"]).output();
     assert!(output.as_ref().unwrap().status.success(), "{output:?}");
     let calls = fs::read_to_string(path.join("calls")).unwrap();
