@@ -12,7 +12,7 @@ use crate::{Context, DiskMachine, DiskResult};
 /// 2027-01-15 08:00:00.250 UTC.
 const TIME: Duration = Duration::from_millis(1_800_000_000_250);
 
-struct Shop;
+pub(super) struct Shop;
 
 impl Schema for Shop {
     const NAME: &str = "shop";

@@ -49,6 +49,8 @@ pub struct SqliteMachine<S> {
     file: PathBuf,
     /// The number of migrations that were run.
     version: u32,
+    /// The value of `PRAGMA data_version`, which only the commits of other connections change.
+    data_version: i64,
     /// The successful steps since the last commit. The node commits after 16 MiB of commands.
     uncommitted: Vec<Step>,
     importer: Option<Importer>,
@@ -106,12 +108,28 @@ impl<S: Schema> SqliteMachine<S> {
         self.session.own("REPLACE INTO _jangada (rowid) VALUES (0)")
     }
 
+    /// Takes the write lock again. SQLite releases it at the end of each transaction, so a program
+    /// that was waiting for it may have written meanwhile.
+    fn begin(&self) -> DiskResult {
+        self.session.own(BEGIN)?;
+        if data_version(&self.session.db)? == self.data_version {
+            return Ok(());
+        }
+        self.session.own("ROLLBACK")?;
+        Err(format!(
+            "another program has written to {}. Move `machine/` out of this node's data directory, \
+             and restart the node, which rebuilds its database",
+            self.file.display()
+        )
+        .into())
+    }
+
     /// Restores the open transaction if SQLite has rolled it back.
     fn recover(&self) -> DiskResult {
         if !self.session.db.is_autocommit() {
             return Ok(());
         }
-        self.session.own(BEGIN)?;
+        self.begin()?;
         let redone = self.uncommitted.iter().try_for_each(|step| {
             self.forget_last_insert()?;
             Ok(self.run(step, Budget::default()).map(drop)?)
@@ -197,6 +215,10 @@ impl<S: Schema> SqliteMachine<S> {
     }
 }
 
+fn data_version(db: &Connection) -> rusqlite::Result<i64> {
+    db.pragma_query_value(None, "data_version", |row| row.get(0))
+}
+
 /// Returns a migration as it is on every system, however its file was saved or checked out.
 fn normalized(sql: &str) -> String {
     sql.trim_start_matches('\u{feff}').replace("\r\n", "\n").trim().to_owned()
@@ -241,6 +263,7 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
         count::install(&db)?;
         Ok(Self {
             version: db.pragma_query_value(None, "user_version", |row| row.get(0))?,
+            data_version: data_version(&db)?,
             checkpointer: Checkpointer::default(),
             session: Session::new(db)?,
             empty,
@@ -288,7 +311,7 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
         db.execute_batch("COMMIT")?;
         self.uncommitted.clear();
         self.checkpointer.after_commit(db, &self.file)?;
-        Ok(db.execute_batch(BEGIN)?)
+        self.begin()
     }
 
     fn checkpoint(&self) -> DiskResult<Option<Vec<u8>>> {
@@ -318,5 +341,32 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
 impl<S: Schema> fmt::Debug for SqliteMachine<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("SqliteMachine").field(&S::NAME).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::OnceLock;
+
+    use super::*;
+    use crate::sqlite::tests::Shop;
+
+    #[test]
+    fn a_write_between_two_transactions_is_an_error_and_a_checkpoint_is_not() {
+        static OTHER: OnceLock<PathBuf> = OnceLock::new();
+        fn as_other_program(sql: &str) -> rusqlite::Result<()> {
+            Connection::open(OTHER.get().unwrap())?.execute_batch(sql)
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let mut machine = SqliteMachine::<Shop>::open(directory.path()).unwrap();
+        OTHER.set(machine.file.clone()).unwrap();
+        // SQLite calls this hook after a commit, when it has released the lock.
+        machine.session.db.wal_hook(Some(|_, _| as_other_program("PRAGMA wal_checkpoint")));
+        (0..3).for_each(|number| machine.commit(&[number]).unwrap());
+        machine.session.db.wal_hook(Some(|_, _| as_other_program("CREATE TABLE mine (a)")));
+        for _ in 0..2 {
+            let error = machine.commit(b"").unwrap_err().to_string();
+            assert!(error.contains("another program has written to"), "{error}");
+        }
     }
 }
