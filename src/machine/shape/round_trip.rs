@@ -2,7 +2,8 @@
 //! makes up values of a type, encodes them, and reads them back.
 //!
 //! The values are pseudo-random, and the same in every run. They have empty and filled options and
-//! collections, and the defaults of fields, because `skip_serializing_if` tests for those.
+//! collections, the defaults of fields, and common numbers, because `skip_serializing_if` tests for
+//! those.
 
 use std::any::type_name;
 use std::marker::PhantomData;
@@ -18,17 +19,34 @@ use crate::value::{NOT_SELF_DESCRIBING, encode, encode_checked};
 /// row, a value is given up.
 const ATTEMPTS: usize = 1000;
 const MAX_REFUSALS: usize = 200;
+/// The numbers that are tried besides those from -1 to 255, and how many values each of them gets.
+/// None is huge, because a type may allocate that many elements.
+const COMMON: [i64; 14] =
+    [256, 300, 443, 500, 512, 600, 1000, 1024, 3600, 4096, 8080, 10_000, 65_535, 86_400];
+const ATTEMPTS_PER_NUMBER: usize = 16;
 
 /// Checks that made-up values of a type are read back unchanged.
 pub(crate) fn check_type<T: Serialize + DeserializeOwned>() -> Result<(), String> {
-    let (dice, mut refusals) = (Dice::default(), 0);
-    for number in 0..2 * ATTEMPTS {
-        if number == ATTEMPTS {
-            dice.omits_fields.set(true);
-            dice.begin_anew();
-        }
+    let dice = Dice::default();
+    check_values::<T>(&dice, ATTEMPTS)?;
+    dice.omits_fields.set(true);
+    check_values::<T>(&dice, ATTEMPTS)?;
+    dice.omits_fields.set(false);
+    (-1..=255).chain(COMMON).try_for_each(|number| {
+        dice.favorite.set(Some(number));
+        check_values::<T>(&dice, ATTEMPTS_PER_NUMBER)
+    })
+}
+
+fn check_values<T: Serialize + DeserializeOwned>(
+    dice: &Dice,
+    attempts: usize,
+) -> Result<(), String> {
+    let mut refusals = 0;
+    dice.begin_anew();
+    for _ in 0..attempts {
         let attempt = || {
-            let value = Sample::rolled(&dice).give_to(PhantomData::<T>).ok()?;
+            let value = Sample::rolled(dice).give_to(PhantomData::<T>).ok()?;
             // A made-up value may break an invariant on which a hand-written `Serialize` relies.
             let is_made_up = encode(&value).is_err_and(|reason| reason != NOT_SELF_DESCRIBING);
             (!is_made_up).then(|| encode_checked(&value))

@@ -43,6 +43,8 @@ pub(super) struct Dice {
     count: Cell<u64>,
     /// Whether some fields of structs are left out, so that they get their `#[serde(default)]`.
     pub(super) omits_fields: Cell<bool>,
+    /// A number that half of all numbers have. The others are 0 or 1.
+    pub(super) favorite: Cell<Option<i64>>,
     /// A type that has asked for a self-describing format, after the struct or enum that has it.
     pub(super) self_describing: Cell<Option<(&'static str, &'static str)>>,
 }
@@ -90,6 +92,11 @@ impl<'a> Sample<'a> {
     /// Returns a number below `sides`: a roll of the dice, or without dice the `usual` one.
     fn choose(self, sides: usize, usual: usize) -> usize {
         self.dice.map_or(usual, |dice| dice.roll(sides))
+    }
+
+    fn integer(self, usual: usize) -> i64 {
+        let favorite = self.dice.and_then(|dice| dice.favorite.get());
+        favorite.filter(|_| self.choose(2, 0) == 1).unwrap_or_else(|| self.choose(2, usual) as i64)
     }
 
     /// Returns how many elements an option or a collection has.
@@ -141,7 +148,11 @@ macro_rules! constant {
 macro_rules! integers {
     ($($method:ident),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            self.admit(visitor)?.visit_u8(self.choose(2, usize::from(self.number != 1)) as u8)
+            let (visitor, number) = (self.admit(visitor)?, self.integer((self.number != 1).into()));
+            match u8::try_from(number) {
+                Ok(small) => visitor.visit_u8(small),
+                Err(_) => visitor.visit_i64(number),
+            }
         }
     )*};
 }
@@ -162,11 +173,11 @@ impl<'de> Deserializer<'de> for Sample<'_> {
     }
 
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.admit(visitor)?.visit_f32(self.choose(2, 1) as f32)
+        self.admit(visitor)?.visit_f32(self.integer(1) as f32)
     }
 
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.admit(visitor)?.visit_f64(self.choose(2, 1) as f64)
+        self.admit(visitor)?.visit_f64(self.integer(1) as f64)
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

@@ -68,6 +68,9 @@ types! {
     struct Tags { #[serde(default, skip_serializing_if = "Vec::is_empty")] tags: Vec<u8> }
     struct Offer { #[serde(default, skip_serializing_if = "is_zero")] rebate: f64 }
     struct Address { #[serde(default = "https", skip_serializing_if = "is_https")] port: u16, id: u8 }
+    struct Job { #[serde(default, skip_serializing_if = "is::<3>")] retries: i32, id: u8 }
+    struct Lease { id: u8, #[serde(default, skip_serializing_if = "is::<3600>")] seconds: i32 }
+    struct Quota { #[serde(default, skip_serializing_if = "is::<-1>")] limit: i32 }
     enum Deep { A, B(u8), C { even: Even, users: BTreeMap<u8, Option<Box<User>>> } }
     struct Flat { #[serde(flatten)] user: Fixed }
     #[serde(untagged)]
@@ -89,6 +92,10 @@ impl TryFrom<u8> for Even {
     fn try_from(number: u8) -> Result<Self, Self::Error> {
         number.is_multiple_of(2).then_some(Self(number)).ok_or("it is odd")
     }
+}
+
+fn is<const NUMBER: i32>(number: &i32) -> bool {
+    *number == NUMBER
 }
 
 /// Reads a decimal as `rust_decimal` and `bigdecimal` do by default.
@@ -128,6 +135,9 @@ fn other_types_are_named_with_their_remedy() {
         Tags: "Tags", "`tags`";
         Offer: "Offer", "`rebate`";
         Address: "Address", "`port`";
+        Job: "Job", "`retries`";
+        Lease: "Lease", "`seconds`";
+        Quota: "Quota", "`limit`";
         Deep: "Deep", "`mail`";
         Flat: "Flat", "use plain structs";
         Untagged: "Untagged", "use plain structs";
