@@ -96,6 +96,26 @@ fn a_tilde_is_the_home_but_no_way_out_of_a_scenario() {
 }
 
 #[test]
+fn get_keeps_a_link_and_a_mode_and_replaces_no_special_file() {
+    use std::os::unix::fs::{PermissionsExt, symlink};
+    let folder = folder();
+    let [private, link, dangling, socket] =
+        ["private", "link", "dangling", "socket"].map(|name| folder.path().join(name));
+    fs::write(folder.path().join("a"), "new").and_then(|()| fs::write(&private, "old")).unwrap();
+    fs::set_permissions(&private, fs::Permissions::from_mode(0o600)).unwrap();
+    symlink("private", &link).and_then(|()| symlink("nowhere", &dangling)).unwrap();
+    let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+    piped(folder.path(), &["run", "-"], "load a\nget a link\n", 0);
+    assert_eq!(fs::read(&private).unwrap(), b"new");
+    assert_eq!(private.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    for line in ["get a dangling", "get a socket", "save dangling"] {
+        let [_, error] = piped(folder.path(), &["run", "-"], format!("load a\n{line}\n"), 1);
+        assert!(error.contains("is not a regular file"), "{error}");
+    }
+    assert!(link.is_symlink() && dangling.is_symlink() && !socket.is_file());
+}
+
+#[test]
 fn answers_say_how_a_line_was_read() {
     let folder = folder();
     let lines = "load notes\nappend notes 'a' # b\ncat notes\nspeed 2 1\nwait 1\n";

@@ -154,13 +154,20 @@ pub(super) struct AtomicFile {
 
 impl AtomicFile {
     /// Creates a temporary file that will replace `target`. If a scenario writes it, this must be
-    /// in the `folder` of the scenario.
+    /// in the `folder` of the scenario. A symbolic link is followed, and an existing file keeps its
+    /// permissions.
     pub(super) fn create(target: &Path, folder: Option<&Path>) -> Result<Self, HostError> {
         confinement::check_write(target).map_err(HostError)?;
         if target.file_name().is_none() || target.is_dir() {
             return Err(HostError::directory(target));
         }
-        let directory = target.parent().filter(|parent| *parent != Path::new(""));
+        let existing = fs::metadata(target).ok();
+        if existing.as_ref().map_or(target.is_symlink(), |it| !it.is_file()) {
+            let why = "is not a regular file, or a link to one: choose another name";
+            return Err(HostError(format!("{} {why}", target.display())));
+        }
+        let resolved = target.canonicalize().unwrap_or_else(|_| target.to_owned());
+        let directory = resolved.parent().filter(|parent| *parent != Path::new(""));
         let directory = directory.unwrap_or(Path::new("."));
         if folder.is_some_and(|folder| is_outside(directory, folder)) {
             return Err(HostError(format!(
@@ -180,7 +187,11 @@ impl AtomicFile {
             };
             HostError::io("write", target, &error)
         })?;
-        Ok(Self { temporary, target: target.to_owned() })
+        if let Some(existing) = existing {
+            // Some file systems have no permissions.
+            let _ = temporary.as_file().set_permissions(existing.permissions());
+        }
+        Ok(Self { temporary, target: resolved })
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {

@@ -513,6 +513,7 @@ fn scenario_writes_only_in_its_own_folder() {
     let (notes, inner) = (directory.path().join("notes.txt"), directory.path().join("inner"));
     fs::create_dir(&inner).unwrap();
     std::os::unix::fs::symlink("..", inner.join("link")).unwrap();
+    std::os::unix::fs::symlink("../notes.txt", inner.join("file")).unwrap();
     let path = inner.join("it.jangada");
     let outcome = |line: &str| {
         fs::write(&path, format!("wait leader\nload it.jangada as x\n{line}\n")).unwrap();
@@ -525,9 +526,14 @@ fn scenario_writes_only_in_its_own_folder() {
     };
     outcome("get x copy").unwrap();
     let absolute = format!("get x {}", notes.display());
-    for line in
-        ["get x ../notes.txt", "get x link/notes.txt", &absolute, "history ../h", "save ../s"]
-    {
+    for line in [
+        "get x ../notes.txt",
+        "get x link/notes.txt",
+        "get x file",
+        &absolute,
+        "history ../h",
+        "save ../s",
+    ] {
         let failure = outcome(line).unwrap_err().to_string();
         assert_contains(&failure, "is outside of the folder of the scenario");
     }
