@@ -2,7 +2,7 @@
 //! hash to the servers' token file. The subcommands manage tokens through a running cluster
 //! instead.
 
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -147,8 +147,7 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
     // With half a line, servers would refuse the whole file.
     written.inspect_err(|_| drop(file.set_len(bytes.len() as u64)))?;
     file.sync_all()?;
-    let path = path.canonicalize()?;
-    File::open(path.parent().unwrap_or(&path))?.sync_all()
+    jangada_text::internal::sync_parent(&path.canonicalize()?)
 }
 
 #[cfg(test)]

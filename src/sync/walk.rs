@@ -64,7 +64,8 @@ impl Side {
         Ok(side)
     }
 
-    /// Reads only as much of `dir` as a copy of `source` can touch: it may be a whole home directory.
+    /// Reads only as much of `dir` as a copy of `source` can touch: it may be a whole home
+    /// directory.
     ///
     /// # Errors
     /// If `dir` exists, and cannot be read.

@@ -5,22 +5,28 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// Fsyncs `file`, which is open at the path `draft`, renames it to `path`, and fsyncs the directory.
-/// Both paths must be in the same directory.
+/// Fsyncs `file`, which is open at the path `draft`, renames it to `path`, and fsyncs the
+/// directory. Both paths must be in the same directory.
 ///
 /// # Errors
-/// If a step fails. A directory that cannot be fsynced at all, because of its permissions or its
-/// file system, is not an error.
+/// If a step fails.
 pub fn replace_durably(file: &File, draft: &Path, path: &Path) -> io::Result<()> {
-    use ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
     file.sync_all()?;
     fs::rename(draft, path)?;
+    sync_parent(path)
+}
+
+/// Fsyncs the directory that contains `path`, which makes that name durable.
+///
+/// # Errors
+/// If the fsync fails. It is skipped where it is impossible: in a directory without read
+/// permission, and on a file system that does not support it.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    use ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
     // The parent of a bare file name is empty.
-    let directory = path.with_file_name(".");
-    match File::open(directory).and_then(|directory| directory.sync_all()) {
-        Err(error) if matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported) => {
-            Ok(())
-        }
-        synced => synced,
+    match File::open(path.with_file_name(".")).map(|directory| directory.sync_all()) {
+        Err(error) if error.kind() == PermissionDenied => Ok(()),
+        Ok(Err(error)) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
+        synced => synced?,
     }
 }

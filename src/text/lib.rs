@@ -1,5 +1,6 @@
 //! This crate reads the text that users write or save for jangada: scenarios, settings, tokens,
-//! histories and traces. Every input has a limit on its size.
+//! histories and traces. Every input has a limit on its size. The crate also replaces users' files
+//! durably, with [`replace_durably`](internal::replace_durably).
 //!
 //! Editors, shells and chat programs change text in invisible ways. Input that is still unambiguous
 //! is accepted, and ambiguous input is rejected with a message that names the cause. The contents

@@ -1,7 +1,7 @@
 //! Each cluster has its own certificate authority, which signs the certificates of its servers and
 //! clients. `jangada cert` creates the CA and issues certificates through [`Authority`].
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::net::IpAddr;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use easy_ext::ext;
 use jangada_raft::ServerId;
+use jangada_text::internal::sync_parent;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
@@ -288,14 +289,8 @@ fn is_label(name: &str) -> bool {
 fn make_directory(path: &Path) -> Result<(), CertError> {
     let missing = path.ancestors().take_while(|it| !it.exists()).count();
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.and_then(|()| path.ancestors().take(missing).try_for_each(sync_name))
+    made.and_then(|()| path.ancestors().take(missing).try_for_each(sync_parent))
         .map_err(|error| CertError::Write { path: path.display().to_string(), error })
-}
-
-/// Makes the name of a file or directory durable.
-fn sync_name(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 /// Durably writes both files, neither of which may exist. If that fails, neither is left: it would
@@ -314,7 +309,7 @@ fn write_files(files: &IdentityFiles, certificate: &str, key: &KeyPair) -> Resul
             made.push(path);
             file.write_all(content.as_bytes())?;
             file.sync_all()?;
-            sync_name(path)
+            sync_parent(path)
         };
         write().map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => CertError::Exists(shown(path)),

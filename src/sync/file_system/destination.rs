@@ -8,6 +8,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use jangada_files::Timestamp;
+use jangada_text::internal::sync_parent;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, futimens, linkat};
 use tempfile::TempPath;
 
@@ -87,11 +88,12 @@ impl Destination {
 
     /// Completes the download: the file gets the given time, and appears under its name.
     pub fn commit(mut self, time_and_mode: TimeAndMode) -> io::Result<()> {
-        if let Self::File { .. } = self {
-            time_and_mode.set_time_of(&mut self)?;
-            self.sync()?;
-        }
-        Box::new(self).rename(true)
+        let Self::File { dest, .. } = &self else { return Ok(()) };
+        let dest = dest.clone();
+        time_and_mode.set_time_of(&mut self)?;
+        self.sync()?;
+        Box::new(self).rename(true)?;
+        sync_parent(&dest)
     }
 }
 

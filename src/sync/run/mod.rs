@@ -74,7 +74,8 @@ struct Run<'a> {
 type Step<'a> = (&'a str, Difference);
 
 impl Route<'_> {
-    /// Makes the destination like the source, as far as the settings say. All errors go to the report.
+    /// Makes the destination like the source, as far as the settings say. All errors go to the
+    /// report.
     pub async fn transfer(
         self,
         source: &Side,
