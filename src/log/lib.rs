@@ -20,10 +20,7 @@ const MOVED: &[(&str, &str)] = &[
     ("jangada_daemon::s3::gateway", "jangada::http::s3::gateway"),
     ("jangada_engine::files::identity", "jangada::actors::identity"),
     ("jangada_engine::observe::record", "jangada::actors::record"),
-    ("jangada_engine::runtime::clock", "jangada::actors::clock"),
-    ("jangada_engine::seam::disk::home", "jangada::actors::state_machine::disk::home"),
     ("jangada_engine::seam::disk::worker", "jangada::actors::state_machine::disk::worker"),
-    ("jangada_engine::seam::feature_level", "jangada::actors::files::level"),
     ("jangada_engine::state_machine::disk", "jangada::actors::state_machine::actor::disk"),
     ("jangada_host::bootstrap", "jangada::daemon::founding"),
     ("jangada_host::bootstrap::level", "jangada::daemon::level"),
@@ -43,9 +40,6 @@ const MOVED: &[(&str, &str)] = &[
     ("jangada_node::replay_check::checked", "jangada::node::proof::checked"),
     ("jangada_node::replay_check::records", "jangada::node::proof::records"),
     ("jangada_node::replay_check::tasks", "jangada::node::proof::attend"),
-    ("jangada_s3::gate::signature", "jangada::s3::signature"),
-    ("jangada_s3::operations::cache", "jangada::s3::operations::remembered"),
-    ("jangada_s3::payload::form_body", "jangada::s3::form::parser"),
 ];
 
 /// Every other module gets its target by replacing the first of these prefixes that matches.

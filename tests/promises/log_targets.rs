@@ -33,7 +33,10 @@ fn find_targets(folder: &Path, parent: &str, targets: &mut Facts) {
             find_targets(&path, &module, targets);
         } else if path.extension().is_some_and(|it| it == "rs") {
             let source = fs::read_to_string(path).unwrap();
-            if MACROS.iter().any(|it| source.contains(it)) {
+            // `s3_error!` and `impl_debug!` do not log.
+            let is_called =
+                |name| source.match_indices(name).any(|(at, _)| !source[..at].ends_with('_'));
+            if MACROS.into_iter().any(is_called) {
                 let target = log::target_of(&module);
                 targets.add(target.split("::").nth(1).unwrap(), [target.clone()]);
             }
