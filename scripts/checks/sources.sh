@@ -51,7 +51,8 @@ lock_files_are_current() {
 
 # written_in LANGUAGE FOLDER...: prints the scripts whose first line names the language.
 written_in() {
-    find "${@:2}" -type f -exec grep -I -H -n -m 1 -e '^#' {} + | sed -n "s/^\([^:]*\):1:#[! ].*[ /=]$1\$/\1/p"
+    find "${@:2}" \( -name target -o -name corpus \) -prune -o -type f -exec grep -I -H -n -m 1 -e '^#' {} + |
+        sed -n "s/^\([^:]*\):1:#[! ].*[ /=]$1\$/\1/p"
 }
 
 check_scripts() {

@@ -1,10 +1,10 @@
-//! This crate runs the process of one jangada server, for any state machine. Programs do not use
-//! this crate directly: `jangada-daemon` builds the file server on it, and `jangada-node` builds a
-//! node for a custom state machine.
+//! This crate runs the process of one jangada server, for any state machine. `jangada-daemon`
+//! builds the file server on it, and `jangada-node` builds a node for a custom state machine.
+//! Programs need not depend on it, because `jangada-daemon` re-exports all its public items.
 //!
-//! The process reads its settings (`config`), creates or opens its data directory (`bootstrap`), and
-//! starts the actors and their connections (`serve`). While it runs, it keeps track of the other
-//! servers (`members`), reports on itself (`monitoring`), and accepts administrative commands
+//! The process reads its settings (`config`), creates or opens its data directory (`bootstrap`),
+//! and starts the actors and their connections (`serve`). While it runs, it keeps track of the
+//! other servers (`members`), reports on itself (`monitoring`), and accepts administrative commands
 //! (`admin`) through an HTTP server (`http`), to which the state machine can add routes (`hosted`).
 //!
 //! The process gets its network, files, clock, random numbers and threads from an `environment`.

@@ -225,9 +225,9 @@ impl<M: AnyMachine> Node<M> {
         Ok(self.status().await?.members)
     }
 
-    /// Adds the node that runs at this address, and was started with [`join`](crate::Builder::join).
-    /// Returns once the new node has caught up, is a voter and serves requests. Returns immediately
-    /// if it is already a voter.
+    /// Adds the node that runs at this address, and was started with
+    /// [`join`](crate::Builder::join). Returns once the new node has caught up, is a voter and
+    /// serves requests. Returns immediately if it is already a voter.
     ///
     /// You can call this on any member, or on the new node itself, unless it was removed before.
     /// All nodes learn the address, and keep it in their data directories.

@@ -1,4 +1,5 @@
-//! The entry points for the targets `s3_gate` and `s3_form` in `tests/fuzz/`, which the crate's tests also call.
+//! The entry points for the targets `s3_gate` and `s3_form` in `tests/fuzz/`, which the crate's
+//! tests also call.
 
 use std::collections::VecDeque;
 use std::io;

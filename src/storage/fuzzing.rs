@@ -1,5 +1,5 @@
-//! This fuzz target runs the recovery of the segment log on arbitrary bytes. Both `tests/fuzz/` and the
-//! property tests call it.
+//! This fuzz target runs the recovery of the segment log on arbitrary bytes. Both `tests/fuzz/` and
+//! the property tests call it.
 
 use bytes::Bytes;
 use jangada_raft::{

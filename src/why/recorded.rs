@@ -39,8 +39,8 @@ impl RunLog {
 }
 
 impl Symptom {
-    /// Returns the answer about a run of which this was observed, with the cause that a replay of the
-    /// same orders has confirmed, if any.
+    /// Returns the answer about a run of which this was observed, with the cause that a replay of
+    /// the same orders has confirmed, if any.
     pub fn into_answer(
         self,
         confirmed: Option<Answer>,

@@ -33,7 +33,8 @@ impl RunLog {
         let mut suspects: Vec<Suspect> = Vec::new();
         let mut refused = Vec::new();
         let mut step = None;
-        // The orders that are not undone yet, each as the indexes of its suspect and among its orders.
+        // The orders that are not undone yet, each as the indexes of its suspect and among its
+        // orders.
         let mut in_force: Vec<(usize, usize)> = Vec::new();
         for event in self.events().take_while(|event| event.seq < before) {
             match (&event.what, step) {

@@ -7,8 +7,8 @@ use std::path::Path;
 use super::cycles::words;
 use super::{Source, sources};
 
-/// The other files that use the file store, and what for. Remove entries, but add none: new code for
-/// files belongs into `daemon`, or into the adapter.
+/// The other files that use the file store, and what for. Remove entries, but add none: new code
+/// for files belongs into `daemon`, or into the adapter.
 const KNOW_THE_STORE: &[(&str, &str)] = &[
     ("engine/client/upload_window", "the sizes of chunks"),
     ("engine/observe/metrics", "the store's capacity"),
@@ -28,23 +28,30 @@ const KNOW_THE_STORE: &[(&str, &str)] = &[
     ("host/serve/non_members", "hides the tokens"),
 ];
 
-/// The items of `jangada-files` that have nothing to do with the store.
-const GENERAL: [&str; 5] = ["ByteSize", "Timestamp", "checksum", "internal", "is_control"];
+/// The items of `jangada-files` and of the adapter that serve every state machine.
+const GENERAL: &[&str] =
+    &["ByteSize", "Timestamp", "checksum", "claim_disk", "internal", "is_control"];
 
 #[test]
 fn only_the_listed_files_know_the_file_store() {
     let sources = sources();
-    // The root of `engine` re-exports these names, which would hide where they are from.
-    let root = sources.iter().find(|it| it.path == Path::new("engine/lib")).unwrap();
-    let re_exported = BTreeSet::from_iter(names_after(root, "use files::"));
-    assert!(re_exported.contains("Staged"));
+    // These two modules re-export names of the adapter, which would hide where they are from.
+    let source = |path| sources.iter().find(|it| it.path == Path::new(path)).unwrap();
+    let public = names_after(source("engine/lib"), "use files::");
+    let internal = names_after(source("engine/internal"), "use crate::files::");
+    let is_item =
+        |name: &&str| !GENERAL.contains(name) && name.contains(|it: char| !it.is_lowercase());
+    let re_exported = BTreeSet::from_iter(public.chain(internal).filter(is_item));
+    assert!(re_exported.contains("Staged") && re_exported.contains("Tenure"));
     let knows = |source: &&Source| {
         let is_in = |folder| source.path.starts_with(folder);
         let is_exempt = ["engine/files", "engine/seam", "engine/internal"].into_iter().any(is_in);
-        let mut in_engine = names_after(source, "crate::").chain(names_after(source, "super::"));
+        let roots: &[_] =
+            if is_in("host") { &["jangada_engine::"] } else { &["crate::", "super::"] };
+        let mut of_engine = roots.iter().flat_map(|root| names_after(source, root));
         (is_in("host") || is_in("engine") && !is_exempt)
             && (names_after(source, "jangada_files::").any(|it| !GENERAL.contains(&it))
-                || is_in("engine") && in_engine.any(|it| it == "files" || re_exported.contains(it)))
+                || of_engine.any(|it| it == "files" || re_exported.contains(it)))
     };
     let found = BTreeSet::from_iter(sources.iter().filter(knows).map(|it| &*it.path));
     let listed = BTreeSet::from_iter(KNOW_THE_STORE.iter().map(|(path, _)| Path::new(path)));

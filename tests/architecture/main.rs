@@ -27,6 +27,8 @@ const FORBIDDEN_WORDS: &[(&str, &[&str])] = &[
     ("engine/server", FILE_STORE),
     ("engine/state_machine", FILE_STORE),
     ("engine/supervisor", FILE_STORE),
+    ("engine/seam/controls", FILE_STORE),
+    ("engine/seam/disk", FILE_STORE),
     ("client/backup/folder", OUTSIDE_WORLD),
     ("sync", &["fs::", "rustix", "tempfile", ".metadata()", ".exists()", "Content::from_file"]),
     ("sync/extract", &[]),

@@ -1,5 +1,6 @@
 //! These tests run the client commands when servers are down, hang, or are not of this cluster, or
-//! not servers at all. `src/client/transport/probe/tests.rs` checks in virtual time how long the client waits.
+//! not servers at all. `src/client/transport/probe/tests.rs` checks in virtual time how long the
+//! client waits.
 
 use std::io::{Read, Write};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! These tests use the HTTP API as clients do, with real servers, real sockets and curl.
 //!
-//! docs/http.md describes it. `support/raw_client.rs` sends requests that are as slow and as malformed as a
-//! test needs.
+//! docs/http.md describes it. `support/raw_client.rs` sends requests that are as slow and as
+//! malformed as a test needs.
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
 #![expect(

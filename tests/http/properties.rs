@@ -1,6 +1,6 @@
 //! These tests check properties that hold for any request: no panic, no 5xx for a mistake of the
-//! client, and every error is a problem document. The fuzz targets in `tests/fuzz/` check the layers
-//! below the sockets.
+//! client, and every error is a problem document. The fuzz targets in `tests/fuzz/` check the
+//! layers below the sockets.
 
 use std::cell::RefCell;
 

@@ -1,4 +1,5 @@
-// Takes the picture of the README from the single file: `scripts/page && npm run picture`.
+// Takes the picture of the README from the single file:
+// `scripts/page && npm --prefix src/web run picture`.
 
 import { join } from "node:path";
 import { readFileSync } from "node:fs";

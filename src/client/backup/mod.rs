@@ -6,8 +6,8 @@
 //! there is no backup.
 //!
 //! [`gather`] reads the files from a cluster that stays in use, into a [`folder`] or a
-//! [`tar`](self::tar) file. [`source`] checks what was saved, [`plan`] works out what a restore would change, and
-//! [`restore`] stores the files in a cluster again.
+//! [`tar`](self::tar) file. [`source`] checks what was saved, [`plan`] works out what a restore
+//! would change, and [`restore`] stores the files in a cluster again.
 //!
 //! The backup of a custom state machine is one [file](machine_file), which a node [writes and
 //! reads](machine).

@@ -30,9 +30,9 @@ struct RemoteTransport {
 /// servers' own protocol, on the native port.
 ///
 /// Calls that arrive during a write are written together next, and answered in any order, so
-/// throughput comes from many concurrent calls: from clones of one [`Client`](crate::Client), which share its
-/// session ([`Limits::unacknowledged`](jangada_files::Limits::unacknowledged) changes under way at
-/// most), and from several clients.
+/// throughput comes from many concurrent calls: from clones of one [`Client`](crate::Client), which
+/// share its session ([`Limits::unacknowledged`](jangada_files::Limits::unacknowledged) changes
+/// under way at most), and from several clients.
 ///
 /// It stays with the founding of the cluster that answers it first. If the cluster is founded
 /// again, its clients fail with [`NotDone::OtherCluster`]: open another connection.

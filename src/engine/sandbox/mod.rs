@@ -57,8 +57,8 @@ pub struct Sandbox {
 }
 
 impl Sandbox {
-    /// Starts the servers, as tasks of this thread: inside [`run`](crate::run), another actix system, or a
-    /// `LocalSet`.
+    /// Starts the servers, as tasks of this thread: inside [`run`](crate::run), another actix
+    /// system, or a `LocalSet`.
     ///
     /// # Errors
     /// Anywhere else; if there are to be no servers, or too many; or if the timings are

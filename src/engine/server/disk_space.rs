@@ -125,7 +125,8 @@ impl DiskSpace {
 
 impl Server {
     /// Whether this server leads and accepts only commands that free space. If no other disk is
-    /// full, it transfers leadership when its writes have waited for too long (`raft/node/handover.rs`).
+    /// full, it transfers leadership when its writes have waited for too long
+    /// (`raft/node/handover.rs`).
     pub(super) fn accepts_only_cleanup(&self) -> bool {
         self.node.role() == RoleKind::Leader && (self.storage.is_full() || !self.quorum_has_space())
     }

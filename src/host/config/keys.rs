@@ -2,7 +2,8 @@
 //! in the configuration file and its help.
 //!
 //! A new setting gets a row here, a field in [`Config`](super::Config), and a line in `layers.rs`
-//! that parses it.
+//! that parses it. The compiler then asks for it in `Layers::settings`, and in the public `Config`
+//! of `daemon/config.rs`.
 
 use super::archive;
 

@@ -146,19 +146,20 @@ impl Layers {
     /// # Errors
     /// If [`config`](Self::config) would fail, or if something is set that only [`Config`] has.
     pub fn settings(&self) -> Result<Settings, ConfigError> {
-        let config = self.config()?;
-        if config.creates_directory() {
-            let why = "this binary does not support `founders` and `replicas-file`";
-            return Err(ConfigError(why.to_owned()));
+        let Config { settings, https, founders, replicas_file, s3, audit_log, archive, joins: _ } =
+            self.config()?;
+        let newer = [
+            ("founders", !founders.is_empty()),
+            ("replicas-file", replicas_file.is_some()),
+            ("https-cert", https.is_some()),
+            ("s3", s3.is_some()),
+            ("audit-log", audit_log.is_some()),
+            ("archive", archive.is_some()),
+        ];
+        match newer.into_iter().find(|(_, is_set)| *is_set) {
+            Some((key, _)) => Err(ConfigError(format!("this binary does not support `{key}`"))),
+            None => Ok(settings),
         }
-        let unsupported = match (config.https, config.s3) {
-            (None, None) if config.audit_log.is_some() => "audit-log",
-            (None, None) if config.archive.is_some() => "archive",
-            (None, None) => return Ok(config.settings),
-            (Some(_), _) => "https-cert",
-            (_, Some(_)) => "s3",
-        };
-        Err(ConfigError(format!("this binary does not support `{unsupported}`")))
     }
 
     fn basic_settings(&self) -> Result<Settings, ConfigError> {

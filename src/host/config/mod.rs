@@ -1,9 +1,10 @@
 //! This module defines and reads the settings of a server. In order of precedence, a value comes
 //! from a flag, an environment variable, the configuration file, or the default.
 //!
-//! Every setting is a [`Key`] in the table of `keys.rs`, and is parsed in `layers.rs`. A key's name determines the flag, the environment variable (`JANGADA_`
-//! and the name in uppercase) and the key in the configuration file. Each value records where it
-//! came from, for error messages and for `jangada config show`.
+//! Every setting is a [`Key`] in the table of `keys.rs`, and is parsed in `layers.rs`. A key's name
+//! determines the flag, the environment variable (`JANGADA_` and the name in uppercase) and the key
+//! in the configuration file. Each value records where it came from, for error messages and for
+//! `jangada config show`.
 
 pub(crate) mod archive;
 pub(crate) mod file;
@@ -131,7 +132,8 @@ pub struct Settings {
     pub shutdown_timeout: Duration,
     /// Whether clients may inject faults.
     pub chaos: bool,
-    /// The log filter: a level, or one for each module, as [`log_filter`](crate::log_filter) accepts it.
+    /// The log filter: a level, or one for each module, as [`log_filter`](crate::log_filter)
+    /// accepts it.
     pub log: String,
     /// The format of the log.
     pub log_format: LogFormat,

@@ -1,5 +1,5 @@
-//! This fuzz target replays arbitrary bytes as a recording. Both `tests/fuzz/` and the property tests
-//! call it.
+//! This fuzz target replays arbitrary bytes as a recording. Both `tests/fuzz/` and the property
+//! tests call it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

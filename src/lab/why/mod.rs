@@ -9,7 +9,7 @@
 //! backwards through the recorded events, with one rule for each kind of event.
 //!
 //! Two runs are never identical: a single message less changes every random choice after it.
-//! Therefore runs are compared with some tolerance (`symptom.rs`), an order that is enough by
+//! Therefore runs are compared with some tolerance (in `jangada-why`), an order that is enough by
 //! itself is named without those that only shift the timing, and an order that was undone long
 //! before is not named along with those that were not (`cause.rs`).
 

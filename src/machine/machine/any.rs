@@ -20,11 +20,14 @@ use crate::shape::Shape;
 pub trait AnyMachine: Sealed + Sized + 'static {
     /// The name of the state machine. See [`Machine::NAME`](crate::Machine::NAME).
     const NAME: &'static str;
-    /// The newest version that this binary supports. See [`Machine::VERSION`](crate::Machine::VERSION).
+    /// The newest version that this binary supports. See
+    /// [`Machine::VERSION`](crate::Machine::VERSION).
     const VERSION: u32;
-    /// Whether entries carry the leader's time. See [`Machine::USES_TIME`](crate::Machine::USES_TIME).
+    /// Whether entries carry the leader's time. See
+    /// [`Machine::USES_TIME`](crate::Machine::USES_TIME).
     const USES_TIME: bool;
-    /// Whether incompatible changes to the types are detected. See [`Machine::CHECKS_TYPES`](crate::Machine::CHECKS_TYPES).
+    /// Whether incompatible changes to the types are detected. See
+    /// [`Machine::CHECKS_TYPES`](crate::Machine::CHECKS_TYPES).
     const CHECKS_TYPES: bool;
     #[doc(hidden)]
     const IS_ON_DISK: bool;

@@ -59,7 +59,8 @@ struct ChainBuilder<'a> {
 }
 
 impl Symptom {
-    /// Returns the chain that leads from these causes to a symptom, oldest first: at most ten links.
+    /// Returns the chain that leads from these causes to a symptom, oldest first: at most ten
+    /// links.
     pub fn chain(
         &self,
         causes: &[&Suspect],

@@ -46,14 +46,14 @@ pub enum Intervention {
         /// Which messages are meant.
         choice: MessageChoice,
     },
-    /// Hands commands to foreign servers, as a client does.
+    /// Hands commands to students' servers, as a client does.
     Request {
         /// The servers, which all get the same commands.
         servers: Servers,
         /// The number of commands.
         count: u64,
     },
-    /// Calls the key-value service of foreign servers.
+    /// Calls the key-value service of students' servers.
     Call {
         /// The servers, which all get the same call.
         servers: Servers,

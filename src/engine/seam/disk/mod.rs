@@ -1,6 +1,7 @@
 //! This module is the interface to a state machine that may block, such as one that keeps its state
-//! on disk. The [`StateMachineActor`](crate::state_machine::StateMachineActor) decides what the state machine does
-//! next, and has a worker do it: on a thread of its own, or at once in a sandbox.
+//! on disk. The [`StateMachineActor`](crate::state_machine::StateMachineActor) decides what the
+//! state machine does next, and has a worker do it: on a thread of its own, or at once in a
+//! sandbox.
 //!
 //! The log and its snapshot still contain the whole state. The state machine's directory can
 //! therefore lag behind or be lost, and is committed only periodically.
@@ -101,7 +102,8 @@ pub trait OpenMachine {
     /// Answers a query, like [`StateMachine::query`](crate::StateMachine::query).
     fn query(&self, query: &Bytes) -> Result<Bytes, String>;
 
-    /// Begins a [long query](super::controls::MachineControls::is_long), which another thread completes.
+    /// Begins a [long query](super::controls::MachineControls::is_long), which another thread
+    /// completes.
     fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String>;
 
     /// Makes what was applied or imported durable, in one step with the checkpoint.
