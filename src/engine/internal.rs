@@ -1,6 +1,7 @@
 //! Items of `jangada-engine` for use within the jangada workspace. They are not a stable API, and
 //! may change in any release.
 
+pub use crate::files::client::confine;
 pub use crate::files::client::download::{ContentSource, Download};
 pub use crate::files::{LockRequest, Renewal, Tenure, claim_disk, find_damage, recover_files};
 pub use crate::messages::StateSummary;

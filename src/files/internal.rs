@@ -4,8 +4,8 @@
 pub use crate::content::checksum;
 pub use crate::protocol::attributes::is_playable;
 pub use crate::protocol::author::Author;
-pub use crate::protocol::bucket::DELETED;
-pub use crate::protocol::envelope::{timed, without_author};
+pub use crate::protocol::bucket::{DELETED, is_bucket_name};
+pub use crate::protocol::envelope::{timed, without_author, without_scope};
 pub use crate::protocol::escape::is_control;
 pub use crate::protocol::limits::{LARGE_CHUNK_BYTES, MAX_AGES, MAX_EXPIRED};
 pub use crate::protocol::logged::{
@@ -18,8 +18,9 @@ pub use crate::protocol::operation::{
 pub use crate::protocol::page::PageQuery;
 pub use crate::protocol::query::{awaited_turn, reads_tokens};
 pub use crate::protocol::reply::encode as encode_reply;
+pub use crate::protocol::scope::Scope;
 pub use crate::protocol::tags::{MAX_BUCKET_TAGS, MAX_TAGS, check_tags};
-pub use crate::protocol::tokens::TokenId;
+pub use crate::protocol::tokens::{MAX_ROLES_BYTES, TokenId};
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::snapshot::snapshot;
 pub use crate::snapshot::{

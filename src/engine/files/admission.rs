@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_files::internal::{
-    keeps_time, may_date_in, renews, timed, with_cluster, without_author,
+    keeps_time, may_date_in, renews, timed, with_cluster, without_author, without_scope,
 };
 use jangada_files::{FeatureLevel, Timestamp, close_session, open_session};
 use jangada_museum::Bug;
@@ -106,9 +106,9 @@ impl Admission for FileAdmission {
         if renews(command) {
             // Renewals never end and free nothing, so they would use up the whole reserve.
             ReserveClaim::Never
-        } else if *command == open_session() {
+        } else if without_scope(command) == open_session() {
             ReserveClaim::Session
-        } else if *command == close_session(0) {
+        } else if without_scope(command) == close_session(0) {
             // This is what `Client::check_writable` sends.
             ReserveClaim::Probe
         } else {

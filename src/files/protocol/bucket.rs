@@ -190,6 +190,20 @@ pub impl BucketSettings {
     }
 }
 
+/// Returns whether S3 allows a bucket name, which must be valid in DNS, and be neither an address
+/// nor Punycode.
+pub fn is_bucket_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && label.trim_matches('-') == label
+            && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+    };
+    (3..=63).contains(&name.len())
+        && name.split('.').all(is_label)
+        && name.parse::<std::net::Ipv4Addr>().is_err()
+        && !name.starts_with("xn--")
+}
+
 /// Checks the IDs of rules, and names the first rule that has failed its own check.
 fn check_rules<'a>(
     kind: &str,

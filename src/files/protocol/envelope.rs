@@ -5,6 +5,9 @@
 //! |---|---|
 //! | 3 | 127, and the leader's time as 8 bytes of nanoseconds |
 //! | 4 | 126, that time, one byte of length, and an [`Author`] in postcard |
+//! | 5 | 125, that time, that length and author (or 0), and a [`Scope`] in postcard |
+//!
+//! Only a client with a scope has the last kind, which also precedes its other operations.
 //!
 //! An envelope [raises the level](super::operation::raise_level) to its own. Otherwise a leader
 //! that has not applied all entries yet could not know whether to use it.
@@ -14,11 +17,13 @@ use bytes::Bytes;
 use super::author::Author;
 use super::level::FeatureLevel;
 use super::operation::{is_chunk, is_request};
+use super::scope::Scope;
 use super::timestamp::Timestamp;
 
 /// The first bytes of envelopes, which no operation has.
 const TIMED: u8 = 127;
 const ATTRIBUTED: u8 = 126;
+const SCOPED: u8 = 125;
 /// The offset at which the time ends.
 const TIME_END: usize = 1 + size_of::<i64>();
 
@@ -28,6 +33,7 @@ pub(crate) struct Envelope<'a> {
     pub(crate) time: Option<Timestamp>,
     /// The encoded author.
     pub(crate) author: Option<&'a [u8]>,
+    pub(crate) scope: Option<Scope<'a>>,
     /// The offset of what follows.
     pub(crate) end: usize,
 }
@@ -42,6 +48,9 @@ impl<'a> Envelope<'a> {
                     rest.split_at_checked(usize::from(*length)).unwrap_or_default();
                 (nanos, Some(author), rest)
             }
+            Some(([SCOPED, nanos @ ..], rest)) => {
+                return Self::scoped(*nanos, rest).unwrap_or_default();
+            }
             _ => return Self::default(),
         };
         if !is_request(rest) {
@@ -50,19 +59,45 @@ impl<'a> Envelope<'a> {
         Self {
             time: Some(Timestamp::from_nanos(i64::from_le_bytes(*nanos))),
             author,
+            scope: None,
             end: payload.len() - rest.len(),
         }
     }
 
+    /// Parses the bytes that follow the time in an envelope with a scope.
+    #[cold]
+    fn scoped(nanos: [u8; 8], bytes: &'a [u8]) -> Option<Self> {
+        let (length, rest) = bytes.split_first()?;
+        let (author, rest) = rest.split_at_checked(usize::from(*length))?;
+        let (scope, rest) = postcard::take_from_bytes(rest).ok()?;
+        Some(Self {
+            time: Some(Timestamp::from_nanos(i64::from_le_bytes(nanos))),
+            author: Some(author).filter(|author| !author.is_empty()),
+            scope: Some(scope),
+            end: TIME_END + bytes.len() - rest.len(),
+        })
+    }
+
     /// Returns the feature level to which it raises the store.
     pub(crate) fn level(&self) -> Option<FeatureLevel> {
-        self.time.map(|_| {
-            if self.author.is_some() {
-                FeatureLevel::BUCKET_SETTINGS
-            } else {
-                FeatureLevel::ATTRIBUTES
-            }
+        self.time.map(|_| match (self.scope, self.author) {
+            (Some(_), _) => FeatureLevel::SCOPES,
+            (None, Some(_)) => FeatureLevel::BUCKET_SETTINGS,
+            (None, None) => FeatureLevel::ATTRIBUTES,
         })
+    }
+}
+
+impl Scope<'_> {
+    /// Adds this scope to a payload, in place of any other. The payload keeps its author, and the
+    /// leader fills in the time.
+    pub fn confine_command(self, payload: &[u8]) -> Bytes {
+        let Envelope { author, end, .. } = Envelope::of(payload);
+        let author = author.unwrap_or_default();
+        let mut start = [0; TIME_END + 1];
+        (start[0], start[TIME_END]) = (SCOPED, author.len() as u8);
+        let scope = postcard::to_stdvec(&self).expect("invariant: a scope serializes");
+        [&start, author, &scope, &payload[end..]].concat().into()
     }
 }
 
@@ -93,7 +128,10 @@ impl Author<'_> {
 /// is, and so a chunk of an upload, which needs no time and is not copied.
 pub fn timed(payload: Bytes, now: Timestamp) -> Bytes {
     let nanos = now.nanos().to_le_bytes();
-    if Envelope::of(&payload).author.is_some() {
+    if matches!(
+        Envelope::of(&payload),
+        Envelope { author: Some(_), .. } | Envelope { scope: Some(_), .. }
+    ) {
         let mut rewritten = Vec::from(payload);
         rewritten[1..TIME_END].copy_from_slice(&nanos);
         return rewritten.into();
@@ -104,10 +142,19 @@ pub fn timed(payload: Bytes, now: Timestamp) -> Bytes {
     [&[TIMED][..], &nanos, &payload].concat().into()
 }
 
-/// Removes an envelope that has an author, for a cluster whose level has none.
+/// Removes an envelope that has an author, for a cluster whose level has none. A scope always
+/// stays.
 pub fn without_author(payload: Bytes) -> Bytes {
     match Envelope::of(&payload) {
-        Envelope { author: Some(_), end, .. } => payload.slice(end..),
+        Envelope { author: Some(_), scope: None, end, .. } => payload.slice(end..),
+        _ => payload,
+    }
+}
+
+/// Returns a payload without its envelope if that has a scope, for recognizing its operation.
+pub fn without_scope(payload: &[u8]) -> &[u8] {
+    match payload.first() {
+        Some(&SCOPED) => &payload[Envelope::of(payload).end..],
         _ => payload,
     }
 }

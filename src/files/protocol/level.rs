@@ -30,8 +30,10 @@ impl FeatureLevel {
     /// Adds tags, and the settings of buckets: public reads, CORS, expiry and quotas. Large files
     /// with equal contents are stored once, changes have authors, and tokens are replicated.
     pub const BUCKET_SETTINGS: Self = Self(4);
+    /// Adds tokens that reach only the files and locks with certain prefixes.
+    pub const SCOPES: Self = Self(5);
     /// The highest level that this version understands.
-    pub const NEWEST: Self = Self::BUCKET_SETTINGS;
+    pub const NEWEST: Self = Self::SCOPES;
 
     /// Returns the level with this number, which may be one of a later version.
     pub const fn new(number: u32) -> Self {

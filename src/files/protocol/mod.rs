@@ -35,6 +35,7 @@ pub(crate) mod page;
 pub(crate) mod query;
 pub(crate) mod refusal;
 pub(crate) mod reply;
+pub(crate) mod scope;
 pub(crate) mod tags;
 pub(crate) mod timestamp;
 pub(crate) mod tokens;

@@ -12,11 +12,12 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::command::{Command, IdempotencyKey, Request};
-use super::envelope::Envelope;
+use super::envelope::{Envelope, without_scope};
 use super::level::FeatureLevel;
 use super::limits::{ByteSize, MAX_AGES, MAX_BATCH, MAX_DATA, MAX_DELETIONS, MAX_EXPIRED};
 use super::locks::LockToken;
 use super::refusal::Refusal;
+use super::scope::Scope;
 use super::timestamp::Timestamp;
 
 /// The maximum size of a payload's header, which is everything before the data, for each command.
@@ -147,12 +148,12 @@ pub fn reports_ages(payload: &[u8]) -> bool {
 
 /// Returns whether a payload is one of [`renew`].
 pub fn renews(payload: &[u8]) -> bool {
-    payload.first() == Some(&RENEW)
+    without_scope(payload).first() == Some(&RENEW)
 }
 
 /// Returns whether a payload only keeps the time of locks: it renews, ages or expires them.
 pub fn keeps_time(payload: &[u8]) -> bool {
-    matches!(payload.first(), Some(&(RENEW | EXPIRE | AGES)))
+    matches!(without_scope(payload).first(), Some(&(RENEW | EXPIRE | AGES)))
 }
 
 /// Returns the payload that raises the feature level, if it is lower; answered with `Level`. It
@@ -275,17 +276,20 @@ impl<R: Serialize> Operation<R> {
 impl Operation {
     /// Decodes a payload; the data is a slice of it.
     pub(crate) fn decode(payload: &Bytes) -> Result<(Self, Bytes), Refusal> {
-        let start = Envelope::of(payload).end;
+        let Envelope { end: start, scope, .. } = Envelope::of(payload);
         let bytes = payload.len() - start;
         let malformed = || Refusal::Malformed { bytes: bytes as u64 };
         let front = &payload[start..][..bytes.min(MAX_LONG_HEADER)];
-        let (operation, rest) =
+        let (mut operation, rest) =
             postcard::take_from_bytes::<Self>(front).map_err(|_| malformed())?;
         let header = front.len() - rest.len();
         let is_short = header <= MAX_HEADER * operation.commands().min(MAX_BATCH);
         if !is_short && operation.level() < FeatureLevel::ATTRIBUTES || !operation.is_well_formed()
         {
             return Err(malformed());
+        }
+        if let Some(scope) = scope {
+            operation.confine(scope)?;
         }
         let data = payload.slice(start + header..);
         if data.len() > MAX_DATA {
@@ -297,6 +301,29 @@ impl Operation {
         } else {
             Err(malformed())
         }
+    }
+
+    /// Refuses the operations of servers to a client with a scope, and gives the client's sessions
+    /// and keys their numbers in the store.
+    #[cold]
+    fn confine(&mut self, scope: Scope<'_>) -> Result<(), Refusal> {
+        let (session, key) = match self {
+            Self::OpenSession | Self::Renew { .. } => return Ok(()),
+            Self::CloseSession { session } => (session, None),
+            Self::Request(request) => (&mut request.session, None),
+            Self::Keyed(key, request) => (&mut request.session, Some(key)),
+            Self::WithCluster { key, request, .. } => (&mut request.session, key.as_mut()),
+            Self::Expire(_)
+            | Self::Ages(_)
+            | Self::RaiseLevel { .. }
+            | Self::ExpireMultiparts { .. }
+            | Self::ExpireByRules { .. } => return Err(scope.refuse("a server's operation")),
+        };
+        *session = scope.session(*session);
+        if let Some(key) = key {
+            *key = scope.key(*key);
+        }
+        Ok(())
     }
 
     /// Returns the level below which it changes nothing.

@@ -13,6 +13,7 @@ use super::listing::{Selection, Span};
 use super::multipart::Multipart;
 use super::nested;
 use super::refusal::Refusal;
+use super::scope::Scope;
 
 /// A query to [`FileStore::query`](crate::FileStore::query). `file` is a reference as in
 /// [`Command`](crate::Command). New variants are only ever added at the end.
@@ -255,6 +256,7 @@ const TURN: u8 = 12;
 
 /// Returns the name and the time of an encoded [`Query::Turn`]; `None` for any other bytes.
 pub fn awaited_turn(query: &[u8]) -> Option<(String, Duration)> {
+    let (_, query) = Scope::of_query(query);
     query.first().filter(|first| **first == TURN)?;
     match Query::decode(query) {
         Ok(Query::Turn { name, wait, .. }) => Some((name, wait)),

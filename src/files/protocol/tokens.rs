@@ -4,8 +4,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::attributes::check_text;
+use super::level::FeatureLevel;
 use super::refusal::Refusal;
 use super::timestamp::Timestamp;
+
+/// The most bytes of a token's roles, including its prefixes.
+pub const MAX_ROLES_BYTES: usize = 1024;
 
 /// A token of the HTTP API, without its secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,7 +17,8 @@ use super::timestamp::Timestamp;
 pub struct BearerToken {
     /// Its name, of at most 128 bytes.
     pub name: String,
-    /// Its roles, with commas between them.
+    /// Its roles, with commas between them. Each prefix of its scope is a role `prefix=PREFIX`, so
+    /// that a program without scopes refuses the token, and cannot drop its scope.
     pub roles: String,
     /// The hash of its secret, as in a token file.
     pub hash: String,
@@ -31,13 +36,11 @@ impl BearerToken {
         !self.is_revoked && self.roles.split(',').any(|role| role == "admin")
     }
 
-    pub(crate) fn check_fields(&self) -> Result<(), Refusal> {
-        let fields = [
-            ("the name", &self.name),
-            ("the list of roles", &self.roles),
-            ("the hash", &self.hash),
-        ];
-        fields.into_iter().try_for_each(|(what, text)| check_text(what, text, 128))
+    pub(crate) fn check_fields(&self, level: FeatureLevel) -> Result<(), Refusal> {
+        let max_roles = if level < FeatureLevel::SCOPES { 128 } else { MAX_ROLES_BYTES };
+        check_text("the name", &self.name, 128)?;
+        check_text("the list of roles", &self.roles, max_roles)?;
+        check_text("the hash", &self.hash, 128)
     }
 }
 
@@ -50,5 +53,11 @@ impl TokenId {
     pub fn of(hash: &str) -> Self {
         let digest = blake3::hash(hash.as_bytes());
         Self(std::array::from_fn(|place| digest.as_bytes()[place]))
+    }
+
+    /// Maps a number to one that no holder of another token can predict. The result is stored.
+    pub(crate) fn scramble(self, number: u64) -> u64 {
+        let digest = blake3::hash([self.0, number.to_le_bytes()].as_flattened());
+        u64::from_le_bytes(std::array::from_fn(|place| digest.as_bytes()[place]))
     }
 }

@@ -6,17 +6,26 @@ use uuid::Uuid;
 use super::FileStore;
 use crate::protocol::author::{Attribution, Author, Via};
 use crate::protocol::reply::{Answer, Reply};
+use crate::protocol::scope::Scope;
 use crate::tables::stamp::Stamp;
 
 impl FileStore {
-    pub(super) fn attributed_changes(&self, after: u64, limit: usize) -> Reply {
-        let (changes, next) = self.history.changes(after, limit, self.applied)?;
+    pub(super) fn attributed_changes(
+        &self,
+        scope: Option<Scope<'_>>,
+        after: u64,
+        limit: usize,
+    ) -> Reply {
+        let (changes, next) = self.changes(scope, after, limit)?;
+        let is_shown =
+            |index| scope.is_none() || changes.binary_search_by_key(&index, |it| it.index).is_ok();
         let entries = self.history.stamps_after(after).take_while(|entry| entry.index <= next);
+        let entries = entries.filter(|entry| is_shown(entry.index));
         let attributions = entries.filter_map(|entry| {
             let act = entry.act.as_deref().map(str::to_owned);
             Some(Attribution { act, ..self.attribution(entry.index, &entry.stamp)? })
         });
-        Ok(Answer::AttributedChanges { changes, attributions: attributions.collect(), next })
+        Ok(Answer::AttributedChanges { attributions: attributions.collect(), changes, next })
     }
 
     pub(super) fn author_of(&self, uuid: Uuid, index: u64) -> Option<Attribution> {
@@ -135,11 +144,11 @@ mod tests {
         by(&mut harness, "eve", add("ci", "write")).unwrap_err();
         by(&mut harness, "cyd", delete("a")).unwrap();
         assert_eq!(
-            harness.store.attributed_changes(start, 9),
+            harness.store.attributed_changes(None, start, 9),
             Err(Refusal::HistoryGone { first: start + 1 })
         );
         let Ok(Answer::AttributedChanges { attributions, .. }) =
-            harness.store.attributed_changes(start + 1, 9)
+            harness.store.attributed_changes(None, start + 1, 9)
         else {
             panic!()
         };

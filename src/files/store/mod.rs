@@ -18,6 +18,7 @@ mod listing;
 mod locks;
 mod multipart;
 mod queries;
+mod scope;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -46,6 +47,7 @@ use crate::protocol::name::FileName;
 use crate::protocol::operation::{Operation, describe};
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, EncodedReply, Reply, encode_inline};
+use crate::protocol::scope::Scope;
 use crate::protocol::timestamp::Timestamp;
 use crate::tables::active_reads::ActiveReads;
 use crate::tables::file::File;
@@ -124,7 +126,7 @@ impl FileStore {
         if self.files.hash_some() {
             return true;
         }
-        let time = Envelope::of(command).time;
+        let Envelope { time, scope, .. } = Envelope::of(command);
         let Ok((operation, data)) = self.decode(command) else { return false };
         let Some((request, key, cluster)) = operation.into_request() else { return false };
         let is_tried = request.command.needs_preparing()
@@ -133,7 +135,15 @@ impl FileStore {
         let Request { session, command, .. } = request;
         is_tried
             && self.files.prepare(
-                Entry { index, session, level: self.level, cluster, time, data: &data },
+                Entry {
+                    index,
+                    session,
+                    level: self.level,
+                    cluster,
+                    time,
+                    scope: scope.as_ref(),
+                    data: &data,
+                },
                 command,
             )
     }
@@ -156,7 +166,7 @@ impl FileStore {
         self.last_executed = None;
         self.applied = index;
         self.files.locks.clear_touched();
-        let envelope @ Envelope { time, author, .. } = Envelope::of(command);
+        let envelope @ Envelope { time, author, scope, .. } = Envelope::of(command);
         if let Some(level) = envelope.level().filter(|level| *level > self.level) {
             self.set_level(level);
         }
@@ -168,10 +178,17 @@ impl FileStore {
         };
         let reply = match operation {
             Operation::Request(request) => {
-                return self.apply_request(index, None, request, Uuid::nil(), time, &data);
+                return self.apply_request(index, None, request, Uuid::nil(), &envelope, &data);
             }
             Operation::Keyed(key, request) => {
-                return self.apply_request(index, Some(key), request, Uuid::nil(), time, &data);
+                return self.apply_request(
+                    index,
+                    Some(key),
+                    request,
+                    Uuid::nil(),
+                    &envelope,
+                    &data,
+                );
             }
             Operation::WithCluster { cluster, key, request } => {
                 return self.apply_request(
@@ -179,14 +196,16 @@ impl FileStore {
                     key,
                     request,
                     Uuid::from_bytes(cluster),
-                    time,
+                    &envelope,
                     &data,
                 );
             }
-            Operation::OpenSession => Ok(self.open_session(index)),
+            Operation::OpenSession => Ok(self.open_session(scope.unwrap_or(Scope::ALL), index)),
             Operation::CloseSession { session } => self.close_session(session),
             Operation::Renew { cluster, token } => {
-                self.files.renew(index, token, Uuid::from_bytes(cluster))
+                let allowed =
+                    scope.map_or(Ok(()), |scope| self.files.require_lock_in(scope, token));
+                allowed.and_then(|()| self.files.renew(index, token, Uuid::from_bytes(cluster)))
             }
             Operation::Expire(due) => {
                 let answer = self.files.expire(index, &due);
@@ -198,7 +217,7 @@ impl FileStore {
                 Ok(Answer::Expired { files: 0 })
             }
             Operation::RaiseLevel { level, opens_session } => match self.raise_level(level) {
-                Ok(_) if opens_session => Ok(self.open_session(index)),
+                Ok(_) if opens_session => Ok(self.open_session(Scope::ALL, index)),
                 reply => reply,
             },
             Operation::ExpireMultiparts { now } => {
@@ -318,7 +337,7 @@ impl FileStore {
         mut key: Option<IdempotencyKey>,
         request: Request,
         cluster: Uuid,
-        time: Option<Timestamp>,
+        envelope: &Envelope<'_>,
         data: &Bytes,
     ) -> EncodedReply {
         match self.sessions.admit(index, &request, &self.files.limits) {
@@ -340,7 +359,15 @@ impl FileStore {
         } else {
             self.last_executed = Some((session, serial));
             self.execute(
-                Entry { index, session, level: self.level, cluster, time, data },
+                Entry {
+                    index,
+                    session,
+                    level: self.level,
+                    cluster,
+                    time: envelope.time,
+                    scope: envelope.scope.as_ref(),
+                    data,
+                },
                 key,
                 command,
             )
@@ -406,8 +433,10 @@ impl FileStore {
         self.level = level;
     }
 
-    fn open_session(&mut self, index: u64) -> Answer {
-        if let Some(expired) = self.sessions.open(index, &self.files.limits) {
+    fn open_session(&mut self, scope: Scope<'_>, index: u64) -> Answer {
+        if let Some(expired) =
+            self.sessions.open_as(scope.session(index), index, &self.files.limits)
+        {
             self.files.uploads.discard_all(expired);
         }
         Answer::SessionOpened { session: index }

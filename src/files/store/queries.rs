@@ -1,7 +1,8 @@
 //! Answers queries from this server's copy of the store. Whether that copy is recent enough for the
 //! consistency that a client wants is decided by the caller.
 
-use std::ops::Range;
+use std::borrow::Cow;
+use std::ops::{Bound, Range};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -12,12 +13,15 @@ use super::{FileStore, FileStoreExt};
 use crate::content::Content;
 use crate::content::chunk_cache::LostChunk;
 use crate::protocol::access_keys::{Access, AccessKey};
+use crate::protocol::capacity::Usage;
+use crate::protocol::change::Change;
 use crate::protocol::limits::{MAX_PAGE, MAX_READ, bounded};
 use crate::protocol::listing::{Excerpt, Span};
 use crate::protocol::page::PageQuery;
 use crate::protocol::query::Query;
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, PendingUploads, Reply, encode};
+use crate::protocol::scope::Scope;
 use crate::tables::file::File;
 use crate::tables::session::Session;
 use crate::tables::versions::{Version, Versions};
@@ -26,10 +30,12 @@ impl FileStore {
     /// Answers an encoded [`Query`], for [`Answer::decode`]. Changes nothing that the servers have
     /// in common: this one only records [which files are being read](Self::chunks_in_use).
     pub fn query(&self, query: &Bytes) -> Bytes {
+        let (scope, query) = Scope::of_query(query);
         // Only the downloads of this process send the first kind, which is no `Query`.
         match PageQuery::decode(query) {
+            Some(page) if scope.is_some_and(|it| !self.is_or_was_in(it, page.uuid)) => Bytes::new(),
             Some(page) => self.bare_page(&page).unwrap_or_default(),
-            None => encode(&Query::decode(query).and_then(|query| self.answer(query))),
+            None => encode(&Query::decode(query).and_then(|query| self.answer(scope, query))),
         }
     }
 
@@ -61,8 +67,11 @@ impl FileStore {
         }
     }
 
-    fn answer(&self, query: Query) -> Reply {
-        let catalogue = &self.files.catalogue;
+    fn answer(&self, scope: Option<Scope<'_>>, mut query: Query) -> Reply {
+        if let Some(scope) = scope {
+            self.confine(scope, &mut query)?;
+        }
+        let (catalogue, visible) = (&self.files.catalogue, scope.unwrap_or(Scope::ALL));
         match query {
             Query::Stat { file } => {
                 let (uuid, file) = catalogue.resolve(&file)?;
@@ -70,7 +79,8 @@ impl FileStore {
             }
             Query::List { after, limit } => {
                 let limit = bounded(limit, MAX_PAGE);
-                let mut following = catalogue.after(after.as_deref());
+                let start = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+                let mut following = catalogue.within(visible, start);
                 let page = following.by_ref().take(limit);
                 let files = page.map(|(uuid, file)| file.info(uuid)).collect();
                 Ok(Answer::List { files, more: following.next().is_some() })
@@ -89,8 +99,7 @@ impl FileStore {
                 bytes: catalogue.bytes(),
             }),
             Query::Changes { after, limit } => {
-                let limit = bounded(limit, MAX_PAGE);
-                let (changes, next) = self.history.changes(after, limit, self.applied)?;
+                let (changes, next) = self.changes(scope, after, bounded(limit, MAX_PAGE))?;
                 Ok(Answer::Changes { changes, next })
             }
             Query::StatAt { file, index } => {
@@ -113,7 +122,7 @@ impl FileStore {
             }
             Query::Uploads => Ok(Answer::Uploads(self.pending_uploads())),
             Query::Level => Ok(Answer::Level(self.level)),
-            Query::WithLocks { query } => Ok(self.with_locks(self.answer(*query)?)),
+            Query::WithLocks { query } => Ok(self.with_locks(self.answer(scope, *query)?)),
             Query::Turn { name, place, .. } => {
                 let free = self.is_free(file_name(&name)?.as_str());
                 Ok(Answer::Turn { free, place: place.unwrap_or(self.applied) })
@@ -124,13 +133,13 @@ impl FileStore {
                 let attributes = Box::new(version.attributes.unpack());
                 Ok(Answer::VersionAttributes { version: version.info(uuid), attributes })
             }
-            Query::Browse(selection) => Ok(Answer::Listing(self.files.browse(&selection))),
+            Query::Browse(selection) => Ok(Answer::Listing(self.files.browse(visible, &selection))),
             Query::InBucket { bucket, query } => {
                 self.files.check_bucket(&bucket)?;
-                self.answer(*query)
+                self.answer(scope, *query)
             }
             Query::Multiparts { selection, after_id } => {
-                Ok(Answer::Multiparts(self.files.multiparts.list(&selection, after_id)))
+                Ok(Answer::Multiparts(self.files.multiparts.list(visible, &selection, after_id)))
             }
             Query::Parts { upload, after, limit } => Ok(Answer::Parts(Box::new(
                 self.files.multiparts.list_parts(&upload, after, limit)?,
@@ -150,20 +159,24 @@ impl FileStore {
                     }
                     _ => self.files.access_keys.check(&key, &bucket, access)?,
                 }
-                self.answer(*query)
+                self.answer(scope, *query)
+            }
+            Query::Usage if scope.is_some() => {
+                let size = self.files.folder_size(visible, "", None);
+                Ok(Answer::Usage(Usage { files: size.files, bytes: size.bytes, ..self.usage() }))
             }
             Query::Usage => Ok(Answer::Usage(self.usage())),
             Query::Bucket { name } => {
                 self.files.check_bucket(&name)?;
                 Ok(Answer::Bucket(Box::new(self.files.bucket(&name))))
             }
-            Query::Buckets { after } => Ok(self.files.list_buckets(after.as_deref())),
+            Query::Buckets { after } => Ok(self.files.list_buckets(visible, after.as_deref())),
             Query::FolderSize { prefix, after } => {
-                Ok(Answer::FolderSize(self.files.folder_size(&prefix, after.as_deref())))
+                Ok(Answer::FolderSize(self.files.folder_size(visible, &prefix, after.as_deref())))
             }
-            Query::Locks { after } => self.held_locks(after),
+            Query::Locks { after } => self.held_locks(visible, after),
             Query::AttributedChanges { after, limit } => {
-                self.attributed_changes(after, bounded(limit, MAX_PAGE))
+                self.attributed_changes(scope, after, bounded(limit, MAX_PAGE))
             }
             Query::Author { uuid, index } => {
                 Ok(Answer::Author(self.author_of(uuid, index).map(Box::new)))
@@ -196,10 +209,24 @@ impl FileStore {
         Ok(Answer::Excerpt(Box::new(Excerpt { file: self.files.details(uuid, file), span, bytes })))
     }
 
-    fn held_locks(&self, after: u64) -> Reply {
+    /// Returns the changes after an index that a client may see, and the index to continue from.
+    pub(super) fn changes(
+        &self,
+        scope: Option<Scope<'_>>,
+        after: u64,
+        limit: usize,
+    ) -> Result<(Vec<Change>, u64), Refusal> {
+        let (changes, next) = self.history.changes(after, limit, self.applied)?;
+        let Some(scope) = scope else { return Ok((changes, next)) };
+        Ok((changes.iter().filter_map(|it| scope.view(it).map(Cow::into_owned)).collect(), next))
+    }
+
+    fn held_locks(&self, scope: Scope<'_>, after: u64) -> Reply {
         const PAGE: usize = 100;
         const VALUE_BYTES: u64 = 4096;
-        let tokens = self.files.locks.after(after).map(|lock| lock.info.token);
+        let visible =
+            self.files.locks.after(after).filter(|it| self.files.is_in(scope, it.info.uuid));
+        let tokens = visible.map(|lock| lock.info.token);
         let mut held = tokens.filter_map(|token| self.files.held_lock(token, token.cluster()).ok());
         let mut locks = Vec::new();
         for uuid in held.by_ref().take(PAGE).map(|lock| lock.uuid) {
@@ -238,7 +265,7 @@ impl FileStore {
             .filter(|file| file.content().is_available(offset, limit, &self.files.cache))
     }
 
-    fn removed(&self, uuid: Uuid) -> Option<Rc<File>> {
+    pub(super) fn removed(&self, uuid: Uuid) -> Option<Rc<File>> {
         self.active_reads.borrow().get(uuid).or_else(|| self.history.last_removed(uuid)).cloned()
     }
 
@@ -258,7 +285,7 @@ impl FileStore {
         Ok(Answer::Content { offset, size, bytes })
     }
 
-    fn versions(&self) -> Versions<'_> {
+    pub(super) fn versions(&self) -> Versions<'_> {
         Versions { catalogue: &self.files.catalogue, history: &self.history }
     }
 }

@@ -6,6 +6,7 @@ use std::mem;
 use std::ops::Bound;
 use std::rc::Rc;
 
+use smallvec::SmallVec;
 use uuid::Uuid;
 
 use super::bucket_sizes::BucketSizes;
@@ -19,6 +20,7 @@ use super::undo_log::UndoLog;
 use crate::content::chunk_cache::DurableBlock;
 use crate::protocol::name::{FileName, truncated_name};
 use crate::protocol::refusal::Refusal;
+use crate::protocol::scope::Scope;
 
 /// How many digits of a uuid are enough, if no other uuid begins with them.
 const MIN_PREFIX: usize = 4;
@@ -101,6 +103,22 @@ impl Catalogue {
     ) -> impl Iterator<Item = (Uuid, &'a File)> + use<'a> {
         let names = self.names.range::<str, _>((start, Bound::Unbounded));
         names.filter_map(|(_, &uuid)| Some((uuid, self.get(uuid)?)))
+    }
+
+    /// Returns the files of a scope from `start` on, by name.
+    pub(crate) fn within<'a>(
+        &'a self,
+        scope: Scope<'a>,
+        start: Bound<&str>,
+    ) -> impl Iterator<Item = (Uuid, &'a File)> + use<'a> {
+        let below = |prefix: &'a str| {
+            let start = match start {
+                Bound::Included(name) | Bound::Excluded(name) if name >= prefix => start,
+                _ => Bound::Included(prefix),
+            };
+            self.from(start).take_while(move |(_, file)| file.name.as_str().starts_with(prefix))
+        };
+        SmallVec::<[_; 1]>::from_iter(scope.prefixes().map(below)).into_iter().flatten()
     }
 
     /// Returns the number of files with a prefix, and their bytes.

@@ -18,6 +18,7 @@ use crate::protocol::multipart::{
 };
 use crate::protocol::name::FileName;
 use crate::protocol::refusal::Refusal;
+use crate::protocol::scope::Scope;
 use crate::protocol::timestamp::Timestamp;
 
 /// The most uploads that one entry expires.
@@ -215,7 +216,12 @@ impl Multiparts {
         names.flat_map(|(name, ids)| ids.iter().map(|&id| (name.as_str(), id)))
     }
 
-    pub(crate) fn list(&self, selection: &Selection, after_id: Option<Uuid>) -> MultipartListing {
+    pub(crate) fn list(
+        &self,
+        scope: Scope<'_>,
+        selection: &Selection,
+        after_id: Option<Uuid>,
+    ) -> MultipartListing {
         let (prefix, after) = (selection.prefix.as_str(), selection.after.as_deref());
         let (limit, mut bytes) = (bounded(selection.limit, MAX_LISTING), 0);
         let mut listing = MultipartListing::default();
@@ -225,7 +231,7 @@ impl Multiparts {
                 Some(_) => folder > after && folder != listing.folders.last().map(String::as_str),
                 None => Some(name) > after || after_id.is_some_and(|after| id > after),
             };
-            if !is_new {
+            if !is_new || !scope.covers(name) {
                 continue;
             }
             if listing.uploads.len() + listing.folders.len() == limit || bytes >= PAGE_BYTES {

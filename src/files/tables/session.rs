@@ -236,6 +236,11 @@ impl Sessions {
     /// Opens the session `index`. Returns the session that expired to make space for it: the least
     /// recently used.
     pub fn open(&mut self, index: u64, limits: &Limits) -> Option<u64> {
+        self.open_as(index, index, limits)
+    }
+
+    /// Does what [`open`](Self::open) does, but gives the session another ID.
+    pub(crate) fn open_as(&mut self, id: u64, index: u64, limits: &Limits) -> Option<u64> {
         let mut expired = None;
         if self.sessions.len() >= limits.sessions {
             let oldest = self.sessions.iter().min_by_key(|(_, session)| session.last_used);
@@ -244,7 +249,7 @@ impl Sessions {
         if let Some(id) = expired {
             self.remove(id);
         }
-        self.insert(index, Session::new(index, 0));
+        self.insert(id, Session::new(index, 0));
         expired
     }
 

@@ -53,7 +53,6 @@ impl Tokens {
         token: BearerToken,
         now: Option<Timestamp>,
     ) -> Result<(), Refusal> {
-        token.check_fields()?;
         let (name, valid) = (printable(&token.name), || self.iter().filter(|it| !it.is_revoked));
         match self.tokens.get(&token.hash) {
             Some(known) if known.is_revoked => {
@@ -87,7 +86,6 @@ impl Tokens {
         token: BearerToken,
         in_files: &[String],
     ) -> Result<(), Refusal> {
-        token.check_fields()?;
         let known = self.tokens.get(&token.hash).cloned();
         let token = known.unwrap_or(BearerToken { created: None, is_revoked: false, ..token });
         if token.is_revoked {

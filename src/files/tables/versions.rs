@@ -18,7 +18,7 @@ use crate::protocol::refusal::Refusal;
 /// A version of a file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Version<'a> {
-    name: &'a FileName,
+    pub(crate) name: &'a FileName,
     /// The content of a uuid only grows, so later content begins with that of this version.
     pub(crate) content: &'a Content,
     pub(crate) attributes: &'a PackedAttributes,
@@ -166,15 +166,20 @@ impl<'a> Versions<'a> {
     /// Finds the file that `reference` meant at this index, by the rules of [`Catalogue::resolve`].
     fn resolve(self, reference: &str, index: u64) -> Result<Uuid, Refusal> {
         let range = |lowest, highest| self.uuids(lowest, highest, index);
-        let listed = |uuid| match self.state(uuid, index) {
-            State::Known(version) => Some((uuid, version.name.clone())),
-            _ => None,
-        };
+        let listed = |uuid| Some((uuid, self.name_at(uuid, index)?.clone()));
         resolve(reference, |name| self.named(name, index), range, listed)
     }
 
+    /// Returns the name that the file with this uuid had at this index.
+    pub(crate) fn name_at(self, uuid: Uuid, index: u64) -> Option<&'a FileName> {
+        match self.state(uuid, index) {
+            State::Known(version) => Some(version.name),
+            _ => None,
+        }
+    }
+
     /// Returns the uuid of the file that had this name at this index.
-    fn named(self, name: &str, index: u64) -> Option<Uuid> {
+    pub(crate) fn named(self, name: &str, index: u64) -> Option<Uuid> {
         let now = self.catalogue.named(name).map(|(uuid, _)| uuid);
         self.since(index).fold(now, |holder, ChangeRecord { change, .. }| {
             let has_name = || change.name.as_str() == name;

@@ -32,8 +32,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use easy_ext::ext;
-use jangada_files::internal::Author;
 use jangada_files::internal::prelude::*;
+use jangada_files::internal::{Author, Scope};
 use jangada_files::{Access, Answer, Command, Condition, IdempotencyKey, LockToken, Query};
 use jangada_net::{Consistency, Request, Response};
 use jangada_raft::{Index, MachineName, ServerId};
@@ -100,6 +100,8 @@ pub struct Client {
     key: Option<IdempotencyKey>,
     /// The envelope that names the author of its changes.
     author: Option<Rc<[u8]>>,
+    /// The text of the scope to which the store restricts its requests.
+    scope: Option<Rc<str>>,
     /// For chunks of an upload: why the last one got no answer, if so. An earlier attempt may have
     /// succeeded.
     chunk_lost: Option<Rc<Cell<Option<NotDone>>>>,
@@ -210,6 +212,7 @@ impl Client {
             fence: None,
             key: None,
             author: None,
+            scope: None,
             chunk_lost: None,
         }
     }
@@ -350,6 +353,11 @@ impl Client {
         request: Request,
         permit: Option<Permit<'a>>,
     ) -> impl Future<Output = Outcome> {
+        // A chunk of an upload, which has a permit, names no file and is too large to copy.
+        let request = match (self.scope.as_deref().filter(|_| permit.is_none()), request) {
+            (Some(scope), request) => confine(Scope::new(scope), request),
+            (None, request) => request,
+        };
         self.shared.requester.call(request, self.attempts, permit)
     }
 }
@@ -381,6 +389,12 @@ pub impl Client {
         Client { author: Some(author.envelope()), ..self }
     }
 
+    /// Returns the same client, which reaches only the scope with this text from [`Scope::join`].
+    /// The cluster must be at feature level 5.
+    fn within(self, scope: &str) -> Client {
+        Client { scope: Some(scope.into()), ..self }
+    }
+
     /// Sends one request in eight twice from now on, as an impatient program or a network that
     /// duplicates packets would.
     fn duplicate_requests(&self) {
@@ -392,6 +406,16 @@ pub impl Client {
         let mut bytes = [0; 16];
         self.shared.requester.rng.borrow_mut().fill_bytes(&mut bytes);
         uuid::Builder::from_random_bytes(bytes).into_uuid()
+    }
+}
+
+/// Restricts a request to a scope.
+pub fn confine(scope: Scope<'_>, request: Request) -> Request {
+    match request {
+        Request::Write(payload) => Request::Write(scope.confine_command(&payload)),
+        Request::Read(query, consistency) => {
+            Request::Read(scope.confine_query(&query), consistency)
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use crate::protocol::name::{FileName, printable, truncated_name};
 use crate::protocol::query::Query;
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, Reply};
+use crate::protocol::scope::Scope;
 use crate::tables::attributes::encode;
 use crate::tables::bucket_sizes::bucket_of;
 
@@ -56,8 +57,9 @@ impl Files {
     }
 
     /// Returns a page of the buckets that have settings.
-    pub(crate) fn list_buckets(&self, after: Option<&str>) -> Answer {
-        let mut following = self.buckets.from(after.map_or(Bound::Unbounded, Bound::Excluded));
+    pub(crate) fn list_buckets(&self, scope: Scope<'_>, after: Option<&str>) -> Answer {
+        let following = self.buckets.from(after.map_or(Bound::Unbounded, Bound::Excluded));
+        let mut following = following.filter(|(name, _)| scope.covers(&format!("{name}/")));
         let (mut buckets, mut bytes) = (Vec::new(), 0);
         while bytes < PAGE_BYTES
             && let Some((name, settings)) = following.next()

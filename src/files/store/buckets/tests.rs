@@ -250,7 +250,7 @@ fn folders_are_measured_in_pages_and_follow_every_change() {
         .step_by(150)
         .for_each(|number| drop(harness.delete(&format!("b/in/102/{number}")).unwrap()));
     for _ in 0..2 {
-        let first = harness.store.files.folder_size("b/in/", Some(""));
+        let first = harness.store.files.folder_size(crate::internal::Scope::ALL, "b/in/", Some(""));
         let sizes: Vec<_> = [&first]
             .into_iter()
             .chain(&first.folders[..3])
@@ -265,8 +265,11 @@ fn folders_are_measured_in_pages_and_follow_every_change() {
                 ("b/in/103/", 20, 40)
             ]
         );
-        let FolderSize { folders, next, .. } =
-            harness.store.files.folder_size("b/in/", first.next.as_deref());
+        let FolderSize { folders, next, .. } = harness.store.files.folder_size(
+            crate::internal::Scope::ALL,
+            "b/in/",
+            first.next.as_deref(),
+        );
         assert_eq!((first.folders.len(), folders.len(), next), (100, 49, None));
         harness.restart_from_snapshot();
     }

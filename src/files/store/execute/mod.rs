@@ -23,7 +23,9 @@ use crate::protocol::metadata::FileInfo;
 use crate::protocol::name::{FileName, truncated_name};
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, Reply};
+use crate::protocol::scope::Scope;
 use crate::protocol::timestamp::Timestamp;
+use crate::protocol::tokens::BearerToken;
 use crate::tables::access_keys::AccessKeys;
 use crate::tables::attributes::PackedAttributes;
 use crate::tables::buckets::Buckets;
@@ -67,11 +69,21 @@ pub(crate) struct Entry<'a> {
     pub(crate) cluster: Uuid,
     /// The time of the leader that has logged it, from the level on that has times.
     pub(crate) time: Option<Timestamp>,
+    /// The scope of its client, if that has one.
+    pub(crate) scope: Option<&'a Scope<'a>>,
     pub(crate) data: &'a Bytes,
 }
 
 impl Files {
     pub(crate) fn execute(&mut self, entry: Entry<'_>, command: Command) -> Reply {
+        match entry.scope {
+            Some(scope) => self.execute_in(*scope, entry, command),
+            None => self.dispatch(entry, command),
+        }
+    }
+
+    /// Executes a command that its client may send.
+    pub(super) fn dispatch(&mut self, entry: Entry<'_>, command: Command) -> Reply {
         if let Some(answer) = self.earlier_completion(&command) {
             return Ok(answer);
         }
@@ -165,11 +177,12 @@ impl Files {
             Command::RevokeAccessKey { id } => self.access_keys.revoke(&id).map(|_| Answer::Done),
             Command::ConfigureBucket { name, change } => self.configure_bucket(&name, *change),
             Command::AddToken { token } => {
-                self.managed_tokens()?.add(*token, entry.time).map(|()| Answer::Done)
+                self.managed_tokens(entry, &token)?.add(*token, entry.time).map(|()| Answer::Done)
             }
-            Command::RevokeToken { token, administrators } => {
-                self.managed_tokens()?.revoke(*token, &administrators).map(|()| Answer::Done)
-            }
+            Command::RevokeToken { token, administrators } => self
+                .managed_tokens(entry, &token)?
+                .revoke(*token, &administrators)
+                .map(|()| Answer::Done),
             Command::SetTags { file, tags } => self.amend(entry, &file, |it| it.set_tags(&tags)),
             Command::SetAcl { file, is_public } => self.amend(entry, &file, |attributes| {
                 attributes.set_public_acl(is_public);
@@ -183,11 +196,15 @@ impl Files {
         }
     }
 
-    /// Returns the tokens, if this entry may change them. The native port does not know the role
-    /// `admin`.
-    fn managed_tokens(&mut self) -> Result<&mut Tokens, Refusal> {
+    /// Returns the tokens, if this entry may change them and its `token` is valid. The native port
+    /// does not know the role `admin`.
+    fn managed_tokens(
+        &mut self,
+        entry: Entry<'_>,
+        token: &BearerToken,
+    ) -> Result<&mut Tokens, Refusal> {
         match self.catalogue.stamp.as_ref().and_then(|stamp| Some(stamp.author()?.via)) {
-            Some(Via::Http) => Ok(&mut self.tokens),
+            Some(Via::Http) => token.check_fields(entry.level).map(|()| &mut self.tokens),
             _ => Err(declined("forbidden", "tokens are managed through the HTTP API".to_owned())),
         }
     }

@@ -10,6 +10,7 @@ use crate::protocol::attributes::FileDetails;
 use crate::protocol::limits::{MAX_LISTING, bounded};
 use crate::protocol::listing::{Folder, FolderSize, Listing, PAGE_BYTES, Selection, Span};
 use crate::protocol::refusal::Refusal;
+use crate::protocol::scope::Scope;
 use crate::tables::file::File;
 
 /// The most folders that one query measures, which takes a few milliseconds.
@@ -45,12 +46,13 @@ impl Files {
     }
 
     /// Returns a page. It seeks past each folder, so its time does not depend on what is in them.
-    pub(crate) fn browse(&self, selection: &Selection) -> Listing {
+    pub(crate) fn browse(&self, scope: Scope<'_>, selection: &Selection) -> Listing {
         let (prefix, after) = (selection.prefix.as_str(), selection.after.as_deref());
         let (mut left, mut bytes) = (bounded(selection.limit, MAX_LISTING), 0);
         let (mut listing, mut last) = (Listing::default(), None);
         let start = after.filter(|after| *after >= prefix);
-        let mut files = self.catalogue.from(start.map_or(Bound::Included(prefix), Bound::Excluded));
+        let mut files =
+            self.catalogue.within(scope, start.map_or(Bound::Included(prefix), Bound::Excluded));
         while let Some((uuid, file)) = files.next()
             && file.name.as_str().starts_with(prefix)
         {
@@ -71,31 +73,59 @@ impl Files {
             }
             if let Some(folder) = folder {
                 let Some(behind) = first_after_prefix(folder) else { break };
-                files = self.catalogue.from(Bound::Included(&behind));
+                files = self.catalogue.within(scope, Bound::Included(&behind));
             }
         }
         listing
     }
 
     /// Measures the files with a prefix, and the next folders below it if `after` is given.
-    pub(crate) fn folder_size(&self, prefix: &str, after: Option<&str>) -> FolderSize {
+    pub(crate) fn folder_size(
+        &self,
+        scope: Scope<'_>,
+        prefix: &str,
+        after: Option<&str>,
+    ) -> FolderSize {
         let (files, bytes) = match prefix.split_once('/') {
+            _ if !scope.covers(prefix) => {
+                let inner = scope.prefixes().filter(|inner| inner.starts_with(prefix));
+                let sizes = inner.map(|inner| self.catalogue.size_below(inner));
+                sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))
+            }
             Some((bucket, "")) => self.catalogue.bucket_sizes.of(bucket),
             _ => self.catalogue.size_below(prefix),
         };
         let mut size =
             FolderSize { prefix: prefix.to_owned(), files, bytes, ..FolderSize::default() };
         let mut start = after.map(|after| after.max(prefix).to_owned());
-        while let Some(folder) = start.and_then(|start| self.catalogue.next_folder(prefix, &start))
-        {
+        while let Some(folder) = start.and_then(|start| self.next_folder(scope, prefix, &start)) {
             if size.folders.len() == MAX_MEASURED {
                 size.next = size.folders.last().map(|last| last.prefix.clone());
                 break;
             }
-            size.folders.extend((Some(folder) > after).then(|| self.folder_size(folder, None)));
+            size.folders
+                .extend((Some(folder) > after).then(|| self.folder_size(scope, folder, None)));
             start = first_after_prefix(folder);
         }
         size
+    }
+
+    /// Returns the first folder directly below a prefix that has a name of the scope from `start`
+    /// on.
+    fn next_folder<'a>(&'a self, scope: Scope<'a>, prefix: &str, start: &str) -> Option<&'a str> {
+        if scope.covers(prefix) {
+            return self.catalogue.next_folder(prefix, start);
+        }
+        scope.prefixes().find_map(|inner| match inner.strip_prefix(prefix)?.find('/') {
+            Some(end) => {
+                let mut files = self.catalogue.within(Scope::new(inner), Bound::Included(start));
+                files.next().map(|_| &inner[..=prefix.len() + end])
+            }
+            None => {
+                let folder = self.catalogue.next_folder(prefix, start.max(inner));
+                folder.filter(|folder| folder.starts_with(inner))
+            }
+        })
     }
 }
 

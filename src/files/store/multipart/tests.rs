@@ -226,7 +226,14 @@ fn uploads_of_one_name_are_listed_by_id() {
     let mut harness = Harness::with_attributes();
     let uploads = ["a", "b", "b", "c"].map(|name| harness.begin(name));
     let selection = Selection { after: Some("b".into()), ..Selection::new("") };
-    let listed = |after_id| harness.store.files.multiparts.list(&selection, after_id).uploads;
+    let listed = |after_id| {
+        harness
+            .store
+            .files
+            .multiparts
+            .list(crate::internal::Scope::ALL, &selection, after_id)
+            .uploads
+    };
     let listed = |after_id| Vec::from_iter(listed(after_id).into_iter().map(|it| it.upload));
     assert_eq!(listed(Some(uploads[1].id)), uploads[2..]);
     assert_eq!(listed(None), uploads[3..]);

@@ -1,0 +1,150 @@
+//! A scope restricts a client to the files and locks whose names have certain prefixes.
+//!
+//! The server that has authenticated the client adds the scope to each of its commands and queries,
+//! and `store/scope/` enforces it. A release without scopes cannot decode such a request, so it
+//! refuses the request instead of ignoring its scope.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::change::{Change, ChangeKind};
+use super::command::IdempotencyKey;
+use super::escape::is_control;
+use super::name::{FileName, printable, truncated_name};
+use super::refusal::Refusal;
+use super::tokens::TokenId;
+
+/// The most prefixes of a scope.
+const MAX_PREFIXES: usize = 16;
+/// The first byte of a query with a scope, which no other query has.
+const SCOPED_QUERY: u8 = 126;
+/// A client sees this name for the end of a rename that is outside its scope.
+const OUTSIDE: &str = "(outside the scope)";
+
+/// The part of the store that a client may use.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Scope<'a> {
+    /// The prefixes in ascending order, one per line. None of them begins with another.
+    prefixes: &'a str,
+    /// The token of a client that chooses its own sessions and idempotency keys.
+    owner: Option<TokenId>,
+}
+
+impl<'a> Scope<'a> {
+    /// The scope of a client without restrictions. Its only prefix is the empty one.
+    pub(crate) const ALL: Self = Self::new("");
+
+    /// Returns the scope of a text from [`Scope::join`].
+    pub const fn new(prefixes: &'a str) -> Self {
+        Self { prefixes, owner: None }
+    }
+
+    /// Checks prefixes, and returns the text for [`Scope::new`].
+    ///
+    /// # Errors
+    /// If there are too many prefixes, or if no file name can begin with one of them.
+    pub fn join(mut prefixes: Vec<String>) -> Result<String, String> {
+        if prefixes.len() > MAX_PREFIXES {
+            return Err(format!("a token can have at most {MAX_PREFIXES} prefixes"));
+        }
+        let is_invalid = |prefix: &&String| {
+            prefix.is_empty()
+                || prefix.contains(is_control)
+                || prefix.ends_with('*')
+                || FileName::extended(&format!("{prefix}x")).is_err()
+        };
+        if let Some(prefix) = prefixes.iter().find(is_invalid) {
+            return Err(format!(
+                "`{}` is not a valid prefix: give the beginning of a file name, such as `app/`, \
+                 without a leading `/` or a wildcard",
+                printable(prefix)
+            ));
+        }
+        prefixes.sort();
+        prefixes.dedup_by(|longer, shorter| longer.starts_with(&**shorter));
+        Ok(prefixes.join("\n"))
+    }
+
+    /// Gives this token sessions and idempotency keys of its own. Their numbers are easy to guess,
+    /// so a client could otherwise read or forge the stored responses of another client.
+    #[must_use]
+    pub fn with_owner(self, owner: TokenId) -> Self {
+        Self { owner: Some(owner), ..self }
+    }
+
+    /// Returns the prefixes in ascending order.
+    pub fn prefixes(self) -> impl Iterator<Item = &'a str> {
+        self.prefixes.split('\n')
+    }
+
+    /// Returns whether the scope has this name, and so all names that begin with it.
+    pub fn covers(self, name: &str) -> bool {
+        self.prefixes.is_empty() || self.prefixes().any(|prefix| name.starts_with(prefix))
+    }
+
+    /// Returns a change as a client with this scope sees it, if it sees it at all.
+    pub fn view(self, change: &Change) -> Option<Cow<'_, Change>> {
+        let is_inside = self.covers(change.name.as_str());
+        let ChangeKind::Renamed { from } = &change.kind else {
+            return is_inside.then_some(Cow::Borrowed(change));
+        };
+        let outside = || FileName::new(OUTSIDE).expect("invariant: the name is valid");
+        match (self.covers(from.as_str()), is_inside) {
+            (true, true) => Some(Cow::Borrowed(change)),
+            (true, false) => Some(Cow::Owned(Change { name: outside(), ..change.clone() })),
+            (false, true) => {
+                let kind = ChangeKind::Renamed { from: outside() };
+                Some(Cow::Owned(Change { kind, ..change.clone() }))
+            }
+            (false, false) => None,
+        }
+    }
+
+    /// Adds this scope to an encoded query.
+    pub fn confine_query(self, query: &[u8]) -> Bytes {
+        let header = postcard::to_stdvec(&(SCOPED_QUERY, self));
+        [&header.expect("invariant: a scope serializes"), query].concat().into()
+    }
+
+    /// Separates an encoded query from its scope, if it has one.
+    pub(crate) fn of_query(query: &'a [u8]) -> (Option<Self>, &'a [u8]) {
+        let scoped = query.strip_prefix(&[SCOPED_QUERY]).map(postcard::take_from_bytes);
+        match scoped {
+            Some(Ok((scope, rest))) => (Some(scope), rest),
+            _ => (None, query),
+        }
+    }
+
+    /// Fails unless the scope [covers](Self::covers) this name.
+    pub(crate) fn require(self, name: &str) -> Result<(), Refusal> {
+        match self.covers(name) {
+            true => Ok(()),
+            false => Err(self.refuse(&format!("`{}`", printable(&truncated_name(name))))),
+        }
+    }
+
+    /// Returns the refusal that says that `what` is outside this scope.
+    pub(crate) fn refuse(self, what: &str) -> Refusal {
+        let prefixes = self.prefixes.replace('\n', "`, `");
+        let detail = format!(
+            "{what} is outside the token's scope, which has only the names that begin with \
+             `{prefixes}`"
+        );
+        Refusal::Declined { code: "forbidden".to_owned(), detail }
+    }
+
+    /// Returns the ID under which the store keeps a client's session. The IDs of clients without an
+    /// owner are log indexes, which never have the highest bit set.
+    pub(crate) fn session(self, id: u64) -> u64 {
+        self.owner.map_or(id, |owner| owner.scramble(id) | 1 << 63)
+    }
+
+    /// Returns the key under which the store keeps the response to a client's request.
+    pub(crate) fn key(self, key: IdempotencyKey) -> IdempotencyKey {
+        const KIND: u64 = IdempotencyKey::ONE_SHOT;
+        let own = |owner: TokenId| owner.scramble(key.client) & !KIND | key.client & KIND;
+        IdempotencyKey { client: self.owner.map_or(key.client, own), ..key }
+    }
+}
