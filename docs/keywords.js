@@ -7,6 +7,10 @@ comparison
   scaling-sharding-and-erasure-coding: expand capacity, replication factor, scale out, throughput
   replication-between-clusters: standby, site replication, federation, active-active
   other-raft-libraries: multi-raft groups, custom log storage, transport, gRPC, runtime
+standalone
+  a-single-s3-server: single node, local development, CI, MinIO alternative
+  credentials: root user, root password
+  create-buckets-at-startup: default buckets, init container
 learning
   the-laboratory: visualization, animation, demo, playground
 raft
@@ -61,6 +65,7 @@ security
   https: enable TLS, own certificate, Let's Encrypt, SAN, wildcard, switch from HTTP
   tokens: enable authentication, auth, login, users
   roles-and-permissions: RBAC, ACL, authorization, read-only user, namespaces, multiple databases
+  limit-a-token-to-a-prefix: scope, multi-tenancy, isolate applications
   reset-a-lost-admin-token: forgot root password, locked out
   the-token-file: default credentials, require authentication
   removed-servers: rejoin, stolen disk

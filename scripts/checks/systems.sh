@@ -46,11 +46,19 @@ check_kubernetes() {
     build_program && "${run[@]}"
 }
 
+check_containers() {
+    local tools=$PWD/target/tools/containers
+    local run=(env "PATH=$tools/compose/bin:$tools/lint/node_modules/.bin:$PATH" tests/containers.py target/debug/jangada)
+    [[ $(id -u) == 0 ]] || run=(sudo "${run[@]}")
+    needs containers
+    build_program && "${run[@]}"
+}
+
 # Runs real S3 clients against a cluster.
 check_s3() {
     local tools=$PWD/target/tools/s3
     needs namespaces s3
-    build_program && PATH=$tools/python/bin:$tools/programs/bin:$PATH tests/s3/run.py target/debug/jangada
+    build_program && PATH=$tools/python/bin:$tools/programs/bin:$PATH:$tools/../stores/bin tests/s3/run.py target/debug/jangada
 }
 
 # Rebuilds clusters from their archives in other object stores.

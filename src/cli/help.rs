@@ -26,7 +26,7 @@ fn groups() -> Vec<(&'static str, Vec<String>)> {
         ("Set up servers", named("cluster serve init join config cert token")),
         (
             "Operate a cluster",
-            named("status doctor member transfer snapshot bucket key limits upgrade"),
+            named("status doctor ready member transfer snapshot bucket key limits upgrade"),
         ),
         ("Back up and recover", named("archive backup restore log salvage adopt")),
         ("Learn and experiment", named("console web lesson grade exercise run replay why diagram")),

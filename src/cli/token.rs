@@ -14,7 +14,7 @@ use jangada_host::internal::prelude::*;
 use uuid::Uuid;
 
 use super::bootstrap::file;
-use super::remote::tokens::TokenCommand;
+use super::remote::tokens::{TokenCommand, with_prefixes};
 use super::{Outcome, failed};
 
 #[derive(Args)]
@@ -33,6 +33,10 @@ struct ForFile {
     /// The token's roles: any of read, write, admin, chaos, metrics (`read` includes metrics)
     #[arg(value_name = "ROLE,...")]
     roles: String,
+    /// Limit the token to the files and locks whose names begin with this, such as `app/`; may be
+    /// repeated
+    #[arg(long = "prefix", value_name = "PREFIX")]
+    prefixes: Vec<String>,
     /// The token file of the servers; the new token's name, roles and hash are added to it
     #[arg(long, value_parser = file())]
     file: PathBuf,
@@ -49,12 +53,12 @@ pub(super) fn with_any_name(program: Command) -> Command {
 }
 
 pub(crate) fn run(Arguments { command, for_file }: Arguments) -> Outcome {
-    let Some(ForFile { name, roles, file }) = &for_file else {
+    let Some(ForFile { name, roles, prefixes, file }) = &for_file else {
         return Ok(command.expect("invariant: clap demands one of the two forms").run());
     };
     let failed = |why| failed(format!("jangada token: {why}"));
     check_is_no_command(name, roles, file).map_err(failed)?;
-    let token = generate(name, roles, file).map_err(failed)?;
+    let token = generate(name, &with_prefixes(roles, prefixes), file).map_err(failed)?;
     if roles == "admin" {
         super::print_error(&format!("created the token `{name}` with the role `admin`"));
     }
@@ -115,7 +119,9 @@ pub(super) fn generate(name: &str, roles: &str, file: &Path) -> Result<String, S
         );
     }
     let token = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
-    let roles = jangada_text::list(roles).collect::<Vec<_>>().join(",").to_ascii_lowercase();
+    // A prefix is case-sensitive.
+    let usual = |it: &str| if it.contains('=') { it.to_owned() } else { it.to_ascii_lowercase() };
+    let roles = Vec::from_iter(jangada_text::list(roles).map(usual)).join(",");
     let line = format!("{name} {roles} {}\n", hash_token(&token));
     // The line is checked first, so that an invalid one does not create the file.
     Tokens::parse(&line)?;

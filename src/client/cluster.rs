@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Mutex;
 
+use easy_ext::ext;
 use serde_json::json;
 
 use super::call::Client;
@@ -99,6 +100,19 @@ impl Client {
         });
         let Ok(()) = asking.await;
         std::mem::take(&mut *locked(&answers)).into_values().collect()
+    }
+}
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientHealthExt)]
+pub impl Client {
+    /// Asks each endpoint once whether it is ready, and returns those that are not. An endpoint may
+    /// be an S3 port.
+    async fn unready_endpoints(&self) -> Vec<(Endpoint, Error)> {
+        let ask =
+            |endpoint| async move { self.call_once(&endpoint, Request::get("/readyz")).await };
+        let answers = self.ask_all(ask).await.into_iter();
+        answers.filter_map(|(endpoint, answer)| Some((endpoint, answer.err()?))).collect()
     }
 }
 

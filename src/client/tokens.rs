@@ -9,7 +9,8 @@ use crate::call::request::Request;
 
 impl Client {
     /// Makes a token with these roles, and perhaps a limit of requests per second. Returns its
-    /// secret, which is drawn here and told to no server.
+    /// secret, which is drawn here and told to no server. A role `prefix=app/` gives the token a
+    /// scope: it reaches only the names that begin with one of its percent-encoded prefixes.
     ///
     /// # Errors
     /// See [`Error`]. Refused if a token has this name, or the server lacks the setting `tokens`.

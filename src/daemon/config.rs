@@ -40,6 +40,8 @@ pub struct Config {
     /// The archive, if there is to be one. It needs the feature `archive`, which `jangada` turns
     /// on.
     pub archive: Option<ArchiveSettings>,
+    /// Only [`Layers`] can make a server standalone, because that changes other defaults.
+    standalone: Option<jangada_host::internal::Standalone>,
 }
 
 /// The effective value of every setting that has one, with its origin.
@@ -57,12 +59,14 @@ impl Config {
             audit_log,
             archive,
             joins: _,
+            standalone,
         } = config;
-        Self { settings, https, founders, replicas_file, s3, audit_log, archive }
+        Self { settings, https, founders, replicas_file, s3, audit_log, archive, standalone }
     }
 
     pub(crate) fn into_host(self) -> jangada_host::internal::Config {
-        let Self { settings, https, founders, replicas_file, s3, audit_log, archive } = self;
+        let Self { settings, https, founders, replicas_file, s3, audit_log, archive, standalone } =
+            self;
         jangada_host::internal::Config {
             settings,
             https,
@@ -72,6 +76,7 @@ impl Config {
             audit_log,
             archive,
             joins: false,
+            standalone,
         }
     }
 }

@@ -74,6 +74,10 @@ impl Services for FileServices {
         self.s3.iter().flat_map(|s3| s3.warnings()).collect()
     }
 
+    fn unready_reason(&self) -> Option<String> {
+        self.s3.as_ref()?.buckets.unready_reason()
+    }
+
     fn error(&self) -> Option<String> {
         self.tokens.as_ref()?.error()
     }
@@ -81,7 +85,11 @@ impl Services for FileServices {
     fn shared_settings(&self) -> Vec<(&'static str, String)> {
         let Some(s3) = &self.s3 else { return Vec::new() };
         let previous = s3.previous_secret.iter().map(|it| ("s3-previous-secret", it.fingerprint()));
-        previous.chain([("s3-secret", s3.secret.fingerprint())]).collect()
+        let own = [
+            ("s3-secret", s3.secret.fingerprint()),
+            ("s3-credentials", s3.chosen_keys_fingerprint()),
+        ];
+        previous.chain(own).collect()
     }
 
     fn s3_totals(&self) -> [u64; 2] {
@@ -109,10 +117,17 @@ impl Services for FileServices {
 
     fn run(&self, server: ReplicaHandle) -> LocalFuture<'_, ()> {
         Box::pin(async move {
+            let create_buckets = async {
+                if let Some(s3) = &self.s3 {
+                    s3.buckets.create(server.client()).await;
+                }
+                std::future::pending().await
+            };
             tokio::select! {
                 biased;
+                () = create_buckets => {}
                 () = idle_uploads::drop_abandoned(server.clone()) => {}
-                () = foreign_keys::report(self.s3.as_deref(), server) => {}
+                () = foreign_keys::report(self.s3.as_deref(), server.clone()) => {}
             }
         })
     }

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 const INTERVAL: Duration = Duration::from_millis(200);
 const FILE: &str = "replicated-tokens";
 const FORMAT: u32 = 1;
-const MAX_FILE_BYTES: u64 = 4 << 20;
+const MAX_FILE_BYTES: u64 = 8 << 20;
 
 pub(crate) struct ReplicatedTokens {
     environment: Environment,

@@ -51,6 +51,11 @@ pub trait Services: Send + Sync {
         Vec::new()
     }
 
+    /// Returns why these services are not ready for clients, if they are not.
+    fn unready_reason(&self) -> Option<String> {
+        None
+    }
+
     /// Returns what keeps these services from working at the moment, for `jangada doctor`.
     fn error(&self) -> Option<String> {
         None

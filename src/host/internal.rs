@@ -11,13 +11,16 @@ pub use crate::config::file::{is_stream, read_text};
 pub use crate::config::layers::Layers;
 pub use crate::config::peers::parse_address;
 pub use crate::config::program::cluster_uuid;
+pub use crate::config::s3_users::{DeclaredBucket, S3User};
+pub use crate::config::standalone::{STANDALONE_SECRET, Standalone};
 pub use crate::config::values::toml_string;
 pub use crate::environment::network::{Acceptor, ClientSocket, Network, StopSignal, Workers};
 pub use crate::environment::{Environment, FileStatus, FileSystem, Threads, Trigger};
 pub use crate::error::unexpected_end;
 pub use crate::hosted::{Hosted, Services};
 pub use crate::http::access::auth::AuthContext;
-pub use crate::http::access::tokens::{RateLimiter, Role, Token};
+pub use crate::http::access::roles::Role;
+pub use crate::http::access::tokens::{RateLimiter, Token};
 pub use crate::http::admin::{Admin, MachineAdmin};
 pub use crate::http::connection::{InFlight, RefusalFormat, RequestTracker, Waiting};
 pub use crate::http::message::body::Body;
@@ -27,7 +30,7 @@ pub use crate::http::message::query::{self, parse_json, percent_decode};
 pub use crate::http::message::response::{HeadBody, MemoryPermits, json, to_json, without_body};
 pub use crate::http::metrics::{Labels, durations, status_class};
 pub use crate::http::problem::{Code, Details, Problem, RawResponse};
-pub use crate::http::routes::cluster::{AdminParameters, HandOver, Health, Version, Why};
+pub use crate::http::routes::cluster::{AdminParameters, HandOver, Health, Version, Why, health};
 pub use crate::http::routes::file_paths::REFUSED_FILE_ROUTES;
 pub use crate::http::routes::file_router::{
     FileRouter, Subject, checked_name, decode_name, is_verbatim,
@@ -55,5 +58,6 @@ pub use crate::run::system::{print_panics_after_log, raise_file_limit};
 pub mod prelude {
     pub use crate::config::ConfigErrorExt as _;
     pub use crate::config::archive::ArchiveSettingsExt as _;
+    pub use crate::config::s3::S3SettingsExt as _;
     pub use crate::http::access::tokens::TokensExt as _;
 }

@@ -35,6 +35,9 @@ impl<T> OrS3<T> for Result<T, ClientError> {
 
 fn of_refusal(refusal: &Refusal) -> S3Error {
     let code = match refusal {
+        Refusal::NoSuchAccessKey { id } if id.is_empty() => {
+            return s3_error!(AccessDenied, "the access key lacks this right in the bucket");
+        }
         Refusal::NoSuchAccessKey { .. } => return unknown_key(),
         Refusal::NotGranted { .. } => S3ErrorCode::AccessDenied,
         Refusal::QuotaExceeded { .. } => S3ErrorCode::QuotaExceeded,

@@ -4,7 +4,7 @@
 pub use crate::host::{Answer, Body, Direction, Host, RequestBody, Reservation};
 pub use crate::refusal::Refusal;
 pub use crate::response::slow_down;
-pub use crate::secret::RootKey;
+pub use crate::secret::{ChosenKey, RootKey};
 pub use crate::service::Service;
 
 pub mod signer {

@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use jangada_files::AccessKey;
+
 /// The key from which the secrets of all access keys derive. Every server has it, outside the log.
 #[derive(Clone)]
 pub struct RootKey([u8; blake3::KEY_LEN]);
@@ -27,6 +29,22 @@ impl RootKey {
         hasher.update(access_key_id.as_bytes()).finalize_xof().fill(&mut bytes);
         // Eight characters are a little likelier than the others, which leaves more than 220 bits.
         bytes.iter().map(|&byte| char::from(ALPHABET[usize::from(byte) % ALPHABET.len()])).collect()
+    }
+}
+
+/// An access key whose secret an operator has chosen. It is in the settings of a server, and not in
+/// the store, so the server itself checks its rights.
+#[derive(Clone)]
+pub struct ChosenKey {
+    /// Its ID and its rights.
+    pub key: AccessKey,
+    /// Its secret.
+    pub secret: String,
+}
+
+impl fmt::Debug for ChosenKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ChosenKey").field("key", &self.key).finish_non_exhaustive()
     }
 }
 

@@ -2,6 +2,7 @@
 //! signature, runs its operation, and turns any error into a response.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::operations::{Call, Remembered};
 use crate::payload::Wire;
 use crate::refusal::Refusal;
 use crate::response::{self, REGION, Response, WithHeader};
-use crate::secret::RootKey;
+use crate::secret::{ChosenKey, RootKey};
 use crate::text::hex;
 
 /// The S3 API on one thread.
@@ -29,6 +30,8 @@ pub struct Service {
     root: RootKey,
     /// The root key from before a rotation. It is valid only for the access keys that it created.
     previous_root: Option<RootKey>,
+    /// These keys, by ID, take precedence over those of the store.
+    chosen: BTreeMap<String, ChosenKey>,
     verifier: Verifier,
     remembered: Remembered,
     /// The id of the last request. Each service begins at the nanosecond of its start.
@@ -44,6 +47,7 @@ impl Service {
             domains: Domains(domains.to_vec()),
             root,
             previous_root: None,
+            chosen: BTreeMap::new(),
             verifier: Verifier::default(),
             remembered: Remembered::default(),
             request_id,
@@ -54,6 +58,12 @@ impl Service {
     #[must_use]
     pub fn with_previous_root(self, previous_root: Option<RootKey>) -> Self {
         Self { previous_root, ..self }
+    }
+
+    /// Also accepts these access keys.
+    #[must_use]
+    pub fn with_chosen_keys(self, keys: impl Iterator<Item = ChosenKey>) -> Self {
+        Self { chosen: keys.map(|it| (it.key.id.clone(), it)).collect(), ..self }
     }
 
     /// Answers a request, whose target must be as it was sent. One that has come over TLS has
@@ -156,7 +166,7 @@ impl Service {
         now: Duration,
     ) -> S3Result<Response> {
         let (form, mut file) = Form::read(head, body).await?;
-        let secret_of = async |id: &str| Ok(self.root_of(id).await?.secret(id));
+        let secret_of = async |id: &str| Ok(self.secret(self.root_of(id).await?, id));
         let (access_key, verified) = form.verify(secret_of).await?;
         if let Err(error) = verified {
             self.admit_anonymous(false)?;
@@ -212,7 +222,8 @@ impl Service {
     }
 
     fn call<'a>(&'a self, head: &'a Head, access_key: &'a str, now: Duration) -> Call<'a> {
-        Call { host: &*self.host, head, access_key, now, remembered: &self.remembered }
+        let chosen = self.chosen.get(access_key).map(|it| &it.key);
+        Call { host: &*self.host, head, access_key, chosen, now, remembered: &self.remembered }
     }
 
     /// Returns the access key that has signed the request, and what verifies its chunks.
@@ -220,7 +231,7 @@ impl Service {
         let claim = Claim::of(head, now)?;
         let access_key = claim.access_key.to_owned();
         let root = self.root_of(&access_key).await?;
-        let secret = || root.secret(&access_key);
+        let secret = || self.secret(root, &access_key);
         let mut verified = self.verifier.verify(head, &claim, secret);
         // Amazon reads a `+` in a path as a space, and other stores as a plus. The signature tells
         // which the client means.
@@ -236,11 +247,17 @@ impl Service {
         }
     }
 
+    fn secret(&self, root: &RootKey, access_key: &str) -> String {
+        self.chosen.get(access_key).map_or_else(|| root.secret(access_key), |it| it.secret.clone())
+    }
+
     /// Returns the root key from which the secret of an access key is derived.
     ///
     /// Trying both root keys would let the holder of the previous one sign for new access keys.
     async fn root_of(&self, access_key: &str) -> S3Result<&RootKey> {
-        let Some(previous) = &self.previous_root else { return Ok(&self.root) };
+        let previous =
+            self.previous_root.as_ref().filter(|_| !self.chosen.contains_key(access_key));
+        let Some(previous) = previous else { return Ok(&self.root) };
         Ok(match Box::pin(self.find_key(access_key)).await? {
             Some(key) if key.check == previous.check() => previous,
             _ => &self.root,
@@ -259,6 +276,9 @@ impl Service {
 
     /// Finds out why a signature is wrong. Every id has a secret, so the signature cannot tell.
     async fn explain(&self, error: S3Error, access_key: &str) -> S3Error {
+        if self.chosen.contains_key(access_key) {
+            return error;
+        }
         // A request without a valid signature gets here, so only this server is asked, and not the
         // leader.
         let mut roots = self.previous_root.iter().chain([&self.root]);

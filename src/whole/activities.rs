@@ -35,6 +35,7 @@ pub(crate) const USES: &[Activity] = table! {
     "s3", 8, users::s3::user;
     "native", 3, users::native::program;
     "native-lock", 2, users::native::rival;
+    "tenant", 2, users::tenant::tenant;
     "locks", 4, users::locks::rivals;
     "watch", 2, users::watch::program;
     "event-source", 2, users::watch::page;

@@ -40,6 +40,7 @@ mod runtimes;
 mod s3;
 mod script;
 mod second_day;
+mod standalone;
 #[path = "../support/mod.rs"]
 mod support;
 mod torture;

@@ -33,7 +33,8 @@ const SCENARIOS: &str = "jangada run --cluster ";
 const CERTIFICATES: &str = "jangada cert ca certs  ";
 pub(crate) const RENEWAL: &str = "jangada cert renew ";
 pub(crate) const ROTATION: &str = "jangada cert rotate ";
-pub(crate) const TOKENS: &str = "jangada token create ";
+pub(crate) const TOKENS: &str = "jangada token create deploy ";
+pub(crate) const SCOPE: &str = "jangada token create app ";
 pub(crate) const WIPED: &str = "jangada uploads --abort .jangada-unfinished-wipe";
 pub(crate) const GROWTH: &str = "jangada cluster replace ";
 pub(crate) const SPACE: &str = "jangada du ";
@@ -43,7 +44,8 @@ pub(crate) const CREATE: &str = "jangada cluster create ";
 pub(crate) const SERVE: &str = "jangada serve --config 1/";
 pub(crate) const CLIENTS: &str = "eval \"$(jangada cluster env --dir ";
 const UPGRADE: &str = "curl -fsS --retry ";
-const RUN: [&str; 17] = [
+const RUN: [&str; 18] = [
+    SCOPE,
     ROTATION,
     TOKENS,
     GROWTH,

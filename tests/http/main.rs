@@ -20,6 +20,7 @@ mod locks;
 mod manual;
 mod properties;
 mod protocol;
+mod scopes;
 #[path = "../support/mod.rs"]
 mod support;
 mod uploads;

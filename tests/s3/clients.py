@@ -145,7 +145,7 @@ def a_key_has_its_rights_until_it_is_revoked(_: Cluster) -> None:
 
 
 def rclone_syncs_and_checks(_: Cluster) -> None:
-    shell(block("rclone check"))
+    shell(block("rclone check docs"))
     shell("rclone check --download docs jangada:notes/rclone")
     shell("echo other | jangada put - notes/rclone/ação/日本語")
     refused("rclone check docs jangada:notes/rclone", "1 differences found")

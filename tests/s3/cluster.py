@@ -16,7 +16,7 @@ from system import PATIENCE_SECONDS, blocks, shell, until
 ROOT = Path(__file__).resolve().parents[2]
 
 
-unused_blocks: list[str] = blocks("s3.md") + blocks("buckets.md")
+unused_blocks: list[str] = [it for page in ("s3", "buckets", "standalone", "minio") for it in blocks(f"{page}.md")]
 
 
 def block(part: str) -> str:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests the S3 port with real clients, and the commands of docs/s3.md and buckets.md: run.py PROGRAM
+"""Tests the S3 port with real clients, and the commands of the manual's pages on S3: run.py PROGRAM
 
 Needs Linux, and on the PATH what `scripts/need s3` installs. Everything runs in namespaces of its own,
 whose only network is loopback, with made-up keys, and leaves nothing behind.
@@ -39,24 +39,27 @@ def test() -> bool:
     import clients
     import file_tools
     import races
+    import standalone
     from cluster import Cluster, block, exported, unused_blocks
 
     results: list[bool] = []
 
-    def run(tests: Iterable[Callable[[Cluster], str | None]], cluster: Cluster) -> None:
+    def run(tests: Iterable[Callable[[Cluster], str | None]], cluster: Cluster | None) -> None:
         for each in tests:
             began = time.monotonic()
             try:
                 skipped = each(cluster)
             except Exception:
                 traceback.print_exc(file=sys.stdout)
-                print(shell(f"tail -n 8 {cluster.folder}/*/log"), f"test {each.__name__} ... FAILED", flush=True)
+                logs = shell(f"tail -n 8 {cluster.folder}/*/log") if cluster else ""
+                print(logs, f"test {each.__name__} ... FAILED", flush=True)
                 results.append(False)
                 continue
             passed = f"test {each.__name__} ... ok ({time.monotonic() - began:.0f} s)"
             print(f"SKIPPED {each.__name__}: {skipped}" if skipped else passed, flush=True)
             results.extend([] if skipped else [True])
-        cluster.do("down")
+        if cluster:
+            cluster.do("down")
 
     up, env, make_bucket = block("jangada cluster up").splitlines()
     # Its leader stays, however busy the machine is.
@@ -66,6 +69,8 @@ def test() -> bool:
     clients.make_tree()
     file_tools.make_files()
     run(buckets.TESTS + file_tools.TESTS + clients.TESTS, steady)
+    # These start their own servers, and need the ports of the first cluster.
+    run(standalone.TESTS, None)
     up = "jangada cluster up --s3 --servers 3 --port 6000 --dir races"
     run(races.TESTS, Cluster(up, "races", "JANGADA_CHAOS=true JANGADA_ELECTION_TIMEOUT=600ms..1200ms"))
     passed, failed = results.count(True), results.count(False)

@@ -12,14 +12,15 @@
 //! has already been bootstrapped.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use jangada::net::Role;
 use jangada::net::tls::{Authority, Validity};
 use jangada::raft::ServerId;
+use jangada::storage::{DataDir, ExpectedIdentity};
 use jangada_client::internal::layout_warnings;
-use jangada_host::internal::toml_string;
+use jangada_host::internal::{STANDALONE_SECRET, toml_string};
 use uuid::Uuid;
 
 use super::address::Machine;
@@ -29,6 +30,7 @@ use super::{
     DEFAULT_PORT, Result, S3_PORT_OFFSET, archive, at, joined, layout, own_name, quote_path, s3,
     say,
 };
+use crate::cli::bootstrap::directory;
 use crate::cli::{print_error, token};
 
 const MAX_ENDPOINTS_BYTES: u64 = 64 << 10;
@@ -43,6 +45,38 @@ pub(super) struct Arguments {
     /// repeated
     #[arg(long = "host", value_name = "HOST", value_delimiter = ',')]
     more_hosts: Vec<String>,
+    /// Take over the data directory of a standalone server on this host, so that servers can be
+    /// added to it
+    #[arg(long, value_name = "DATA", value_parser = directory())]
+    from: Option<PathBuf>,
+}
+
+/// The standalone server that becomes the first server of a cluster.
+struct Standalone {
+    data: PathBuf,
+    cluster: Uuid,
+    /// The text of the `s3-secret` that it has generated.
+    s3_secret: Option<String>,
+}
+
+impl Standalone {
+    fn read(data: &Path, hosts: usize) -> Result<Self> {
+        if hosts != 1 {
+            return Err(
+                "--from needs only the host of the standalone server: add the other hosts \
+                        afterwards with `jangada cluster add`"
+                    .to_owned(),
+            );
+        }
+        let expected = ExpectedIdentity { cluster: None, server: Some(ServerId(1)) };
+        let identity = DataDir::identify(data, expected).map_err(|it| it.to_string())?;
+        let secret = Some(data.join(STANDALONE_SECRET)).filter(|it| it.exists());
+        Ok(Self {
+            data: data.canonicalize().map_err(at(data))?,
+            cluster: identity.cluster,
+            s3_secret: secret.map(|it| fs::read_to_string(&it).map_err(at(&it))).transpose()?,
+        })
+    }
 }
 
 fn machines(lists: &[String], base: u16, s3: bool) -> Result<Vec<Machine>> {
@@ -81,6 +115,7 @@ struct Plan<'a> {
     insecure: bool,
     s3: bool,
     archive: Option<archive::Setup>,
+    standalone: Option<Standalone>,
 }
 
 pub(super) fn run(
@@ -96,14 +131,18 @@ pub(super) fn run(
                 .to_owned(),
         );
     }
-    let machines = machines(&arguments.hosts, shape.port.unwrap_or(DEFAULT_PORT), shape.s3)?;
+    let s3 = shape.s3 || arguments.from.is_some();
+    let machines = machines(&arguments.hosts, shape.port.unwrap_or(DEFAULT_PORT), s3)?;
+    let standalone =
+        arguments.from.as_deref().map(|data| Standalone::read(data, machines.len())).transpose()?;
     let plan = Plan {
         more_hosts: &arguments.more_hosts,
-        cluster: Uuid::new_v4(),
+        cluster: standalone.as_ref().map_or_else(Uuid::new_v4, |it| it.cluster),
         machines,
         insecure: shape.insecure,
-        s3: shape.s3,
+        s3,
         archive,
+        standalone,
     };
     // A failure leaves nothing that would be in the way of the next attempt.
     fs::create_dir_all(dir).map_err(at(dir))?;
@@ -127,11 +166,11 @@ pub(super) fn warn_of(findings: impl IntoIterator<Item = jangada::client::Findin
 impl Plan<'_> {
     fn write(&self, dir: &Path) -> Result {
         let scheme = if self.insecure { "http" } else { "https" };
-        let endpoints = |name, offset| {
+        let endpoints = |name, scheme, offset| {
             let url = |it: &Machine| format!("{scheme}://{}", it.address(&it.host, offset));
             write(&dir.join(CLIENT), name, &(joined(self.machines.iter().map(url), ",") + "\n"))
         };
-        endpoints(ENDPOINTS, 0)?;
+        endpoints(ENDPOINTS, scheme, 0)?;
         if let Some(archive) = &self.archive {
             write(&dir.join(layout::ARCHIVE_FOLDER), archive::URL, &format!("{}\n", archive.url))?;
             for folder in self
@@ -144,8 +183,10 @@ impl Plan<'_> {
             }
         }
         if self.s3 {
-            endpoints(S3_ENDPOINTS, S3_PORT_OFFSET)?;
-            let secret = layout::generate_s3_secret();
+            let scheme = if self.standalone.is_some() { "http" } else { scheme };
+            endpoints(S3_ENDPOINTS, scheme, S3_PORT_OFFSET)?;
+            let secret = self.standalone.as_ref().and_then(|it| it.s3_secret.clone());
+            let secret = secret.unwrap_or_else(layout::generate_s3_secret);
             let give = |it: &Machine| write(&dir.join(it.folder()), layout::S3_SECRET, &secret);
             self.machines.iter().try_for_each(give)?;
         }
@@ -200,7 +241,11 @@ impl Plan<'_> {
             let address = machine.address(machine.listening_host(), S3_PORT_OFFSET);
             format!("s3 = \"{address}\"\ns3-secret = \"{}\"\n", layout::S3_SECRET)
         });
-        let s3 = s3.unwrap_or_default();
+        let mut s3 = s3.unwrap_or_default();
+        if let Some(Standalone { data, .. }) = &self.standalone {
+            s3 += "s3-cert = \"off\"  # remove this line to serve S3 over HTTPS\n";
+            s3 += &format!("data = {}\n", toml_string(&data.to_string_lossy()));
+        }
         let archive = self.archive.as_ref().map(archive::Setup::settings).unwrap_or_default();
         format!(
             "# `jangada serve --help` describes every setting.\n\
@@ -234,6 +279,17 @@ impl Plan<'_> {
                 archive::advice(&dir.join(layout::ARCHIVE_FOLDER).join(layout::ARCHIVE_KEY))
             }),
         );
+        if self.standalone.is_some() {
+            let (jangada, config) = (own_name(), quote_path(&dir.join("1/1.toml")));
+            lines.extend([
+                "\nStop the standalone server. Start it again, with the same S3 credentials, with:"
+                    .to_owned(),
+                format!("  {jangada} serve --config {config}"),
+                "Its S3 port still serves plain HTTP. Then add each further host with:".to_owned(),
+                format!("  {jangada} cluster add HOST --dir {}", quote_path(dir)),
+            ]);
+            return lines.join("\n");
+        }
         if let [alone] = &self.machines[..] {
             let (folder, cluster) = (alone.folder(), self.cluster);
             lines.extend([

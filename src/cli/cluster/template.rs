@@ -122,6 +122,7 @@ impl Template {
                      server if necessary"
                 )),
                 "audit-log" if is_beside => {}
+                "s3-cert" if path == "off" => {}
                 _ if is_beside && from.is_file() => {
                     write(to, path, &fs::read_to_string(&from).map_err(at(&from))?)?;
                 }

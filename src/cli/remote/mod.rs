@@ -19,6 +19,7 @@ pub(super) mod keys;
 mod limits;
 pub(super) mod lock;
 mod options;
+mod ready;
 mod recursive;
 mod report;
 mod screen;
@@ -92,6 +93,8 @@ pub(crate) enum Remote {
     Status(WithOptions<cluster::Status>),
     /// Diagnose current and upcoming problems, and suggest fixes; fails if it finds any.
     Doctor(WithOptions<doctor::Doctor>),
+    /// Check that servers are ready, at their HTTP or S3 port; needs no token.
+    Ready(WithOptions<ready::Ready>),
     /// List or change the members of the cluster.
     Member {
         #[command(subcommand)]
@@ -200,6 +203,7 @@ pub(crate) fn run(remote: Remote) -> ExitCode {
         Remote::Lock(with) => with.run(),
         Remote::Unlock(with) => with.run(),
         Remote::Doctor(with) => with.run(),
+        Remote::Ready(with) => with.run(),
         Remote::Elect(with) => with.run(),
         Remote::Announce(with) => with.run(),
         Remote::Status(with) => with.run(),

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand, value_parser};
 use jangada::client::{Client, TokenInfo};
 use jangada::files::Timestamp;
 use jangada_client::internal::api::attributes::format_time;
+use jangada_client::internal::api::prefix_role;
 use serde_json::json;
 
 use super::{ClientCommand, Failure, Screen, WithOptions, print_error, print_result};
@@ -29,6 +30,10 @@ pub(crate) struct Create {
     /// The token's roles: any of read, write, admin, chaos, metrics (`read` includes metrics)
     #[arg(value_name = "ROLE,...")]
     roles: String,
+    /// Limit the token to the files and locks whose names begin with this, such as `app/`; may be
+    /// repeated
+    #[arg(long = "prefix", value_name = "PREFIX")]
+    prefixes: Vec<String>,
     /// The token's rate limit, in requests per second at each server [default: the servers'
     /// `http-rate`]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
@@ -54,9 +59,22 @@ impl TokenCommand {
     }
 }
 
+/// Adds the prefixes of a scope to a list of roles.
+pub(crate) fn with_prefixes(roles: &str, prefixes: &[String]) -> String {
+    for prefix in prefixes.iter().filter(|it| !it.is_empty() && !it.ends_with(['/', '*'])) {
+        let prefix = prefix.escape_debug();
+        print_error(&format!(
+            "jangada: the prefix `{prefix}` also matches names such as `{prefix}2/a`; for one \
+             folder, use `{prefix}/`"
+        ));
+    }
+    prefixes.iter().fold(roles.to_owned(), |list, prefix| format!("{list},{}", prefix_role(prefix)))
+}
+
 impl ClientCommand for Create {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let (name, roles) = (&self.name, Vec::from_iter(jangada_text::list(&self.roles)));
+        let roles = with_prefixes(&self.roles, &self.prefixes);
+        let (name, roles) = (&self.name, Vec::from_iter(jangada_text::list(&roles)));
         let token = client.create_token(name, &roles, self.rate).await?;
         let printed = match screen.is_json() {
             true => screen.print_json(&json!({ "name": name, "token": token })),

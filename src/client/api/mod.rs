@@ -30,6 +30,7 @@ pub use files::{
     ATTRIBUTES, Appended, AttributedChange, COPY, ChangeEvent, DELETE, Deleted, FILES, File,
     FilePart, Names, Page, Renamed, Stat, Version, encode_path, etag, file_location, file_target,
 };
+pub use jangada_files::internal::is_bucket_name;
 pub use keys::{
     AccessKey, AccessKeys, KEYS, KeyRequest, Link, LinkRequest, check_credential_name, is_bucket,
 };
@@ -40,6 +41,8 @@ pub use locks::{Holder, HolderPage, IF_LOCK, LOCKS, MAX_VALUE_BYTES, RENEW};
 pub use machine::{MACHINE, MachineVersions, MemberVersion, NewVersion, Restored};
 pub(crate) use machine::{MACHINE_BACKUP, MACHINE_RESTORE, MACHINE_UPGRADE};
 pub use percent_encoding::encode;
-pub use tokens::{CREDENTIALS, Credentials, NewToken, TOKENS, TokenInfo, TokenList};
+pub use tokens::{
+    CREDENTIALS, Credentials, NewToken, PREFIX_ROLE, TOKENS, TokenInfo, TokenList, prefix_role,
+};
 pub(crate) use uploads::BEGIN;
 pub use uploads::{Mark, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage};

@@ -15,12 +15,21 @@ pub const CREDENTIALS: &str = "/v1/credentials";
 pub struct NewToken {
     /// Its name: up to 64 letters, digits and `-._@`.
     pub name: String,
-    /// Some of `read`, `write`, `admin`, `metrics` and `chaos`.
+    /// Some of `read`, `write`, `admin`, `metrics` and `chaos`. Each `prefix=PREFIX` adds a
+    /// percent-encoded prefix to the token's scope, which needs feature level 5.
     pub roles: Vec<String>,
     /// `blake3:` or `sha256:`, and the hash of the secret in hexadecimal.
     pub hash: String,
     /// Its own limit of requests per second.
     pub rate: Option<u32>,
+}
+
+/// The word before the `=` of a role that is a prefix.
+pub const PREFIX_ROLE: &str = "prefix";
+
+/// Returns the role that adds a prefix to the scope of a token.
+pub fn prefix_role(prefix: &str) -> String {
+    format!("{PREFIX_ROLE}={}", super::files::encode_path(prefix))
 }
 
 /// A valid token, without its secret.
@@ -30,7 +39,7 @@ pub struct NewToken {
 pub struct TokenInfo {
     /// Its name.
     pub name: String,
-    /// Its roles.
+    /// Its roles, and a `prefix=PREFIX` for each percent-encoded prefix of its scope.
     pub roles: Vec<String>,
     /// Its own limit of requests per second.
     pub rate: Option<u32>,

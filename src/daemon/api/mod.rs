@@ -71,6 +71,9 @@ impl FileApi {
         let handle = async |auth: &AuthContext| {
             let (route, subject) = found?;
             is_verbatim(query)?;
+            if auth.token.as_ref().is_some_and(|token| token.scope().is_some()) {
+                Box::pin(self.require_level(FeatureLevel::SCOPES)).await?;
+            }
             if self.is_doubtful_change(request) {
                 Box::pin(self.confirm_token(auth)).await?;
             }

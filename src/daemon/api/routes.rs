@@ -46,6 +46,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "PUT",
             path: "/v1/files/{name}",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Stores the body as a file, atomically",
             parameters: &[
                 NAME, REPLACE, MODIFIED, MODE, TYPE, METADATA, RAW_TYPE, PACKED, S3_ETAG,
@@ -67,6 +68,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "GET",
             path: "/v1/files/{name}",
             role: Some(Role::Read),
+            allows_scope: true,
             summary: "Returns the content of a file, or a part of it",
             parameters: &[
                 NAME, AT, CONSISTENCY, BY, REDIRECT, RANGE, IF_RANGE, IF_MATCH, IF_NONE_MATCH,
@@ -88,6 +90,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "HEAD",
             path: "/v1/files/{name}",
             role: Some(Role::Read),
+            allows_scope: true,
             summary: "Returns the headers of a file",
             parameters: &[
                 NAME, AT, CONSISTENCY, BY, REDIRECT, IF_MATCH, IF_NONE_MATCH, VERBATIM, PREFER,
@@ -108,6 +111,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "DELETE",
             path: "/v1/files/{name}",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Deletes a file",
             parameters: &[
                 NAME, BY, REDIRECT, KEY, IF_MATCH, IF_NONE_MATCH, VERBATIM, PREFER, IF_LOCK, FENCED,
@@ -124,6 +128,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "POST",
             path: "/v1/files/{name}/append",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Appends the body to a file, atomically",
             parameters: &[
                 NAME, BY, REDIRECT, KEY, IF_MATCH, IF_NONE_MATCH, PREFER, IF_LOCK, FENCED,
@@ -143,6 +148,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "POST",
             path: "/v1/files/{name}/rename",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Renames a file or a folder",
             parameters: &[
                 NAME, BY, REDIRECT, KEY, IF_MATCH, IF_NONE_MATCH, PREFER, IF_LOCK, FENCED,
@@ -166,6 +172,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "GET",
             path: "/v1/files/{name}/stat",
             role: Some(Role::Read),
+            allows_scope: true,
             summary: "Returns the metadata of a file",
             parameters: &[
                 NAME, AT, CONSISTENCY, BY, LAYOUT, REDIRECT, IF_MATCH, IF_NONE_MATCH, PREFER,
@@ -186,6 +193,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "GET",
             path: "/v1/files",
             role: Some(Role::Read),
+            allows_scope: true,
             summary: "Lists the files by name, in pages",
             parameters: &[BEGINNING, DELIMITER, AFTER, LIMIT, CONSISTENCY, REDIRECT, PREFER],
             answers: &[("200", "A page of files", Some(Media::Json("Page")))],
@@ -200,6 +208,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "POST",
             path: "/v1/copy/{name}",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Copies a file to this name, without transferring its content",
             parameters: &[
                 NAME, SOURCE.required(), SOURCE_VERSION, WHOSE, REPLACE, MODIFIED, MODE, TYPE,
@@ -218,6 +227,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "PUT",
             path: "/v1/attributes/{name}",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Replaces all attributes of a file",
             parameters: &[
                 NAME, MODIFIED, MODE, TYPE, METADATA, RAW_TYPE, PACKED, S3_ETAG, S3_CHECKSUM,
@@ -237,6 +247,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "POST",
             path: "/v1/delete",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Deletes up to 1,000 files in one step",
             parameters: &[KEY, PREFER, IF_LOCK, FENCED],
             body: Some(Media::Json("Names")),
@@ -252,6 +263,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "POST",
             path: "/v1/uploads/{name}",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Starts a multipart upload",
             parameters: &[
                 NAME, SIZE, MARK, MODIFIED, MODE, TYPE, METADATA, RAW_TYPE, PACKED, S3_ETAG,
@@ -271,6 +283,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "GET",
             path: "/v1/uploads",
             role: Some(Role::Read),
+            allows_scope: true,
             summary: "Lists the unfinished multipart uploads, in pages",
             parameters: &[BEGINNING, AFTER, AFTER_ID, LIMIT, PREFER],
             answers: &[("200", "A page of uploads", Some(Media::Json("UploadPage")))],
@@ -285,6 +298,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "PUT",
             path: "/v1/upload/{id}/{name}",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Stores the body as a part, replacing any part with the same number",
             parameters: &[
                 ID, NAME, PART.required(), OFFSET, PART_CHECKSUM, KEY, PREFER, IF_LOCK, FENCED,
@@ -304,6 +318,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "GET",
             path: "/v1/upload/{id}/{name}",
             role: Some(Role::Read),
+            allows_scope: true,
             summary: "Lists the parts of a multipart upload",
             parameters: &[ID, NAME, PREFER],
             answers: &[("200", "All parts", Some(Media::Json("Parts")))],
@@ -318,6 +333,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "POST",
             path: "/v1/upload/{id}/{name}",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Completes a multipart upload, creating the file from the listed parts \
                       atomically",
             parameters: &[
@@ -339,6 +355,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "DELETE",
             path: "/v1/upload/{id}/{name}",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Aborts a multipart upload",
             parameters: &[ID, NAME, KEY, PREFER, IF_LOCK, FENCED],
             answers: &[("204", "The upload and its parts were deleted", None)],
@@ -355,6 +372,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "GET",
             path: "/v1/cluster/limits",
             role: Some(Role::Read),
+            allows_scope: true,
             summary: "Returns the limits of the file store and its current usage",
             parameters: &[PREFER],
             answers: &[("200", "The limits", Some(Media::Json("StoreLimits")))],
@@ -384,6 +402,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "PUT",
             path: "/v1/locks/{name}",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Acquires a lock, which is a file with a TTL. The body (up to 4 KiB) is its \
                       value",
             parameters: &[NAME, TTL, WAIT, TAKE_OVER, KEY, PREFER, IF_LOCK],
@@ -403,6 +422,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "GET",
             path: "/v1/locks/{name}",
             role: Some(Role::Read),
+            allows_scope: true,
             summary: "Returns the holder of a lock. With `wait`, waits until the lock is held; \
                       with `wait` and `If-Lock`, waits until that holder no longer has it",
             parameters: &[NAME, WAIT, PREFER, IF_LOCK],
@@ -418,6 +438,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "POST",
             path: "/v1/lock/renew",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Renews a lock for another TTL",
             parameters: &[PREFER, IF_LOCK.required()],
             answers: &[("204", "The lock was renewed", None)],
@@ -431,6 +452,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "POST",
             path: "/v1/lock/release",
             role: Some(Role::Write),
+            allows_scope: true,
             summary: "Releases a lock",
             parameters: &[KEY, PREFER, IF_LOCK.required()],
             answers: &[("204", "The lock was released", None)],
@@ -444,6 +466,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             method: "GET",
             path: "/v1/watch",
             role: Some(Role::Read),
+            allows_scope: true,
             summary: "Streams file changes as server-sent events, whose IDs are log indexes",
             parameters: &[FROM, FOUNDING, PREFIX, LAST_EVENT],
             answers: &[(
@@ -575,6 +598,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
     Route {
         operation: Operation {
             name: "buckets", method: "GET", path: "/v1/buckets", role: Some(Role::Read),
+            allows_scope: true,
             summary: "Lists the buckets that have settings, in pages",
             parameters: &[AFTER, CONSISTENCY, PREFER],
             answers: &[("200", "A page of buckets", Some(Media::Json("BucketPage")))],
@@ -586,6 +610,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
     Route {
         operation: Operation {
             name: "bucket", method: "GET", path: "/v1/buckets/{name}", role: Some(Role::Read),
+            allows_scope: true,
             summary: "Returns the size and the settings of a bucket",
             parameters: &[BUCKET, PREFER],
             answers: &[("200", "The bucket", Some(Media::Json("Bucket")))],
@@ -622,6 +647,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
     Route {
         operation: Operation {
             name: "set_tags", method: "PUT", path: "/v1/tags/{name}", role: Some(Role::Write),
+            allows_scope: true,
             summary: "Replaces the tags of a file, and keeps its modification time",
             parameters: &[NAME, KEY, PREFER, IF_LOCK, FENCED],
             body: Some(Media::Json("NewTags")),
@@ -634,6 +660,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
     Route {
         operation: Operation {
             name: "folder_size", method: "GET", path: "/v1/size", role: Some(Role::Read),
+            allows_scope: true,
             summary: "Returns the number and size of the files with a prefix; with `after`, also \
                       of the next folders below it",
             parameters: &[BEGINNING, AFTER, CONSISTENCY, PREFER],
@@ -646,6 +673,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
     Route {
         operation: Operation {
             name: "holders", method: "GET", path: "/v1/locks", role: Some(Role::Read),
+            allows_scope: true,
             summary: "Lists the locks that are held, the oldest first, in pages",
             parameters: &[AFTER_TOKEN, PREFER],
             answers: &[("200", "A page of locks", Some(Media::Json("HolderPage")))],
@@ -657,6 +685,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
     Route {
         operation: Operation {
             name: "overview", method: "GET", path: "/v1/overview", role: Some(Role::Read),
+            allows_scope: true,
             summary: "Returns the roles of the token, the free space, and this server's S3 port",
             answers: &[("200", "The overview", Some(Media::Json("Overview")))],
             ..Operation::DEFAULT

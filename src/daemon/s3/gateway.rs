@@ -23,12 +23,13 @@ use jangada_host::internal::{
 };
 use jangada_net::internal::lock;
 use jangada_s3::internal::{
-    Answer, Direction, Host, Refusal, RequestBody, Reservation, Service, signer, slow_down,
+    Answer, ChosenKey, Direction, Host, Refusal, RequestBody, Reservation, Service, signer,
+    slow_down,
 };
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
 
-use super::S3Port;
+use super::{S3Port, health};
 use crate::clients::StoreClients;
 
 pub(super) use jangada_s3::internal::RootKey;
@@ -77,7 +78,11 @@ impl S3Port {
     pub(crate) fn responder(self: Arc<Self>, store: StoreClients) -> Rc<dyn Responder> {
         let store = Rc::new(store);
         let host = Rc::new(PortHost { store: Rc::clone(&store), port: Arc::clone(&self) });
+        let chosen = self.chosen_keys().zip(&self.users);
         let service = Service::new(host, self.secret.root.clone(), &self.domains)
+            .with_chosen_keys(
+                chosen.map(|(key, user)| ChosenKey { key, secret: user.secret.clone() }),
+            )
             .with_previous_root(self.previous_secret.as_ref().map(|it| it.root.clone()));
         Rc::new(Gateway { store, port: self, service })
     }
@@ -123,9 +128,16 @@ impl Gateway {
     async fn respond(&self, request: HttpRequest, payload: Payload) -> HttpResponse {
         let (began, shared) = (Instant::now(), &self.store.shared);
         let _in_flight = shared.begin(&request);
-        let (operation, mut response) = self.dispatch(&request, payload).await;
+        let mut response = match health::respond(&request, &self.port.domains, &*shared.admin) {
+            Some(response) => response,
+            None => {
+                self.port.buckets.wait_for_attempt().await;
+                let (operation, response) = self.dispatch(&request, payload).await;
+                self.port.metrics.record(operation, response.status().as_u16(), began.elapsed());
+                response
+            }
+        };
         shared.close_if_needed(&request, &mut response);
-        self.port.metrics.record(operation, response.status().as_u16(), began.elapsed());
         match *request.method() {
             Method::HEAD => without_body(response),
             _ => response,

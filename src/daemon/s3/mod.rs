@@ -2,16 +2,21 @@
 //! and this module connects it to the connections, workers and limits that the HTTP API uses, too.
 #![cfg_attr(not(feature = "s3"), allow(dead_code, reason = "no port can be loaded"))]
 
+mod declared_buckets;
 pub(crate) mod foreign_keys;
 #[cfg_attr(not(feature = "s3"), path = "absent.rs")]
 mod gateway;
+mod health;
 mod metrics;
 mod secret;
 
 use std::sync::{Arc, Mutex};
 
+use declared_buckets::DeclaredBuckets;
+use jangada_client::internal::prelude::*;
 use jangada_files::AccessKey;
-use jangada_host::internal::{FileSystem, RateLimiter};
+use jangada_host::internal::prelude::*;
+use jangada_host::internal::{FileSystem, RateLimiter, S3User};
 use jangada_host::{S3Settings, ServerError};
 use jangada_net::internal::{Https, LogLimiter, lock};
 use metrics::S3Metrics;
@@ -23,6 +28,9 @@ pub(crate) struct S3Port {
     pub(crate) secret: Secret,
     /// The secret from before a rotation.
     pub(crate) previous_secret: Option<Secret>,
+    /// The access keys whose secrets are in the settings.
+    users: Vec<S3User>,
+    pub(crate) buckets: DeclaredBuckets,
     /// The names of the access keys that still use `previous_secret`.
     unrotated_keys: Mutex<Vec<String>>,
     /// `None` for plain HTTP.
@@ -56,6 +64,8 @@ impl S3Port {
             public_memory: Arc::new(Semaphore::new((body_memory / 2).min(Semaphore::MAX_PERMITS))),
             secret: read(&settings.secret)?,
             previous_secret: settings.previous_secret.as_deref().map(read).transpose()?,
+            users: settings.users().to_vec(),
+            buckets: DeclaredBuckets::new(settings.buckets()),
             unrotated_keys: Mutex::default(),
             tls,
             metrics: S3Metrics::new(),
@@ -68,8 +78,33 @@ impl S3Port {
         [&self.secret].into_iter().chain(&self.previous_secret)
     }
 
+    /// Returns the access keys that are in the settings, each named by its ID.
+    pub(crate) fn chosen_keys(&self) -> impl Iterator<Item = AccessKey> {
+        self.users.iter().map(|user| {
+            let mut key = self.secret.new_key(&user.key.name);
+            (key.label, key.grants) = (key.id.clone(), user.key.grants());
+            key
+        })
+    }
+
+    /// Returns a few characters by which two servers can be seen to have different chosen keys.
+    /// They depend on `s3-secret`, so they do not help to guess a chosen secret.
+    pub(crate) fn chosen_keys_fingerprint(&self) -> String {
+        let line =
+            |user: &S3User| format!("\n{} {} {:?}", user.key.name, user.secret, user.key.grants());
+        let mut lines = Vec::from_iter(self.users.iter().map(line));
+        lines.sort();
+        match lines.len() {
+            0 => "none".to_owned(),
+            count => format!("{count} with the hash {}", &self.secret.of_key(&lines.concat())[..4]),
+        }
+    }
+
     /// Returns the secret of an access key, unless the key is foreign.
     pub(crate) fn secret_of(&self, key: &AccessKey) -> Option<String> {
+        if let Some(user) = self.users.iter().find(|user| user.key.name == key.id) {
+            return Some(user.secret.clone());
+        }
         Some(self.secrets().find(|it| it.has_created(key))?.of_key(&key.id))
     }
 

@@ -37,8 +37,8 @@ pub use faults::DisturbError;
 use super::MetricsSink;
 use super::client::{Requester, StateMachineClient};
 use super::messages::{
-    AdminCall, AdminRequest, CheckState, End, Observation, Observe, PeerAudit, PeerGone, Synced,
-    TakeSnapshot,
+    AdminCall, AdminRequest, Campaign, CheckState, End, Observation, Observe, PeerAudit, PeerGone,
+    Synced, TakeSnapshot,
 };
 use super::network::{AnyServer, Network};
 use super::server::{Launch, RunningServer, Server, SnapshotPolicy, deliver_rpc, launch};
@@ -265,6 +265,11 @@ impl Replica {
 /// The methods of [`Replica`] that are for the other crates, and not for programs.
 #[ext(ReplicaExt)]
 pub impl Replica {
+    /// Starts an election without waiting for the timeout.
+    fn campaign(&self) {
+        self.running.address.do_send(Campaign);
+    }
+
     /// Starts a server whose entries get their dates from this clock.
     fn start_with_clock(
         options: ReplicaOptions,

@@ -65,6 +65,7 @@ pub(crate) struct AdminService {
     pub(crate) began: Instant,
     /// Whether clients may inject faults.
     pub(crate) chaos: bool,
+    pub(crate) is_standalone: bool,
     /// Sends work to the server's thread, which alone can use the [`Replica`].
     pub(crate) jobs: mpsc::Sender<Job>,
     /// The members that the server knew when it started, as a line of its trace.
@@ -101,7 +102,7 @@ impl AdminService {
         let Links { peers, peer, .. } = &self.links;
         let stats = peers.stats(id);
         let peer = match own {
-            true => Some(peer.clone()),
+            true => Some(peer.clone()).filter(|peer| !peer.is_empty()),
             false => peers.address(id).map(|(address, _)| address),
         };
         let progress = seen.raft.peers.iter().find(|peer| peer.id == id).map(|peer| Progress {
@@ -173,6 +174,11 @@ impl Admin for AdminService {
     fn change_members(&self, change: ChangeMembers) -> AdminFuture<'_, ()> {
         Box::pin(async move {
             let request = change_request(change)?;
+            if self.is_standalone {
+                let why = "a standalone server is the only member of its cluster: to add servers, \
+                           first run `jangada cluster create HOST --from DATA`";
+                return Err(Problem::new(Code::Refused, why));
+            }
             match &self.relay {
                 Some(relay) => relayed(relay, relay::Order::Change(request, None)).await,
                 None => self.handle.change(request).await.map_err(|error| self.refusal(&error)),
@@ -327,6 +333,7 @@ impl Admin for AdminService {
             reasons.push("the server is shutting down".to_owned());
         }
         reasons.extend(self.handle.unready_because());
+        reasons.extend(self.services.unready_reason());
         match self.health.latest() {
             None => reasons.push("the server has just started".to_owned()),
             Some(sample) => {
@@ -495,6 +502,7 @@ mod tests {
                 registry: Registry::default(),
                 began: Instant::now(),
                 chaos: true,
+                is_standalone: false,
                 jobs: mpsc::channel(1).0,
                 initial_members: None,
                 stopping: watch::channel(true).1,

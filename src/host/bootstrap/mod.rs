@@ -10,6 +10,7 @@
 
 pub(crate) mod data_directory;
 pub(crate) mod level;
+mod standalone;
 
 use std::collections::BTreeMap;
 use std::io;

@@ -159,6 +159,9 @@ fn parse_file<T: FromStr<Err = String>>(
 
 /// Returns the value of a setting as it may be printed.
 pub(super) fn without_secret(key: &str, value: &str) -> String {
+    if key == "s3-secret-key" {
+        return "***".to_owned();
+    }
     match Location::secret_in(value).filter(|it| key == "archive" && !it.is_empty()) {
         Some(secret) => value.replacen(&format!("{secret}@"), "***@", 1),
         None => value.to_owned(),

@@ -24,7 +24,13 @@ pub(super) fn read_file(
     let table: toml::Table = toml::from_str(&text).map_err(|error| {
         let is_curly = |line: &str| line.split('#').next().is_some_and(|it| it.contains(CURLY));
         let hint = if text.lines().any(is_curly) { "quotes must be straight: \" or '" } else { "" };
-        ConfigError::in_file(path, format!("{error}{hint}"))
+        // The error quotes its line, which may have a secret.
+        let quoted = error.to_string();
+        let shown = match quoted.to_ascii_lowercase().replace('_', "-").contains("secret-key") {
+            true => format!("{}: {}\n", quoted.lines().next().unwrap_or_default(), error.message()),
+            false => quoted,
+        };
+        ConfigError::in_file(path, format!("{shown}{hint}"))
     })?;
     let mut values = BTreeMap::new();
     for (key, value) in table {

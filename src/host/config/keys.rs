@@ -35,6 +35,12 @@ pub const KEYS: &[Key] = &[
         "The UUID of the cluster. The server refuses a data directory of another cluster",
         None,
     ),
+    switch(
+        "standalone",
+        "Run a cluster of one server, and bootstrap it if `data` is missing or empty. `s3` then \
+         defaults to 127.0.0.1:9000, `s3-secret` is generated, and the native port is closed \
+         unless `listen` is set",
+    ),
     key(
         "founders",
         "N,N,...",
@@ -186,9 +192,36 @@ pub const KEYS: &[Key] = &[
     key(
         "s3",
         "ADDR",
-        "The address to listen on for S3 clients, or only the port if `pod` is set; needs \
-         `s3-secret`",
+        "The address to listen on for S3 clients; `:PORT` means all addresses. Needs `s3-secret`",
         Some("off"),
+    ),
+    key(
+        "s3-access-key",
+        "ID",
+        "The ID of an access key that has all rights in all buckets; needs `s3-secret-key`",
+        None,
+    ),
+    key(
+        "s3-secret-key",
+        "SECRET",
+        "The secret of `s3-access-key`, with 8 or more characters. Other users of the host can \
+         see a flag, so prefer the environment variable or a file",
+        None,
+    ),
+    key("s3-access-key-file", "FILE", "A file that contains `s3-access-key`", None),
+    key("s3-secret-key-file", "FILE", "A file that contains `s3-secret-key`", None),
+    key(
+        "s3-users",
+        "FILE",
+        "A file with further access keys, one per line, such as `app SECRET write=media read=logs`",
+        None,
+    ),
+    key(
+        "buckets",
+        "NAME,...",
+        "The buckets to create at startup if they are missing. With `NAME:public`, anyone can \
+         read the bucket's objects",
+        Some(""),
     ),
     key(
         "s3-secret",
@@ -221,8 +254,8 @@ pub const KEYS: &[Key] = &[
     key(
         "s3-cert",
         "FILE",
-        "A certificate for the S3 port from any CA, followed by its intermediate certificates \
-         [default: the certificate of the HTTP port, if it has one]",
+        "A certificate for the S3 port from any CA, followed by its intermediate certificates, or \
+         `off` for plain HTTP [default: the certificate of the HTTP port, if it has one]",
         None,
     ),
     key("s3-key", "FILE", "The private key for `s3-cert`", None),

@@ -26,7 +26,7 @@ use super::{Config, ConfigError, HttpSettings, Settings, archive};
 use crate::environment::{Environment, FileSystem};
 
 /// The effective value of every setting that has one, with its origin.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Layers(pub(super) BTreeMap<&'static str, (String, String)>);
 
 impl Layers {
@@ -83,6 +83,7 @@ impl Layers {
         if let Some(Ok(id)) = layers.id_on_disk() {
             layers.0.insert("id", (id.0.to_string(), "from the data directory".to_owned()));
         }
+        layers.add_standalone_defaults();
         layers.add_default_addresses();
         if layers.0.contains_key("https-cert") && layers.0["https"].1 == "default" {
             layers.0.insert("https", ("true".to_owned(), "from `https-cert`".to_owned()));
@@ -119,13 +120,14 @@ impl Layers {
     /// # Errors
     /// If a value is invalid or missing, or contradicts another.
     pub fn config(&self) -> Result<Config, ConfigError> {
+        let standalone = self.standalone()?;
         self.pod()?;
         let settings = self.basic_settings()?;
         let replicas_file = self.get("replicas-file", path)?;
         let founders = self.get("founders", server_ids)?.unwrap_or_default();
         let (audit_log, archive) = (self.get("audit-log", path)?, self.archive()?);
         self.required("portable", boolean)?;
-        let (secure, s3) = (settings.http_settings.secure, self.s3()?);
+        let (secure, s3) = (settings.http_settings.secure, self.s3(standalone.is_some())?);
         let invalid = |why: &str| Err(ConfigError(why.to_owned()));
         let https = match (self.get("https-cert", path)?, self.get("https-key", path)?) {
             (None, None) if secure && settings.tls.is_none() => {
@@ -138,7 +140,16 @@ impl Layers {
             }
             _ => return invalid("`https-cert` and `https-key` must be given together"),
         };
-        Ok(Config { https, founders, replicas_file, s3, audit_log, archive, ..settings.into() })
+        Ok(Config {
+            https,
+            founders,
+            replicas_file,
+            s3,
+            audit_log,
+            archive,
+            standalone,
+            ..settings.into()
+        })
     }
 
     /// Parses the values, for a program that needs no more than [`Settings`].
@@ -146,9 +157,19 @@ impl Layers {
     /// # Errors
     /// If [`config`](Self::config) would fail, or if something is set that only [`Config`] has.
     pub fn settings(&self) -> Result<Settings, ConfigError> {
-        let Config { settings, https, founders, replicas_file, s3, audit_log, archive, joins: _ } =
-            self.config()?;
+        let Config {
+            settings,
+            https,
+            founders,
+            replicas_file,
+            s3,
+            audit_log,
+            archive,
+            joins: _,
+            standalone,
+        } = self.config()?;
         let newer = [
+            ("standalone", standalone.is_some()),
             ("founders", !founders.is_empty()),
             ("replicas-file", replicas_file.is_some()),
             ("https-cert", https.is_some()),
@@ -296,5 +317,12 @@ impl fmt::Display for Layers {
             writeln!(f, "{} = {value}  # {}", key.name, origin.replace(char::is_control, "?"))?;
         }
         Ok(())
+    }
+}
+
+/// Shows what `Display` shows, which leaves out secrets.
+impl fmt::Debug for Layers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Layers").field(&self.to_string()).finish()
     }
 }

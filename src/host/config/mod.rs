@@ -16,6 +16,8 @@ pub(crate) mod pod;
 mod portable;
 pub(crate) mod program;
 pub(crate) mod s3;
+pub(crate) mod s3_users;
+pub(crate) mod standalone;
 pub(crate) mod values;
 pub(crate) mod warnings;
 
@@ -33,6 +35,7 @@ use jangada_text::name;
 use limits::Limits;
 use peers::PeerAddresses;
 use s3::S3Settings;
+use standalone::Standalone;
 use uuid::Uuid;
 
 use layers::Layers;
@@ -62,6 +65,8 @@ pub struct Config {
     pub archive: Option<ArchiveSettings>,
     /// Whether a missing data directory is created without `founders`, too, to join the cluster.
     pub joins: bool,
+    /// The choices of a standalone server, if this is one.
+    pub standalone: Option<Standalone>,
 }
 
 impl From<Settings> for Config {
@@ -76,6 +81,7 @@ impl From<Settings> for Config {
             audit_log: None,
             archive: None,
             joins: false,
+            standalone: None,
         }
     }
 }
@@ -83,7 +89,10 @@ impl From<Settings> for Config {
 impl Config {
     /// Whether a missing data directory is created.
     pub(crate) fn creates_directory(&self) -> bool {
-        !self.founders.is_empty() || self.replicas_file.is_some() || self.joins
+        !self.founders.is_empty()
+            || self.replicas_file.is_some()
+            || self.joins
+            || self.standalone.is_some()
     }
 
     pub(crate) fn serves_https(&self) -> bool {

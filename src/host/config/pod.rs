@@ -72,9 +72,7 @@ impl Layers {
     pub(super) fn add_pod_defaults(&mut self) {
         let Ok(Some((pod, replicas))) = self.pod() else { return };
         let peers = (1..=replicas).map(ServerId).map(|id| (id, pod.address_of(id, PEER_PORT)));
-        // `[::]` takes IPv4, too, but some kernels have no IPv6.
-        let has_ipv6 = Environment::system().network.is_local((Ipv6Addr::UNSPECIFIED, 0).into());
-        let everywhere = if has_ipv6 { "[::]" } else { "0.0.0.0" };
+        let everywhere = everywhere();
         for (key, value) in [
             ("id", pod.id.0.to_string()),
             ("listen", format!("{everywhere}:{PEER_PORT}")),
@@ -91,6 +89,13 @@ impl Layers {
             *port = format!("{everywhere}:{port}");
         }
     }
+}
+
+/// Returns the host that stands for all addresses. `[::]` takes IPv4, too, but some kernels have no
+/// IPv6.
+pub(super) fn everywhere() -> &'static str {
+    let has_ipv6 = Environment::system().network.is_local((Ipv6Addr::UNSPECIFIED, 0).into());
+    if has_ipv6 { "[::]" } else { "0.0.0.0" }
 }
 
 /// The largest file with the number of replicas.

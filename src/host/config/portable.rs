@@ -21,8 +21,10 @@ impl Layers {
         let Ok(mut folder) = absolute(expand_home(file)) else { return };
         folder.pop();
         let text = |path: &Path| path.components().collect::<PathBuf>().display().to_string();
+        let is_plain = self.is_off("s3-cert") && !self.0.contains_key("s3-key");
         for key in KEYS.iter().filter(|key| matches!(key.value, Some("FILE" | "DIR"))) {
-            if let Some((value, origin)) = self.0.get_mut(key.name)
+            if !(is_plain && key.name == "s3-cert")
+                && let Some((value, origin)) = self.0.get_mut(key.name)
                 && *origin == name(file)
                 && !value.is_empty()
             {

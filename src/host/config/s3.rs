@@ -4,13 +4,16 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use easy_ext::ext;
 use jangada_net::internal::is_host;
 use jangada_net::tls::IdentityFiles;
-use jangada_text::list;
+use jangada_text::{list, trim};
 
 use super::ConfigError;
 use super::layers::Layers;
 use super::peers::parse_address;
+use super::pod::everywhere;
+use super::s3_users::{DeclaredBucket, S3User, buckets};
 use super::values::{is_word, path, positive_u32};
 
 /// The settings of the S3 port.
@@ -29,6 +32,10 @@ pub struct S3Settings {
     pub certificate: Option<IdentityFiles>,
     /// The most requests a second without a signature. The default is 1,000.
     pub anonymous_rate: u32,
+    /// Whether the port serves plain HTTP even if the HTTP port has a certificate.
+    pub(crate) is_plain: bool,
+    users: Vec<S3User>,
+    buckets: Vec<DeclaredBucket>,
 }
 
 impl S3Settings {
@@ -42,21 +49,47 @@ impl S3Settings {
             domains: Vec::new(),
             certificate: None,
             anonymous_rate: 1000,
+            is_plain: false,
+            users: Vec::new(),
+            buckets: Vec::new(),
         }
+    }
+}
+
+/// The methods of [`S3Settings`] that are for the other crates, and not for programs.
+#[ext(S3SettingsExt)]
+pub impl S3Settings {
+    /// Returns the access keys whose secrets are in the settings.
+    fn users(&self) -> &[S3User] {
+        &self.users
+    }
+
+    /// Returns the buckets that the server creates.
+    fn buckets(&self) -> &[DeclaredBucket] {
+        &self.buckets
     }
 }
 
 impl Layers {
     /// The settings of the S3 port, unless it is off.
-    pub(super) fn s3(&self) -> Result<Option<S3Settings>, ConfigError> {
+    pub(super) fn s3(&self, is_standalone: bool) -> Result<Option<S3Settings>, ConfigError> {
         let domains = self.required("s3-domains", domains)?;
         let anonymous_rate = self.required("s3-anonymous-rate", positive_u32)?;
-        let certificate = match (self.get("s3-cert", path)?, self.get("s3-key", path)?) {
+        let (users, buckets) = (self.s3_users()?, self.required("buckets", buckets)?);
+        let (certificate, key) = (self.get("s3-cert", path)?, self.get("s3-key", path)?);
+        let is_plain = key.is_none() && self.is_off("s3-cert");
+        let certificate = match (certificate.filter(|_| !is_plain), key) {
             (Some(certificate), Some(key)) => Some(IdentityFiles { certificate, key }),
             (None, None) => None,
             _ => return Err(ConfigError("`s3-cert` and `s3-key` must be given together".into())),
         };
         let Some(address) = self.required("s3", address_or_off)? else { return Ok(None) };
+        if is_standalone && users.is_empty() {
+            let why = "there is no default password: set JANGADA_S3_ACCESS_KEY and \
+                       JANGADA_S3_SECRET_KEY, which MinIO calls MINIO_ROOT_USER and \
+                       MINIO_ROOT_PASSWORD";
+            return Err(ConfigError(why.to_owned()));
+        }
         let secret = self.get("s3-secret", path)?.ok_or_else(|| {
             let why = "`s3` needs `s3-secret`: generate a file with `openssl rand -hex 32 > \
                        FILE`, and give the same one to all servers";
@@ -70,14 +103,24 @@ impl Layers {
             domains,
             certificate,
             anonymous_rate,
+            is_plain,
+            users,
+            buckets,
         }))
+    }
+
+    /// Whether a setting has the value `off`.
+    pub(super) fn is_off(&self, key: &str) -> bool {
+        self.0.get(key).is_some_and(|(value, _)| is_word(value, "off"))
     }
 }
 
 fn address_or_off(text: &str) -> Result<Option<String>, String> {
+    let is_port = trim(text).strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
     match is_word(text, "off") {
         true => Ok(None),
-        false => parse_address(text).map(Some).map_err(|why| format!("{why}, or `off`")),
+        false if is_port => Ok(Some(format!("{}{}", everywhere(), trim(text)))),
+        false => parse_address(text).map(Some).map_err(|why| format!("{why}, `:PORT`, or `off`")),
     }
 }
 
@@ -97,7 +140,7 @@ mod tests {
 
     fn parse(flags: &[(&'static str, &str)]) -> Result<Option<S3Settings>, String> {
         let flags = flags.iter().map(|(key, value)| (*key, (*value).to_owned())).collect();
-        Layers::new(&flags, |_| None, None).unwrap().s3().map_err(|error| error.to_string())
+        Layers::new(&flags, |_| None, None).unwrap().s3(false).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -25,6 +25,12 @@ impl Layers {
                     "other hosts cannot connect to this address: use this host's name or IP address"
                         .to_owned()
                 }),
+                ("s3-cert", _) if self.is_off("s3-cert") => None,
+                ("buckets" | "s3-access-key" | "s3-access-key-file" | "s3-users", _)
+                    if self.is_off("s3") && !text.is_empty() =>
+                {
+                    Some("this setting has no effect while `s3` is off".to_owned())
+                }
                 (_, Some("FILE" | "DIR")) => is_switch(text).then(|| {
                     "the value is treated as a file name: to use no file, remove the setting"
                         .to_owned()

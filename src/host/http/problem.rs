@@ -381,7 +381,8 @@ impl Problem {
         RawResponse { status: self.status(), kind: MEDIA_TYPE, body }
     }
 
-    pub(crate) fn response(&self) -> HttpResponse {
+    /// Returns the response that reports this problem.
+    pub fn response(&self) -> HttpResponse {
         let mut response = HttpResponse::build(self.status());
         response.insert_header((CONTENT_TYPE, MEDIA_TYPE));
         if let Some(seconds) = self.retry_after {

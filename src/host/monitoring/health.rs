@@ -36,6 +36,8 @@ pub(crate) struct HealthSample {
 
 /// The time between two samples.
 const INTERVAL: Duration = Duration::from_millis(200);
+/// The same while a server is about to become ready, and somebody waits for that.
+pub(crate) const STARTUP_INTERVAL: Duration = Duration::from_millis(2);
 
 impl HealthMonitor {
     /// The latest sample; `None` before the first.
@@ -56,6 +58,7 @@ impl HealthMonitor {
         directory: &DataDir,
         data: DataPath,
         on_sample: impl Fn(),
+        is_starting: impl Fn() -> bool,
     ) {
         let mut turns = tokio::time::interval(INTERVAL);
         turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -78,6 +81,9 @@ impl HealthMonitor {
             leaderless_since = leaderless_since.or(Some(at)).filter(|_| seen.raft.leader.is_none());
             *lock(&self.0) = Some(HealthSample { at, disk, seen, sizes, full, leaderless_since });
             on_sample();
+            if is_starting() {
+                turns.reset_after(STARTUP_INTERVAL);
+            }
         }
     }
 }

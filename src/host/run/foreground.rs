@@ -40,8 +40,11 @@ async fn run_server(
     let (process, receivers) =
         Process::start(Environment::system(), config, machine, &|_| {}).await?;
     drop(starting);
-    process.announce();
-    notify("READY=1");
+    let announce = async {
+        process.announce().await;
+        notify("READY=1");
+        std::future::pending().await
+    };
     let watched = is_watched();
     let on_sample = || {
         if watched {
@@ -50,6 +53,7 @@ async fn run_server(
     };
     let signal = tokio::select! {
         biased;
+        never = announce => never,
         failure = process.run_until_failure(receivers, &on_sample) => {
             let why = failure.to_string();
             let waiting = exit_if_disk_hangs(SHUTDOWN_RESERVE, why, failure.exit_code());

@@ -27,6 +27,7 @@ impl Config {
                 files.locate(&settings.data).expect_machine(machine.name())?;
                 Some(identity.cluster)
             }
+            Err(DataDirError::NotFound { .. }) if self.standalone.is_some() => settings.cluster,
             Err(DataDirError::NotFound { .. }) if self.creates_directory() => {
                 Some(cluster_of(settings)?)
             }
@@ -67,7 +68,11 @@ impl Config {
         };
         let credentials = Credentials::load(files, self, cluster.unwrap_or_default())?;
         let (data, s3_tls) = (&self.settings.data, credentials.s3.clone());
-        let services = (machine.load_services)(environment, self, data, None, s3_tls)?;
+        // A standalone server generates its `s3-secret` only when it starts.
+        let mut loaded = self.clone();
+        let is_generated = self.standalone.is_some_and(|it| it.generates_secret);
+        loaded.s3.take_if(|s3| is_generated && files.status(&s3.secret).is_none());
+        let services = (machine.load_services)(environment, &loaded, data, None, s3_tls)?;
         check_listeners(&*environment.network, self, &credentials, &*services)?;
         Archiving::load(environment, self, machine)?
             .map_or(Ok(()), |it| it.check_blocking(environment))

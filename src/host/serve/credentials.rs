@@ -45,7 +45,7 @@ impl Credentials {
         }
         let tokens =
             tokens.as_deref().map(|path| read_tokens(files, path)).transpose()?.map(Arc::new);
-        let s3 = match &config.s3 {
+        let s3 = match config.s3.as_ref().filter(|s3| !s3.is_plain) {
             Some(s3) => Https::load(None, s3.certificate.clone())?.or(https.clone()),
             None => None,
         };

@@ -111,7 +111,7 @@ pub(super) fn listen_error(address: impl Display, error: io::Error) -> ServerErr
 /// may face any network, because it serves no anonymous requests.
 pub(super) fn listen_for_http(
     network: &dyn Network,
-    settings: &Settings,
+    Config { settings, standalone, .. }: &Config,
     wanted: HttpAddresses,
 ) -> Result<(Box<dyn Acceptor>, HttpAddresses), ServerError> {
     check_access(settings, &wanted.api)?;
@@ -124,7 +124,15 @@ pub(super) fn listen_for_http(
         let listen = |at| acceptor.listen(at, silence).map_err(|error| failure(at, error));
         addresses.into_iter().map(listen).collect::<Result<_, ServerError>>()
     };
-    let api = listen(wanted.api, listen_error)?;
+    let api = match listen(wanted.api.clone(), listen_error) {
+        // Several standalone servers can share a host if only their S3 ports differ.
+        Err(taken) if standalone.is_some_and(|it| it.may_move_http) => {
+            let moved: Vec<_> = listen(vec![SocketAddr::new(wanted.api[0].ip(), 0)], listen_error)?;
+            log::warn!("{taken}. Using {0} instead: pass `--endpoints {0}` to `jangada`", moved[0]);
+            moved
+        }
+        api => api?,
+    };
     let s3 = listen(wanted.s3, |at, error| ServerError::S3 { address: at.to_string(), error })?;
     Ok((acceptor, HttpAddresses { api, s3 }))
 }

@@ -23,6 +23,7 @@ use std::time::Duration;
 use addresses::to_listen_at;
 use archive::Archiving;
 use credentials::Credentials;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::{Recorder, Replica};
 use jangada_net::internal::prelude::*;
 use jangada_net::{BoxFuture, Peers};
@@ -40,17 +41,19 @@ use crate::admin::why::initial_members;
 use crate::admin::{AdminService, Links};
 use crate::bootstrap;
 use crate::bootstrap::{PreVoteGate, level};
+use crate::config::standalone::Standalone;
 use crate::config::{Config, ConfigError, Settings};
 use crate::environment::Environment;
 use crate::error::{ServerError, unexpected_end};
 use crate::hosted::{Hosted, Services};
+use crate::http::admin::Admin;
 use crate::http::server::HttpAddresses;
 use crate::members::address_book::AddressBook;
 use crate::members::relay::{self, Relay};
 use crate::members::removed::RemovedServers;
 use crate::members::{replicas, stale_peers};
 use crate::monitoring::audit::AuditLog;
-use crate::monitoring::health::HealthMonitor;
+use crate::monitoring::health::{HealthMonitor, STARTUP_INTERVAL};
 use crate::monitoring::incidents::Incidents;
 use crate::monitoring::logging;
 use crate::monitoring::metrics::{ArchiveCollector, StateCollector};
@@ -89,6 +92,8 @@ pub(crate) struct Receivers {
 pub(crate) const SHUTDOWN_RESERVE: Duration = Duration::from_millis(2500);
 /// The part of [`SHUTDOWN_RESERVE`] that is reserved for the last writes to the disk.
 pub(crate) const DISK_RESERVE: Duration = Duration::from_millis(1000);
+/// For this long, a standalone server that is not ready checks its health more often.
+const FAST_START: Duration = Duration::from_secs(2);
 
 impl Process {
     /// Starts the server, its connections and the HTTP API. `observe` gets the events of the server
@@ -117,8 +122,13 @@ impl Process {
             config.founders.clear();
         }
         let mut archiving = Archiving::load(&environment, &config, &machine)?;
-        bootstrap::create_if_missing(files, &config)?;
+        let standalone = config.standalone;
+        match standalone {
+            Some(_) => Standalone::create_if_missing(&environment, &settings)?,
+            None => bootstrap::create_if_missing(files, &config)?,
+        }
         let directory = open_directory(files, &settings, machine.name(), seed)?;
+        standalone.map(|it| it.prepare(&environment, &directory)).transpose()?;
         let cluster = directory.identity().cluster;
         let watched = WatchedFiles::of(&environment, &config);
         let credentials = Credentials::load(files, &config, cluster)?;
@@ -141,7 +151,7 @@ impl Process {
             Some(s3) => to_listen_at(network, &s3.address).await?,
             None => Vec::new(),
         };
-        let (acceptor, http) = listen_for_http(network, &settings, HttpAddresses { api, s3 })?;
+        let (acceptor, http) = listen_for_http(network, &config, HttpAddresses { api, s3 })?;
         let mut registry = Registry::with_prefix("jangada");
         let (name, own_founding) =
             (machine.name(), bootstrap::of_directory(&environment, &directory)?);
@@ -163,10 +173,15 @@ impl Process {
         let mut of_peers = peers_config(network, &settings, &directory, &credentials);
         of_peers.advertise.http = Some(own_http.clone());
         of_peers.seed = seed;
+        of_peers.listen.take_if(|_| standalone.is_some_and(|it| !it.has_native_port));
         let (later, timing) = (bootstrap::later_replicas(&config, &directory), settings.timing);
         let inbound = PreVoteGate::guard(server.handle(), &directory, &later, timing);
-        let inbound =
-            native_clients::guard(own_machine.is_none(), credentials.tokens.clone(), inbound);
+        let inbound = native_clients::guard(
+            own_machine.is_none(),
+            credentials.tokens.clone(),
+            levels.clone(),
+            inbound,
+        );
         let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
         let health = HealthMonitor::default();
         let gate = non_members::MemberGate {
@@ -201,6 +216,10 @@ impl Process {
             actix_rt::spawn(bootstrap::ask_whether_empty(later, handle, peers, timing));
         }
         server.connect(Arc::new(peers.clone()));
+        if standalone.is_some() {
+            // There is no leader to wait for.
+            server.campaign();
+        }
         let own_peer = peers.local_address().map(|address| address.to_string());
         let own_peer = settings.advertise.clone().or(own_peer).unwrap_or_default();
         let links = Links { peers, http: own_http, peer: own_peer };
@@ -259,6 +278,7 @@ impl Process {
             incidents,
             began,
             chaos: settings.chaos,
+            is_standalone: standalone.is_some(),
             jobs: job_sender,
             initial_members: initial.map(|seen| initial_members(&seen.raft)),
             stopping: stops,
@@ -293,8 +313,13 @@ impl Process {
         Ok((process, Receivers { failed, jobs, archiver }))
     }
 
-    /// Announces that the server is ready, with a line of JSON on standard output.
-    pub(crate) fn announce(&self) {
+    /// Announces that the server serves, with a line of JSON on standard output. A standalone
+    /// server depends on no other, so it first waits until it is ready, which takes its background
+    /// tasks.
+    pub(crate) async fn announce(&self) {
+        while self.admin.is_standalone && self.admin.ready().is_err() {
+            tokio::time::sleep(STARTUP_INTERVAL).await;
+        }
         let id = self.settings.id;
         let (peers, http) = (&self.admin.links.peer, &self.admin.links.http);
         log::info!(server = id.0, peers, http; "{id} serves");
@@ -332,8 +357,19 @@ impl Process {
             self.admin.incidents.note_s3(self.services.s3_totals());
             on_sample();
         };
-        let sampling =
-            self.health.clone().run(handle.clone(), peers, &self.directory, data, on_sample);
+        let is_starting = || {
+            self.admin.is_standalone
+                && self.admin.began.elapsed() < FAST_START
+                && self.admin.ready().is_err()
+        };
+        let sampling = self.health.clone().run(
+            handle.clone(),
+            peers,
+            &self.directory,
+            data,
+            on_sample,
+            is_starting,
+        );
         let members = || {
             self.health.with_latest(|it| {
                 (it.seen.raft.configured_at, it.seen.raft.configuration.members())

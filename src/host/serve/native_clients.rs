@@ -1,13 +1,15 @@
-//! Checks for each call of a native client that its token is still valid, and records the client as
-//! the author of its changes. Only servers are trusted to name an author themselves.
+//! Checks for each call of a native client that its token is still valid, adds the token's scope,
+//! and records the client as the author of its changes. Only servers are trusted to do that
+//! themselves.
 
 use std::sync::{Arc, Mutex};
 
-use jangada_files::Via;
+use jangada_engine::internal::confine;
 use jangada_files::internal::{Author, reads_tokens};
+use jangada_files::{FeatureLevel, Via};
 use jangada_net::internal::prelude::*;
-use jangada_net::internal::{LogLimiter, Origin, Proof, lock};
-use jangada_net::{Delivery, Request, Role};
+use jangada_net::internal::{Levels, LogLimiter, Origin, Proof, lock};
+use jangada_net::{CallError, Delivery, Request, Role};
 
 use crate::http::access::tokens::Tokens;
 
@@ -15,6 +17,7 @@ use crate::http::access::tokens::Tokens;
 pub(super) fn guard(
     has_files: bool,
     tokens: Option<Arc<Tokens>>,
+    levels: Arc<Levels>,
     server: impl Fn(Delivery) + Send + Sync,
 ) -> impl Fn(Delivery) + Send + Sync {
     let log_limiter = Mutex::new(LogLimiter::default());
@@ -22,7 +25,7 @@ pub(super) fn guard(
         let Delivery::Call { caller, mut request } = delivery else { return server(delivery) };
         if let Origin { role: Role::Client(name), address: ip, proof, .. } = caller.origin() {
             let address = Some(*ip);
-            let token;
+            let mut token = None;
             let author = match proof {
                 Proof::Certificate => Author::new(Via::Certificate, name, address),
                 Proof::Token(secret) => {
@@ -37,6 +40,18 @@ pub(super) fn guard(
                 }
                 Proof::Nothing => Author::new(Via::Native, "", address),
             };
+            let scope = token.as_ref().and_then(|token| token.native_scope());
+            if scope.is_some() && !(has_files && levels.current() >= FeatureLevel::SCOPES.get()) {
+                if let Some(left_out) = lock(&log_limiter).allow_new(format!("{ip} scope")) {
+                    log::warn!(
+                        address:% = ip, left_out;
+                        "refused a token with a scope on the native port: scopes need a file \
+                         store at feature level 5"
+                    );
+                }
+                // A new server may not have learned the level yet, so the client tries another.
+                return caller.answer(Err(CallError::Unreachable));
+            }
             match &mut request {
                 Request::Write(payload) if has_files => {
                     *payload = author.attribute(std::mem::take(payload));
@@ -44,6 +59,9 @@ pub(super) fn guard(
                 // The store refuses an empty query.
                 Request::Read(query, _) if has_files && reads_tokens(query) => query.clear(),
                 _ => {}
+            }
+            if let Some(scope) = scope {
+                request = confine(scope, request);
             }
         }
         server(Delivery::Call { caller, request });

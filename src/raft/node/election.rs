@@ -41,6 +41,9 @@ impl Node {
     pub(super) fn on_campaign(&mut self, context: &mut Context<'_>) {
         if self.may_campaign() {
             self.become_candidate(Some(ForcedBy::Operator), RoleChangeReason::Forced, context);
+        } else if self.may_bootstrap() && self.log.configuration().voters().len() == 1 {
+            // Bootstrapping always takes a pre-vote, which the only voter wins at once.
+            self.become_pre_candidate(None, RoleChangeReason::Forced, context);
         }
     }
 

@@ -16,6 +16,7 @@ use http02::header::{Entry, HOST};
 use http02::request::Parts;
 use http02::uri::Scheme as UriScheme;
 use http02::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
+use jangada_files::internal::is_bucket_name;
 
 pub(crate) use chunks::Chunks;
 pub(crate) use claim::{Claim, Scheme, V4, split_credential};
@@ -262,19 +263,6 @@ pub(crate) fn parse_path(bucket: Option<&str>, path: &str) -> S3Result<(String, 
         return Err(s3_error!(KeyTooLongError, "an object key may have at most {MAX_KEY} bytes"));
     }
     Ok((bucket.into(), key.into()))
-}
-
-/// Whether S3 allows the name, which must be valid in DNS, and be neither an address nor Punycode.
-pub(crate) fn is_bucket_name(name: &str) -> bool {
-    let is_label = |label: &str| {
-        !label.is_empty()
-            && label.trim_matches('-') == label
-            && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
-    };
-    (3..=63).contains(&name.len())
-        && name.split('.').all(is_label)
-        && name.parse::<std::net::Ipv4Addr>().is_err()
-        && !name.starts_with("xn--")
 }
 
 fn invalid_bucket_name() -> S3Error {

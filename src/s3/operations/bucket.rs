@@ -3,7 +3,7 @@
 //! has no objects.
 
 use http02::StatusCode;
-use jangada_files::internal::MAX_BUCKET_TAGS;
+use jangada_files::internal::{MAX_BUCKET_TAGS, is_bucket_name};
 use jangada_files::{Access, BucketChange, Tags};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -12,7 +12,6 @@ use super::{Call, seconds};
 use crate::codes::{S3ErrorCode, S3Result, s3_error};
 use crate::documents::{acl, tagging};
 use crate::error::{OrS3, unknown_key};
-use crate::gate::is_bucket_name;
 use crate::response::{REGION, Response, WithHeader, document, empty, write_owner};
 use crate::text::xml_date;
 use crate::xml::Node;
@@ -32,7 +31,10 @@ impl Call<'_> {
             ));
         }
         let reader = self.host.reader();
-        let key = reader.access_key(self.access_key).await.or_s3()?.ok_or_else(unknown_key)?;
+        let key = match self.chosen {
+            Some(key) => key.clone(),
+            None => reader.access_key(self.access_key).await.or_s3()?.ok_or_else(unknown_key)?,
+        };
         let folders = reader.buckets().await.or_s3()?;
         let (prefix, after) = (head.parameter("prefix"), head.parameter("continuation-token"));
         let is_listed = |name: &str| {
@@ -140,7 +142,7 @@ impl Call<'_> {
             Err(error) if error.status == StatusCode::INSUFFICIENT_STORAGE => {
                 let deleted = deletion.await?;
                 if let Some(writer) = self.unchecked_writer() {
-                    let writer = writer.granted(self.access_key, bucket, Access::Write);
+                    let writer = self.granted(&writer, bucket, Access::Write);
                     drop(writer.create_bucket(bucket).await);
                 }
                 Ok(deleted)

@@ -211,7 +211,7 @@ impl Call<'_> {
         let tests = Conditions::of(self.head, "x-amz-copy-source-")?.tests();
         let tests = tests.map(|test| Condition::on(&original.name, test));
         let command = command.when([bucket].into_iter().chain(tests).chain(conditions).collect());
-        let writer = self.writer()?.granted(self.access_key, &original.bucket, Access::Read);
+        let writer = self.granted(&self.writer()?, &original.bucket, Access::Read);
         Ok(Change { writer, command, pinned })
     }
 

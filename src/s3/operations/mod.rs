@@ -42,6 +42,8 @@ pub(crate) struct Call<'a> {
     pub(crate) host: &'a dyn Host,
     pub(crate) head: &'a Head,
     pub(crate) access_key: &'a str,
+    /// The rights of the key, if it is in the server's settings instead of the store.
+    pub(crate) chosen: Option<&'a AccessKey>,
     /// When the request arrived, since 1970.
     pub(crate) now: Duration,
     pub(crate) remembered: &'a Remembered,
@@ -127,7 +129,7 @@ impl Call<'_> {
     /// A client whose changes demand that the key may create, configure and delete the bucket.
     fn administrator(&self) -> S3Result<Client> {
         let writer = self.unchecked_writer().ok_or_else(overloaded)?;
-        Ok(writer.granted(self.access_key, &self.head.bucket, Access::Admin))
+        Ok(self.granted(&writer, &self.head.bucket, Access::Admin))
     }
 
     /// A client whose changes name the key as their author, but demand no right of it.
@@ -142,7 +144,17 @@ impl Call<'_> {
     }
 
     fn requiring_access(&self, client: &Client, bucket: &str, access: Access) -> Client {
-        client.granted(self.access_key, bucket, access).in_bucket(bucket)
+        self.granted(client, bucket, access).in_bucket(bucket)
+    }
+
+    /// Returns the same client, whose requests the store refuses unless the key has this right.
+    fn granted(&self, client: &Client, bucket: &str, access: Access) -> Client {
+        match self.chosen {
+            None => client.granted(self.access_key, bucket, access),
+            Some(key) if key.access(bucket) >= Some(access) => client.clone(),
+            // Nobody has this right. The store must refuse, so that a retry gets the same response.
+            Some(_) => client.granted(AccessKey::ANONYMOUS, bucket, Access::Admin),
+        }
     }
 
     /// The name of the file that is the object of the request.

@@ -212,8 +212,17 @@ impl Cluster {
 
     /// Returns a client that knows only these servers.
     pub(crate) fn client_of(&self, machines: &[Rc<Machine>], rng: &mut Rng) -> Client {
+        self.client_with_token(machines, TOKEN, rng)
+    }
+
+    pub(crate) fn client_with_token(
+        &self,
+        machines: &[Rc<Machine>],
+        token: &str,
+        rng: &mut Rng,
+    ) -> Client {
         let endpoints = machines.iter().flat_map(|it| it.address(Port::Api).to_string().parse());
-        let (endpoints, token) = (endpoints.collect(), Some(TOKEN.to_owned()));
+        let (endpoints, token) = (endpoints.collect(), Some(token.to_owned()));
         let computer = Computer::new(self.network.interface(CLIENTS), rng.fork());
         client_in(computer, Options { endpoints, token, ..Options::default() })
             .expect("invariant: a cluster has machines")

@@ -8,6 +8,7 @@ pub(crate) mod names;
 pub(crate) mod native;
 pub(crate) mod quotas;
 pub(crate) mod s3;
+pub(crate) mod tenant;
 pub(crate) mod watch;
 
 pub(crate) use self::http::{delete_everything, read_everything};

@@ -2,6 +2,7 @@
 
 use super::Site;
 use super::authors::s3_put;
+use crate::manual::{SCOPE, SECURITY, block};
 use crate::process::until;
 
 /// Returns the statuses with which the servers answer a token.
@@ -159,4 +160,26 @@ fn servers_outside_the_cluster_learn_of_a_revocation() {
     until("all refuse it", || {
         (answers(&site, "prod/client/admin.token") == "401 ".repeat(4)).then_some(())
     });
+}
+
+#[test]
+fn a_scope_holds_at_every_server_and_after_a_restore() {
+    let Some(mut site) = Site::of_three() else { return };
+    site.run(block(SECURITY, SCOPE));
+    site.run("echo | jangada put - other; jangada backup saved");
+    let check = |site: &Site| {
+        for id in 1..=3 {
+            let at = format!("--token-file app.token --endpoints https://10.0.0.{id}:300{id}");
+            site.run(&format!("echo | jangada put - shared/app/a {at}"));
+            site.expect_refusal(&format!("jangada rm other {at}"), "outside the token's scope");
+            assert_eq!(site.run(&format!("jangada ls --names {at}")), "shared/app/a\n");
+        }
+    };
+    check(&site);
+    site.servers.clear();
+    site.run("rm -r disk/* prod; jangada cluster create 10.0.0.1,10.0.0.2,10.0.0.3 --dir prod");
+    (1..=3).for_each(|id| site.start(id, id, ""));
+    site.run("jangada restore saved --credentials");
+    site.expect("jangada token list", "read,write,prefix=app/,prefix=shared/app/");
+    check(&site);
 }

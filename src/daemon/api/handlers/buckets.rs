@@ -32,7 +32,7 @@ impl FileApi {
         token: Option<&Token>,
     ) -> Result<HttpResponse, Problem> {
         let Parameters { after, consistency, .. } = query::from_request(request)?;
-        let found = with_wait(self.store.reader(consistency), request)
+        let found = with_wait(self.reader(request, consistency), request)
             .query(Query::Buckets { after })
             .await?;
         let Answer::Buckets { buckets, more } = found.answer else { return Err(unexpected()) };
@@ -45,7 +45,7 @@ impl FileApi {
         request: &HttpRequest,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let reader = with_wait(self.store.reader(Consistency::Linearizable), request);
+        let reader = with_wait(self.reader(request, Consistency::Linearizable), request);
         Ok(json(HttpResponse::Ok(), &reader.bucket_details(&top_folder(name)?).await?))
     }
 
@@ -63,7 +63,7 @@ impl FileApi {
             .await?;
         let exists = Vec::from_iter((!create).then(|| Condition::Bucket { name: name.clone() }));
         let change = parse_json(&body)?;
-        let reader = with_wait(self.store.reader(Consistency::Linearizable), request);
+        let reader = with_wait(self.reader(request, Consistency::Linearizable), request);
         let change = match reader.bucket_details(&name).await {
             Err(ClientError::Refused(_)) => BucketSettings::default().with_private_mark(change),
             old => old?.settings.with_private_mark(change),

@@ -37,7 +37,11 @@ impl FileApi {
         let front = format!("JG{}", letters(of_request));
         let is_own = |key: &jangada_files::AccessKey| key.id.starts_with(&front);
         if !keys.iter().any(is_own) {
-            let is_taken = keys.iter().any(|other| other.label == wanted.name);
+            let is_taken = keys
+                .iter()
+                .cloned()
+                .chain(self.chosen_keys())
+                .any(|other| other.label == wanted.name);
             let name_exists = || {
                 let detail = format!("there is a key named `{}`: revoke it first", wanted.name);
                 Problem::new(Code::NameExists, detail)
@@ -95,9 +99,15 @@ impl FileApi {
 
     pub(crate) async fn keys(&self) -> Result<HttpResponse, Problem> {
         let keys = self.store.reader(Consistency::Linearizable).access_keys().await?;
-        let mut keys: Vec<_> = keys.iter().map(|key| AccessKey::new(key, None)).collect();
+        let keys = keys.into_iter().chain(self.chosen_keys());
+        let mut keys: Vec<_> = keys.map(|key| AccessKey::new(&key, None)).collect();
         keys.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(json(HttpResponse::Ok(), &AccessKeys { keys }))
+    }
+
+    /// Returns the access keys that are in this server's settings.
+    fn chosen_keys(&self) -> impl Iterator<Item = jangada_files::AccessKey> {
+        self.s3.iter().flat_map(|port| port.chosen_keys())
     }
 
     /// Signs a link with an access key, whose secret only the servers know.
@@ -109,9 +119,9 @@ impl FileApi {
         let wanted: LinkRequest = parse_json(&self.worker.small_body(request, payload).await?)?;
         let bucket = wanted.bucket().map_err(|why| Problem::new(Code::BadBody, why))?;
         let reader = self.store.reader(Consistency::Linearizable);
-        let key = reader
-            .access_key(&wanted.key)
-            .await?
+        let chosen = self.chosen_keys().find(|key| key.id == wanted.key);
+        let key = chosen
+            .or(reader.access_key(&wanted.key).await?)
             .filter(|key| key.access(bucket) >= Some(Access::Read));
         let detail = || format!("there is no such access key, or it may not read `{bucket}`");
         let key = key.ok_or_else(|| Problem::new(Code::Refused, detail()))?;
@@ -133,6 +143,13 @@ impl FileApi {
         auth: &AuthContext,
         id: &str,
     ) -> Result<HttpResponse, Problem> {
+        if self.chosen_keys().any(|key| key.id == id) {
+            let detail = format!(
+                "the access key `{id}` is in the settings of the servers: remove it from \
+                 `s3-access-key` or `s3-users`, and restart them"
+            );
+            return Err(Problem::new(Code::Refused, detail));
+        }
         let revoke = Command::RevokeAccessKey { id: id.to_owned() };
         self.change(request, Sender::of(request, auth, None)?, revoke).await?;
         Ok(HttpResponse::NoContent().finish())

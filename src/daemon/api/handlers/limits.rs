@@ -24,7 +24,7 @@ pub(crate) enum Growth {
 impl FileApi {
     pub(crate) async fn limits(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
         let usage =
-            with_wait(self.store.reader(Consistency::Linearizable), request).capacity().await?;
+            with_wait(self.reader(request, Consistency::Linearizable), request).capacity().await?;
         Ok(json(HttpResponse::Ok(), &StoreLimits::from(usage)))
     }
 
@@ -48,6 +48,7 @@ impl FileApi {
     /// too.
     pub(crate) async fn check_limits(
         &self,
+        request: &HttpRequest,
         file: &str,
         growth: Growth,
         length: u64,
@@ -55,8 +56,9 @@ impl FileApi {
         if length <= CHUNK_BYTES as u64 {
             return Ok(());
         }
-        let excess =
-            async |consistency| excess(&self.store.reader(consistency), file, growth, length).await;
+        let excess = async |consistency| {
+            excess(&self.reader(request, consistency), file, growth, length).await
+        };
         // This server answers at once, but may be behind.
         if excess(Consistency::Stale).await.is_some()
             && let Some(problem) = excess(Consistency::Linearizable).await
@@ -117,7 +119,7 @@ impl FileApi {
         self.require_level(FeatureLevel::ATTRIBUTES).await
     }
 
-    pub(super) async fn require_level(&self, needed: FeatureLevel) -> Result<(), Problem> {
+    pub(crate) async fn require_level(&self, needed: FeatureLevel) -> Result<(), Problem> {
         if self.has_level(needed).await? {
             return Ok(());
         }

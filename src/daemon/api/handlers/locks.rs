@@ -194,7 +194,7 @@ impl FileApi {
 
     /// A client for what needs no session, so that it works however many changes are in flight.
     fn sessionless(&self, request: &HttpRequest) -> Client {
-        with_wait(self.store.reader(Consistency::Linearizable), request)
+        with_wait(self.reader(request, Consistency::Linearizable), request)
     }
 
     async fn occupant(&self, request: &HttpRequest, name: &FileName) -> Result<Occupant, Problem> {

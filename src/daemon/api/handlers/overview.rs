@@ -41,7 +41,7 @@ impl FileApi {
 
     pub(crate) async fn folder_size(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
         let Counting { prefix, after, consistency } = query::from_request(request)?;
-        let found = with_wait(self.store.reader(consistency), request)
+        let found = with_wait(self.reader(request, consistency), request)
             .query(Query::FolderSize { prefix, after })
             .await?;
         let Answer::FolderSize(size) = found.answer else { return Err(unexpected()) };
@@ -54,7 +54,7 @@ impl FileApi {
         token: Option<&Token>,
     ) -> Result<HttpResponse, Problem> {
         let LaterLocks { after } = query::from_request(request)?;
-        let found = with_wait(self.store.reader(Consistency::Linearizable), request)
+        let found = with_wait(self.reader(request, Consistency::Linearizable), request)
             .query(Query::Locks { after })
             .await?;
         let Answer::Locks { locks, more } = found.answer else { return Err(unexpected()) };

@@ -124,7 +124,7 @@ impl FileApi {
         // Fetch the first page together with the metadata, unless it may turn out not to be needed.
         let fetches = with_body && conditions.is_empty();
         let limit = if fetches { self.shared.first_page_bytes().min(most) } else { 0 };
-        let (client, file) = (self.store.reader(consistency), file_reference(name, by));
+        let (client, file) = (self.reader(request, consistency), file_reference(name, by));
         // The rest of the content is read when the client no longer waits for the response.
         let first = with_wait(client.clone(), request);
         let Found { stat, offset, loaded, index } = match at {
@@ -236,7 +236,7 @@ impl FileApi {
             conditions = Preconditions::default();
         }
         let (client, file) =
-            (with_wait(self.store.reader(consistency), request), file_reference(name, by));
+            (with_wait(self.reader(request, consistency), request), file_reference(name, by));
         let Found { mut stat, index, .. } = match at {
             Some(index) => find_earlier(&client, file.clone(), index).await?,
             None => find(&client, file.clone(), 0, 0).await?,
@@ -288,7 +288,8 @@ impl FileApi {
         (selection.after, selection.limit) = (after.clone(), page_size(limit)?);
         selection.delimiter = delimiter.filter(|delimiter| !delimiter.is_empty());
         let is_plain = prefix.is_empty() && selection.delimiter.is_none();
-        let (client, limit) = (with_wait(self.store.reader(consistency), request), selection.limit);
+        let (client, limit) =
+            (with_wait(self.reader(request, consistency), request), selection.limit);
         let page = match client.query(Query::Browse(selection)).await {
             Ok(ClientResponse { answer: Answer::Listing(listing), index }) => Page {
                 files: listing.files.into_iter().map(Stat::from).collect(),

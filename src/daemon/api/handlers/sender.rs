@@ -1,15 +1,18 @@
-//! Sends the changes of one request to the file store.
+//! Sends the changes and queries of one request to the file store, with the name and the scope of
+//! its sender.
 
 use std::sync::Arc;
 
 use actix_web::{HttpMessage, HttpRequest};
-use jangada_engine::Client;
 use jangada_engine::internal::prelude::*;
+use jangada_engine::{Client, Consistency};
 use jangada_files::internal::Author;
 use jangada_files::{Command, LockToken, Via};
 use jangada_host::internal::{AuthContext, Code, Problem, Token};
 
+use crate::api::FileApi;
 use crate::api::headers::idempotency::RequestId;
+use crate::api::headers::prefer::with_wait;
 
 /// Who makes a change.
 #[derive(Clone, Copy)]
@@ -44,9 +47,30 @@ pub(crate) fn unexpected() -> Problem {
     Problem::new(Code::Internal, "the cluster returned an unexpected response")
 }
 
+impl FileApi {
+    /// Returns the client for the queries that a request asks for. It has the sender's scope.
+    pub(crate) fn reader(&self, request: &HttpRequest, consistency: Consistency) -> Client {
+        scoped(self.store.reader(consistency), request)
+    }
+
+    /// Returns the client for the change that a request asks for. It has the sender's name and
+    /// scope.
+    pub(crate) fn writer(&self, request: &HttpRequest) -> Result<Client, Problem> {
+        let client = scoped(with_wait(self.store.writer()?, request), request);
+        Ok(if self.shared.admin.keeps_authors() { attributed(client, request) } else { client })
+    }
+}
+
+fn scoped(client: Client, request: &HttpRequest) -> Client {
+    match request.extensions().get::<Arc<Token>>().and_then(|token| token.scope()) {
+        Some(scope) => client.within(scope),
+        None => client,
+    }
+}
+
 /// Returns a client whose changes are attributed to the sender of a request that has been
 /// authorized.
-pub(super) fn attributed(client: Client, request: &HttpRequest) -> Client {
+fn attributed(client: Client, request: &HttpRequest) -> Client {
     let address = request.peer_addr().map(|it| it.ip());
     match request.extensions().get::<Arc<Token>>() {
         Some(token) => client.by(token.as_author(Via::Http, address)),

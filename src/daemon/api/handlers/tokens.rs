@@ -193,7 +193,12 @@ impl FileApi {
                           that file on all servers";
             return Err(Problem::new(Code::Refused, detail));
         }
-        self.require_level(FeatureLevel::BUCKET_SETTINGS).await?;
+        let has_scope = |token| Token::from_record(token).is_ok_and(|it| it.scope().is_some());
+        let level = match &command {
+            Command::AddToken { token } if has_scope(token) => FeatureLevel::SCOPES,
+            _ => FeatureLevel::BUCKET_SETTINGS,
+        };
+        self.require_level(level).await?;
         self.writer(request)?.propose(command).await?;
         // If this fails, the server takes the change over in a moment.
         let _ = self.all_tokens().await;

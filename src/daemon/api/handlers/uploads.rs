@@ -76,7 +76,7 @@ impl FileApi {
         let file = file_reference(name, By::Name);
         let checked = async {
             self.require_attributes().await?;
-            self.check_limits(&file, Growth::Replace, size.unwrap_or(0)).await
+            self.check_limits(request, &file, Growth::Replace, size.unwrap_or(0)).await
         };
         let done = match checked.await {
             Ok(()) => {
@@ -117,7 +117,7 @@ impl FileApi {
             self.require_attributes().await?;
             client.parts(upload, 0, 0).await?;
             let file = format!("/{}", upload.name);
-            self.check_limits(&file, Growth::Replace, length.unwrap_or(0)).await?;
+            self.check_limits(request, &file, Growth::Replace, length.unwrap_or(0)).await?;
             self.shared.reserve_for_request(auth.token.as_deref(), body.memory()).await
         };
         let admitted = admitted.await;
@@ -160,7 +160,7 @@ impl FileApi {
         token: Option<&Token>,
         upload: &Multipart,
     ) -> Result<HttpResponse, Problem> {
-        let client = with_wait(self.store.reader(Consistency::Linearizable), request);
+        let client = with_wait(self.reader(request, Consistency::Linearizable), request);
         let listing = client.parts(upload, 0, MAX_PARTS as u64).await?;
         self.large_json(
             token,
@@ -183,7 +183,7 @@ impl FileApi {
         let mut completion =
             Completion::new(parts.into_iter().map(|it| (it.number, it.hash)).collect());
         // The store takes a completion with the same ETag for a repetition, which succeeds.
-        let reader = with_wait(self.store.reader(Consistency::Linearizable), request);
+        let reader = with_wait(self.reader(request, Consistency::Linearizable), request);
         let open = reader.parts(upload, 0, 0).await;
         if !open.is_ok_and(|open| open.upload.attributes.etag.is_some()) {
             completion.etag = Some(etag_of(&completion.parts, sender));
@@ -218,7 +218,7 @@ impl FileApi {
         let Uploads { prefix, after, after_id, limit } = query::from_request(request)?;
         let mut selection = Selection::new(prefix);
         (selection.after, selection.limit) = (after, page_size(limit)?);
-        let client = with_wait(self.store.reader(Consistency::Linearizable), request);
+        let client = with_wait(self.reader(request, Consistency::Linearizable), request);
         let listing = client.multiparts(selection, after_id).await?;
         let uploads = listing.uploads.into_iter().map(api::Upload::from).collect();
         self.large_json(token, &UploadPage { uploads, more: listing.more })

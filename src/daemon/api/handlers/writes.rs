@@ -28,11 +28,10 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::limits::Growth;
-use super::sender::{Sender, attributed, unexpected};
+use super::sender::{Sender, unexpected};
 use crate::api::FileApi;
 use crate::api::answers::{or_earlier_refusal, refuse_content_or_replay, refuse_or_replay};
 use crate::api::headers::preconditions::Preconditions;
-use crate::api::headers::prefer::with_wait;
 use crate::api::headers::{attributes, fence};
 use crate::api::upload::Upload;
 
@@ -140,13 +139,6 @@ pub(crate) enum AttributeSource {
 }
 
 impl FileApi {
-    /// Returns the client with which to make the change that a request asks for, in its sender's
-    /// name.
-    pub(crate) fn writer(&self, request: &HttpRequest) -> Result<Client, Problem> {
-        let client = with_wait(self.store.writer()?, request);
-        Ok(if self.shared.admin.keeps_authors() { attributed(client, request) } else { client })
-    }
-
     /// Reads the conditions of a change, and who makes it.
     pub(crate) async fn change_headers(
         &self,
@@ -381,7 +373,7 @@ impl FileApi {
             body.check_length()?;
             if let Some(length) = length {
                 let growth = if change.create.is_some() { Growth::Replace } else { Growth::Append };
-                self.check_limits(&change.file, growth, length).await?;
+                self.check_limits(request, &change.file, growth, length).await?;
             }
             let memory = self.shared.reserve_for_request(token, body.memory()).await?;
             Ok::<_, Problem>((memory, body.chunk(CHUNK_BYTES).await?))

@@ -209,8 +209,9 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
     let id = if is_head { "head" } else { operation.name };
     let mut built = OperationBuilder::new().summary(Some(operation.summary)).operation_id(Some(id));
     if let Some(role) = operation.role {
+        let scope = if operation.allows_scope { "" } else { ", and a token without a scope" };
         built = built
-            .description(Some(format!("Requires the role `{role}`.")))
+            .description(Some(format!("Requires the role `{role}`{scope}.")))
             .security(SecurityRequirement::new::<_, [&str; 0], _>("token", []));
     }
     for parameter in operation.parameters.iter().filter(|parameter| parameter.is_listed) {

@@ -14,6 +14,7 @@ pub(super) mod feed;
 pub(super) mod freshness;
 mod start;
 
+use std::borrow::Cow;
 use std::convert::Infallible;
 use std::fmt::Write;
 use std::pin::Pin;
@@ -30,6 +31,7 @@ use feed::{ChangePage, Feed, Head, POLL_INTERVAL};
 use jangada_client::internal::api::AttributedChange;
 use jangada_engine::internal::watch;
 use jangada_engine::{ClientError, Consistency};
+use jangada_files::internal::Scope;
 use jangada_files::{Answer, Change, ChangeKind, Query, Refusal};
 use jangada_host::internal::{
     AuthContext, Code, Problem, RequestTracker, Token, WatchPermits, query,
@@ -255,6 +257,10 @@ impl Watch {
             Step::Page(page) => {
                 let position = self.position;
                 let news = page.changes.iter().filter(|change| change.index > position);
+                // The feed is shared, so it has the changes of all scopes.
+                let scope = self.token.as_deref().and_then(Token::scope).map(Scope::new);
+                let news = news
+                    .filter_map(|it| scope.map_or(Some(Cow::Borrowed(it)), |scope| scope.view(it)));
                 let news: Vec<_> =
                     news.filter(|change| matches_prefix(change, &self.prefix)).collect();
                 let end = self.part + PIECE_CHANGES;

@@ -14,7 +14,8 @@ use actix_web::{HttpRequest, HttpResponse};
 use jangada_net::internal::lock;
 use tokio::time::Instant;
 
-use super::tokens::{Role, Token};
+use super::roles::Role;
+use super::tokens::Token;
 use crate::http::config::HttpConfig;
 use crate::http::problem::{Code, Problem};
 use crate::http::routes::operation::{Hosts, Operation};
@@ -84,10 +85,18 @@ impl AuthContext {
     /// Checks that the sender may use this route.
     ///
     /// # Errors
-    /// If the route needs a token, or a role that the token lacks.
+    /// If the route needs a token, a role that the token lacks, or a token without a scope.
     pub(crate) fn authorize(&self, operation: &Operation, shared: &Shared) -> Result<(), Problem> {
         let Some(role) = operation.role else { return Ok(()) };
         match &self.token {
+            Some(token) if token.scope().is_some() && !operation.allows_scope => {
+                let detail = format!(
+                    "the token `{}` has a scope, and this request concerns the whole cluster: use \
+                     a token without a prefix",
+                    token.name
+                );
+                Err(Problem::new(Code::Forbidden, detail))
+            }
             Some(token) if token.has_role(role) => Ok(()),
             Some(token) => {
                 let detail = format!("the token `{}` lacks the role `{role}`", token.name);
@@ -114,7 +123,10 @@ impl AuthContext {
     pub(crate) fn log_refusal(&self, request: &HttpRequest, shared: &Shared) {
         let what = match &self.token {
             Some(token) => {
-                format!("the token `{}`, which lacks the role for the request", token.name)
+                format!(
+                    "the token `{}`, which lacks the role or the scope for the request",
+                    token.name
+                )
             }
             None if self.has_unknown_token => "an unknown or revoked token".to_owned(),
             None => return,

@@ -2,4 +2,5 @@
 //! and `auth` checks each request against them and against the names of the server.
 
 pub(crate) mod auth;
+pub(crate) mod roles;
 pub(crate) mod tokens;

@@ -10,29 +10,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
 use easy_ext::ext;
-use jangada_files::internal::{Author, TokenId};
+use jangada_files::internal::{Author, MAX_ROLES_BYTES, Scope, TokenId};
 use jangada_files::{BearerToken, Via};
 use jangada_net::internal::lock;
 use ring::digest::{SHA256, digest};
 use tokio::sync::Semaphore;
 use tokio::time::{Duration, Instant};
 
+use super::roles::{Role, parse_roles, role_list};
 use crate::http::message::response::MEMORY_UNIT;
-
-/// What a token allows. `Read` includes `Metrics`; otherwise no role includes another.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Role {
-    /// See the metrics, and no files.
-    Metrics,
-    /// Read files, watch them, and see the status of the cluster.
-    Read,
-    /// Change files.
-    Write,
-    /// Change members, leader and snapshots.
-    Admin,
-    /// Inject faults.
-    Chaos,
-}
 
 /// The tokens of a server, which can be replaced while it runs. Only their hashes are stored.
 #[derive(Debug, Default)]
@@ -55,6 +41,8 @@ pub struct Token {
     /// Names it in logs, and separates its idempotency keys from those of others.
     pub(crate) name: String,
     roles: Vec<Role>,
+    /// The text of its [`Scope`], if it reaches only some files.
+    scope: Option<String>,
     hash: Hash,
     /// Its own limit of requests per second.
     rate: Option<u32>,
@@ -94,25 +82,6 @@ pub(crate) const MAX_WATCHES: usize = 192;
 /// what all uploads, or all downloads, may have, which leaves some for others.
 pub(crate) const MAX_BODY_MEMORY: usize = 144 << 20;
 
-impl Role {
-    fn parse(word: &str) -> Option<Self> {
-        let all = [Role::Metrics, Role::Read, Role::Write, Role::Admin, Role::Chaos];
-        all.into_iter().find(|role| role.to_string().eq_ignore_ascii_case(word))
-    }
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Role::Metrics => "metrics",
-            Role::Read => "read",
-            Role::Write => "write",
-            Role::Admin => "admin",
-            Role::Chaos => "chaos",
-        })
-    }
-}
-
 impl Hash {
     /// Returns the hashes of a token, one of each kind.
     fn all_of(token: &str) -> [Self; 2] {
@@ -143,6 +112,7 @@ pub fn hash_token(token: &str) -> String {
 
 impl Tokens {
     /// Parses a token file. Each line is `NAME ROLES HASH [RATE/s]`, with commas between roles.
+    /// A role `prefix=app/` limits a token to the names with that percent-encoded prefix.
     /// Empty lines are ignored, and so is everything from a word that begins with `#`.
     ///
     /// # Errors
@@ -194,7 +164,7 @@ impl Tokens {
         sources.combine();
     }
 
-    /// Whether this token admits to the native port, where every client can read and write.
+    /// Whether this token admits to the native port, which needs the roles to read and write.
     pub(crate) fn admits(&self, presented: &str) -> bool {
         self.find_native(presented).is_some()
     }
@@ -292,8 +262,21 @@ impl Token {
         let mut record = BearerToken::default();
         (record.name, record.hash, record.rate) =
             (self.name.clone(), self.hash.to_string(), self.rate);
-        record.roles = Vec::from_iter(self.roles.iter().map(Role::to_string)).join(",");
+        record.roles = role_list(
+            &self.roles,
+            self.scope().into_iter().flat_map(|it| Scope::new(it).prefixes()),
+        );
         record
+    }
+
+    /// Returns the text of its scope, if it reaches only some files.
+    pub fn scope(&self) -> Option<&str> {
+        self.scope.as_deref()
+    }
+
+    /// Returns its scope for the native port, where a client numbers its own sessions.
+    pub(crate) fn native_scope(&self) -> Option<Scope<'_>> {
+        self.scope().map(|scope| Scope::new(scope).with_owner(self.id))
     }
 
     /// Returns the author of the changes that are made with this token.
@@ -314,11 +297,11 @@ impl Token {
         let hash = rest.iter().enumerate().find_map(|(at, word)| Some((at, Hash::parse(word)?)));
         let (at, hash) = hash.ok_or("the hash must begin with `blake3:` or `sha256:`")?;
         let (roles, rate) = (rest[..at].join(" "), rest[at + 1..].join(" "));
-        let role = |word| Role::parse(word).ok_or_else(|| format!("`{word}` is not a role"));
-        let roles: Vec<_> = jangada_text::list(&roles).map(role).collect::<Result<_, _>>()?;
-        if roles.is_empty() {
-            return Err("it has no roles".to_owned());
+        let (roles, prefixes) = parse_roles(&roles)?;
+        if role_list(&roles, prefixes.iter().map(String::as_str)).len() > MAX_ROLES_BYTES {
+            return Err(format!("its roles and prefixes have more than {MAX_ROLES_BYTES} bytes"));
         }
+        let scope = (!prefixes.is_empty()).then(|| Scope::join(prefixes)).transpose()?;
         let hash = hash.map_err(|error| format!("the hash is invalid: {error}"))?;
         if Hash::all_of("").contains(&hash) {
             return Err("the hash is that of an empty token".to_owned());
@@ -339,6 +322,7 @@ impl Token {
         Ok(Self {
             name,
             roles,
+            scope,
             hash,
             rate,
             limiter,
@@ -350,8 +334,8 @@ impl Token {
     }
 
     fn is(&self, other: &Self) -> bool {
-        (self.hash, &self.name, &self.roles, self.rate)
-            == (other.hash, &other.name, &other.roles, other.rate)
+        (self.hash, &self.name, &self.roles, &self.scope, self.rate)
+            == (other.hash, &other.name, &other.roles, &other.scope, other.rate)
     }
 
     /// Whether it has the role, or one that includes it.
@@ -395,6 +379,15 @@ mod tests {
         let cases = [
             ("a read".to_owned(), "2 words"),
             (line("a", "reed", "x"), "`reed` is not a role"),
+            (line("a", "prefix=a/", "x"), "it has no roles"),
+            (line("a", "read,admin,prefix=a/", "x"), "can have only `read` and `write`"),
+            (line("a", "read,prefix=", "x"), "`` is not a valid prefix"),
+            (line("a", "read,prefix=/a", "x"), "without a leading `/`"),
+            (line("a", "read,prefix=a/*", "x"), "or a wildcard"),
+            (line("a", "read,prefix=a%0Ab", "x"), "is not a valid prefix"),
+            (line("a", "read,prefix=100%", "x"), "write `%` as `%25`"),
+            (line("a", &format!("read{}", ",prefix=a".repeat(17)), "x"), "at most 16 prefixes"),
+            (line("a", &format!("read,prefix={}", "a".repeat(1013)), "x"), "more than 1024 bytes"),
             ("a read x".to_owned(), "must begin with `blake3:`"),
             ("a read blake3:12".to_owned(), "the hash"),
             // `printf %s "$TOKEN" | b3sum`, without a TOKEN.
@@ -418,6 +411,18 @@ mod tests {
         let clean = parse(line("a", "read,write", "x") + " 5/s");
         let hash = hash_token("x").to_uppercase();
         assert!(parse(format!("\u{feff}a\u{a0}Read, WRITE\t{hash} 5 / s # Ada's")).is(&clean));
+    }
+
+    #[test]
+    fn a_scope_survives_its_record_and_a_changed_one_withdraws_the_token() {
+        let file = |roles| Tokens::parse(&line("a", roles, "x")).unwrap();
+        let tokens = file("Prefix = b/c, read, prefix=A%2Cadmin%20é/, prefix=b/");
+        let (token, roles) =
+            (tokens.find("x").unwrap(), "read,prefix=A%2Cadmin%20%C3%A9/,prefix=b/");
+        assert_eq!((token.scope(), &*token.to_record().roles), (Some("A,admin é/\nb/"), roles));
+        assert!(Token::from_record(&token.to_record()).unwrap().is(&token));
+        tokens.replace(&file("read,prefix=b/"));
+        assert!(token.is_withdrawn());
     }
 
     #[test]

@@ -288,7 +288,10 @@ const MAX_SMALL_BODY: usize = 16 * 1024;
 pub(crate) const FORWARDED_BY: &str = "x-jangada-forwarded-by";
 
 /// Answers a probe with the result of a health check.
-pub(super) async fn health(checked: HealthResult) -> Result<HttpResponse, Problem> {
+///
+/// # Errors
+/// If the check has failed.
+pub fn health(checked: HealthResult) -> Result<HttpResponse, Problem> {
     checked.map_err(|reasons| Problem::new(Code::NotReady, reasons.join("; ")))?;
     Ok(json(HttpResponse::Ok(), &Health { status: "ok".to_owned() }))
 }

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use super::file_router::FileRouter;
 use super::operation::{Operation, Route};
 use super::parameters::ANY;
-use crate::http::access::tokens::Role::{self, Admin, Read, Write};
+use crate::http::access::roles::Role::{self, Admin, Read, Write};
 
 /// Finds the name and the role that a request would have at a file server.
 pub static REFUSED_FILE_ROUTES: LazyLock<FileRouter<()>> =

@@ -10,7 +10,7 @@ pub(crate) mod operation;
 mod pages;
 pub(crate) mod parameters;
 
-use super::access::tokens::Role;
+use super::access::roles::Role;
 use super::problem::{Code, Problem};
 use super::worker::Worker;
 use cluster::{health, version};
@@ -33,6 +33,7 @@ pub static CLUSTER_ROUTES: &[Route<Handler>] = &[
             method: "GET",
             path: "/v1/cluster",
             role: Some(Role::Read),
+            allows_scope: true,
             summary: "Returns the status of this server and its view of the cluster",
             answers: &[("200", "The status", Some(Media::Json("Status")))],
             codes: &[Code::Unavailable],
@@ -105,6 +106,7 @@ pub static CLUSTER_ROUTES: &[Route<Handler>] = &[
             method: "GET",
             path: "/v1/cluster/level",
             role: Some(Role::Read),
+            allows_scope: true,
             summary: "Returns the feature level of the cluster, and the level that each member \
                       supports",
             answers: &[("200", "The level", Some(Media::Json("ClusterLevel")))],
@@ -223,7 +225,7 @@ pub static CLUSTER_ROUTES: &[Route<Handler>] = &[
             codes: &[Code::NotReady],
             ..Operation::DEFAULT
         },
-        handler: |worker, _| Box::pin(health(worker.shared.admin.live())),
+        handler: |worker, _| Box::pin(async { health(worker.shared.admin.live()) }),
     },
     Route {
         operation: Operation {
@@ -238,7 +240,7 @@ pub static CLUSTER_ROUTES: &[Route<Handler>] = &[
             codes: &[Code::NotReady],
             ..Operation::DEFAULT
         },
-        handler: |worker, _| Box::pin(health(worker.shared.admin.ready())),
+        handler: |worker, _| Box::pin(async { health(worker.shared.admin.ready()) }),
     },
     Route {
         operation: Operation {

@@ -6,7 +6,8 @@ use actix_web::{HttpRequest, HttpResponse};
 
 use super::parameters::{ANY, Location, Parameter};
 use crate::http::access::auth::AuthContext;
-use crate::http::access::tokens::{Role, Token};
+use crate::http::access::roles::Role;
+use crate::http::access::tokens::Token;
 use crate::http::message::query::{check_encoding, percent_decode};
 use crate::http::problem::{Code, Problem};
 use crate::http::server::LocalFuture;
@@ -29,6 +30,9 @@ pub struct Operation {
     pub path: &'static str,
     /// The role that a token needs for it; `None` if anyone may use it.
     pub role: Option<Role>,
+    /// Whether a token with a scope may use it. The handler must then reach the store only through
+    /// clients that have the token's scope.
+    pub allows_scope: bool,
     /// Whether it is exempt from the limits on requests, so that it works under overload.
     pub is_monitoring: bool,
     /// The host names under which it is served.
@@ -97,12 +101,14 @@ impl<'a> Call<'a> {
 }
 
 impl Operation {
-    /// The values of the fields that a row leaves out. A row that forgets its role is not public.
+    /// The values of the fields that a row leaves out. A row that forgets its role is not public,
+    /// and one that forgets scopes is closed to them.
     pub const DEFAULT: Self = Self {
         name: "",
         method: "GET",
         path: "",
         role: Some(Role::Admin),
+        allows_scope: false,
         is_monitoring: false,
         hosts: Hosts::Own,
         summary: "",

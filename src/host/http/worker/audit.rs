@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use super::Worker;
 use crate::http::access::auth::AuthContext;
-use crate::http::access::tokens::{RateLimiter, Role};
+use crate::http::access::roles::Role;
+use crate::http::access::tokens::RateLimiter;
 use crate::http::routes::cluster::FORWARDED_BY;
 use crate::http::routes::operation::Operation;
 use crate::monitoring::audit::AuditLog;

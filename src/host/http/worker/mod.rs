@@ -139,7 +139,9 @@ impl Worker {
         let Some(operation) = operation else { return handle(auth).await };
         auth.authorize(operation, &self.shared)
             .inspect_err(|_| auth.log_refusal(request, &self.shared))?;
-        if let Some(token) = auth.token.as_ref().filter(|_| operation.method != "GET") {
+        if let Some(token) =
+            auth.token.as_ref().filter(|it| operation.method != "GET" || it.scope().is_some())
+        {
             request.extensions_mut().insert(Arc::clone(token));
         }
         let _permit;

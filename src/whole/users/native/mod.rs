@@ -153,12 +153,16 @@ async fn put_in_parts(
 }
 
 async fn connect(cluster: &Cluster, rng: &mut Rng) -> Client {
+    connect_as(cluster, TOKEN, rng).await
+}
+
+pub(super) async fn connect_as(cluster: &Cluster, token: &str, rng: &mut Rng) -> Client {
     let role = Role::Client("program".to_owned());
     let mut config = PeersConfig::new(cluster.setup.uuid, role, Security::Insecure);
     let ids = cluster.machines().into_iter().map(|it| it.id);
     config.peers = ids.map(|id| (id, format!("{}:{PEER_PORT}", ip_of(id.0)))).collect();
     config.transport = Arc::new(cluster.network.interface(CLIENTS));
-    (config.seed, config.token) = (rng.seed(), Some(TOKEN.to_owned()));
+    (config.seed, config.token) = (rng.seed(), Some(token.to_owned()));
     Connection::open(config).await.expect("invariant: a client does not listen").client()
 }
 

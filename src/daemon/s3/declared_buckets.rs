@@ -1,0 +1,109 @@
+//! Creates the buckets of the setting `buckets` when the server starts. It never deletes one.
+//!
+//! A bucket that this module has made public has a mark in its settings, so the bucket becomes private
+//! again when `:public` is removed from the setting. Public access from elsewhere is left alone.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use jangada_engine::{Client, ClientError};
+use jangada_files::internal::prelude::*;
+use jangada_files::{BucketChange, BucketSettings, Refusal};
+use jangada_host::internal::DeclaredBucket;
+use jangada_net::internal::lock;
+use tokio::time::sleep;
+
+/// The entry of `s3_wording` that marks a bucket. It is stored, and so must not change.
+const MARK: &str = "declaredPublic";
+/// The time until the next attempt after the store has refused a bucket.
+const RETRY: Duration = Duration::from_secs(5);
+/// How often a waiting task looks at the progress, which happens only during the start.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+pub(crate) struct DeclaredBuckets {
+    buckets: Vec<DeclaredBucket>,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Clone, PartialEq)]
+enum Progress {
+    Started,
+    /// The cluster has not responded yet.
+    Delayed,
+    /// The store has refused a bucket, for this reason.
+    Refused(String),
+    Done,
+}
+
+impl DeclaredBuckets {
+    pub(super) fn new(buckets: &[DeclaredBucket]) -> Self {
+        let progress = if buckets.is_empty() { Progress::Done } else { Progress::Started };
+        Self { buckets: buckets.to_vec(), progress: Mutex::new(progress) }
+    }
+
+    /// Returns when all buckets exist.
+    pub(crate) async fn create(&self, client: Client) {
+        for bucket in &self.buckets {
+            while let Err(error) = create(&client, bucket).await {
+                let ClientError::Refused(refusal) = error else {
+                    *lock(&self.progress) = Progress::Delayed;
+                    sleep(25 * POLL_INTERVAL).await;
+                    continue;
+                };
+                let why =
+                    format!("cannot set up `{}` of the setting `buckets`: {refusal}", bucket.name);
+                let progress = Progress::Refused(why.clone());
+                if std::mem::replace(&mut *lock(&self.progress), progress.clone()) != progress {
+                    log::error!("{why}");
+                }
+                sleep(RETRY).await;
+            }
+        }
+        *lock(&self.progress) = Progress::Done;
+    }
+
+    /// Returns why the server is not ready, unless all buckets exist.
+    pub(crate) fn unready_reason(&self) -> Option<String> {
+        match &*lock(&self.progress) {
+            Progress::Done => None,
+            Progress::Refused(why) => Some(why.clone()),
+            _ => Some("the server has not yet created the buckets of its settings".to_owned()),
+        }
+    }
+
+    /// Waits for the first attempt. Clients that only wait for the port then find their buckets.
+    pub(super) async fn wait_for_attempt(&self) {
+        while *lock(&self.progress) == Progress::Started {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+async fn create(client: &Client, declared: &DeclaredBucket) -> Result<(), ClientError> {
+    let DeclaredBucket { name, is_public } = declared;
+    match client.bucket(name).await {
+        Err(ClientError::Refused(Refusal::NoSuchBucket { .. })) => {
+            _ = client.create_bucket(name).await?
+        }
+        found => _ = found?,
+    }
+    let settings = match client.bucket_details(name).await {
+        // The leader is of a release without bucket settings.
+        Err(ClientError::Refused(Refusal::Malformed { .. })) => BucketSettings::default(),
+        found => found?.settings,
+    };
+    let (is_marked, is_open) =
+        (settings.s3_wording.contains_key(MARK), settings.lets_everybody_read(""));
+    if *is_public == is_marked && (is_open || !is_public) {
+        return Ok(());
+    }
+    let mut prefixes = settings.public_read.clone();
+    prefixes.retain(|prefix| !prefix.is_empty());
+    prefixes.extend(is_public.then(String::new));
+    let mut change = BucketChange::default();
+    change.public_read = Some(prefixes);
+    change.s3_wording.insert(MARK.to_owned(), if *is_public { "true" } else { "" }.to_owned());
+    client.configure_bucket(name, settings.with_private_mark(change)).await?;
+    log::info!("the bucket `{name}` is {} now", if *is_public { "public" } else { "private" });
+    Ok(())
+}

@@ -1,0 +1,68 @@
+//! A standalone server bootstraps a cluster of one on its first start. It draws the UUID of that
+//! cluster at random, so no server of an earlier cluster can be mistaken for one of its members.
+
+use std::io;
+
+use jangada_storage::internal::NEWEST_FORMAT;
+use jangada_storage::{DataDir, Identity};
+
+use super::{cluster_of, create_founder, existing};
+use crate::config::standalone::{STANDALONE_SECRET, Standalone};
+use crate::config::{ConfigError, Settings};
+use crate::environment::Environment;
+use crate::error::ServerError;
+
+impl Standalone {
+    /// Creates the data directory, unless it exists.
+    pub(crate) fn create_if_missing(
+        environment: &Environment,
+        settings: &Settings,
+    ) -> Result<(), ServerError> {
+        let (id, data) = (settings.id, environment.files.locate(&settings.data));
+        environment.files.check_writable(&settings.data).map_err(|error| {
+            ConfigError(format!(
+                "`data` cannot be written: {error}. Give the user that runs the server write \
+                 access with `chown`, and check that the volume is not mounted read-only"
+            ))
+        })?;
+        if existing(&data, id, settings.cluster)?.is_some() {
+            return Ok(());
+        }
+        let is_given = settings.cluster.is_some() || settings.tls.is_some();
+        let cluster = if is_given { cluster_of(settings)? } else { environment.new_uuid() };
+        log::info!(server = id.0; "{id} has no data: it will bootstrap a new cluster of one");
+        Ok(create_founder(&data, &Identity { cluster, server: id }, &[id], NEWEST_FORMAT, true)?)
+    }
+
+    /// Checks that the server is the only member of its cluster, and generates its `s3-secret`.
+    pub(crate) fn prepare(
+        self,
+        environment: &Environment,
+        directory: &DataDir,
+    ) -> Result<(), ServerError> {
+        let (id, state) = (directory.identity().server, directory.storage().load().persistent);
+        let latest = state.log.iter().rev().find_map(|entry| entry.configuration.as_deref());
+        let members = latest.unwrap_or(&state.snapshot.configuration).members();
+        if !members.iter().eq([&id]) {
+            return Err(ConfigError(format!(
+                "{} belongs to {id} of a cluster with other servers, so `standalone` cannot serve \
+                 it: start it with that cluster's settings. If the other servers are lost, see \
+                 `jangada salvage`",
+                directory.path().display()
+            ))
+            .into());
+        }
+        let secret = directory.path().join(STANDALONE_SECRET);
+        if self.generates_secret && environment.files.status(&secret).is_none() {
+            let [first, second] = [(); 2].map(|()| environment.new_uuid().simple());
+            let failed =
+                |error: io::Error| ServerError::System { what: "to store `s3-secret`", error };
+            environment
+                .files
+                .locate(&secret)
+                .replace(&format!("{first}{second}\n"))
+                .map_err(failed)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,213 @@
+//! Parses the S3 credentials that an operator has chosen, and the buckets that must exist.
+//!
+//! A chosen secret stays in the memory of the servers that have it in their settings. No error of this
+//! module shows a secret, or a word that may be a misplaced one.
+
+use std::fmt;
+
+use jangada_client::internal::api::{KeyRequest, check_credential_name, is_bucket_name};
+use jangada_client::internal::prelude::*;
+use jangada_text::{list, trim, words};
+
+use super::file::read_text;
+use super::keys::env_var_name;
+use super::layers::Layers;
+use super::values::path;
+use super::{ConfigError, ConfigErrorExt};
+use crate::environment::Environment;
+
+/// The lengths of a secret, in characters. MinIO has the same minimum.
+const SECRET_LENGTH: std::ops::RangeInclusive<usize> = 8..=256;
+const MAX_FILE_BYTES: u64 = 1 << 20;
+const MAX_USERS: usize = 1000;
+const MAX_BUCKETS: usize = 1000;
+
+/// An access key whose ID and secret are in the settings.
+#[derive(Clone, PartialEq)]
+pub struct S3User {
+    /// Its rights. The name is its ID.
+    pub key: KeyRequest,
+    /// Its secret.
+    pub secret: String,
+}
+
+/// A bucket of the setting `buckets`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DeclaredBucket {
+    /// Its name.
+    pub name: String,
+    /// Whether anyone may read its objects.
+    pub is_public: bool,
+}
+
+impl fmt::Debug for S3User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("S3User").field("key", &self.key).finish_non_exhaustive()
+    }
+}
+
+impl Layers {
+    /// Returns the user of `s3-access-key`, and those of the file `s3-users`.
+    pub(super) fn s3_users(&self) -> Result<Vec<S3User>, ConfigError> {
+        let id = self.text_or_file("s3-access-key", "s3-access-key-file", check_id)?;
+        let secret = self.text_or_file("s3-secret-key", "s3-secret-key-file", check_secret)?;
+        let mut users = match (id, secret) {
+            (None, None) => Vec::new(),
+            (Some(id), Some(secret)) => {
+                let mut key = KeyRequest::new(id);
+                key.admin.push("*".to_owned());
+                vec![S3User { key, secret }]
+            }
+            (id, _) => {
+                let missing = if id.is_some() { "s3-secret-key" } else { "s3-access-key" };
+                return Err(ConfigError(format!(
+                    "`s3-access-key` and `s3-secret-key` must be given together: set {}",
+                    env_var_name(missing)
+                )));
+            }
+        };
+        if let Some(file) = self.get("s3-users", path)? {
+            let text = read_text(&*Environment::system().files, &file, MAX_FILE_BYTES)?;
+            add_users(&mut users, &text).map_err(|why| ConfigError::in_file(&file, why))?;
+        }
+        Ok(users)
+    }
+
+    /// Returns the value of a setting, or the text of the file that its twin names.
+    fn text_or_file(
+        &self,
+        key: &'static str,
+        file_key: &'static str,
+        check: fn(&str) -> Result<String, String>,
+    ) -> Result<Option<String>, ConfigError> {
+        let Some(file) = self.get(file_key, path)? else { return self.get(key, check) };
+        if self.0.contains_key(key) {
+            return Err(ConfigError(format!("`{key}` and `{file_key}` are both set: remove one")));
+        }
+        let text = read_text(&*Environment::system().files, &file, MAX_FILE_BYTES)?;
+        check(&text).map(Some).map_err(|why| ConfigError::in_file(&file, why))
+    }
+}
+
+fn check_id(text: &str) -> Result<String, String> {
+    let why = "an access key must have 1 to 64 letters, digits and `-._@`";
+    let id = trim(text);
+    check_credential_name("key", id).map(|()| id.to_owned()).map_err(|_| why.to_owned())
+}
+
+fn check_secret(text: &str) -> Result<String, String> {
+    let (secret, least, most) = (trim(text), SECRET_LENGTH.start(), SECRET_LENGTH.end());
+    match SECRET_LENGTH.contains(&secret.chars().count()) && !secret.contains(char::is_control) {
+        true => Ok(secret.to_owned()),
+        false => Err(format!(
+            "a secret key must have {least} to {most} characters on one line; `openssl rand -hex \
+             20` generates one"
+        )),
+    }
+}
+
+/// Parses the lines of the file `s3-users`.
+fn add_users(users: &mut Vec<S3User>, text: &str) -> Result<(), String> {
+    for (number, line) in (1..).zip(text.lines()) {
+        if words(line).next().is_none_or(|first| first.starts_with('#')) {
+            continue;
+        }
+        let wrong = |why: String| {
+            format!(
+                "line {number}: {why}; each line must be ACCESS_KEY SECRET_KEY RIGHTS, such as \
+                 `app SECRET write=media read=logs,docs`"
+            )
+        };
+        let user = parse_user(line).map_err(wrong)?;
+        if users.iter().any(|other| other.key.name == user.key.name) {
+            return Err(wrong("this access key is already defined".to_owned()));
+        }
+        if users.len() == MAX_USERS {
+            return Err(wrong(format!("there are more than {MAX_USERS} users")));
+        }
+        users.push(user);
+    }
+    Ok(())
+}
+
+fn parse_user(line: &str) -> Result<S3User, String> {
+    let mut words = words(line);
+    let mut key = KeyRequest::new(check_id(words.next().unwrap_or_default())?);
+    let secret = check_secret(words.next().unwrap_or_default())?;
+    let rights = Vec::from_iter(words.take_while(|word| !word.starts_with('#'))).join(" ");
+    let mut right = String::new();
+    for item in list(&rights) {
+        let (name, bucket) = item.split_once('=').unwrap_or((&right, item));
+        let bucket = trim(bucket).trim_matches(['\'', '"']).to_owned();
+        right = trim(name).to_ascii_lowercase();
+        match &*right {
+            "read" => key.read.push(bucket),
+            "write" => key.write.push(bucket),
+            "admin" => key.admin.push(bucket),
+            _ => return Err("a right must begin with `read=`, `write=` or `admin=`".to_owned()),
+        }
+    }
+    key.check().map(|()| S3User { key, secret })
+}
+
+/// Parses a list such as `media,assets:public`.
+pub(super) fn buckets(text: &str) -> Result<Vec<DeclaredBucket>, String> {
+    let mut buckets: Vec<DeclaredBucket> = Vec::new();
+    for item in list(text) {
+        let (name, access) = item.split_once(':').unwrap_or((item, "private"));
+        let is_public = match &*access.to_ascii_lowercase() {
+            "public" => true,
+            "private" => false,
+            _ => return Err(format!("write `{name}` or `{name}:public` instead of `{item}`")),
+        };
+        if !is_bucket_name(name) {
+            return Err(format!(
+                "`{name}` cannot be the name of a bucket: use 3 to 63 lowercase letters, digits, \
+                 `-` and `.`, as in a DNS name"
+            ));
+        }
+        if buckets.iter().any(|other| other.name == name) {
+            return Err(format!("`{name}` is named twice"));
+        }
+        if buckets.len() == MAX_BUCKETS {
+            return Err(format!("there are more than {MAX_BUCKETS} buckets"));
+        }
+        buckets.push(DeclaredBucket { name: name.to_owned(), is_public });
+    }
+    Ok(buckets)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<Vec<S3User>, String> {
+        let mut users = Vec::new();
+        add_users(&mut users, text).map(|()| users)
+    }
+
+    #[test]
+    fn a_line_is_read_as_people_write_it() {
+        let clean = parse("app #a=b,c;d/e write=media read=logs,docs").unwrap();
+        assert_eq!((&*clean[0].secret, clean[0].key.read.len()), ("#a=b,c;d/e", 2));
+        let saved =
+            "\u{feff}# users\r\n\r\napp\t#a=b,c;d/e  Write = media, READ=logs, docs # old\r\n";
+        assert_eq!(parse(saved), Ok(clean));
+    }
+
+    #[test]
+    fn an_error_names_the_line_and_shows_no_secret() {
+        for (line, why) in [
+            ("app hunter2 write=media", "8 to 256 characters"),
+            ("app hunter2hunter2", "would have no rights"),
+            ("app write=media hunter2hunter2", "a right must begin with"),
+            ("hunter2+hunter2 application write=media", "1 to 64 letters"),
+            ("app hunter2hunter2 write=Media", "`Media` cannot be the name of a bucket"),
+            ("first hunter2hunter2 read=*", "already defined"),
+        ] {
+            let error = parse(&format!("first password admin=*\n{line}")).unwrap_err();
+            assert!(error.starts_with("line 2: ") && error.contains(why), "{error}");
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Simulates an application whose token has a scope, among users that change files on both sides of
+//! its border. It must see exactly the files of its scope, and change no others.
+
+use std::time::Duration;
+
+use jangada_client::{Error, Precondition};
+use jangada_engine::{ClientError, Consistency};
+use jangada_files::Selection;
+use tokio::time::sleep;
+
+use super::{names, native};
+use crate::cluster::Cluster;
+use crate::cluster::waiting::admin_client;
+use crate::history::{State, Transition};
+use crate::random::Rng;
+use crate::violation::{Check, ensure};
+
+const PREFIXES: [&str; 2] = ["shared/a", "shared/dir/"];
+const STAY: Duration = Duration::from_secs(6);
+
+fn is_own(name: &str) -> bool {
+    PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+fn own_names(state: &State) -> impl Iterator<Item = &str> {
+    state.files.keys().map(|name| &**name).filter(|name| is_own(name))
+}
+
+pub(crate) async fn tenant(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let [first, second] = PREFIXES.map(|prefix| format!("prefix={prefix}"));
+    let (admin, name) = (admin_client(cluster, rng), rng.uuid().to_string());
+    let roles = ["read", "write", &first, &second];
+    let Ok(secret) = admin.create_token(&name, &roles, None).await else { return Ok(()) };
+    let http = cluster.client_with_token(&cluster.machines(), &secret, rng);
+    let (native, leaves_at) =
+        (native::connect_as(cluster, &secret, rng).await, cluster.now() + STAY);
+    while cluster.now() < leaves_at {
+        sleep(rng.millis(0..600)).await;
+        let call = cluster.history.begin("a tenant lists its files");
+        if let Ok(listing) = native.browse(Selection::new("")).await {
+            let listed = || listing.files.iter().map(|file| file.info.name.as_str());
+            call.saw(&listing, |state| own_names(state).eq(listed()))?;
+            cluster.count("listings within a scope");
+        }
+        if let Ok(size) = http.folder_size("", None, Consistency::Linearizable).await {
+            let files = |state: &State| own_names(state).filter(|it| !it.ends_with('/')).count();
+            call.saw(&size, |state| files(state) as u64 == size.files)?;
+        }
+
+        // The history reports a change that nobody has claimed, and so any outside the scope.
+        let name = names::name(rng);
+        let call = cluster.history.begin(format!("a tenant deletes {name}"));
+        let (is_done, is_refused) = match rng.chance(0.5) {
+            true => match http.delete(&name, Precondition::Always).await {
+                Err(Error::Refused(refusal)) => (false, refusal.status == 403),
+                done => (done.is_ok(), false),
+            },
+            false => match native.delete(&format!("/{name}")).await {
+                Err(ClientError::Refused(why)) => {
+                    (false, why.to_string().contains("token's scope"))
+                }
+                done => (done.is_ok(), false),
+            },
+        };
+        let is_inside = is_own(&name);
+        ensure!(if is_inside { !is_refused } else { !is_done }, "scope_is_kept", "{}", call.what);
+        let deletes = move |it: &Transition| {
+            it.names.len() == 1 && it.before.file(&name).is_some() && it.after.file(&name).is_none()
+        };
+        match (is_inside, is_done) {
+            (true, true) => call.changed("deleted", deletes)?,
+            (true, false) => call.may_change(deletes),
+            (false, _) => cluster.count("deletions outside a scope"),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,181 @@
+//! These tests start a standalone server with one command, and check its chosen credentials, its
+//! declared buckets and its mistakes. `tests/s3/standalone.py` has real clients, and grows it.
+
+use std::fs;
+use std::time::Duration;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::process::{output_of, request, shell};
+use crate::signer::Key;
+use crate::terminal::Terminal;
+
+const SECRET: &str = "correct/horse+battery";
+const SERVE: &str = "jangada serve --standalone --data data --s3 127.0.0.1:0 --http 127.0.0.1:0";
+
+fn credentials(secret: &str) -> String {
+    format!("export JANGADA_S3_ACCESS_KEY=dev@example.org JANGADA_S3_SECRET_KEY={secret}")
+}
+
+fn key(id: &str, secret: &str) -> Key {
+    Key { id: id.to_owned(), secret: secret.to_owned() }
+}
+
+struct Server {
+    terminal: Terminal,
+    /// The line of JSON with which it has announced itself.
+    announced: Value,
+}
+
+impl Server {
+    fn start(folder: &TempDir, before: &str, flags: &str) -> Self {
+        let script = format!("{before}\nexec {SERVE} {flags}");
+        let terminal = Terminal::open(shell(&script, folder.path()), folder.path());
+        terminal.wait_for("]}");
+        let text = terminal.text();
+        let line = text.lines().find(|line| line.contains(r#""event":"serving""#)).unwrap();
+        Self { announced: serde_json::from_str(line).unwrap(), terminal }
+    }
+
+    fn s3(&self) -> &str {
+        self.announced["s3"][0].as_str().unwrap()
+    }
+
+    fn status(&self, key: &Key, method: &str, target: &str) -> u16 {
+        key.ask(self.s3(), method, target, "").status
+    }
+
+    fn anonymous(&self, path: &str) -> u16 {
+        request(self.s3(), "GET", path, "text/plain", "", Duration::from_secs(60)).unwrap().0
+    }
+
+    fn run(&self, folder: &TempDir, script: &str) -> String {
+        let mut command = shell(&format!("exec 2>&1; {script}"), folder.path());
+        command.env("JANGADA_ENDPOINTS", self.announced["http"][0].as_str().unwrap());
+        output_of(command)
+    }
+}
+
+#[test]
+fn a_restart_keeps_the_files_and_follows_the_settings() {
+    let (folder, user) = (tempfile::tempdir().unwrap(), key("dev@example.org", SECRET));
+    let flags = "--buckets media,assets:public,site --log debug --audit-log audit";
+    let first = Server::start(&folder, &credentials(SECRET), flags);
+    for path in ["/readyz", "/livez", "/minio/health/live", "/minio/health/ready"] {
+        assert_eq!(first.anonymous(path), 200, "{path}");
+    }
+    assert!(!first.terminal.text().contains("heard no leader"), "it has nobody to wait for");
+    assert_eq!(first.announced["peers"], Value::Null, "the native port is closed");
+    for bucket in ["media", "assets", "site"] {
+        assert_eq!(first.status(&user, "PUT", &format!("/{bucket}/a")), 200);
+    }
+    assert_eq!(["/media/a", "/assets/a", "/assets"].map(|it| first.anonymous(it)), [403, 200, 403]);
+    assert_eq!(first.status(&user, "GET", "/readyz"), 404, "a signed request names a bucket");
+    let generated = Key::parse(&first.run(&folder, "jangada key create ci --read media -o json"));
+    let said = first.run(
+        &folder,
+        "jangada bucket set site --public '*'; jangada snapshot; jangada backup saved; jangada key list
+        jangada ready; ! jangada key revoke dev@example.org; ! jangada member add 2",
+    );
+    for part in
+        ["dev@example.org  dev@example.org", "remove it from `s3-access-key`", "--from DATA"]
+    {
+        assert!(said.contains(part), "{said}");
+    }
+    assert!(!first.terminal.text().contains(SECRET) && !said.contains(SECRET));
+    first.run(&folder, &format!("! grep -r '{SECRET}' data saved audit"));
+    drop(first);
+
+    fs::write(folder.path().join("secret"), "\u{feff}another secret\r\n").unwrap();
+    let variables =
+        "export JANGADA_S3_ACCESS_KEY=dev@example.org JANGADA_S3_SECRET_KEY_FILE=secret";
+    let mut second = Server::start(&folder, variables, "--buckets assets,site");
+    assert!(!second.terminal.text().contains("heard no leader"));
+    assert_eq!(second.status(&user, "GET", "/media/a"), 403);
+    assert_eq!(second.status(&key("dev@example.org", "another secret"), "GET", "/media/a"), 200);
+    assert_eq!(second.status(&generated, "GET", "/media/a"), 200);
+    assert_eq!(["/assets/a", "/site/a"].map(|it| second.anonymous(it)), [403, 200]);
+    assert_eq!(second.terminal.end("TERM"), Some(0));
+}
+
+#[test]
+fn each_user_of_the_file_has_only_its_rights() {
+    let folder = tempfile::tempdir().unwrap();
+    let users = "app password1 write=media read=logs\nroot password2 admin=*\n";
+    fs::write(folder.path().join("users"), users).unwrap();
+    let server =
+        Server::start(&folder, "", "--s3-users users --buckets media,logs,other,web:public");
+    let (app, root) = (key("app", "password1"), key("root", "password2"));
+    for bucket in ["logs", "other", "web"] {
+        assert_eq!(server.status(&root, "PUT", &format!("/{bucket}/a")), 200);
+    }
+    let ask = |method, target| app.ask(server.s3(), method, target, "");
+    for (method, target) in
+        [("PUT", "/media/a"), ("GET", "/logs/a"), ("GET", "/web/a"), ("PUT", "/media")]
+    {
+        assert_eq!(ask(method, target).status, 200, "{method} {target}");
+    }
+    for (method, target) in [
+        ("PUT", "/logs/b"),
+        ("GET", "/other/a"),
+        ("DELETE", "/web/a"),
+        ("DELETE", "/media"),
+        ("PUT", "/new"),
+    ] {
+        assert_eq!(ask(method, target).outcome(), (403, "AccessDenied"), "{method} {target}");
+    }
+    let headers = &[("x-amz-copy-source", "/other/a")];
+    let copy = crate::signer::Request { method: "PUT", target: "/media/b", headers, body: b"" };
+    let stream = std::net::TcpStream::connect(server.s3()).unwrap();
+    assert_eq!(app.send(stream, copy).unwrap().outcome(), (403, "AccessDenied"));
+    let listed = ask("GET", "/").body;
+    assert!(listed.contains("media") && !listed.contains("other"), "{listed}");
+    let wrong = key("app", "password2").ask(server.s3(), "GET", "/", "");
+    assert_eq!(wrong.outcome(), (403, "SignatureDoesNotMatch"));
+}
+
+#[test]
+fn a_mistake_is_explained_before_anything_is_written() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("bad.toml"), "s3-secret-key = hunter2hunter2\n").unwrap();
+    let good = credentials(SECRET);
+    for (variables, flags, reason) in [
+        ("", "", "there is no default password"),
+        ("export JANGADA_S3_ACCESS_KEY=dev", "", "set JANGADA_S3_SECRET_KEY"),
+        (
+            &*credentials("hunter2"),
+            "",
+            "`***` (JANGADA_S3_SECRET_KEY): a secret key must have 8 to",
+        ),
+        (&good, "--s3-secret-key-file bad.toml", "are both set"),
+        (&good, "--s3-users missing", "cannot read missing"),
+        (&good, "--config bad.toml", "line 1"),
+        (&good, "--buckets My_Media", "`My_Media` cannot be the name of a bucket"),
+        (&good, "--buckets a..b", "cannot be the name of a bucket"),
+        (&good, "--buckets media:download", "write `media` or `media:public`"),
+        (&good, "--listen 0.0.0.0:0", "no certificates are configured"),
+        (&good, "--peers 2=127.0.0.1:1", "but `peers` is set"),
+    ] {
+        let said = output_of(shell(&format!("{variables}\n! {SERVE} {flags} 2>&1"), folder.path()));
+        assert!(said.contains(reason) && !said.contains("hunter2"), "{flags}: {said}");
+        assert!(!folder.path().join("data").exists(), "{flags}");
+    }
+    let shown = output_of(shell(&format!("{good}; {SERVE} --check 2>&1"), folder.path()));
+    assert!(shown.contains("s3-secret-key = \"***\"") && !shown.contains(SECRET), "{shown}");
+    let unwritable = SERVE.replace("--data data", "--data bad.toml/data");
+    let said = output_of(shell(&format!("{good}; ! {unwritable} 2>&1"), folder.path()));
+    assert!(said.contains("bad.toml is not a directory"), "{said}");
+}
+
+#[test]
+fn the_directory_of_a_larger_cluster_is_refused() {
+    let cluster = "--id 2 --data data --cluster 62b62c98-33cb-441c-b65d-b9be1a0a1311";
+    for create in [format!("init {cluster} --voters 1,2,3"), format!("join {cluster}")] {
+        let folder = tempfile::tempdir().unwrap();
+        let script = format!("jangada {create}; {}; ! {SERVE} 2>&1", credentials(SECRET));
+        let said = output_of(shell(&script, folder.path()));
+        assert!(said.contains("S2 of a cluster with other servers"), "{said}");
+        assert!(!folder.path().join("data/s3-secret").exists());
+    }
+}
