@@ -1,5 +1,6 @@
 //! Measures how fast contents are stored and read: a large file beside `dd`, jangada's S3 port
-//! beside SeaweedFS, Garage and MinIO, and its archive beside restic.
+//! beside SeaweedFS, Garage and MinIO, and its archive beside restic. It also measures how fast
+//! a standalone server starts.
 
 mod archive;
 mod content;
@@ -9,6 +10,7 @@ mod large;
 mod objects;
 mod processes;
 mod s3;
+mod startup;
 mod stores;
 mod table;
 
@@ -26,7 +28,7 @@ use tokio::task::LocalSet;
 #[derive(Parser)]
 struct Arguments {
     /// What to measure.
-    #[arg(value_parser = ["load", "s3", "archive"], required = true)]
+    #[arg(value_parser = ["load", "s3", "startup", "archive"], required = true)]
     sections: Vec<String>,
     /// Fewer and shorter rounds, and a tenth of the keys.
     #[arg(long)]
@@ -71,6 +73,7 @@ fn main() -> Result<()> {
         fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
         let table = match section.as_str() {
             "load" => runtime.block_on(large::measure(&arguments)),
+            "startup" => runtime.block_on(startup::measure(&arguments)),
             "archive" => LocalSet::new().block_on(&runtime, archive::measure(&arguments)),
             _ => LocalSet::new().block_on(&runtime, objects::measure(&arguments)),
         };

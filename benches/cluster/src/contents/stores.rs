@@ -23,8 +23,8 @@ pub(crate) const LISTED: &str = "/listed";
 
 const SERVERS: [u16; 3] = [1, 2, 3];
 /// A made-up access key for the peers, in the form that Garage demands.
-const KEY: &str = "GK0123456789abcdef01234567";
-const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+pub(crate) const KEY: &str = "GK0123456789abcdef01234567";
+pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 /// A running system with an S3 port.
 pub(crate) struct Store {
@@ -202,14 +202,17 @@ async fn start_garage(processes: &mut Processes, syncs: bool) -> Result<Vec<Stri
 /// Starts MinIO as one process with three drives, because it refuses several nodes on loopback.
 fn minio(dir: &Path) -> Result<Processes> {
     let mut processes = Processes::new("minio", dir, Signal::KILL)?;
-    processes.spawn(processes.command("server --address 127.0.0.1:9000 drive{1...3}").envs([
-        ("MINIO_ROOT_USER", KEY),
-        ("MINIO_ROOT_PASSWORD", SECRET),
-        ("MINIO_UPDATE", "off"),
-        ("MINIO_CALLHOME_ENABLE", "off"),
-        ("MINIO_BROWSER", "off"),
-        // Lets the drives be folders on the system's disk.
-        ("MINIO_CI_CD", "on"),
-    ]))?;
+    let mut command = processes.command("server --address 127.0.0.1:9000 drive{1...3}");
+    processes.spawn(command.envs(MINIO_VARIABLES))?;
     Ok(processes)
 }
+
+pub(crate) const MINIO_VARIABLES: [(&str, &str); 6] = [
+    ("MINIO_ROOT_USER", KEY),
+    ("MINIO_ROOT_PASSWORD", SECRET),
+    ("MINIO_UPDATE", "off"),
+    ("MINIO_CALLHOME_ENABLE", "off"),
+    ("MINIO_BROWSER", "off"),
+    // Lets the drives be folders on the system's disk.
+    ("MINIO_CI_CD", "on"),
+];
