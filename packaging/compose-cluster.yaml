@@ -1,4 +1,6 @@
 # Three S3 servers at http://localhost:9000, 9001 and 9002. docs/standalone.md describes them.
+# They share one volume of settings, so each can read all private keys. On separate hosts, give each
+# server only its own directory.
 name: jangada-cluster
 
 x-image: &image

@@ -8,6 +8,7 @@ services:
       dockerfile: packaging/Containerfile
     environment:
       JANGADA_S3_ACCESS_KEY: ${JANGADA_S3_ACCESS_KEY:?choose an access key}
+      # With `secrets: [key]`, use `JANGADA_S3_SECRET_KEY_FILE: /run/secrets/key` instead.
       JANGADA_S3_SECRET_KEY: ${JANGADA_S3_SECRET_KEY:?choose a secret of 8 or more characters}
       JANGADA_BUCKETS: ${JANGADA_BUCKETS:-}
     ports:

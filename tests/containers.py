@@ -14,6 +14,7 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from unittest.mock import patch
 
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parent / "support"))
@@ -105,6 +106,8 @@ def one_server_runs_under_any_user_and_opens_only_its_s3_port():
         assert server.health() == 1
         server.start()
         server.wait_until_healthy()
+        with patch.dict(server.service["environment"], HEALTHCHECK_URL="http://127.0.0.1:9001"):
+            assert server.health() == 1
         server.s3("-X PUT -d hello", "a")
         listening = server.network.call(lambda: shell("ss -Hltn | awk '{print $4}' | sort")).split()
         assert listening in (["*:9000", "127.0.0.1:3001"], ["0.0.0.0:9000", "127.0.0.1:3001"]), listening

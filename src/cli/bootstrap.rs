@@ -10,7 +10,7 @@ use jangada::daemon::{BootstrapError, bootstrap, join, rejoin, server_ids};
 use jangada::raft::{MachineName, ServerId};
 use jangada::storage::{DataDir, Identity};
 use jangada_daemon::internal::{damage_remedy, damage_report, salvage_damaged};
-use jangada_host::internal::bootstrap_if_missing;
+use jangada_host::internal::{STANDALONE_SECRET, bootstrap_if_missing};
 use jangada_raft::internal::prelude::*;
 use jangada_storage::internal::DataPath;
 use uuid::Uuid;
@@ -164,15 +164,31 @@ pub(crate) fn salvage(Salvage { old, new, cluster }: &Salvage) -> Outcome {
             new.display(),
             machine_note(new)
         )];
-        lines.push(
-            "the new cluster needs its own certificates: see `jangada cluster salvage --help`"
-                .to_owned(),
-        );
+        let secret = old.join(STANDALONE_SECRET);
+        lines.push(match secret.exists().then(|| copy_s3_secret(&secret, new)) {
+            None => {
+                "the new cluster needs its own certificates: see `jangada cluster salvage --help`"
+                    .to_owned()
+            }
+            Some(Ok(())) => {
+                "it has the same `s3-secret`, and can start with --standalone".to_owned()
+            }
+            Some(Err(error)) => format!(
+                "cannot copy {}: {error}. Copy it to the new directory, or generated access keys \
+                 stop working",
+                secret.display()
+            ),
+        });
         lines.extend(damage_remedy(&damage).map(|remedy| format!("next: {remedy}")));
         lines.extend(damage_report(&damage));
         lines.join("\n")
     });
     finish("salvage", message)
+}
+
+/// Durably copies the generated secret of a standalone server to a new data directory.
+fn copy_s3_secret(secret: &Path, new: &Path) -> std::io::Result<()> {
+    DataPath::real(&new.join(STANDALONE_SECRET)).replace(&std::fs::read_to_string(secret)?)
 }
 
 /// Records the state machine of a data directory.

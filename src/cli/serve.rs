@@ -119,6 +119,11 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
         print_panics_after_log();
         warnings.iter().for_each(|warning| log::warn!("{warning}"));
         warn_of_misspelled_variables();
+        if ["MINIO_DEFAULT_BUCKETS", "JANGADA_BUCKETS"].map(|it| std::env::var_os(it).is_some())
+            == [true, false]
+        {
+            log::warn!("MINIO_DEFAULT_BUCKETS is ignored: list the buckets in JANGADA_BUCKETS");
+        }
         if check {
             given.warn_if_dependent_on_shell(&config);
             return config.check();

@@ -8,6 +8,7 @@ use std::sync::Mutex;
 use easy_ext::ext;
 use serde_json::json;
 
+use super::DEFAULT_ENDPOINTS;
 use super::call::Client;
 use super::concurrent::{for_each_index, locked};
 use super::endpoint::Endpoint;
@@ -107,12 +108,21 @@ impl Client {
 #[ext(ClientHealthExt)]
 pub impl Client {
     /// Asks each endpoint once whether it is ready, and returns those that are not. An endpoint may
-    /// be an S3 port.
+    /// be an S3 port. The default endpoints are only guesses, so one of them is enough to respond.
     async fn unready_endpoints(&self) -> Vec<(Endpoint, Error)> {
         let ask =
             |endpoint| async move { self.call_once(&endpoint, Request::get("/readyz")).await };
-        let answers = self.ask_all(ask).await.into_iter();
-        answers.filter_map(|(endpoint, answer)| Some((endpoint, answer.err()?))).collect()
+        let mut answers = self.ask_all(ask).await;
+        let has_responded = |it: &Result<_, Error>| matches!(it, Ok(_) | Err(Error::Refused(_)));
+        if answers.iter().map(|it| it.0.to_string()).eq(DEFAULT_ENDPOINTS.split(','))
+            && answers.iter().any(|it| has_responded(&it.1))
+        {
+            answers.retain(|it| has_responded(&it.1));
+        }
+        answers
+            .into_iter()
+            .filter_map(|(endpoint, answer)| Some((endpoint, answer.err()?)))
+            .collect()
     }
 }
 

@@ -42,4 +42,5 @@ pub mod prelude {
     pub use crate::forward::ClientForwardExt as _;
     pub use crate::guard::LockExt as _;
     pub use crate::members::ClientMembersExt as _;
+    pub use crate::tokens::ClientScopeExt as _;
 }

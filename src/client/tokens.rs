@@ -100,3 +100,15 @@ impl Client {
         Ok(done)
     }
 }
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[easy_ext::ext(ClientScopeExt)]
+pub impl Client {
+    /// Returns the prefixes of this client's token, or none if it may use all names.
+    async fn scope(&self) -> Result<Vec<String>, Error> {
+        match self.call(Request::get("/v1/overview")).await {
+            Err(error) if error.code() == "no_such_route" => Ok(Vec::new()),
+            answer => Ok(answer?.json::<crate::api::Overview>()?.prefixes),
+        }
+    }
+}

@@ -29,6 +29,8 @@ const HISTORY: HistoryLimits =
 struct FileServices {
     s3: Option<Arc<S3Port>>,
     tokens: Option<ReplicatedTokens>,
+    /// Whether authentication is off, although the cluster has tokens.
+    ignores_tokens: bool,
 }
 
 /// Returns the machine and the services that make a process a file server.
@@ -59,7 +61,8 @@ fn load_services(
     });
     let s3 = s3.transpose()?.map(Arc::new);
     let tokens = tokens.map(|tokens| ReplicatedTokens::open(environment, data, tokens));
-    Ok(Arc::new(FileServices { s3, tokens }))
+    let ignores_tokens = tokens.is_none() && ReplicatedTokens::exist_in(environment, data);
+    Ok(Arc::new(FileServices { s3, tokens, ignores_tokens }))
 }
 
 impl Services for FileServices {
@@ -71,7 +74,12 @@ impl Services for FileServices {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.s3.iter().flat_map(|s3| s3.warnings()).collect()
+        let ignored = self.ignores_tokens.then(|| {
+            "the cluster has tokens, but the setting `tokens` is missing, so every HTTP client can \
+             read and write all files, whatever its roles or scope: set `tokens` again"
+                .to_owned()
+        });
+        self.s3.iter().flat_map(|s3| s3.warnings()).chain(ignored).collect()
     }
 
     fn unready_reason(&self) -> Option<String> {
@@ -88,6 +96,7 @@ impl Services for FileServices {
         let own = [
             ("s3-secret", s3.secret.fingerprint()),
             ("s3-credentials", s3.chosen_keys_fingerprint()),
+            ("buckets", s3.public_buckets_fingerprint()),
         ];
         previous.chain(own).collect()
     }
@@ -121,7 +130,7 @@ impl Services for FileServices {
                 if let Some(s3) = &self.s3 {
                     s3.buckets.create(server.client()).await;
                 }
-                std::future::pending().await
+                std::future::pending::<()>().await;
             };
             tokio::select! {
                 biased;

@@ -66,6 +66,12 @@ impl ReplicatedTokens {
         }
     }
 
+    /// Returns whether the copy in this data directory has a valid token.
+    pub(crate) fn exist_in(environment: &Environment, data: &Path) -> bool {
+        let text = environment.files.read_text(&data.join(FILE), MAX_FILE_BYTES);
+        text.and_then(|it| decode(&it)).is_ok_and(|it| it.tokens.iter().any(|it| !it.is_revoked))
+    }
+
     /// Takes over every change. Runs until it is dropped.
     pub(crate) async fn follow(&self, admin: &dyn Admin, server: ReplicaHandle) {
         let (at_leader, (mut latest, mut known)) =

@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use jangada_client::internal::prelude::*;
 use jangada_client::{Client, Error, PutOptions};
 use jangada_engine::Consistency;
 
@@ -52,6 +53,18 @@ impl Synchronization {
 
     /// Lists the stored folder, which need not exist if it is the destination.
     pub async fn list_stored(&self, client: &Client) -> Result<Side, Error> {
+        if self.down && self.delete {
+            // The listing leaves out the files outside a scope, which would look deleted.
+            let scope = client.scope().await?;
+            if !scope.is_empty() && !scope.iter().any(|it| self.prefix.starts_with(it)) {
+                return Err(Error::InvalidRequest(format!(
+                    "--delete needs a token that can see all of `{}`, but this one has only the \
+                     names that begin with `{}`: sync one of those folders",
+                    self.prefix.escape_debug(),
+                    scope.join("`, `").escape_debug()
+                )));
+            }
+        }
         let listed = self.stored(client).list(self.links, |path| self.rules.excludes(path)).await?;
         if self.down && listed.entries.is_empty() {
             return Err(nothing_below(&self.prefix));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::process::{output_of, request, shell};
+use crate::process::{output_of, request, shell, until};
 use crate::signer::Key;
 use crate::terminal::Terminal;
 
@@ -62,9 +62,10 @@ fn a_restart_keeps_the_files_and_follows_the_settings() {
     let (folder, user) = (tempfile::tempdir().unwrap(), key("dev@example.org", SECRET));
     let flags = "--buckets media,assets:public,site --log debug --audit-log audit";
     let first = Server::start(&folder, &credentials(SECRET), flags);
-    for path in ["/readyz", "/livez", "/minio/health/live", "/minio/health/ready"] {
+    for path in ["/readyz", "/livez", "/minio/health/live", "/minio/health/ready?a=1"] {
         assert_eq!(first.anonymous(path), 200, "{path}");
     }
+    assert_eq!(first.anonymous("/minio/health/cluster?maintenance=true"), 412);
     assert!(!first.terminal.text().contains("heard no leader"), "it has nobody to wait for");
     assert_eq!(first.announced["peers"], Value::Null, "the native port is closed");
     for bucket in ["media", "assets", "site"] {
@@ -76,7 +77,7 @@ fn a_restart_keeps_the_files_and_follows_the_settings() {
     let said = first.run(
         &folder,
         "jangada bucket set site --public '*'; jangada snapshot; jangada backup saved; jangada key list
-        jangada ready; ! jangada key revoke dev@example.org; ! jangada member add 2",
+        jangada bucket set assets --public-list '*'; jangada ready; ! jangada key revoke dev@example.org; ! jangada member add 2",
     );
     for part in
         ["dev@example.org  dev@example.org", "remove it from `s3-access-key`", "--from DATA"]
@@ -95,8 +96,38 @@ fn a_restart_keeps_the_files_and_follows_the_settings() {
     assert_eq!(second.status(&user, "GET", "/media/a"), 403);
     assert_eq!(second.status(&key("dev@example.org", "another secret"), "GET", "/media/a"), 200);
     assert_eq!(second.status(&generated, "GET", "/media/a"), 200);
-    assert_eq!(["/assets/a", "/site/a"].map(|it| second.anonymous(it)), [403, 200]);
+    assert_eq!(["/assets/a", "/assets", "/site/a"].map(|it| second.anonymous(it)), [403, 403, 200]);
     assert_eq!(second.terminal.end("TERM"), Some(0));
+
+    let salvage = "mv data old; jangada salvage old data";
+    let third =
+        Server::start(&folder, &format!("{variables}; {salvage}"), "--buckets site:private");
+    assert_eq!(third.status(&generated, "GET", "/media/a"), 200);
+    assert_eq!(third.anonymous("/site/a"), 403);
+    drop(third);
+
+    let only_secret = "rm -r data; mkdir data; cp old/s3-secret data";
+    let fourth = Server::start(&folder, &format!("{variables}; {only_secret}"), "");
+    fourth.run(&folder, "jangada restore --credentials saved");
+    assert_eq!(fourth.status(&generated, "GET", "/media/a"), 200);
+}
+
+#[test]
+fn a_ready_server_knows_its_tokens_and_reports_when_it_ignores_them() {
+    let (folder, variables) = (tempfile::tempdir().unwrap(), credentials(SECRET));
+    let admin = format!("{variables}; jangada token root admin --file tokens >root");
+    let first = Server::start(&folder, &admin, "--tokens tokens");
+    first.run(&folder, "jangada token create app read --prefix app/ --token-file root >app");
+    drop(first);
+    let forget = format!("{variables}; rm -f data/replicated-tokens");
+    let second = Server::start(&folder, &forget, "--tokens tokens");
+    second.run(&folder, "jangada ls --token-file app");
+    until("the tokens are saved", || {
+        folder.path().join("data/replicated-tokens").exists().then_some(())
+    });
+    drop(second);
+    let said = Server::start(&folder, &variables, "").run(&folder, "jangada doctor || true");
+    assert!(said.contains("the setting `tokens` is missing"), "{said}");
 }
 
 #[test]
@@ -139,6 +170,9 @@ fn each_user_of_the_file_has_only_its_rights() {
 fn a_mistake_is_explained_before_anything_is_written() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("bad.toml"), "s3-secret-key = hunter2hunter2\n").unwrap();
+    fs::write(folder.path().join("lines.toml"), "s3-secret-key = \"\"\"\nhunter2\\q\"\"\"")
+        .unwrap();
+    fs::write(folder.path().join("number.toml"), "s3-secret-key = 1234_5678\n").unwrap();
     let good = credentials(SECRET);
     for (variables, flags, reason) in [
         ("", "", "there is no default password"),
@@ -151,6 +185,10 @@ fn a_mistake_is_explained_before_anything_is_written() {
         (&good, "--s3-secret-key-file bad.toml", "are both set"),
         (&good, "--s3-users missing", "cannot read missing"),
         (&good, "--config bad.toml", "line 1"),
+        (&good, "--config lines.toml", "line 2"),
+        (&good, "--config number.toml", "must be in quotes"),
+        (&good, "--s3-secret missing", "missing"),
+        (&good, "--tokens missing", "missing"),
         (&good, "--buckets My_Media", "`My_Media` cannot be the name of a bucket"),
         (&good, "--buckets a..b", "cannot be the name of a bucket"),
         (&good, "--buckets media:download", "write `media` or `media:public`"),
@@ -161,6 +199,9 @@ fn a_mistake_is_explained_before_anything_is_written() {
         assert!(said.contains(reason) && !said.contains("hunter2"), "{flags}: {said}");
         assert!(!folder.path().join("data").exists(), "{flags}");
     }
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let busy = SERVE.replace("--s3 127.0.0.1:0", &format!("--s3 {}", taken.local_addr().unwrap()));
+    output_of(shell(&format!("{good}; ! {busy} 2>&1; test ! -e data"), folder.path()));
     let shown = output_of(shell(&format!("{good}; {SERVE} --check 2>&1"), folder.path()));
     assert!(shown.contains("s3-secret-key = \"***\"") && !shown.contains(SECRET), "{shown}");
     let unwritable = SERVE.replace("--data data", "--data bad.toml/data");
@@ -177,5 +218,17 @@ fn the_directory_of_a_larger_cluster_is_refused() {
         let said = output_of(shell(&script, folder.path()));
         assert!(said.contains("S2 of a cluster with other servers"), "{said}");
         assert!(!folder.path().join("data/s3-secret").exists());
+    }
+}
+
+#[test]
+fn a_cluster_is_created_only_from_a_sole_member_with_its_s3_secret() {
+    let init = "jangada init --id 1 --data data --cluster 62b62c98-33cb-441c-b65d-b9be1a0a1311";
+    for (voters, reason) in [("1,2,3", "a cluster with other servers"), ("1", "copy that file")] {
+        let folder = tempfile::tempdir().unwrap();
+        let create = "jangada cluster create 127.0.0.1 --from data --dir prod";
+        let script = format!("{init} --voters {voters}; ! {create} 2>&1; test ! -e prod");
+        let said = output_of(shell(&script, folder.path()));
+        assert!(said.contains(reason), "{said}");
     }
 }

@@ -179,13 +179,51 @@ fn a_watch_has_only_the_changes_of_the_scope() {
     let changes = Vec::from_iter(lines.take_while(|line| !line.contains("c/last")));
     let names = changes.iter().map(|line| {
         let change: Value = serde_json::from_str(&line["data: ".len()..]).unwrap();
-        format!("{} {}", change["from"], change["name"])
+        format!("{} {}", change["kind"], change["name"]).replace('"', "")
     });
-    let outside = "\"(outside the scope)\"";
-    assert_eq!(
-        Vec::from_iter(names),
-        ["null \"app/own\"", &format!("{outside} \"app/in\""), &format!("\"app/own\" {outside}")]
+    assert_eq!(Vec::from_iter(names), ["created app/own", "created app/in", "deleted app/own"]);
+}
+
+#[test]
+fn a_bucket_that_is_only_partly_in_the_scope_keeps_its_settings_and_hides_its_size() {
+    let it = Tenants::new();
+    it.run(
+        "admin",
+        "jangada bucket set shared --quota 1KiB; echo a | jangada put - 'shared/a b,c/x'",
     );
+    let script = "exec 2>&1; jangada backup saved; jangada bucket list; ! jangada doctor
+        ! head -c 2000 /dev/zero | jangada put - 'shared/a b,c/y'";
+    let said = it.run(&it.token, script);
+    for part in ["the scope of its token", "has a scope", "would be exceeded"] {
+        assert!(said.contains(part), "{said}");
+    }
+    let said =
+        it.run("admin", "jangada restore --replace saved; jangada bucket show shared -o json");
+    assert!(said.contains(r#""quota":1024"#), "{said}");
+    let said = it.run("admin", "jangada backup --verify saved 2>&1");
+    assert!(said.contains("the scope of its token") && said.contains("is intact"), "{said}");
+}
+
+#[test]
+fn what_the_scope_hides_is_not_taken_for_missing() {
+    let it = Tenants::new();
+    it.run("admin", "jangada sync --down shared mirror; echo a | jangada put - 'shared/a b,c/x'");
+    for command in ["sync --down --delete shared mirror", "du other", "watch other/"] {
+        let said = it.run(&it.token, &format!("! jangada {command} 2>&1; test -f mirror/secret"));
+        assert!(said.contains("only the names that begin with `app/`"), "{said}");
+    }
+    it.run(&it.token, "jangada sync --down --delete app own; test -f own/own");
+}
+
+#[test]
+fn a_token_does_not_get_the_stored_responses_of_a_wider_one_with_its_name() {
+    let it = Tenants::new();
+    let key = ["Idempotency-Key: one"];
+    let wide = it.run("admin", "jangada token create reused read,write");
+    it.send(wide.trim(), "PUT", "/v1/files/secret/new", &key, "a").good();
+    let create = "jangada token create reused read,write --prefix app/";
+    let narrow = it.run("admin", &format!("jangada token revoke reused >&2; {create}"));
+    assert_eq!(it.send(narrow.trim(), "PUT", "/v1/files/secret/new", &key, "a").status, 403);
 }
 
 #[test]

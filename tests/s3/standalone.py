@@ -132,6 +132,8 @@ def rclone_moves_the_objects_of_minio_and_an_application_keeps_its_secret(_):
                 Bucket="media", Key="a b/é+.txt", Body=body, ContentType="a/b", Metadata={"by": "ada"}, Tagging="a=b"
             )
         old.upload_file("docs/large", "logs", "large")
+        old.put_object(Bucket="media", Key="reduced", Body=b"a", StorageClass="REDUCED_REDUNDANCY")
+        old.put_object(Bucket="media", Key="folder/")
         new.list_buckets()
         shell(f"unset AWS_CA_BUNDLE; {configure}{copy}")
         old.delete_object(Bucket="logs", Key="large")
@@ -142,7 +144,8 @@ def rclone_moves_the_objects_of_minio_and_an_application_keeps_its_secret(_):
         app = client("http://127.0.0.1:9100", "app", "app-password")
         found = app.get_object(Bucket="media", Key="a b/é+.txt")
         assert (found["Body"].read(), found["ContentType"], found["Metadata"]["by"]) == (b"second", "a/b", "ada")
-        assert len(app.list_object_versions(Bucket="media")["Versions"]) == 1
+        keys = [it["Key"] for it in app.list_object_versions(Bucket="media")["Versions"]]
+        assert keys == ["a b/é+.txt", "folder/", "reduced"], keys
         assert app.get_object_tagging(Bucket="media", Key="a b/é+.txt")["TagSet"] == []
 
 

@@ -18,7 +18,6 @@ use clap::Args;
 use jangada::net::Role;
 use jangada::net::tls::{Authority, Validity};
 use jangada::raft::ServerId;
-use jangada::storage::{DataDir, ExpectedIdentity};
 use jangada_client::internal::layout_warnings;
 use jangada_host::internal::{STANDALONE_SECRET, toml_string};
 use uuid::Uuid;
@@ -56,7 +55,7 @@ struct Standalone {
     data: PathBuf,
     cluster: Uuid,
     /// The text of the `s3-secret` that it has generated.
-    s3_secret: Option<String>,
+    s3_secret: String,
 }
 
 impl Standalone {
@@ -68,14 +67,24 @@ impl Standalone {
                     .to_owned(),
             );
         }
-        let expected = ExpectedIdentity { cluster: None, server: Some(ServerId(1)) };
-        let identity = DataDir::identify(data, expected).map_err(|it| it.to_string())?;
-        let secret = Some(data.join(STANDALONE_SECRET)).filter(|it| it.exists());
-        Ok(Self {
-            data: data.canonicalize().map_err(at(data))?,
-            cluster: identity.cluster,
-            s3_secret: secret.map(|it| fs::read_to_string(&it).map_err(at(&it))).transpose()?,
-        })
+        let found = jangada::storage::inspect(data, |_| {}).map_err(|it| it.to_string())?;
+        if found.identity.server != ServerId(1) || found.summary.members().len() > 1 {
+            return Err(format!(
+                "{} belongs to a cluster with other servers: add hosts to that cluster with \
+                 `jangada cluster add` and its own --dir",
+                quote_path(data)
+            ));
+        }
+        let secret = data.join(STANDALONE_SECRET);
+        let s3_secret = fs::read_to_string(&secret).map_err(|error| {
+            format!(
+                "{}. If the server has the setting `s3-secret`, copy that file there, so that its \
+                 access keys keep working",
+                at(&secret)(error)
+            )
+        })?;
+        let data = data.canonicalize().map_err(at(data))?;
+        Ok(Self { data, cluster: found.identity.cluster, s3_secret })
     }
 }
 
@@ -185,7 +194,7 @@ impl Plan<'_> {
         if self.s3 {
             let scheme = if self.standalone.is_some() { "http" } else { scheme };
             endpoints(S3_ENDPOINTS, scheme, S3_PORT_OFFSET)?;
-            let secret = self.standalone.as_ref().and_then(|it| it.s3_secret.clone());
+            let secret = self.standalone.as_ref().map(|it| it.s3_secret.clone());
             let secret = secret.unwrap_or_else(layout::generate_s3_secret);
             let give = |it: &Machine| write(&dir.join(it.folder()), layout::S3_SECRET, &secret);
             self.machines.iter().try_for_each(give)?;
@@ -281,11 +290,16 @@ impl Plan<'_> {
         );
         if self.standalone.is_some() {
             let (jangada, config) = (own_name(), quote_path(&dir.join("1/1.toml")));
+            let s3 = self.machines[0].address(&self.machines[0].host, S3_PORT_OFFSET);
             lines.extend([
                 "\nStop the standalone server. Start it again, with the same S3 credentials, with:"
                     .to_owned(),
                 format!("  {jangada} serve --config {config}"),
-                "Its S3 port still serves plain HTTP. Then add each further host with:".to_owned(),
+                format!(
+                    "That file serves S3 at http://{s3}. If the server has the settings `s3-users`, \
+                     `buckets`,\n`s3-domains`, `s3-cert` or `s3-key`, add them to that file. If it \
+                     has a token file, append\nthat to the new one. Then add each further host with:"
+                ),
                 format!("  {jangada} cluster add HOST --dir {}", quote_path(dir)),
             ]);
             return lines.join("\n");

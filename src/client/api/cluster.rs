@@ -153,6 +153,9 @@ pub struct Priority {
 pub struct Overview {
     /// Which of the roles `read`, `write` and `admin` the sender has.
     pub roles: Vec<String>,
+    /// The prefixes of the sender's scope, if it has one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub prefixes: Vec<String>,
     /// The bytes that fit on the disks of this server and of those connected to it, by number.
     pub free_bytes: BTreeMap<u64, u64>,
     /// The scheme of this server's S3 port and the address on which it listens, if it has one.

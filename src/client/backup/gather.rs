@@ -31,6 +31,7 @@ use crate::download::ReadOptions;
 use crate::error::Error;
 use crate::files::target;
 use crate::list::{FileList, ListPage};
+use crate::tokens::ClientScopeExt;
 use crate::watch::WatchEvent;
 use crate::{FileDetails, FileInfo};
 
@@ -128,8 +129,10 @@ impl Client {
         let buckets = client.configured_buckets(consistency).await?.into_iter();
         let buckets = buckets.map(|bucket| (bucket.name, bucket.settings)).collect();
         let credentials = client.credentials(consistency).await?;
+        // Only an administrator gets the credentials, and no administrator has a scope.
+        let scope = if credentials.is_some() { Vec::new() } else { client.scope().await? };
         let manifest = Manifest::new(index, saved, buckets, credentials, left_out, incomplete);
-        Ok(manifest.with_founding(client.founding()))
+        Ok(manifest.with_scope(scope).with_founding(client.founding()))
     }
 
     /// Returns why the server is not ready, if it is not. It may be far behind the others, or still

@@ -7,11 +7,13 @@
 //! A minor version adds fields that a reader may ignore, so that older releases still restore the
 //! files. Minor version 1 adds `layouts`, by name, `left_out` and `checksum` to either format.
 //! Minor version 2 adds the settings of `buckets`, by name, and `credentials`. It is used only if
-//! the backup has one of those two.
+//! the backup has one of those two. A backup by a token with a scope has these fields, but minor
+//! version 0: every release then knows that the settings of a bucket may be missing from it.
 //!
 //! A manifest with access keys or public buckets also has its cluster's bootstrap ID, in
-//! `founding`. This field is only a hint. The checksum does not cover it, so that a release that
-//! does not know the field still considers the backup intact.
+//! `founding`. A backup by a token with a scope has the prefixes in `scope`. These fields are only
+//! hints. The checksum does not cover them, so that a release that does not know them still
+//! considers the backup intact.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -103,6 +105,8 @@ struct Additions {
     checksum: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     founding: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    scope: Vec<String>,
 }
 
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -145,6 +149,27 @@ impl Manifest {
         let mut manifest = Self::from_parts(backup, additions);
         manifest.additions.checksum = Some(manifest.checksum());
         manifest
+    }
+
+    /// Records the prefixes of the token that has made the backup, if it has any.
+    pub(super) fn with_scope(mut self, scope: Vec<String>) -> Self {
+        if !scope.is_empty() {
+            // A restore must not remove the settings of a bucket that the token could not read.
+            (self.additions.minor_version, self.additions.checksum) = (0, None);
+            self.additions.checksum = Some(self.checksum());
+            self.additions.scope = scope;
+            self.warn_of_scope();
+        }
+        self
+    }
+
+    fn warn_of_scope(&self) {
+        if let scope @ [_, ..] = &self.additions.scope[..] {
+            log::warn!(
+                "the backup has only the names that begin with `{}`, the scope of its token",
+                scope.join("`, `").escape_debug()
+            );
+        }
     }
 
     /// Records which cluster was saved, so that a restore can tell that it has revoked access since.
@@ -258,6 +283,7 @@ impl Manifest {
         let mut manifest = Self::from_parts(backup, additions);
         manifest.backup.files.iter_mut().for_each(|entry| entry.hash.make_ascii_lowercase());
         manifest.doubt = manifest.check_checksum().err();
+        manifest.warn_of_scope();
         let (mut names, mut faults) = (BTreeSet::new(), BTreeMap::new());
         for (place, entry) in manifest.backup.files.iter().enumerate() {
             let fault = match manifest.check_entry(entry) {
@@ -274,8 +300,10 @@ impl Manifest {
 
     fn check_checksum(&mut self) -> Result<(), String> {
         let (found, founding) = (self.additions.checksum.take(), self.additions.founding.take());
+        let scope = std::mem::take(&mut self.additions.scope);
         let is_right = found.as_ref().map(|found| *found == self.checksum());
         (self.additions.checksum, self.additions.founding) = (found, founding);
+        self.additions.scope = scope;
         match (self.additions.minor_version, is_right) {
             (_, Some(true)) | (0, None) => Ok(()),
             (0..=MINOR_VERSION, _) => {

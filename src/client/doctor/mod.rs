@@ -77,12 +77,16 @@ impl Client {
             .zip(answers)
             .map(|((id, _), (_, answer))| (*id, answer))
             .collect();
+        let is_forbidden =
+            answers.iter().all(|(_, it)| it.as_ref().is_err_and(|it| it.code() == "forbidden"));
         let (mut findings, mut reports) = (Vec::new(), Vec::new());
         for member in &roster.status.members {
             match answers.extract_if(.., |(id, _)| *id == member.id).next() {
                 Some((_, Ok(report))) if report.checkup.status.id == member.id => {
                     reports.push(report);
                 }
+                // No server shows its checkup to a token with a scope, or without the role.
+                Some((_, Err(error))) if is_forbidden => return Err(error),
                 other => findings.push(rules::silence(
                     member,
                     other.and_then(|(_, answer)| answer.err()),

@@ -28,6 +28,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix_web::dev::Payload;
+use actix_web::http::header::AUTHORIZATION;
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_engine::Client;
 use jangada_files::FeatureLevel;
@@ -85,6 +86,9 @@ impl FileApi {
                 response => response,
             }
         };
+        if request.headers().contains_key(AUTHORIZATION) && self.may_lack_tokens() {
+            Box::pin(self.load_tokens()).await;
+        }
         self.worker.respond(request, operation, handle).await
     }
 }

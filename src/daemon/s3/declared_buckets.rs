@@ -1,7 +1,8 @@
 //! Creates the buckets of the setting `buckets` when the server starts. It never deletes one.
 //!
 //! A bucket that this module has made public has a mark in its settings, so the bucket becomes private
-//! again when `:public` is removed from the setting. Public access from elsewhere is left alone.
+//! again when `:public` is removed from the setting. Only `:private` also changes a bucket that was
+//! made public in another way.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -62,6 +63,13 @@ impl DeclaredBuckets {
         *lock(&self.progress) = Progress::Done;
     }
 
+    /// Returns the buckets that are declared public. Servers that differ in these undo each other's
+    /// changes whenever they start.
+    pub(super) fn public(&self) -> Vec<String> {
+        let public = self.buckets.iter().filter(|it| it.is_public == Some(true));
+        public.map(|it| format!("\n{}", it.name)).collect()
+    }
+
     /// Returns why the server is not ready, unless all buckets exist.
     pub(crate) fn unready_reason(&self) -> Option<String> {
         match &*lock(&self.progress) {
@@ -83,7 +91,7 @@ async fn create(client: &Client, declared: &DeclaredBucket) -> Result<(), Client
     let DeclaredBucket { name, is_public } = declared;
     match client.bucket(name).await {
         Err(ClientError::Refused(Refusal::NoSuchBucket { .. })) => {
-            _ = client.create_bucket(name).await?
+            client.create_bucket(name).await?;
         }
         found => _ = found?,
     }
@@ -92,18 +100,20 @@ async fn create(client: &Client, declared: &DeclaredBucket) -> Result<(), Client
         Err(ClientError::Refused(Refusal::Malformed { .. })) => BucketSettings::default(),
         found => found?.settings,
     };
-    let (is_marked, is_open) =
-        (settings.s3_wording.contains_key(MARK), settings.lets_everybody_read(""));
-    if *is_public == is_marked && (is_open || !is_public) {
-        return Ok(());
-    }
-    let mut prefixes = settings.public_read.clone();
-    prefixes.retain(|prefix| !prefix.is_empty());
-    prefixes.extend(is_public.then(String::new));
+    let is_marked = settings.s3_wording.contains_key(MARK);
+    let Some(is_public) = is_public.or(is_marked.then_some(false)) else { return Ok(()) };
     let mut change = BucketChange::default();
-    change.public_read = Some(prefixes);
-    change.s3_wording.insert(MARK.to_owned(), if *is_public { "true" } else { "" }.to_owned());
+    match is_public {
+        true if is_marked && settings.lets_everybody_read("") => return Ok(()),
+        false if !is_marked && !settings.is_public() => return Ok(()),
+        true => change.public_read = Some(vec![String::new()]),
+        false => {
+            (change.public_read, change.public_list) = (Some(Vec::new()), Some(Vec::new()));
+            change.public_acls = Some(false);
+        }
+    }
+    change.s3_wording.insert(MARK.to_owned(), if is_public { "true" } else { "" }.to_owned());
     client.configure_bucket(name, settings.with_private_mark(change)).await?;
-    log::info!("the bucket `{name}` is {} now", if *is_public { "public" } else { "private" });
+    log::info!("the bucket `{name}` is {} now", if is_public { "public" } else { "private" });
     Ok(())
 }

@@ -92,7 +92,15 @@ impl S3Port {
     pub(crate) fn chosen_keys_fingerprint(&self) -> String {
         let line =
             |user: &S3User| format!("\n{} {} {:?}", user.key.name, user.secret, user.key.grants());
-        let mut lines = Vec::from_iter(self.users.iter().map(line));
+        self.fingerprint(self.users.iter().map(line).collect())
+    }
+
+    /// Describes the buckets that are declared public, in the same way.
+    pub(crate) fn public_buckets_fingerprint(&self) -> String {
+        format!("{} (public ones)", self.fingerprint(self.buckets.public()))
+    }
+
+    fn fingerprint(&self, mut lines: Vec<String>) -> String {
         lines.sort();
         match lines.len() {
             0 => "none".to_owned(),

@@ -4,8 +4,6 @@
 //! and `store/scope/` enforces it. A release without scopes cannot decode such a request, so it
 //! refuses the request instead of ignoring its scope.
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -20,8 +18,6 @@ use super::tokens::TokenId;
 const MAX_PREFIXES: usize = 16;
 /// The first byte of a query with a scope, which no other query has.
 const SCOPED_QUERY: u8 = 126;
-/// A client sees this name for the end of a rename that is outside its scope.
-const OUTSIDE: &str = "(outside the scope)";
 
 /// The part of the store that a client may use.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -53,12 +49,13 @@ impl<'a> Scope<'a> {
             prefix.is_empty()
                 || prefix.contains(is_control)
                 || prefix.ends_with('*')
+                || prefix.contains("/,")
                 || FileName::extended(&format!("{prefix}x")).is_err()
         };
         if let Some(prefix) = prefixes.iter().find(is_invalid) {
             return Err(format!(
-                "`{}` is not a valid prefix: give the beginning of a file name, such as `app/`, \
-                 without a leading `/` or a wildcard",
+                "`{}` is not a valid prefix: give the beginning of one file name, such as `app/`, \
+                 without a leading `/` or a wildcard, and repeat --prefix for more",
                 printable(prefix)
             ));
         }
@@ -84,21 +81,26 @@ impl<'a> Scope<'a> {
         self.prefixes.is_empty() || self.prefixes().any(|prefix| name.starts_with(prefix))
     }
 
-    /// Returns a change as a client with this scope sees it, if it sees it at all.
-    pub fn view(self, change: &Change) -> Option<Cow<'_, Change>> {
+    /// Returns whether a change renames a file into this scope or out of it.
+    pub fn is_crossed_by(self, change: &Change) -> bool {
+        matches!(&change.kind, ChangeKind::Renamed { from }
+            if self.covers(from.as_str()) != self.covers(change.name.as_str()))
+    }
+
+    /// Returns a change of a file of this size as a client with this scope sees it, if it sees it
+    /// at all. A rename into the scope looks like a creation, and one out of it like a deletion.
+    pub(crate) fn view(self, change: &Change, size: u64) -> Option<Change> {
         let is_inside = self.covers(change.name.as_str());
-        let ChangeKind::Renamed { from } = &change.kind else {
-            return is_inside.then_some(Cow::Borrowed(change));
-        };
-        let outside = || FileName::new(OUTSIDE).expect("invariant: the name is valid");
-        match (self.covers(from.as_str()), is_inside) {
-            (true, true) => Some(Cow::Borrowed(change)),
-            (true, false) => Some(Cow::Owned(Change { name: outside(), ..change.clone() })),
-            (false, true) => {
-                let kind = ChangeKind::Renamed { from: outside() };
-                Some(Cow::Owned(Change { kind, ..change.clone() }))
-            }
-            (false, false) => None,
+        match &change.kind {
+            ChangeKind::Renamed { from } if self.is_crossed_by(change) => Some(match is_inside {
+                true => {
+                    Change { kind: ChangeKind::Created { size, replaced: None }, ..change.clone() }
+                }
+                false => {
+                    Change { name: from.clone(), kind: ChangeKind::Deleted { size }, ..*change }
+                }
+            }),
+            _ => is_inside.then(|| change.clone()),
         }
     }
 
@@ -122,6 +124,18 @@ impl<'a> Scope<'a> {
         match self.covers(name) {
             true => Ok(()),
             false => Err(self.refuse(&format!("`{}`", printable(&truncated_name(name))))),
+        }
+    }
+
+    /// Fails if no name that begins with this prefix is in the scope.
+    ///
+    /// # Errors
+    /// A refusal that names the prefixes of the scope.
+    pub fn require_part_of(self, prefix: &str) -> Result<(), Refusal> {
+        if self.prefixes().any(|own| own.starts_with(prefix)) {
+            Ok(())
+        } else {
+            self.require(prefix)
         }
     }
 

@@ -16,7 +16,8 @@ impl FileStore {
         after: u64,
         limit: usize,
     ) -> Reply {
-        let (changes, next) = self.changes(scope, after, limit)?;
+        let (changes, next) =
+            self.history.changes(scope.unwrap_or(Scope::ALL), after, limit, self.applied)?;
         let is_shown =
             |index| scope.is_none() || changes.binary_search_by_key(&index, |it| it.index).is_ok();
         let entries = self.history.stamps_after(after).take_while(|entry| entry.index <= next);

@@ -1,7 +1,6 @@
 //! Answers queries from this server's copy of the store. Whether that copy is recent enough for the
 //! consistency that a client wants is decided by the caller.
 
-use std::borrow::Cow;
 use std::ops::{Bound, Range};
 use std::rc::Rc;
 
@@ -14,7 +13,6 @@ use crate::content::Content;
 use crate::content::chunk_cache::LostChunk;
 use crate::protocol::access_keys::{Access, AccessKey};
 use crate::protocol::capacity::Usage;
-use crate::protocol::change::Change;
 use crate::protocol::limits::{MAX_PAGE, MAX_READ, bounded};
 use crate::protocol::listing::{Excerpt, Span};
 use crate::protocol::page::PageQuery;
@@ -99,7 +97,8 @@ impl FileStore {
                 bytes: catalogue.bytes(),
             }),
             Query::Changes { after, limit } => {
-                let (changes, next) = self.changes(scope, after, bounded(limit, MAX_PAGE))?;
+                let limit = bounded(limit, MAX_PAGE);
+                let (changes, next) = self.history.changes(visible, after, limit, self.applied)?;
                 Ok(Answer::Changes { changes, next })
             }
             Query::StatAt { file, index } => {
@@ -207,18 +206,6 @@ impl FileStore {
         let bytes = self.read(file.content(), span.start, limit.min(length))?;
         self.expect_reader(uuid, span.clone(), &bytes);
         Ok(Answer::Excerpt(Box::new(Excerpt { file: self.files.details(uuid, file), span, bytes })))
-    }
-
-    /// Returns the changes after an index that a client may see, and the index to continue from.
-    pub(super) fn changes(
-        &self,
-        scope: Option<Scope<'_>>,
-        after: u64,
-        limit: usize,
-    ) -> Result<(Vec<Change>, u64), Refusal> {
-        let (changes, next) = self.history.changes(after, limit, self.applied)?;
-        let Some(scope) = scope else { return Ok((changes, next)) };
-        Ok((changes.iter().filter_map(|it| scope.view(it).map(Cow::into_owned)).collect(), next))
     }
 
     fn held_locks(&self, scope: Scope<'_>, after: u64) -> Reply {

@@ -16,11 +16,14 @@ use crate::protocol::change::{Change, ChangeKind};
 use crate::protocol::limits::HistoryLimits;
 use crate::protocol::locks::LockInfo;
 use crate::protocol::refusal::Refusal;
+use crate::protocol::scope::Scope;
 
 /// A change, and what is needed to undo it.
 #[derive(Debug)]
 pub(crate) struct ChangeRecord {
     pub(crate) change: Change,
+    /// The size of the file after the change, or when it was deleted.
+    pub(crate) size: u64,
     pub(crate) before: Before,
     /// The lock that the deleted or replaced file was.
     pub(crate) ended_lock: Option<Box<LockInfo>>,
@@ -89,7 +92,8 @@ impl ChangeRecord {
         before: Before,
     ) -> Self {
         let (name, revision) = (file.name.clone(), file.revision());
-        Self { change: Change { index, uuid, name, revision, kind }, before, ended_lock: None }
+        let change = Change { index, uuid, name, revision, kind };
+        Self { change, size: file.size(), before, ended_lock: None }
     }
 
     /// Returns the file that was deleted or replaced, if it is still stored, and its uuid.
@@ -225,10 +229,12 @@ impl History {
         }
     }
 
-    /// Returns changes after `after`, and the index after which to continue. Stops at `limit`
-    /// changes, but never splits those of an entry. `applied` is the last index that was applied.
+    /// Returns changes after `after` as `scope` sees them, and the index after which to continue.
+    /// Stops at `limit` changes, including hidden ones, but never splits those of an entry.
+    /// `applied` is the last index that was applied.
     pub(crate) fn changes(
         &self,
+        scope: Scope<'_>,
         after: u64,
         limit: usize,
         applied: u64,
@@ -239,15 +245,15 @@ impl History {
         let first = self.records.partition_point(|record| record.change.index <= after);
         let mut changes: Vec<Change> = Vec::new();
         let mut next = after;
-        for ChangeRecord { change, .. } in self.records.range(first..) {
-            if is_on(Bug::WatchSplitsEntry) && changes.len() >= limit {
+        for (count, ChangeRecord { change, size, .. }) in self.records.range(first..).enumerate() {
+            if is_on(Bug::WatchSplitsEntry) && count >= limit {
                 return Ok((changes, next));
             }
-            if changes.len() >= limit && change.index != next {
+            if count >= limit && change.index != next {
                 return Ok((changes, next));
             }
             next = change.index;
-            changes.push(change.clone());
+            changes.extend(scope.view(change, *size));
         }
         Ok((changes, next.max(applied)))
     }

@@ -5,6 +5,7 @@ use std::io;
 
 use jangada_storage::internal::NEWEST_FORMAT;
 use jangada_storage::{DataDir, Identity};
+use uuid::Uuid;
 
 use super::{cluster_of, create_founder, existing};
 use crate::config::standalone::{STANDALONE_SECRET, Standalone};
@@ -13,11 +14,11 @@ use crate::environment::Environment;
 use crate::error::ServerError;
 
 impl Standalone {
-    /// Creates the data directory, unless it exists.
-    pub(crate) fn create_if_missing(
+    /// Returns the UUID for a new cluster, unless the data directory exists.
+    pub(crate) fn cluster_to_create(
         environment: &Environment,
         settings: &Settings,
-    ) -> Result<(), ServerError> {
+    ) -> Result<Option<Uuid>, ServerError> {
         let (id, data) = (settings.id, environment.files.locate(&settings.data));
         environment.files.check_writable(&settings.data).map_err(|error| {
             ConfigError(format!(
@@ -26,10 +27,19 @@ impl Standalone {
             ))
         })?;
         if existing(&data, id, settings.cluster)?.is_some() {
-            return Ok(());
+            return Ok(None);
         }
         let is_given = settings.cluster.is_some() || settings.tls.is_some();
-        let cluster = if is_given { cluster_of(settings)? } else { environment.new_uuid() };
+        Ok(Some(if is_given { cluster_of(settings)? } else { environment.new_uuid() }))
+    }
+
+    /// Creates the data directory of a new cluster.
+    pub(crate) fn create(
+        environment: &Environment,
+        settings: &Settings,
+        cluster: Uuid,
+    ) -> Result<(), ServerError> {
+        let (id, data) = (settings.id, environment.files.locate(&settings.data));
         log::info!(server = id.0; "{id} has no data: it will bootstrap a new cluster of one");
         Ok(create_founder(&data, &Identity { cluster, server: id }, &[id], NEWEST_FORMAT, true)?)
     }

@@ -24,9 +24,9 @@ pub(super) fn read_file(
     let table: toml::Table = toml::from_str(&text).map_err(|error| {
         let is_curly = |line: &str| line.split('#').next().is_some_and(|it| it.contains(CURLY));
         let hint = if text.lines().any(is_curly) { "quotes must be straight: \" or '" } else { "" };
-        // The error quotes its line, which may have a secret.
+        // The error quotes its line, which may be part of a secret.
         let quoted = error.to_string();
-        let shown = match quoted.to_ascii_lowercase().replace('_', "-").contains("secret-key") {
+        let shown = match text.to_ascii_lowercase().replace('_', "-").contains("secret-key") {
             true => format!("{}: {}\n", quoted.lines().next().unwrap_or_default(), error.message()),
             false => quoted,
         };
@@ -38,6 +38,10 @@ pub(super) fn read_file(
         if !KEYS.iter().any(|known| known.name == key) {
             let reason = format!("unknown setting `{key}`{}", hint(&key));
             return Err(ConfigError::in_file(path, reason));
+        }
+        // TOML would turn `1_000` or `0x10` into other digits.
+        if matches!(&*key, "s3-access-key" | "s3-secret-key") && !value.is_str() {
+            return Err(ConfigError::in_file(path, format!("`{key}` must be in quotes")));
         }
         let text = plain(&value).ok_or_else(|| {
             let wanted = "a string, a whole number, true, false, or a list of these";

@@ -36,8 +36,8 @@ pub struct S3User {
 pub struct DeclaredBucket {
     /// Its name.
     pub name: String,
-    /// Whether anyone may read its objects.
-    pub is_public: bool,
+    /// Whether anyone may read its objects, if the setting says so.
+    pub is_public: Option<bool>,
 }
 
 impl fmt::Debug for S3User {
@@ -108,6 +108,7 @@ fn check_secret(text: &str) -> Result<String, String> {
 
 /// Parses the lines of the file `s3-users`.
 fn add_users(users: &mut Vec<S3User>, text: &str) -> Result<(), String> {
+    let most = users.len() + MAX_USERS;
     for (number, line) in (1..).zip(text.lines()) {
         if words(line).next().is_none_or(|first| first.starts_with('#')) {
             continue;
@@ -122,7 +123,7 @@ fn add_users(users: &mut Vec<S3User>, text: &str) -> Result<(), String> {
         if users.iter().any(|other| other.key.name == user.key.name) {
             return Err(wrong("this access key is already defined".to_owned()));
         }
-        if users.len() == MAX_USERS {
+        if users.len() == most {
             return Err(wrong(format!("there are more than {MAX_USERS} users")));
         }
         users.push(user);
@@ -131,15 +132,25 @@ fn add_users(users: &mut Vec<S3User>, text: &str) -> Result<(), String> {
 }
 
 fn parse_user(line: &str) -> Result<S3User, String> {
-    let mut words = words(line);
-    let mut key = KeyRequest::new(check_id(words.next().unwrap_or_default())?);
-    let secret = check_secret(words.next().unwrap_or_default())?;
-    let rights = Vec::from_iter(words.take_while(|word| !word.starts_with('#'))).join(" ");
+    let (id, rest) = first_word(line);
+    let mut key = KeyRequest::new(check_id(id)?);
+    if ["read=", "write=", "admin="].iter().any(|it| rest.to_ascii_lowercase().starts_with(it)) {
+        return Err("the secret key is missing".to_owned());
+    }
+    let quoted = ['"', '\''].into_iter().find_map(|it| rest.strip_prefix(it)?.split_once(it));
+    let (secret, rest) = quoted.unwrap_or_else(|| first_word(rest));
+    let secret = check_secret(secret)?;
+    let rights = Vec::from_iter(words(rest).take_while(|word| !word.starts_with('#'))).join(" ");
     let mut right = String::new();
     for item in list(&rights) {
         let (name, bucket) = item.split_once('=').unwrap_or((&right, item));
         let bucket = trim(bucket).trim_matches(['\'', '"']).to_owned();
         right = trim(name).to_ascii_lowercase();
+        if bucket != "*" && !is_bucket_name(&bucket) {
+            return Err("the name of a bucket must be `*`, or have 3 to 63 lowercase letters, \
+                        digits, `-` and `.`"
+                .to_owned());
+        }
         match &*right {
             "read" => key.read.push(bucket),
             "write" => key.write.push(bucket),
@@ -150,14 +161,21 @@ fn parse_user(line: &str) -> Result<S3User, String> {
     key.check().map(|()| S3User { key, secret })
 }
 
+/// Splits a text into its first word and the rest.
+fn first_word(text: &str) -> (&str, &str) {
+    let word = words(text).next().unwrap_or_default();
+    (word, trim(text.split_once(word).unwrap_or_default().1))
+}
+
 /// Parses a list such as `media,assets:public`.
 pub(super) fn buckets(text: &str) -> Result<Vec<DeclaredBucket>, String> {
     let mut buckets: Vec<DeclaredBucket> = Vec::new();
     for item in list(text) {
-        let (name, access) = item.split_once(':').unwrap_or((item, "private"));
+        let (name, access) = item.split_once(':').unwrap_or((item, ""));
         let is_public = match &*access.to_ascii_lowercase() {
-            "public" => true,
-            "private" => false,
+            "public" => Some(true),
+            "private" => Some(false),
+            "" => None,
             _ => return Err(format!("write `{name}` or `{name}:public` instead of `{item}`")),
         };
         if !is_bucket_name(name) {
@@ -193,6 +211,7 @@ mod tests {
         let saved =
             "\u{feff}# users\r\n\r\napp\t#a=b,c;d/e  Write = media, READ=logs, docs # old\r\n";
         assert_eq!(parse(saved), Ok(clean));
+        assert_eq!(parse("app \"a long 'secret'\" read=*").unwrap()[0].secret, "a long 'secret'");
     }
 
     #[test]
@@ -200,9 +219,10 @@ mod tests {
         for (line, why) in [
             ("app hunter2 write=media", "8 to 256 characters"),
             ("app hunter2hunter2", "would have no rights"),
-            ("app write=media hunter2hunter2", "a right must begin with"),
+            ("app write=media hunter2hunter2", "the secret key is missing"),
+            ("app password hunter2hunter2", "a right must begin with"),
             ("hunter2+hunter2 application write=media", "1 to 64 letters"),
-            ("app hunter2hunter2 write=Media", "`Media` cannot be the name of a bucket"),
+            ("app password write=media Hunter2hunter2", "the name of a bucket must be"),
             ("first hunter2hunter2 read=*", "already defined"),
         ] {
             let error = parse(&format!("first password admin=*\n{line}")).unwrap_err();

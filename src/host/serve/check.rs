@@ -1,8 +1,11 @@
 //! `jangada serve --check` finds out whether a server would start, without starting it. It reads
 //! the identity of the data directory, the certificates and the tokens, and resolves the addresses.
 
+use std::sync::Arc;
+
 use jangada_net::internal::prelude::*;
 use jangada_storage::{DataDirError, ExpectedIdentity};
+use uuid::Uuid;
 
 use super::archive::Archiving;
 use super::credentials::Credentials;
@@ -12,7 +15,7 @@ use crate::bootstrap::cluster_of;
 use crate::config::{Config, ConfigError};
 use crate::environment::Environment;
 use crate::error::ServerError;
-use crate::hosted::Hosted;
+use crate::hosted::{Hosted, Services};
 
 impl Config {
     /// Checks whether a server of this machine could start, and logs its warnings.
@@ -62,7 +65,21 @@ impl Config {
                 return Err(ConfigError(why).into());
             }
         }
-        let cluster = match (cluster, &settings.tls) {
+        let (credentials, services) = self.load_credentials(environment, machine, cluster)?;
+        check_listeners(&*environment.network, self, &credentials, &*services)?;
+        Archiving::load(environment, self, machine)?
+            .map_or(Ok(()), |it| it.check_blocking(environment))
+    }
+
+    /// Reads the certificates, tokens and secrets, which needs no data directory.
+    pub(super) fn load_credentials(
+        &self,
+        environment: &Environment,
+        machine: &Hosted,
+        cluster: Option<Uuid>,
+    ) -> Result<(Credentials, Arc<dyn Services>), ServerError> {
+        let files = &*environment.files;
+        let cluster = match (cluster, &self.settings.tls) {
             (None, Some(files)) => files.cluster()?,
             _ => cluster,
         };
@@ -73,8 +90,6 @@ impl Config {
         let is_generated = self.standalone.is_some_and(|it| it.generates_secret);
         loaded.s3.take_if(|s3| is_generated && files.status(&s3.secret).is_none());
         let services = (machine.load_services)(environment, &loaded, data, None, s3_tls)?;
-        check_listeners(&*environment.network, self, &credentials, &*services)?;
-        Archiving::load(environment, self, machine)?
-            .map_or(Ok(()), |it| it.check_blocking(environment))
+        Ok((credentials, services))
     }
 }

@@ -123,9 +123,23 @@ impl Process {
         }
         let mut archiving = Archiving::load(&environment, &config, &machine)?;
         let standalone = config.standalone;
-        match standalone {
-            Some(_) => Standalone::create_if_missing(&environment, &settings)?,
-            None => bootstrap::create_if_missing(files, &config)?,
+        let listen = async || {
+            to_listen_at(network, &settings.listen).await?;
+            let api = to_listen_at(network, &settings.http).await?;
+            let s3 = match &config.s3 {
+                Some(s3) => to_listen_at(network, &s3.address).await?,
+                None => Vec::new(),
+            };
+            listen_for_http(network, &config, HttpAddresses { api, s3 })
+        };
+        let mut listeners = None;
+        if standalone.is_none() {
+            bootstrap::create_if_missing(files, &config)?;
+        } else if let Some(cluster) = Standalone::cluster_to_create(&environment, &settings)? {
+            // A mistake in the settings must leave no directory behind.
+            config.load_credentials(&environment, &machine, Some(cluster))?;
+            listeners = Some(listen().await?);
+            Standalone::create(&environment, &settings, cluster)?;
         }
         let directory = open_directory(files, &settings, machine.name(), seed)?;
         standalone.map(|it| it.prepare(&environment, &directory)).transpose()?;
@@ -145,13 +159,10 @@ impl Process {
                 .check_once(&environment, &config, &credentials, &directory, machine.name())
                 .await?;
         }
-        to_listen_at(network, &settings.listen).await?;
-        let api = to_listen_at(network, &settings.http).await?;
-        let s3 = match &config.s3 {
-            Some(s3) => to_listen_at(network, &s3.address).await?,
-            None => Vec::new(),
+        let (acceptor, http) = match listeners {
+            Some(open) => open,
+            None => listen().await?,
         };
-        let (acceptor, http) = listen_for_http(network, &config, HttpAddresses { api, s3 })?;
         let mut registry = Registry::with_prefix("jangada");
         let (name, own_founding) =
             (machine.name(), bootstrap::of_directory(&environment, &directory)?);

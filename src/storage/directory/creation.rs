@@ -192,6 +192,8 @@ fn ensure_unused(data: &DataPath) -> Result<(), DataDirError> {
         let harmless = match name.to_str() {
             Some(LOCK) => cut_short || is_own_lock(&data.join(LOCK)),
             Some(NEW_LOG | NEW_IDENTITY_FILE)
+            // An operator puts back the secret of a standalone server before a restore.
+            | Some("s3-secret")
             // A new volume of ext4, NetApp or ZFS has these.
             | Some("lost+found" | ".snapshot" | ".zfs") => true,
             Some(IDENTITY_FILE | node_files::SKIP | node_files::APPLIED) => cut_short,

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use jangada_raft::{Entries, Index, Payload, Position, Term};
+use jangada_raft::{Entries, Index, Payload, Position, ServerId, Term};
 
 use super::Options;
 use super::packs::Packs;
@@ -43,6 +43,8 @@ pub struct LogSummary {
     /// The entries that can be read, ascending.
     entries: Vec<RangeInclusive<u64>>,
     last_entry: Option<Position>,
+    /// The index and the members of the last configuration entry.
+    members: Option<(Index, Vec<ServerId>)>,
     records: u64,
     /// The records that are lost, and that others follow.
     holes: Vec<Hole>,
@@ -88,6 +90,13 @@ impl LogSummary {
     pub fn last_entry(&self) -> Option<Position> {
         let in_snapshot = self.snapshot.as_ref().map(|it| it.meta.last_included);
         self.last_entry.into_iter().chain(in_snapshot).max_by_key(|it| it.index)
+    }
+
+    /// Returns the members of the latest readable configuration, which may be uncommitted.
+    pub fn members(&self) -> Vec<ServerId> {
+        let meta = self.snapshot.as_ref().map(|it| &it.meta);
+        let in_snapshot = meta.map(|it| (it.last_included.index, it.configuration.members()));
+        self.members.clone().max(in_snapshot).unwrap_or_default().1
     }
 
     /// Visits every record that is left of a damaged log.
@@ -210,7 +219,10 @@ impl LogSummary {
                 Payload::Configuration(_) => ("members", 0),
             };
             line.text = match &entry.payload {
-                Payload::Configuration(members) => members.to_string(),
+                Payload::Configuration(members) => {
+                    self.members = Some((Index(last), members.members()));
+                    members.to_string()
+                }
                 Payload::NoOp | Payload::Command(_) => String::new(),
             };
             on_line(&line);

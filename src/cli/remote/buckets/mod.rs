@@ -274,7 +274,8 @@ impl ClientCommand for List {
             for name in page.folders.iter().map(|folder| folder.trim_end_matches('/')) {
                 if is_bucket(name) && !all.contains_key(name) {
                     match client.bucket_details(name).await {
-                        Err(error) if error.code() == "no_such_file" => {}
+                        // The scope of a token may have only a part of a bucket.
+                        Err(error) if matches!(error.code(), "no_such_file" | "forbidden") => {}
                         found => drop(all.insert(name.to_owned(), found?)),
                     }
                 }

@@ -5,6 +5,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use jangada_client::internal::api::{Holder, HolderPage, Overview};
 use jangada_client::internal::prelude::*;
 use jangada_engine::Consistency;
+use jangada_files::internal::Scope;
 use jangada_files::{Answer, Excerpt, Query};
 use jangada_host::internal::{AuthContext, Problem, Role, Token, json, query};
 use serde::Deserialize;
@@ -31,8 +32,10 @@ impl FileApi {
     pub(crate) async fn overview(&self, auth: &AuthContext) -> Result<HttpResponse, Problem> {
         let roles =
             [Role::Read, Role::Write, Role::Admin].into_iter().filter(|role| auth.has_role(*role));
+        let scope = auth.token.as_deref().and_then(Token::scope).map(Scope::new);
         let overview = Overview {
             roles: roles.map(|role| role.to_string()).collect(),
+            prefixes: scope.into_iter().flat_map(Scope::prefixes).map(str::to_owned).collect(),
             free_bytes: self.shared.admin.free_bytes(),
             s3: self.s3.as_ref().map(|port| port.url.clone()),
         };

@@ -29,7 +29,11 @@ impl Sender {
         auth: &AuthContext,
         fence: Option<LockToken>,
     ) -> Result<Self, Problem> {
-        let request_id = RequestId::from_headers(request.headers(), auth.owner())?;
+        // An earlier token of the same name may have had a wider scope.
+        let scope = auth.token.as_deref().and_then(Token::scope);
+        let scoped = scope.map(|scope| format!("{}\n{scope}", auth.owner()));
+        let owner = scoped.as_deref().unwrap_or(auth.owner());
+        let request_id = RequestId::from_headers(request.headers(), owner)?;
         Ok(Self { request_id: request_id.map(|it| it.fenced_by(fence)), fence })
     }
 

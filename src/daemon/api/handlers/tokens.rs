@@ -11,6 +11,9 @@ use jangada_host::internal::{AuthContext, Call, Code, Problem, Token, json, pars
 use super::sender::unexpected;
 use crate::api::FileApi;
 
+/// How long a request waits for the tokens of the leader before it is authenticated without them.
+const LOAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
+
 impl FileApi {
     pub(crate) async fn tokens(&self) -> Result<HttpResponse, Problem> {
         let valid = self.all_tokens().await?.into_iter().filter(|token| !token.is_revoked);
@@ -91,6 +94,16 @@ impl FileApi {
 
     fn may_lack_revocations(&self) -> bool {
         self.shared.config.tokens.as_ref().is_some_and(|tokens| !tokens.is_current())
+    }
+
+    /// Whether this server is ready, but has not yet loaded the tokens of the leader.
+    pub(crate) fn may_lack_tokens(&self) -> bool {
+        self.may_lack_revocations() && self.shared.admin.ready().is_ok()
+    }
+
+    /// Loads the tokens of the leader, so that a new one is not refused as unknown.
+    pub(crate) async fn load_tokens(&self) {
+        _ = tokio::time::timeout(LOAD_TIMEOUT, self.all_tokens()).await;
     }
 
     /// Whether the leader must confirm the token before this change. The store checks that of an

@@ -14,7 +14,6 @@ pub(super) mod feed;
 pub(super) mod freshness;
 mod start;
 
-use std::borrow::Cow;
 use std::convert::Infallible;
 use std::fmt::Write;
 use std::pin::Pin;
@@ -29,6 +28,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use feed::{ChangePage, Feed, Head, POLL_INTERVAL};
 use jangada_client::internal::api::AttributedChange;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::internal::watch;
 use jangada_engine::{ClientError, Consistency};
 use jangada_files::internal::Scope;
@@ -109,6 +109,9 @@ impl FileApi {
         auth: &AuthContext,
     ) -> Result<HttpResponse, Problem> {
         let WatchParameters { from, founding, prefix } = query::from_request(request)?;
+        if let Some(scope) = auth.token.as_deref().and_then(Token::scope) {
+            Scope::new(scope).require_part_of(&prefix).map_err(ClientError::Refused)?;
+        }
         let permits = self.shared.acquire_watch(auth.token.as_deref())?;
         let start = Start::of(request, from, founding)?;
         let last = freshness::confirm(self).await?;
@@ -206,6 +209,7 @@ impl Watch {
     fn step(&self) -> Pin<Box<dyn Future<Output = Step>>> {
         let (api, feed, position) = (Rc::clone(&self.api), Rc::clone(&self.feed), self.position);
         let (mut head, heartbeat) = (self.head.clone(), self.heartbeat);
+        let token = self.token.clone();
         Box::pin(async move {
             if heartbeat <= Instant::now() {
                 // Checked first: a steady stream of changes that do not match must not delay it.
@@ -218,15 +222,26 @@ impl Watch {
             if tokio::time::timeout_at(heartbeat, news).await.is_err() {
                 return Step::Nothing;
             }
-            if let Some(page) = feed.page_after(position) {
+            let scope = token.as_deref().and_then(Token::scope);
+            // Only the store knows how a scope sees a rename across its border.
+            let crosses = |it: &Change| {
+                it.index > position && scope.is_some_and(|own| Scope::new(own).is_crossed_by(it))
+            };
+            if let Some(page) = feed.page_after(position)
+                && (scope.is_none() || !page.changes.iter().any(crosses))
+            {
                 return Step::Page(page);
+            }
+            let mut reader = api.store.reader(Consistency::Stale);
+            if let Some(scope) = scope {
+                reader = reader.within(scope);
             }
             let (index, end) = (head.borrow().index, head.borrow().end.clone());
             if let Some(reason) = end.clone().filter(|_| index <= position) {
                 return Step::End(reason);
             }
             let query = Query::AttributedChanges { after: position, limit: PIECE_CHANGES as u64 };
-            match api.store.reader(Consistency::Stale).query(query).await {
+            match reader.query(query).await {
                 Ok(done) => match done.answer {
                     Answer::AttributedChanges { changes, attributions, next }
                         if next > position =>
@@ -259,8 +274,7 @@ impl Watch {
                 let news = page.changes.iter().filter(|change| change.index > position);
                 // The feed is shared, so it has the changes of all scopes.
                 let scope = self.token.as_deref().and_then(Token::scope).map(Scope::new);
-                let news = news
-                    .filter_map(|it| scope.map_or(Some(Cow::Borrowed(it)), |scope| scope.view(it)));
+                let news = news.filter(|it| scope.is_none_or(|own| own.covers(it.name.as_str())));
                 let news: Vec<_> =
                     news.filter(|change| matches_prefix(change, &self.prefix)).collect();
                 let end = self.part + PIECE_CHANGES;

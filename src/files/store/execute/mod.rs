@@ -344,7 +344,7 @@ impl Files {
         let change = Change { index, uuid, name: info.name.clone(), revision, kind };
         let before = removed.map_or(Before::Nothing, Before::Removed);
         let ended_lock = replaced.and_then(|uuid| self.locks.remove(uuid)).map(Box::new);
-        self.changes.push(ChangeRecord { change, before, ended_lock });
+        self.changes.push(ChangeRecord { change, size, before, ended_lock });
         (info, replaced)
     }
 

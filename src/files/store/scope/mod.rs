@@ -71,6 +71,14 @@ impl Files {
             Refusal::UuidExists { uuid, name } if !scope.covers(name.as_str()) => {
                 scope.refuse(&format!("the uuid {uuid}"))
             }
+            // The usage of the bucket includes files outside the scope.
+            Refusal::QuotaExceeded { bucket, .. } if scope.require_folder(&bucket).is_err() => {
+                let detail = format!(
+                    "the quota of the bucket `{bucket}` would be exceeded: delete files or \
+                     unfinished uploads, or raise the quota"
+                );
+                Refusal::Declined { code: "store_full".to_owned(), detail }
+            }
             refusal => refusal,
         })
     }
@@ -184,7 +192,7 @@ impl FileStore {
                 let mut changes = self.history.records().iter().map(|record| &record.change);
                 let is_inside = is_latest && self.files.is_in(scope, *uuid)
                     || changes.any(|it| {
-                        (it.uuid, it.index) == (*uuid, *index) && scope.view(it).is_some()
+                        (it.uuid, it.index) == (*uuid, *index) && scope.view(it, 0).is_some()
                     });
                 if !is_inside {
                     // The entry 0 has no author.
@@ -192,6 +200,7 @@ impl FileStore {
                 }
                 Ok(())
             }
+            Query::FolderSize { prefix, .. } => scope.require_part_of(prefix),
             Query::Turn { name, .. } => scope.require(name),
             Query::Parts { upload, .. } => scope.require(&upload.name),
             Query::InBucket { bucket, .. } | Query::Bucket { name: bucket } => {
@@ -208,14 +217,14 @@ impl FileStore {
             // The responses to these queries leave out what is outside the scope.
             Query::List { .. }
             | Query::Browse(_)
-            | Query::FolderSize { .. }
             | Query::Usage
             | Query::Multiparts { .. }
             | Query::Buckets { .. }
             | Query::Locks { .. }
             | Query::Changes { .. }
-            | Query::AttributedChanges { .. } => Ok(()),
-            Query::Level | Query::WithLocks { .. } => Ok(()),
+            | Query::AttributedChanges { .. }
+            | Query::Level
+            | Query::WithLocks { .. } => Ok(()),
             Query::Checksum
             | Query::Uploads
             | Query::AccessKeys { .. }

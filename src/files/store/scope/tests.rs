@@ -245,9 +245,15 @@ fn a_rename_across_the_border_hides_the_other_name_and_its_history() {
     let start = it.log.len() as u64;
     it.rename("secret", "app/in").unwrap();
     it.rename("app/a", "secret").unwrap();
-    let changes = format!("{:?}", it.ask(&Query::Changes { after: start, limit: 9 }));
-    assert_eq!(changes.matches("(outside the scope)").count(), 2, "{changes}");
-    assert!(changes.contains("app/in") && changes.contains("app/a") && !changes.contains("secret"));
+    let Ok(Answer::Changes { changes, .. }) = it.ask(&Query::Changes { after: start, limit: 9 })
+    else {
+        panic!("no changes")
+    };
+    let seen = changes.iter().map(|it| format!("{} {:?}", it.name, it.kind));
+    assert_eq!(
+        Vec::from_iter(seen),
+        ["app/in Created { size: 6, replaced: None }", "app/a Deleted { size: 3 }"]
+    );
     it.ask(&Query::StatAt { file: uuid(107).to_string(), index: start }).unwrap_err();
     it.ask(&Query::ReadRevision { uuid: uuid(107), revision: 1, offset: 0, limit: 9 }).unwrap_err();
     it.ask(&Query::Read { uuid: uuid(1), offset: 0, limit: 9 }).unwrap_err();
