@@ -117,11 +117,16 @@ fn a_ready_server_knows_its_tokens_and_reports_when_it_ignores_them() {
     let (folder, variables) = (tempfile::tempdir().unwrap(), credentials(SECRET));
     let admin = format!("{variables}; jangada token root admin --file tokens >root");
     let first = Server::start(&folder, &admin, "--tokens tokens");
-    first.run(&folder, "jangada token create app read --prefix app/ --token-file root >app");
+    first.run(&folder, "jangada token create app read,write --prefix app/ --token-file root >app");
     drop(first);
     let forget = format!("{variables}; rm -f data/replicated-tokens");
     let second = Server::start(&folder, &forget, "--tokens tokens");
-    second.run(&folder, "jangada ls --token-file app");
+    let put =
+        r#"curl -fsS -H "Authorization: Bearer $(cat app)" -H Expect: --data-binary @- -X PUT"#;
+    second.run(
+        &folder,
+        &format!("head -c 500000 /dev/zero | {put} $JANGADA_ENDPOINTS/v1/files/app/a"),
+    );
     until("the tokens are saved", || {
         folder.path().join("data/replicated-tokens").exists().then_some(())
     });

@@ -59,7 +59,7 @@ fn log_of_the_receiver(has_room: bool) -> Vec<String> {
     sim.client("s1", async {
         let peers = start(S1, &EventLog::default(), true).await;
         tokio::time::sleep(PATIENCE).await;
-        assert_eq!(peers.levels().understood_by(S2), Some(4));
+        assert_eq!(peers.levels().understood_by(S2), Some(5));
         peers.levels().raise(2)?;
         peers.send(S2, heartbeat(1), Attachment::Empty);
         tokio::time::sleep(PATIENCE).await;

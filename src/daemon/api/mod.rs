@@ -87,6 +87,8 @@ impl FileApi {
             }
         };
         if request.headers().contains_key(AUTHORIZATION) && self.may_lack_tokens() {
+            // Otherwise the connection would count the body as headers of the next request.
+            let _in_flight = self.shared.begin(request);
             Box::pin(self.load_tokens()).await;
         }
         self.worker.respond(request, operation, handle).await

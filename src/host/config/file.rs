@@ -40,7 +40,7 @@ pub(super) fn read_file(
             return Err(ConfigError::in_file(path, reason));
         }
         // TOML would turn `1_000` or `0x10` into other digits.
-        if matches!(&*key, "s3-access-key" | "s3-secret-key") && !value.is_str() {
+        if key == "s3-secret-key" && !value.is_str() {
             return Err(ConfigError::in_file(path, format!("`{key}` must be in quotes")));
         }
         let text = plain(&value).ok_or_else(|| {

@@ -213,7 +213,12 @@ fn no_query_reveals_anything_outside_the_scope() {
 fn a_listing_has_all_files_of_the_scope() {
     let (alone, shared) = (store(false), store(true));
     for query in listings().into_iter().chain([Query::Usage, Query::Locks { after: 0 }]) {
-        assert_eq!(shared.ask(&query), alone.query(&query), "{query:?}");
+        match &query {
+            Query::FolderSize { prefix, .. } if SCOPE.require_part_of(prefix).is_err() => {
+                shared.ask(&query).unwrap_err();
+            }
+            _ => assert_eq!(shared.ask(&query), alone.query(&query), "{query:?}"),
+        }
     }
 }
 
@@ -242,6 +247,7 @@ fn a_file_of_the_scope_is_found_by_its_uuid_and_a_foreign_uuid_has_no_name() {
 #[test]
 fn a_rename_across_the_border_hides_the_other_name_and_its_history() {
     let mut it = store(true);
+    it.append("secret", b"hidden").unwrap();
     let start = it.log.len() as u64;
     it.rename("secret", "app/in").unwrap();
     it.rename("app/a", "secret").unwrap();
