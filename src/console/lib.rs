@@ -45,6 +45,7 @@ mod screen;
 mod session;
 mod status;
 mod table;
+#[cfg(unix)]
 mod terminal;
 #[cfg(unix)]
 mod virtual_prompt;
