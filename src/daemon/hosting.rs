@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use jangada_engine::ReplicaHandle;
 use jangada_files::{FileStore, HistoryLimits};
+use jangada_host::internal::prelude::*;
 use jangada_host::internal::{
     Admin, ChangeFeed, Config, Environment, Hosted, LocalFuture, Port, Responder, Services, Worker,
 };
-use jangada_host::{ServerError, Tokens};
+use jangada_host::{ConfigError, ServerError, Tokens};
 use jangada_net::internal::Https;
 use jangada_raft::MachineName;
 use prometheus_client::registry::Registry;
@@ -62,6 +63,12 @@ fn load_services(
     let s3 = s3.transpose()?.map(Arc::new);
     let tokens = tokens.map(|tokens| ReplicatedTokens::open(environment, data, tokens));
     let ignores_tokens = tokens.is_none() && ReplicatedTokens::exist_in(environment, data);
+    // Other servers only warn, because earlier releases let them start.
+    if ignores_tokens && config.standalone.is_some() {
+        let why = "the server has tokens, but the setting `tokens` is missing, which would turn \
+                   authentication off: set `tokens` again, or delete this file to turn it off";
+        return Err(ConfigError::in_file(&ReplicatedTokens::path_in(data), why).into());
+    }
     Ok(Arc::new(FileServices { s3, tokens, ignores_tokens }))
 }
 

@@ -49,7 +49,7 @@ struct Saved {
 impl ReplicatedTokens {
     /// Gives `tokens` the copy in this data directory.
     pub(crate) fn open(environment: &Environment, data: &Path, tokens: Arc<Tokens>) -> Self {
-        let (path, files) = (data.join(FILE), &environment.files);
+        let (path, files) = (Self::path_in(data), &environment.files);
         let read = files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?));
         let saved = read.transpose().inspect_err(|why| {
             log::warn!("ignoring the saved tokens in {}: {why}", path.display());
@@ -66,9 +66,14 @@ impl ReplicatedTokens {
         }
     }
 
+    /// Returns the path of the copy in this data directory.
+    pub(crate) fn path_in(data: &Path) -> PathBuf {
+        data.join(FILE)
+    }
+
     /// Returns whether the copy in this data directory has a valid token.
     pub(crate) fn exist_in(environment: &Environment, data: &Path) -> bool {
-        let text = environment.files.read_text(&data.join(FILE), MAX_FILE_BYTES);
+        let text = environment.files.read_text(&Self::path_in(data), MAX_FILE_BYTES);
         text.and_then(|it| decode(&it)).is_ok_and(|it| it.tokens.iter().any(|it| !it.is_revoked))
     }
 

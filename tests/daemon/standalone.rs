@@ -113,7 +113,7 @@ fn a_restart_keeps_the_files_and_follows_the_settings() {
 }
 
 #[test]
-fn a_ready_server_knows_its_tokens_and_reports_when_it_ignores_them() {
+fn a_ready_server_knows_its_tokens_and_does_not_ignore_them_silently() {
     let (folder, variables) = (tempfile::tempdir().unwrap(), credentials(SECRET));
     let admin = format!("{variables}; jangada token root admin --file tokens >root");
     let first = Server::start(&folder, &admin, "--tokens tokens");
@@ -131,8 +131,15 @@ fn a_ready_server_knows_its_tokens_and_reports_when_it_ignores_them() {
         folder.path().join("data/replicated-tokens").exists().then_some(())
     });
     drop(second);
-    let said = Server::start(&folder, &variables, "").run(&folder, "jangada doctor || true");
-    assert!(said.contains("the setting `tokens` is missing"), "{said}");
+    let said = output_of(shell(&format!("{variables}; ! {SERVE} 2>&1"), folder.path()));
+    assert!(said.contains("replicated-tokens") && said.contains("delete this file"), "{said}");
+
+    let member = "exec jangada serve --id 1 --data data --insecure --listen 127.0.0.1:0 \
+                  --http 127.0.0.1:0";
+    let third = Terminal::open(shell(member, folder.path()), folder.path());
+    third.wait_for("every HTTP client can read and write all files");
+    drop(third);
+    Server::start(&folder, &forget, "").run(&folder, "jangada ls");
 }
 
 #[test]
