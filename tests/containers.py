@@ -24,26 +24,30 @@ from system import CLONE_NEWPID, ROOT, Network, blocks, checked, libc, refused, 
 CONTAINERFILE = (ROOT / "packaging/Containerfile").read_text().replace("\\\n", "")
 IMAGE = dict(re.findall(r"^([A-Z]+) (.*)$", CONTAINERFILE.rsplit("\nFROM ", 1)[1], re.MULTILINE))
 VARIABLES, ONE, THREE = next(it for it in blocks("standalone.md") if "docker compose" in it).splitlines()
+# The programs of the base image that the services use.
+PROGRAMS = "/bin/sh /bin/cp /bin/chown"
 # Docker kills a container that has not stopped after this time.
 GRACE_SECONDS = 10
 
 
 def resolve(line):
     command = line.split(" up ")[0].replace("docker compose", "docker-compose")
-    return json.loads(shell(f"cd '{ROOT}'; {VARIABLES}; {command} config --format json"))
+    # The output escapes a dollar sign again, so that it is a valid Compose file.
+    return json.loads(shell(f"cd '{ROOT}'; {VARIABLES}; {command} config --format json").replace("$$", "$"))
 
 
 class Container:
     def __init__(self, project, name, number, user=IMAGE["USER"]):
-        self.service, self.user, self.address = project["services"][name], user, f"10.1.0.{number}"
+        self.service, self.address = project["services"][name], f"10.1.0.{number}"
+        self.user = self.service.get("user", user)
         assert Path(self.service["build"]["context"], self.service["build"]["dockerfile"]).is_file()
         self.root, self.network = Path(f"roots/{project['name']}-{name}").resolve(), Network()
         link = f"link{time.monotonic_ns() % 10**10}"
         shell(f"ip link add {link} master hub up type veth peer name eth0 netns {self.network.path}")
         self.network.ip(f"address add {self.address}/24 dev eth0", "link set eth0 up")
-        libraries = re.findall(r"(/\S+) \(", shell("ldd program /bin/sh"))
+        libraries = re.findall(r"(/\S+) \(", shell(f"ldd program {PROGRAMS}"))
         shell(f"""mkdir -p {self.root}/{{proc,etc}}; install -D program {self.root}{IMAGE["COPY"].split()[-1]}
-            cp -L --parents /bin/sh {" ".join(set(libraries))} {self.root}; cp hosts {self.root}/etc
+            cp -L --parents {PROGRAMS} {" ".join(set(libraries))} {self.root}; cp hosts {self.root}/etc
             {IMAGE["RUN"].replace(" /", f" {self.root}/")}""")
         self.mounts = [f"mount --bind -o {'ro' if self.service.get('read_only') else 'rw'} {self.root} {self.root}"]
         for it in self.service["volumes"]:
@@ -55,7 +59,8 @@ class Container:
     def spawn(self, words, **options):
         """Runs a command as the first process of a namespace, for which signals have no default action."""
         user, group = self.user.split(":")
-        enter = f'exec unshare --root={self.root} --setuid={user} --setgid={group} "$@"'
+        directory = self.service.get("working_dir", "/")
+        enter = f'exec unshare --root={self.root} --wd={directory} --setuid={user} --setgid={group} "$@"'
         script = "\n".join([*self.mounts, f"mount -t proc proc {self.root}/proc", enter])
         variables = self.service.get("environment", {}) | {"PATH": "/usr/local/bin:/usr/bin:/bin"}
 
@@ -130,6 +135,9 @@ def three_servers_survive_the_loss_of_one():
         it.start()
     for it in servers:
         it.wait_until_healthy()
+    for number, it in enumerate(servers, 1):
+        keys = it.run("/bin/sh", "-c", "echo /etc/jangada/*.key")
+        assert keys == (f"/etc/jangada/server{number}.key\n", 0), keys
     servers[0].s3("-X PUT -d first", "a")
     servers[0].process.kill()
     servers[0].process.wait()
