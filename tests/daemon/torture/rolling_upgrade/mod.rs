@@ -10,6 +10,8 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use jangada_raft::internal::NEWEST_LEVEL;
+
 use super::clients::Clients;
 use super::verdict;
 use crate::levels::{
@@ -53,7 +55,7 @@ fn a_cluster_is_upgraded_without_a_stop() {
     run.restart(1, NEW);
     await_readiness_to_rise(&run.cluster);
     let [_, show, raise] = upgrade_steps();
-    assert_eq!(run.shell(show).matches(" 4  yes").count(), 3);
+    assert_eq!(run.shell(show).matches(&format!(" {NEWEST_LEVEL}  yes")).count(), 3);
     assert!(!has_times(&run.cluster));
     run.shell(raise);
     run.restart(run.cluster.leader(), NEW);
