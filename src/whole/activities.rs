@@ -1,5 +1,6 @@
-//! This table lists everything that a step of a plan can do. A new row changes the plan that each
-//! seed generates, so run `scripts/museum` afterwards.
+//! This table lists everything that a step of a plan can do. A new row goes at the end of
+//! [`EXTRA_USES`]. In another table, it changes the plan that each seed generates, and
+//! `scripts/museum` has to search again for the seed that shows each bug.
 
 use jangada_host::internal::LocalFuture;
 
@@ -35,7 +36,6 @@ pub(crate) const USES: &[Activity] = table! {
     "s3", 8, users::s3::user;
     "native", 3, users::native::program;
     "native-lock", 2, users::native::rival;
-    "tenant", 2, users::tenant::tenant;
     "locks", 4, users::locks::rivals;
     "watch", 2, users::watch::program;
     "event-source", 2, users::watch::page;
@@ -44,6 +44,12 @@ pub(crate) const USES: &[Activity] = table! {
     "tokens", 1, oversight::tokens;
     "certificates", 1, certificates::replace;
     "nodes", 1, nodes::service;
+};
+
+/// Uses that are appended to a finished plan. The weight is the percentage of plans that get one,
+/// and the other plans stay as they are.
+pub(crate) const EXTRA_USES: &[Activity] = table! {
+    "tenant", 15, users::tenant::tenant;
 };
 
 /// The faults, and the chores of the operator. The cluster has to heal when these have ended.
@@ -87,5 +93,6 @@ pub(crate) const DISASTERS: &[Activity<Cluster>] = table! {
 
 /// Returns the names of all activities.
 pub fn activity_names() -> impl Iterator<Item = &'static str> {
-    USES.iter().chain(DISTURBANCES).map(|it| it.name).chain(DISASTERS.iter().map(|it| it.name))
+    let activities = USES.iter().chain(EXTRA_USES).chain(DISTURBANCES);
+    activities.map(|it| it.name).chain(DISASTERS.iter().map(|it| it.name))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jangada_museum::Bug;
 
-use crate::activities::{Activity, DISASTERS, DISTURBANCES, USES};
+use crate::activities::{Activity, DISASTERS, DISTURBANCES, EXTRA_USES, USES};
 use crate::cluster::Cluster;
 use crate::random::Rng;
 use crate::setup::Setup;
@@ -70,6 +70,14 @@ impl Plan {
             }
             for (at, action) in actions {
                 steps.push(Step { number: steps.len() + 1, era, at, seed: rng.seed(), action });
+            }
+        }
+        let first_era = steps.partition_point(|it| it.era == 0);
+        for activity in EXTRA_USES {
+            if rng.below(100) < activity.weight {
+                // It begins with a step of the first era, so that the two overlap.
+                let (at, action) = (rng.pick(&steps[..first_era]).at, Action::Use(activity));
+                steps.push(Step { number: steps.len() + 1, era: 0, at, seed: rng.seed(), action });
             }
         }
         Self { bug: None, trace: None, seed, steps }
@@ -149,6 +157,15 @@ fn draw<T>(table: &'static [Activity<T>], count: u64, rng: &mut Rng) -> Vec<&'st
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_extra_use_is_the_last_step_of_a_few_plans() {
+        let plans = (0..200).map(|seed| Plan::new(seed).steps);
+        let places = plans.filter_map(|it| it.iter().rev().position(|it| it.name() == "tenant"));
+        let places: Vec<_> = places.collect();
+        assert!((15..45).contains(&places.len()), "{places:?}");
+        assert!(places.iter().all(|from_end| *from_end < EXTRA_USES.len()), "{places:?}");
+    }
 
     #[test]
     fn shrinking_keeps_the_steps_that_matter_and_their_numbers() {
