@@ -7,6 +7,12 @@ pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or(f64::NAN)
 }
 
+/// The value that this share of the sorted values is below; NaN if there are none.
+pub fn percentile(sorted: &[f64], share: f64) -> f64 {
+    let rank = (sorted.len() as f64 * share) as usize;
+    sorted.get(rank).or(sorted.last()).copied().unwrap_or(f64::NAN)
+}
+
 /// A figure with some three digits.
 pub fn number(value: f64) -> String {
     match value {
@@ -28,6 +34,13 @@ mod tests {
         assert_eq!(median([3.0, 1.0, 2.0]), 2.0);
         assert_eq!(median([4.0, 1.0, 2.0, 3.0]), 2.0);
         assert!(median([]).is_nan());
+    }
+
+    #[test]
+    fn a_percentile_is_one_of_them() {
+        let values: Vec<_> = (1..=200).map(f64::from).collect();
+        assert_eq!([0.5, 0.99, 1.0].map(|it| percentile(&values, it)), [101.0, 199.0, 200.0]);
+        assert!(percentile(&[], 0.5).is_nan());
     }
 
     #[test]

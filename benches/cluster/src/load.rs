@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
+use jangada_cluster_bench::figures::percentile;
 
 use crate::client::{Client, Consistency};
-use crate::cluster::{Cluster, Port};
+use crate::cluster::{Cluster, Port, SERVERS};
 use crate::usage;
 
 /// The number of keys that are written and read.
@@ -23,6 +24,15 @@ const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) enum Work {
     Writes,
     Reads,
+}
+
+/// The servers to which the clients connect.
+#[derive(Clone, Copy)]
+pub(crate) enum Target {
+    Leader,
+    Follower,
+    /// Each server gets the same number of clients, as behind a load balancer.
+    All,
 }
 
 /// The result of a measurement.
@@ -51,8 +61,8 @@ enum Phase {
 /// The state that the clients' tasks share.
 struct Shared {
     phase: Cell<Phase>,
-    /// The latencies during the measurement, in microseconds.
-    latencies: RefCell<Vec<u32>>,
+    /// The latencies during the measurement, in milliseconds.
+    latencies: RefCell<Vec<f64>>,
 }
 
 /// A unique value: a number, padded to this size.
@@ -101,19 +111,30 @@ async fn retrying(mut attempt: impl AsyncFnMut() -> Result<()>) -> Result<()> {
     }
 }
 
-/// Runs clients of the leader for a while, and checks that each can read its last write.
+/// Runs clients for a while, and checks that each can read its last write.
 pub(crate) async fn measure(
     cluster: &Cluster,
     port: Port,
+    target: Target,
     work: Work,
     clients: usize,
     bytes: usize,
     seconds: f64,
 ) -> Result<Measured> {
     let leader = cluster.leader().await?;
+    let servers = match target {
+        Target::Leader => vec![leader],
+        Target::Follower => vec![(leader + 1) % SERVERS],
+        Target::All => (0..SERVERS).collect(),
+    };
+    let mut connected = Vec::new();
+    for (place, server) in servers.iter().enumerate() {
+        let count = (place..clients).step_by(servers.len()).count();
+        connected.extend(cluster.clients(port, *server, count).await?);
+    }
     let shared = Rc::new(Shared { phase: Cell::new(Phase::WarmUp), latencies: RefCell::default() });
     let mut tasks = Vec::new();
-    for (number, client) in (0..).zip(cluster.clients(port, leader, clients).await?) {
+    for (number, client) in (0..).zip(connected) {
         let own = (0..KEYS).filter(|key| key % clients == number).collect();
         let shared = shared.clone();
         tasks.push(actix_rt::spawn(run(client, work, own, bytes, shared)));
@@ -134,12 +155,8 @@ pub(crate) async fn measure(
         ended.context("a client had no answer").with_context(whose)??.with_context(whose)?;
     }
     let mut latencies = shared.latencies.take();
-    latencies.sort_unstable();
-    let count = latencies.len().max(1);
-    let part = |share: f64| {
-        let rank = ((count as f64 * share) as usize).min(count - 1);
-        latencies.get(rank).map_or(f64::NAN, |it| f64::from(*it) / 1000.0)
-    };
+    latencies.sort_unstable_by(f64::total_cmp);
+    let (count, part) = (latencies.len().max(1), |share| percentile(&latencies, share));
     Ok(Measured {
         rate: count as f64 / seconds,
         p50: part(0.5),
@@ -174,7 +191,7 @@ async fn run(
         // A request counts when it ends, even if it began in the warm-up. Otherwise the system with
         // the longest latencies would lose the most.
         if shared.phase.get() == Phase::Counted {
-            shared.latencies.borrow_mut().push(began.elapsed().as_micros() as u32);
+            shared.latencies.borrow_mut().push(began.elapsed().as_secs_f64() * 1000.0);
         }
     }
     if let Some((key, number)) = last {

@@ -22,13 +22,13 @@ use jangada::actors::{ClockKind, run};
 use jangada_cluster_bench::{http, usage};
 
 use crate::cluster::{Cluster, Port, System};
-use crate::load::{KEYS, Work};
+use crate::load::{KEYS, Target, Work};
 use crate::report::Results;
 
 /// Measures jangada beside etcd and ZooKeeper, and prints medians and ratios as Markdown.
 #[derive(Parser)]
 struct Arguments {
-    /// What to measure: writes, reads, failover, restart, locks. All of it by default.
+    /// What to measure: writes, reads, spread, failover, restart, locks. All of it by default.
     sections: Vec<String>,
     /// Less than five minutes.
     #[arg(long)]
@@ -135,6 +135,9 @@ async fn compare(arguments: &Arguments) -> Result<Results> {
     if wanted("writes") || wanted("reads") {
         loads(arguments, &plan, &wanted, &mut results).await?;
     }
+    if wanted("spread") {
+        spread(arguments, &plan, &mut results).await?;
+    }
     if wanted("failover") {
         failovers(arguments, &plan, &mut results).await?;
     }
@@ -225,7 +228,8 @@ async fn each_port(
 ) -> Result<()> {
     for cluster in clusters {
         for port in ports(arguments, cluster) {
-            let measured = load::measure(cluster, *port, work, clients, bytes, seconds).await;
+            let measured =
+                load::measure(cluster, *port, Target::Leader, work, clients, bytes, seconds).await;
             let measured = match measured {
                 Ok(measured) => measured,
                 // If a peer fails, continue with the others.
@@ -247,6 +251,35 @@ async fn each_port(
             );
             let ports = results.loads.entry((work, bytes, clients)).or_default();
             ports.entry(*port).or_default().push(measured);
+        }
+    }
+    Ok(())
+}
+
+/// Measures what clients lose if they do not connect to the leader. Native clients always find it.
+async fn spread(arguments: &Arguments, plan: &Plan, results: &mut Results) -> Result<()> {
+    const CLIENTS: usize = 64;
+    let clusters = clusters(arguments, &arguments.dir.join("spread")).await?;
+    for cluster in &clusters {
+        load::fill(cluster, cluster.system.ports()[0], 0..KEYS, 16).await?;
+    }
+    for work in [Work::Writes, Work::Reads].repeat(plan.rounds) {
+        for cluster in &clusters {
+            let port = cluster.system.ports()[0];
+            let rate = async |target| {
+                let measured =
+                    load::measure(cluster, port, target, work, CLIENTS, 100, plan.seconds);
+                measured.await.map(|it| it.rate)
+            };
+            let at_leader = rate(Target::Leader).await?;
+            for (target, place) in [(Target::Follower, "a follower"), (Target::All, "all servers")]
+            {
+                let share = rate(target).await? / at_leader;
+                let what =
+                    format!("{work:?} of {CLIENTS} clients at {place}, share of the leader's");
+                eprintln!("{:>14} {what}: {share:.2}", port.title());
+                results.study(&what, port.title(), share);
+            }
         }
     }
     Ok(())

@@ -9,9 +9,8 @@ use std::process::{Command, Stdio};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use jangada_cluster_bench::figures::number;
-use jangada_cluster_bench::http::Http;
 use jangada_cluster_bench::usage;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
@@ -19,7 +18,7 @@ use tokio::time::sleep;
 use crate::Arguments;
 use crate::content::MIB;
 use crate::processes::{Processes, output, settle};
-use crate::stores::{self, JANGADA, MINIO, OBJECTS, Store};
+use crate::stores::{self, JANGADA, MINIO, OBJECTS, Store, connect, status};
 use crate::table::Table;
 
 const RESTIC: &str = "restic";
@@ -118,17 +117,6 @@ fn rewrite(dir: &Path, count: usize, size: usize, percent: usize) -> io::Result<
     Ok(())
 }
 
-async fn connect(server: u16) -> Result<Http> {
-    Http::connect(&format!("127.0.0.1:{}", 3000 + server)).await
-}
-
-async fn term_of(server: u16) -> Result<u64> {
-    let mut http = connect(server).await?;
-    let (_, status) = http.ask("GET", "/v1/cluster", None).await?;
-    let term = serde_json::from_slice::<serde_json::Value>(&status)?["term"].as_u64();
-    term.context("the status has no term")
-}
-
 impl Rig {
     async fn start(Arguments { dir, jangada, .. }: &Arguments, of_store: &Path) -> Result<Self> {
         fs::remove_dir_all(dir)?;
@@ -153,13 +141,14 @@ impl Rig {
             ("RESTIC_COMPRESSION", "off".to_owned()),
             ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),
         ]);
-        let rig = Self { cluster, leader, term: term_of(leader).await?, store, variables };
+        let rig = Self { cluster, leader, term: status(leader, "term").await?, store, variables };
         output(&mut rig.command("restic init"))?;
         Ok(rig)
     }
 
     async fn check_term(&self) -> Result<()> {
-        ensure!(term_of(self.leader).await? == self.term, "an election has spoilt the measurement");
+        let term = status(self.leader, "term").await?;
+        ensure!(term == self.term, "an election has spoilt the measurement");
         Ok(())
     }
 

@@ -1,13 +1,15 @@
 //! Measures how fast contents are stored and read: a large file beside `dd`, jangada's S3 port
-//! beside SeaweedFS, Garage and MinIO, and its archive beside restic. It also measures how fast
-//! a standalone server starts.
+//! beside SeaweedFS, Garage and MinIO, and its archive beside restic. It also measures small
+//! requests beside such work, and how fast a standalone server starts.
 
 mod archive;
 mod content;
 #[path = "../../../support/debug_build.rs"]
 mod debug_build;
 mod large;
+mod mixed;
 mod objects;
+mod probe;
 mod processes;
 mod s3;
 mod startup;
@@ -28,7 +30,7 @@ use tokio::task::LocalSet;
 #[derive(Parser)]
 struct Arguments {
     /// What to measure.
-    #[arg(value_parser = ["load", "s3", "startup", "archive"], required = true)]
+    #[arg(value_parser = ["load", "mixed", "s3", "startup", "archive"], required = true)]
     sections: Vec<String>,
     /// Fewer and shorter rounds, and a tenth of the keys.
     #[arg(long)]
@@ -74,6 +76,7 @@ fn main() -> Result<()> {
         let table = match section.as_str() {
             "load" => runtime.block_on(large::measure(&arguments)),
             "startup" => runtime.block_on(startup::measure(&arguments)),
+            "mixed" => LocalSet::new().block_on(&runtime, mixed::measure(&arguments)),
             "archive" => LocalSet::new().block_on(&runtime, archive::measure(&arguments)),
             _ => LocalSet::new().block_on(&runtime, objects::measure(&arguments)),
         };

@@ -10,10 +10,11 @@ use anyhow::{Context, Result, ensure};
 use jangada_cluster_bench::figures::number;
 use jangada_cluster_bench::usage;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::Arguments;
 use crate::content::MIB;
+use crate::probe::{Latency, Probe};
 use crate::processes::settle;
 use crate::s3::{Endpoint, S3, elements};
 use crate::stores::{JANGADA, LISTED, OBJECTS, SEAWEEDFS, SYSTEMS, Store};
@@ -27,6 +28,16 @@ const PART: usize = 8 * MIB;
 const PART_CLIENTS: usize = 8;
 /// How long one measurement may take.
 const TIMEOUT: Duration = Duration::from_secs(300);
+/// The time between the PUTs whose latency is measured. The slowest peer can keep that rate.
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+const PROBE_IDLE_TIME: Duration = Duration::from_secs(10);
+const LATENCIES: [[&str; 2]; 2] = [
+    ["PUT of 4 KiB alone, p50 ms", "PUT of 4 KiB alone, p99 ms"],
+    [
+        "PUT of 4 KiB beside a multipart upload, p50 ms",
+        "PUT of 4 KiB beside a multipart upload, p99 ms",
+    ],
+];
 const BUSY_MEMORY: &str = "most memory of all processes after a measurement, MiB";
 const IDLE_MEMORY: &str = "memory of all processes at the end, MiB";
 
@@ -92,6 +103,22 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
                 }
                 let most = most.entry(store.name).or_insert(0.0);
                 *most = memory(store).max(*most);
+            }
+        }
+    }
+    for (store, clients) in &stores {
+        for (rows, upload) in LATENCIES.into_iter().zip([None, Some(size)]) {
+            settle(&pids).await;
+            match timeout(TIMEOUT, clients.latency(upload))
+                .await
+                .unwrap_or_else(|it| Err(it.into()))
+            {
+                Ok(latency) => {
+                    table.add(rows[0], store.name, latency.p50);
+                    table.add(rows[1], store.name, latency.p99);
+                }
+                Err(error) if store.name == JANGADA => return Err(error.context(rows[0])),
+                Err(error) => eprintln!("{:>12} is left out: {error:#}", store.name),
             }
         }
     }
@@ -167,6 +194,24 @@ impl Clients {
             }
         };
         Ok(amount as f64 / began.elapsed().as_secs_f64())
+    }
+
+    /// Returns the latency of small PUTs at a fixed rate, alone or beside an upload of this size.
+    async fn latency(&self, upload: Option<usize>) -> Result<Latency> {
+        // The versions of one connection differ, so that no store can deduplicate them.
+        let (endpoint, first) = (self.endpoint.clone(), self.next_version() << 40);
+        let connect = async move || Ok((S3::connect(&endpoint, SMALL).await?, first));
+        let put = async |(client, version): &mut (S3, u64), number| {
+            *version += 1 << 8;
+            let path = format!("{OBJECTS}/probe-{number}");
+            client.put(&path, &[], *version + u64::from(number), 0..SMALL).await.map(drop)
+        };
+        let probe = Probe::start(PROBE_INTERVAL, connect, put);
+        match upload {
+            Some(size) => self.put_parts(size).await?,
+            None => sleep(PROBE_IDLE_TIME).await,
+        }
+        probe.finish()
     }
 
     /// Each object has one writer, so that its last version is known.
@@ -315,8 +360,14 @@ fn print(table: &Table, plan: &[(Work, &str)]) {
         let peers = SYSTEMS.into_iter().filter(|system| *system != JANGADA);
         line(&row, peers.map(|peer| table.median(&row, peer)).fold(f64::NAN, f64::max), aim);
     }
+    for row in LATENCIES.as_flattened() {
+        let peers = SYSTEMS.into_iter().filter(|system| *system != JANGADA);
+        line(row, peers.map(|peer| table.median(row, peer)).fold(f64::NAN, f64::min), "");
+    }
     for row in [BUSY_MEMORY, IDLE_MEMORY] {
         line(row, table.median(row, SEAWEEDFS), "0.25");
     }
-    println!("\nRates are divided by that of the fastest peer, memory by that of {SEAWEEDFS}.");
+    println!(
+        "\nRates and latencies are divided by those of the best peer, memory by that of {SEAWEEDFS}."
+    );
 }

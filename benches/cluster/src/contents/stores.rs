@@ -4,7 +4,7 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use jangada_cluster_bench::http::Http;
 use rustix::process::Signal;
 
@@ -109,24 +109,51 @@ pub(crate) async fn jangada(
     let mut up = processes.command(&format!("cluster up --servers 3 {flags}"));
     processes.spawn(up.envs(variables.iter().copied()))?;
     let find_leader = async || {
-        let mut leader = None;
         for server in SERVERS {
-            let mut http = Http::connect(&format!("127.0.0.1:{}", 3000 + server)).await?;
-            ensure!(http.ask("GET", "/readyz", None).await?.0 == 200, "a server is not ready");
-            let (_, status) = http.ask("GET", "/v1/cluster", None).await?;
-            if serde_json::from_slice::<serde_json::Value>(&status)?["role"] == "leader" {
-                leader = Some(server);
-            }
+            let (code, _) = connect(server).await?.ask("GET", "/readyz", None).await?;
+            ensure!(code == 200, "a server is not ready");
         }
-        leader.context("there is no leader")
+        leader().await
     };
     let leader = processes.wait_for(find_leader).await?;
-    processes.servers.clear();
-    for server in SERVERS {
-        let pid = fs::read_to_string(dir.join(format!("cluster/{server}/pid")))?;
-        processes.servers.push(pid.split_whitespace().next().unwrap_or_default().parse()?);
-    }
+    processes.servers = server_pids(dir);
+    ensure!(processes.servers.len() == SERVERS.len(), "a server has no pid file");
     Ok((processes, leader))
+}
+
+/// Returns the process IDs of jangada's servers.
+pub(crate) fn server_pids(dir: &Path) -> Vec<u32> {
+    let pid = |server| {
+        let text = fs::read_to_string(dir.join(format!("cluster/{server}/pid"))).ok()?;
+        text.split_whitespace().next()?.parse().ok()
+    };
+    SERVERS.into_iter().filter_map(pid).collect()
+}
+
+/// Connects to the HTTP API of one of jangada's servers.
+pub(crate) async fn connect(server: u16) -> Result<Http> {
+    Http::connect(&format!("127.0.0.1:{}", 3000 + server)).await
+}
+
+async fn cluster_status(server: u16) -> Result<serde_json::Value> {
+    let (_, status) = connect(server).await?.ask("GET", "/v1/cluster", None).await?;
+    Ok(serde_json::from_slice(&status)?)
+}
+
+/// Returns a number from the status of one of jangada's servers.
+pub(crate) async fn status(server: u16, field: &str) -> Result<u64> {
+    let number = cluster_status(server).await?[field].as_u64();
+    number.with_context(|| format!("the status has no `{field}`"))
+}
+
+/// Returns the number of jangada's leader.
+pub(crate) async fn leader() -> Result<u16> {
+    for server in SERVERS {
+        if cluster_status(server).await.is_ok_and(|it| it["role"] == "leader") {
+            return Ok(server);
+        }
+    }
+    bail!("there is no leader")
 }
 
 /// Starts SeaweedFS as three processes, each with a master, a volume server, a filer and an S3

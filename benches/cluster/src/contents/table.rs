@@ -19,7 +19,7 @@ impl Table {
         median(self.rounds(row, column))
     }
 
-    fn rounds(&self, row: &str, column: &str) -> Vec<f64> {
+    pub(crate) fn rounds(&self, row: &str, column: &str) -> Vec<f64> {
         self.0.iter().filter(|it| it.0 == row && it.1 == column).map(|it| it.2).collect()
     }
 
