@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use jangada_engine::internal::RunBlocking;
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, Consistency};
 use jangada_files::ByteSize;
@@ -27,6 +28,9 @@ const UPLOAD_ROOM: u64 = 5 << 20;
 /// The clients with which one worker reads and changes the file store.
 pub(crate) struct StoreClients {
     pub(crate) shared: Arc<Shared>,
+    /// Hashes large contents on their way to the store. `None` in a simulation, which has one thread,
+    /// and in which computing takes no time.
+    pub(crate) threads: Option<RunBlocking>,
     /// Sends queries, which need no session.
     client: Client,
     /// The clients for changes, each with its own session. There are enough of them that none has
@@ -37,7 +41,10 @@ pub(crate) struct StoreClients {
 impl StoreClients {
     pub(crate) fn new(shared: Arc<Shared>, client: Client) -> Self {
         client.set_timeout(shared.config.limits.request_timeout);
-        Self { shared, client, writers: RefCell::default() }
+        let threads = Arc::clone(&shared.config.environment.threads);
+        let threads =
+            threads.spawner().map(|_| Arc::new(move |job| threads.run_blocking(job)) as _);
+        Self { shared, threads, client, writers: RefCell::default() }
     }
 
     /// A client for queries with this consistency.

@@ -64,7 +64,7 @@ pub fn gate(data: &[u8]) {
     // The rest is what somebody with a key can get to.
     let [whole, bytewise] = [usize::MAX, 1].map(|size| {
         let wire = Wire::new(&head, None, Box::pin(Pieces::of(body, size))).ok()?;
-        let mut payload = Payload::new(&head, operation, wire).ok()?;
+        let mut payload = Payload::new(&head, operation, wire, None).ok()?;
         let content = at_once(payload.collect(body.len())).ok()?;
         assert!(payload.length().is_none_or(|length| length == content.len() as u64));
         Some(content)

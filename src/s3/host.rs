@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_core::Stream;
 use jangada_engine::Client;
+use jangada_engine::internal::RunBlocking;
 
 use crate::refusal::Refusal;
 
@@ -72,6 +73,12 @@ pub trait Host {
     /// Preflights are counted apart, so that a popular picture does not stop uploads.
     fn admit_anonymous(&self, _is_preflight: bool) -> bool {
         true
+    }
+
+    /// Returns the threads that hash large bodies. Without any, the caller's thread does that.
+    #[doc(hidden)]
+    fn threads(&self) -> Option<RunBlocking> {
+        None
     }
 
     /// Returns the time since 1970.

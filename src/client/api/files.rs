@@ -277,7 +277,15 @@ pub type Version = (Uuid, u64);
 
 /// Returns the ETag of a version.
 pub fn etag((uuid, revision): Version) -> String {
-    format!("\"{uuid}.{revision}\"")
+    // `format!` would grow the string several times, in every response about a file.
+    [
+        "\"",
+        uuid.hyphenated().encode_lower(&mut Uuid::encode_buffer()),
+        ".",
+        &revision.to_string(),
+        "\"",
+    ]
+    .concat()
 }
 
 /// The beginning of the path of every file.

@@ -66,7 +66,7 @@ impl FileApi {
         let Some(found) =
             router::ROUTER.find(request.method().as_str(), request.uri().path(), query)
         else {
-            return self.worker.answer_for_cluster(request, payload).await;
+            return Box::pin(self.worker.answer_for_cluster(request, payload)).await;
         };
         let operation = found.as_ref().ok().map(|(route, _)| &route.operation);
         let handle = async |auth: &AuthContext| {
@@ -79,7 +79,7 @@ impl FileApi {
                 Box::pin(self.confirm_token(auth)).await?;
             }
             match (route.handler)(&self, Call { request, payload, auth }, &subject).await {
-                Err(problem) => Err(self.with_full_disks(problem).await),
+                Err(problem) => Err(Box::pin(self.with_full_disks(problem)).await),
                 Ok(response) if self.is_doubtful_read(request) => {
                     Box::pin(self.confirm_token(auth)).await.map(|()| response)
                 }

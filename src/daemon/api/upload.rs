@@ -5,9 +5,12 @@ use std::io;
 
 use bytes::Bytes;
 use jangada_engine::Source;
+use jangada_engine::internal::OffloadedHasher;
 use jangada_files::CHUNK_BYTES;
-use jangada_host::internal::{Body, Problem, Shared};
+use jangada_host::internal::{Body, Code, Problem};
 use prometheus_client::metrics::counter::Counter;
+
+use crate::clients::StoreClients;
 
 /// A body as the source of an upload.
 pub(crate) struct Upload {
@@ -15,16 +18,19 @@ pub(crate) struct Upload {
     pub(crate) first: Option<Bytes>,
     pub(crate) body: Body,
     /// Hashes the content on its way, if the hash is needed.
-    hasher: Option<Box<blake3::Hasher>>,
+    hasher: Option<Box<OffloadedHasher<Box<blake3::Hasher>>>>,
     /// The metric of received bytes.
     received: Counter,
 }
 
 impl Upload {
     /// A source of all of a body, which computes its hash if that `is_needed`.
-    pub(crate) fn new(body: Body, is_needed: bool, shared: &Shared) -> Self {
-        let received = shared.metrics.received.clone();
-        Self { first: None, body, hasher: is_needed.then(Box::default), received }
+    pub(crate) fn new(body: Body, is_needed: bool, store: &StoreClients) -> Self {
+        let hasher = is_needed.then(|| {
+            let update = |hasher: &mut Box<blake3::Hasher>, bytes: &[u8]| _ = hasher.update(bytes);
+            Box::new(OffloadedHasher::new(Box::default(), update, store.threads.clone()))
+        });
+        Self { first: None, body, hasher, received: store.shared.metrics.received.clone() }
     }
 
     /// Returns the hash of the content, if it is needed. What has not been read yet is read and
@@ -32,10 +38,14 @@ impl Upload {
     pub(crate) async fn hash(&mut self) -> Result<Option<blake3::Hash>, Problem> {
         self.body.remove_limit();
         while self.next_chunk().await?.is_some() {}
-        Ok(self.hasher.as_ref().map(|hasher| hasher.finalize()))
+        let Some(hasher) = &mut self.hasher else { return Ok(None) };
+        Ok(Some(hasher.finish().await.map_err(|error| not_hashed(&error))?.finalize()))
     }
 
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
+        if let Some(hasher) = &mut self.hasher {
+            hasher.ready().await.map_err(|error| not_hashed(&error))?;
+        }
         let chunk = match self.first.take() {
             Some(first) => first,
             // BLAKE3 is several times as fast on pieces that are aligned and large.
@@ -44,10 +54,14 @@ impl Upload {
         };
         self.received.inc_by(chunk.len() as u64);
         if let Some(hasher) = &mut self.hasher {
-            hasher.update(&chunk);
+            hasher.push(&chunk);
         }
         Ok((!chunk.is_empty()).then_some(chunk))
     }
+}
+
+fn not_hashed(error: &io::Error) -> Problem {
+    Problem::new(Code::Overloaded, format!("{error}: send the request again"))
 }
 
 /// It is borrowed, because its hash is needed after the upload.

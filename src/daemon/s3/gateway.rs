@@ -15,6 +15,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use futures_core::Stream;
 use jangada_client::internal::api::LinkRequest;
+use jangada_engine::internal::RunBlocking;
 use jangada_engine::{Client, Consistency};
 use jangada_files::AccessKey;
 use jangada_host::internal::{
@@ -273,6 +274,10 @@ impl Host for PortHost {
 
     fn full_disks(&self) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
         Box::pin(self.store.full_disks())
+    }
+
+    fn threads(&self) -> Option<RunBlocking> {
+        self.store.threads.clone()
     }
 
     fn now(&self) -> Duration {

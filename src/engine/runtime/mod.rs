@@ -4,6 +4,7 @@
 pub(crate) mod background;
 pub(crate) mod clock;
 pub(crate) mod current_thread;
+pub(crate) mod offload;
 pub(crate) mod panic;
 pub(crate) mod random;
 pub(crate) mod start_error;

@@ -51,7 +51,7 @@ pub(crate) struct Call<'a> {
 
 impl Call<'_> {
     pub(crate) async fn run(&self, operation: Operation, wire: Wire) -> S3Result<Response> {
-        let payload = || Payload::new(self.head, operation, wire);
+        let payload = || Payload::new(self.head, operation, wire, self.host.threads());
         // Rare operations are boxed, so that they do not enlarge the future of the frequent ones.
         let response = match operation {
             Operation::GetObject | Operation::HeadObject => return self.get_object().await,

@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use http02::StatusCode;
 use jangada_engine::Source;
+use jangada_engine::internal::{OffloadedHasher, RunBlocking};
 use jangada_files::CHUNK_BYTES;
 
 use wire::Encoding;
@@ -35,7 +36,7 @@ pub(crate) struct Payload {
     /// The algorithm of the checksum that the client sends or asks for.
     algorithm: Option<Algorithm>,
     given: Given,
-    hasher: Hasher,
+    hasher: OffloadedHasher<Hasher>,
     /// The hashes of the content, once all of it has been read and verified.
     digests: Option<Digests>,
 }
@@ -48,7 +49,13 @@ enum Given {
 }
 
 impl Payload {
-    pub(crate) fn new(head: &Head, operation: Operation, wire: Wire) -> S3Result<Self> {
+    /// A large content is hashed on the `threads`, if there are any.
+    pub(crate) fn new(
+        head: &Head,
+        operation: Operation,
+        wire: Wire,
+        threads: Option<RunBlocking>,
+    ) -> S3Result<Self> {
         let trailer = head.header("x-amz-trailer");
         let decoded_length = head.number_header("x-amz-decoded-content-length")?;
         let length = if matches!(wire.encoding, Encoding::Chunked(_)) {
@@ -97,6 +104,7 @@ impl Payload {
         let is_hashed = matches!(wire.encoding, Encoding::Hashed(_));
         let hasher =
             Hasher::with(algorithm.into_iter().chain(is_hashed.then_some(Algorithm::Sha256)));
+        let hasher = OffloadedHasher::new(hasher, Hasher::update, threads);
         let md5 = md5.transpose()?;
         Ok(Self { wire, length, read: 0, md5, algorithm, given, hasher, digests: None })
     }
@@ -115,7 +123,7 @@ impl Payload {
 
     /// Computes this checksum, too. Nothing must have been read.
     pub(crate) fn also_compute(&mut self, algorithm: Algorithm) {
-        self.hasher.add(algorithm);
+        self.hasher.idle().expect("invariant: nothing has been read").add(algorithm);
     }
 
     /// The memory that it takes to pass the content on to the cluster, in bytes.
@@ -158,8 +166,11 @@ impl Payload {
 
     async fn piece(&mut self) -> S3Result<Option<Bytes>> {
         while self.digests.is_none() {
+            self.hasher.ready().await.map_err(|error| failed(&error))?;
             let Some(piece) = self.wire.next().await? else {
-                self.digests = Some(self.verify()?);
+                let hasher = self.hasher.finish().await.map_err(|error| failed(&error))?;
+                let digests = mem::take(hasher).finish();
+                self.digests = Some(self.verify(digests)?);
                 break;
             };
             self.read += piece.len() as u64;
@@ -167,20 +178,19 @@ impl Payload {
                 return Err(wrong_length(length));
             }
             if !piece.is_empty() {
-                self.hasher.update(&piece);
+                self.hasher.push(&piece);
                 return Ok(Some(piece));
             }
         }
         Ok(None)
     }
 
-    fn verify(&mut self) -> S3Result<Digests> {
+    fn verify(&mut self, digests: Digests) -> S3Result<Digests> {
         if let Some(length) = self.length.filter(|&length| self.read != length) {
             return Err(wrong_length(length));
         }
         let announced = self.algorithm.filter(|_| matches!(self.given, Given::Trailer));
         let trailer = self.wire.trailer(announced.map(Algorithm::header))?;
-        let digests = mem::take(&mut self.hasher).finish();
         if let Encoding::Hashed(signed) = self.wire.encoding
             && digests.checksum(Algorithm::Sha256).and_then(|it| it.bytes()) != Some(signed.into())
         {

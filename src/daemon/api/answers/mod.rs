@@ -69,7 +69,7 @@ pub(crate) async fn or_earlier_refusal(
 ) -> Result<ClientResponse, Problem> {
     match done {
         Err(reused @ ClientError::Refused(Refusal::KeyReused { .. })) => {
-            refuse_or_replay(client, key_for(unread(length)), reused.into()).await
+            Box::pin(refuse_or_replay(client, key_for(unread(length)), reused.into())).await
         }
         done => Ok(done?),
     }

@@ -90,9 +90,13 @@ impl FileApi {
     }
 
     pub(super) async fn has_level(&self, needed: FeatureLevel) -> Result<bool, Problem> {
-        if self.level.get() < needed {
-            self.level.set(self.recorded_level().await?);
-        }
+        // The rare case is boxed, because it would enlarge the future of every write.
+        Ok(self.level.get() >= needed || Box::pin(self.has_reached_level(needed)).await?)
+    }
+
+    /// Whether the cluster has reached this level since it was last asked.
+    async fn has_reached_level(&self, needed: FeatureLevel) -> Result<bool, Problem> {
+        self.level.set(self.recorded_level().await?);
         if self.level.get() < needed {
             // This server may not have heard of a raise that is complete, or of its first leader.
             let asked = self.store.reader(Consistency::Linearizable).query(Query::Level).await;

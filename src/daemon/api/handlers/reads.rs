@@ -61,7 +61,7 @@ struct Described {
 /// The number of entries in a page, if the request has no `limit`.
 const DEFAULT_PAGE_SIZE: u64 = 100;
 /// The blake3 hash of a content.
-const HASH: &str = "x-jangada-hash";
+const HASH: HeaderName = HeaderName::from_static("x-jangada-hash");
 /// The BLAKE3 hash of the bytes in a response, which may be a range of the content.
 const BODY_HASH: &str = "x-jangada-body-hash";
 
@@ -307,7 +307,7 @@ impl FileApi {
             other => return Err(other.map_or_else(Problem::from, |_| unexpected())),
         };
         let mut response = self.large_json(token, &page)?;
-        response.headers_mut().insert(HeaderName::from_static(INDEX), page.index.into());
+        response.headers_mut().insert(INDEX, page.index.into());
         Ok(response)
     }
 

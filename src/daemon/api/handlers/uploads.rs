@@ -1,8 +1,6 @@
 //! These handlers implement multipart uploads. A client starts an upload, sends the parts in any
 //! order, and then completes the upload, which creates the file atomically, or aborts it.
 
-use std::sync::Arc;
-
 use actix_web::dev::Payload;
 use actix_web::http::header::LOCATION;
 use actix_web::{HttpRequest, HttpResponse};
@@ -123,14 +121,15 @@ impl FileApi {
         let admitted = admitted.await;
         // By default, the offset assumes that all earlier parts are as long as this one.
         let at = at.unwrap_or(length.unwrap_or(0).saturating_mul(u64::from(number - 1)));
-        let (shared, request, upload) = (Arc::clone(&self.shared), request.clone(), upload.clone());
+        let (request, upload) = (request.clone(), upload.clone());
+        let mut content = Upload::new(body, true, &self.store);
         // The upload gets a task of its own, so that the staged data is discarded if the client
         // disconnects.
         let task = actix_web::rt::spawn(async move {
             let key_for = |hash: blake3::Hash| {
                 sender.request_id.map(|id| id.key_for_request(&request, hash.as_bytes()))
             };
-            let mut content = &mut Upload::new(body, true, &shared);
+            let mut content = &mut content;
             let staged = async {
                 let memory = admitted?;
                 Ok((client.upload_part(at, length, &mut content).await?, memory))

@@ -69,9 +69,9 @@ pub(crate) struct ChangeHeaders {
 }
 
 /// The revision of a file, as in its ETag.
-const REVISION: &str = "x-jangada-revision";
+const REVISION: HeaderName = HeaderName::from_static("x-jangada-revision");
 /// The log index up to which a response is current.
-pub(super) const INDEX: &str = "x-jangada-index";
+pub(super) const INDEX: HeaderName = HeaderName::from_static("x-jangada-index");
 /// The largest JSON body with a list of names or of parts.
 const MAX_LIST_BODY: usize = 4 << 20;
 
@@ -218,13 +218,10 @@ impl ContentChange {
         let staged = match client.upload_after(onto, length, &mut &mut content).await {
             Ok(staged) => staged,
             Err(error) => {
-                return refuse_content_or_replay(
-                    &client,
-                    |it| self.key(it),
-                    &mut content,
-                    error.into(),
-                )
-                .await;
+                let key_for = |it| self.key(it);
+                let refused =
+                    refuse_content_or_replay(&client, key_for, &mut content, error.into());
+                return Box::pin(refused).await;
             }
         };
         let client = self.client(client, content.hash().await?);
@@ -357,7 +354,8 @@ impl FileApi {
     }
 
     /// Uploads a body and applies the change, unless it has failed what was `checked` before. A
-    /// body of at most one chunk travels with the command.
+    /// body of at most one chunk travels with the command. What only a large or a refused body
+    /// needs is boxed, because it would enlarge the future of every small write.
     async fn store_body(
         &self,
         request: &HttpRequest,
@@ -371,9 +369,9 @@ impl FileApi {
         let admitted = async {
             checked?;
             body.check_length()?;
-            if let Some(length) = length {
+            if let Some(length) = length.filter(|length| *length > CHUNK_BYTES as u64) {
                 let growth = if change.create.is_some() { Growth::Replace } else { Growth::Append };
-                self.check_limits(request, &change.file, growth, length).await?;
+                Box::pin(self.check_limits(request, &change.file, growth, length)).await?;
             }
             let memory = self.shared.reserve_for_request(token, body.memory()).await?;
             Ok::<_, Problem>((memory, body.chunk(CHUNK_BYTES).await?))
@@ -382,14 +380,10 @@ impl FileApi {
             Ok(admitted) => admitted,
             Err(problem) if change.is_keyed() => {
                 let client = self.writer(request)?;
-                let mut content = Upload::new(body, true, &self.shared);
-                return refuse_content_or_replay(
-                    &client,
-                    |it| change.key(it),
-                    &mut content,
-                    problem,
-                )
-                .await;
+                let mut content = Upload::new(body, true, &self.store);
+                let key_for = |it| change.key(it);
+                return Box::pin(refuse_content_or_replay(&client, key_for, &mut content, problem))
+                    .await;
             }
             Err(problem) => return Err(problem),
         };
@@ -397,7 +391,7 @@ impl FileApi {
         // hold all writers.
         let client = self.writer(request)?;
         let is_small = first.len() < CHUNK_BYTES || body.is_complete();
-        let mut content = Upload::new(body, change.is_keyed(), &self.shared);
+        let mut content = Upload::new(body, change.is_keyed(), &self.store);
         content.first = Some(first);
         if is_small {
             return change.stage_and_commit(client, content, None).await;
@@ -408,7 +402,7 @@ impl FileApi {
         }
         let onto = match change.create {
             Some(_) => None,
-            None => client.append_target(&change.file, may_be_gone).await?,
+            None => Box::pin(client.append_target(&change.file, may_be_gone)).await?,
         };
         // A large upload runs in a task of its own, which outlives a client that disconnects, and
         // then discards the staged chunks.
@@ -644,6 +638,6 @@ pub(crate) fn insert_version_headers(
     index: u64,
 ) {
     response.insert_header((ETAG, etag(version)));
-    response.insert_header((HeaderName::from_static(REVISION), HeaderValue::from(version.1)));
-    response.insert_header((HeaderName::from_static(INDEX), HeaderValue::from(index)));
+    response.insert_header((REVISION, HeaderValue::from(version.1)));
+    response.insert_header((INDEX, HeaderValue::from(index)));
 }

@@ -86,7 +86,8 @@ pub(crate) fn insert_headers(
         response.insert_header((LAST_MODIFIED, date.to_string()));
     }
     if let Some(modified) = attributes.modified {
-        response.insert_header((MODIFIED, format_time(modified)));
+        response
+            .insert_header((const { HeaderName::from_static(MODIFIED) }, format_time(modified)));
     }
     if let Some(mode) = attributes.mode {
         response.insert_header((MODE, format_mode(mode)));

@@ -18,7 +18,7 @@ use actix_web::http::header::{
     HeaderName, HeaderValue, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use actix_web::{HttpMessage, HttpRequest, HttpResponse};
-use jangada_client::internal::api::SERVERS;
+use jangada_client::internal::api;
 use shared::Shared;
 use tokio::time::Instant;
 
@@ -40,6 +40,7 @@ pub struct Worker {
     founding: OnceCell<HeaderValue>,
 }
 
+const SERVERS: HeaderName = HeaderName::from_static(api::SERVERS);
 const FOUNDING: HeaderName = HeaderName::from_static("x-jangada-founding");
 
 impl Worker {
@@ -115,7 +116,7 @@ impl Worker {
             && operation.is_some_and(|it| it.role.is_some())
             && let Ok(members) = self.shared.admin.http_addresses().join(",").try_into()
         {
-            response.headers_mut().insert(HeaderName::from_static(SERVERS), members);
+            response.headers_mut().insert(SERVERS, members);
         }
         insert_common_headers(response.headers_mut(), origin);
         if let Some(founding) = self.founding_header() {
