@@ -21,6 +21,7 @@ pub use crate::protocol::reply::encode as encode_reply;
 pub use crate::protocol::scope::Scope;
 pub use crate::protocol::tags::{MAX_BUCKET_TAGS, MAX_TAGS, check_tags};
 pub use crate::protocol::tokens::{MAX_ROLES_BYTES, TokenId};
+pub use crate::protocol::traffic::{SessionSerial, Traffic};
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::snapshot::snapshot;
 pub use crate::snapshot::{

@@ -8,6 +8,7 @@
 //! | `pauses` | paused servers, and slow ones |
 //! | `links` | partitions, one-way cuts, loss, duplication, reordering, delay |
 //! | `rates` | uploads, large entries and snapshots on narrow links and on long ones |
+//! | `mixed_load` | small requests beside uploads |
 //! | `clocks` | servers whose clocks run at a wrong rate, or jump |
 //! | `disks` | slow, stalled and failing disks, and stalled state machines |
 //! | `clients` | exactly-once changes, unknown outcomes, refusals, sessions, full queues |
@@ -40,6 +41,7 @@ mod lifetime;
 mod links;
 mod load;
 mod members;
+mod mixed_load;
 mod monitor;
 mod objects;
 mod orders;

@@ -12,11 +12,11 @@ use tokio::time::Instant;
 
 use crate::support::*;
 
-const MEGABIT: u64 = 1_000_000;
+pub(crate) const MEGABIT: u64 = 1_000_000;
 
 /// Runs a test on three servers with a leader, and the timeouts of processes. Nobody may so much as
 /// stand for election in it.
-fn keeps_its_leader(test: impl AsyncFnOnce(&Sandbox)) {
+pub(crate) fn keeps_its_leader(test: impl AsyncFnOnce(&Sandbox)) {
     let mut options = SandboxOptions { servers: 3, ..SandboxOptions::default() };
     options.raft.timing.election_timeout_min = ms(300);
     options.raft.timing.election_timeout_max = ms(600);
@@ -29,14 +29,14 @@ fn keeps_its_leader(test: impl AsyncFnOnce(&Sandbox)) {
     });
 }
 
-async fn set_links(sandbox: &Sandbox, bits_per_second: u64, round_trip: Duration) {
+pub(crate) async fn set_links(sandbox: &Sandbox, bits_per_second: u64, round_trip: Duration) {
     let (all, latency) = (|| Servers::All, round_trip / 2);
     sandbox.set_rate(all(), all(), Some(bits_per_second)).await.unwrap();
     order(sandbox, Order::Delay { from: all(), to: all(), latency, jitter: ms(0) }).await;
 }
 
 /// Returns content without equal parts, which a snapshot would hold only once.
-fn content(bytes: usize) -> Bytes {
+pub(crate) fn content(bytes: usize) -> Bytes {
     let mut content = vec![0; bytes];
     blake3::Hasher::new().finalize_xof().fill(&mut content);
     content.into()
@@ -64,7 +64,7 @@ async fn beside_small_writes(sandbox: &Sandbox, work: impl Future) -> (Duration,
     (took.get().unwrap(), longest)
 }
 
-fn time_on_the_link(bytes: usize, bits_per_second: u64) -> Duration {
+pub(crate) fn time_on_the_link(bytes: usize, bits_per_second: u64) -> Duration {
     Duration::from_secs_f64(8.0 * bytes as f64 / bits_per_second as f64)
 }
 

@@ -15,9 +15,10 @@ use jangada_files::internal::{
 use jangada_files::{FeatureLevel, Timestamp, close_session, open_session};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
-use jangada_raft::{Entries, Payload, RoleKind};
+use jangada_raft::{Entries, Node, Payload};
 use uuid::Uuid;
 
+use super::bulk::BulkQueue;
 use super::locks::Renewals;
 use crate::messages::call::Call;
 use crate::messages::links::Links;
@@ -30,6 +31,7 @@ pub(crate) struct FileAdmission {
     cluster: Uuid,
     shared: SharedStatus,
     renewals: Renewals,
+    bulk: BulkQueue,
     /// The founding of the cluster, if it had one when the current batch began.
     founding: Option<Uuid>,
     /// Whether all servers understood commands with a time when the current batch began.
@@ -46,6 +48,7 @@ impl FileAdmission {
             cluster,
             shared,
             renewals: Renewals::new(clock),
+            bulk: BulkQueue::new(clock),
             founding: None,
             adds_time: false,
             keeps_authors: false,
@@ -75,14 +78,19 @@ impl Admission for FileAdmission {
     fn begin_batch(
         &mut self,
         calls: &mut Vec<Call>,
-        role: RoleKind,
+        node: &Node,
         network: &dyn Links,
     ) -> Option<Duration> {
         let level = self.shared.feature_level().get();
         self.adds_time = level >= FeatureLevel::ATTRIBUTES;
         self.keeps_authors = level >= FeatureLevel::BUCKET_SETTINGS;
         self.founding = network.founding();
-        self.renewals.hold_or_release(calls, role)
+        self.bulk.hold_or_release(calls, node);
+        self.renewals.hold_or_release(calls, node.role())
+    }
+
+    fn end_turn(&mut self, node: &Node) -> bool {
+        self.bulk.observe(node)
     }
 
     fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `store` | implements [`StateMachine`](crate::StateMachine) for the file store |
 //! | `admission`, `upkeep` | implement the two traits of the [seam](crate::seam) |
+//! | `bulk` | holds back the chunks of uploads while small requests arrive |
 //! | `hooks` | chooses those, or the ones of another state machine |
 //! | `locks` | keeps what one server knows about locks |
 //! | `expiry` | paces the search for files that have expired |
@@ -12,6 +13,7 @@
 //! | `client` | is the [`Client`] of the file store |
 
 mod admission;
+mod bulk;
 pub(crate) mod client;
 mod corruption;
 mod expiry;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_raft::{Entries, RoleKind};
+use jangada_raft::{Entries, Node};
 
 use crate::messages::call::Call;
 use crate::messages::links::Links;
@@ -17,10 +17,16 @@ pub(crate) trait Admission {
     fn begin_batch(
         &mut self,
         _calls: &mut Vec<Call>,
-        _role: RoleKind,
+        _node: &Node,
         _network: &dyn Links,
     ) -> Option<Duration> {
         None
+    }
+
+    /// Looks at the node at the end of a turn. Returns whether the server is to begin another batch,
+    /// for calls that were held back.
+    fn end_turn(&mut self, _node: &Node) -> bool {
+        false
     }
 
     /// Turns a command of the current batch into what is proposed. `date` reads the server's clock.

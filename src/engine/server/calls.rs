@@ -46,9 +46,7 @@ impl Server {
             let server = ctx.address();
             actix_rt::spawn(async move { server.do_send(CallsQueued) });
         }
-        if let Some(delay) =
-            self.admission.begin_batch(&mut calls, self.node.role(), &*self.network)
-        {
+        if let Some(delay) = self.admission.begin_batch(&mut calls, &self.node, &*self.network) {
             ctx.notify_later(CallsQueued, delay);
         }
         let removals = self.disk_space.prepend_removals(&mut calls);

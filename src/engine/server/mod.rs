@@ -40,7 +40,7 @@ mod timer;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use actix::prelude::{Actor, ActorContext, Addr, Context, Handler};
+use actix::prelude::{Actor, ActorContext, Addr, AsyncContext, Context, Handler};
 use bytes::Bytes;
 use jangada_invariants::blackbox::BlackBox;
 use jangada_invariants::internal::prelude::*;
@@ -55,7 +55,7 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinHandle;
 
-use super::messages::{End, Synced};
+use super::messages::{CallsQueued, End, Synced};
 use super::state_machine::StateMachineActor;
 use crate::messages::call::{Call, Reply};
 use crate::messages::call_queue::CallQueue;
@@ -327,7 +327,12 @@ impl Server {
 
     /// Ends a turn: sets the timer, or ends the server if it has failed.
     fn finish_turn(&mut self, ctx: &mut Context<Self>) {
-        let Some(error) = self.failure.take() else { return self.set_timer(ctx) };
+        let Some(error) = self.failure.take() else {
+            if self.admission.end_turn(&self.node) {
+                ctx.notify(CallsQueued);
+            }
+            return self.set_timer(ctx);
+        };
         let server = self.id;
         self.network.fail(server, error.clone());
         self.recorder.report(&Fact::Ended { server });

@@ -23,6 +23,12 @@ const PREFIX: &str = "/declined:";
 const MAX_CODE: usize = 64;
 const MAX_DETAIL: usize = 400;
 
+/// Whether this command is a stand-in.
+pub(super) fn is_stand_in(command: &Command) -> bool {
+    let Command::Append { file } = command else { return false };
+    file.strip_prefix('/').is_some_and(|name| name.starts_with(PREFIX))
+}
+
 impl Refusal {
     /// Returns the refusal that a stand-in stood for, if this is the answer to one.
     pub(crate) fn resolve_stand_in(self) -> Self {

@@ -39,3 +39,4 @@ pub(crate) mod scope;
 pub(crate) mod tags;
 pub(crate) mod timestamp;
 pub(crate) mod tokens;
+pub(crate) mod traffic;

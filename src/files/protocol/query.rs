@@ -266,19 +266,22 @@ pub fn awaited_turn(query: &[u8]) -> Option<(String, Duration)> {
 
 /// Returns whether an encoded query asks for the tokens, which only servers may do.
 pub fn reads_tokens(query: &[u8]) -> bool {
-    let mut query = Query::decode(query);
-    while let Ok(
-        Query::WithLocks { query: inner }
-        | Query::InBucket { query: inner, .. }
-        | Query::Granted { query: inner, .. },
-    ) = query
-    {
-        query = Ok(*inner);
-    }
-    matches!(query, Ok(Query::Tokens { .. }))
+    matches!(Query::innermost(query), Some(Query::Tokens { .. }))
 }
 
 impl Query {
+    /// Decodes a query, and removes the queries that only wrap it.
+    pub(super) fn innermost(query: &[u8]) -> Option<Self> {
+        let mut query = Self::decode(query).ok()?;
+        while let Self::WithLocks { query: inner }
+        | Self::InBucket { query: inner, .. }
+        | Self::Granted { query: inner, .. } = query
+        {
+            query = *inner;
+        }
+        Some(query)
+    }
+
     /// Makes this query also ask which of the files in its answer are locks.
     pub fn with_locks(self) -> Self {
         Self::WithLocks { query: Box::new(self) }

@@ -2,13 +2,14 @@
 //! over HTTP and S3. The history of all calls must be linearizable, all servers must end up with
 //! the same files, and each acknowledged write must be there exactly once.
 //!
-//! `JANGADA_TORTURE_CYCLES` sets the number of cycles (default: 12), and `JANGADA_TORTURE_SEED` the
+//! `JANGADA_TORTURE_CYCLES` sets the number of cycles, and `JANGADA_TORTURE_SEED` the
 //! seed of the faults. A seed does not reproduce a run: the timing of processes and system still
 //! varies.
 
 mod clients;
 mod counter;
 mod cycle;
+mod mixed_load;
 mod rolling_upgrade;
 mod s3;
 mod verdict;
@@ -32,10 +33,7 @@ const SMALL_DISK: (u64, u64) = (SERVERS, 160);
 
 #[test]
 fn servers_that_are_killed_again_and_again_keep_what_they_acknowledged() {
-    let cycles = number("JANGADA_TORTURE_CYCLES").unwrap_or(12);
-    let seed =
-        number("JANGADA_TORTURE_SEED").unwrap_or_else(|| uuid::Uuid::new_v4().as_u64_pair().0);
-    println!("JANGADA_TORTURE_CYCLES={cycles} JANGADA_TORTURE_SEED={seed}");
+    let (cycles, seed) = cycles_and_seed(12);
     let began = Instant::now();
     let flags = &["--chaos", "--snapshot-entries", "1500", "--scrub", "5s"];
     let options = ClusterOptions {
@@ -70,6 +68,15 @@ fn servers_that_are_killed_again_and_again_keep_what_they_acknowledged() {
         ledgers.tally,
         ledgers.over_s3
     );
+}
+
+/// Returns the number of cycles and the seed of this run, and prints them.
+fn cycles_and_seed(default_cycles: u64) -> (u64, u64) {
+    let cycles = number("JANGADA_TORTURE_CYCLES").unwrap_or(default_cycles);
+    let seed =
+        number("JANGADA_TORTURE_SEED").unwrap_or_else(|| uuid::Uuid::new_v4().as_u64_pair().0);
+    println!("JANGADA_TORTURE_CYCLES={cycles} JANGADA_TORTURE_SEED={seed}");
+    (cycles, seed)
 }
 
 /// Reads a number from an environment variable.

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::cutter::Chunk;
 use super::{Client, ClientError, ClientResponse, decode};
 use crate::client::{ATTEMPT_TIMEOUT, NotDone};
+use crate::files::bulk::MAX_OVERTAKING;
 
 /// The serial numbers of a client's requests. None is used twice, not even in different sessions.
 #[derive(Default)]
@@ -24,6 +25,8 @@ pub(super) struct Serials {
     last: u64,
     /// Those that wait for an answer, ascending.
     open: VecDeque<u64>,
+    /// That of the latest chunk of an upload.
+    last_chunk: u64,
 }
 
 /// The serial number of a request, until it is answered or given up.
@@ -73,7 +76,7 @@ impl Client {
             _ => None,
         };
         let is_chunk = permit.is_some();
-        let serial = Serial::begin(&self.shared.session.serials);
+        let serial = Serial::begin(&self.shared.session.serials, is_chunk);
         let author = self.author.as_deref().filter(|_| !is_chunk);
         let payload = serial.encode(session, command, key, author, data);
         // A few requests are enough to know the length of the link.
@@ -203,17 +206,22 @@ pub impl Client {
     /// Whether the session may soon have no space for another answer, because many requests are
     /// under way, or one for long. Every clone counts, because it may be about to send one.
     fn is_session_nearly_full(&self) -> bool {
-        let Serials { last, open } = &*lock(&self.shared.session.serials);
+        let Serials { last, open, last_chunk } = &*lock(&self.shared.session.serials);
+        // Beyond `MAX_OVERTAKING`, the leader would make a request wait for the session's chunks.
+        let limit = |first| if last_chunk >= first { MAX_OVERTAKING } else { MAX_OPEN_REQUESTS };
         Rc::strong_count(&self.shared) as u64 >= MAX_OPEN_REQUESTS
-            || open.front().is_some_and(|first| last - first >= MAX_OPEN_REQUESTS)
+            || open.front().is_some_and(|first| last - first >= limit(first))
     }
 }
 
 impl<'a> Serial<'a> {
     /// Assigns the next number.
-    fn begin(serials: &'a Mutex<Serials>) -> Self {
-        let Serials { last, open } = &mut *lock(serials);
+    fn begin(serials: &'a Mutex<Serials>, is_chunk: bool) -> Self {
+        let Serials { last, open, last_chunk } = &mut *lock(serials);
         *last += 1;
+        if is_chunk {
+            *last_chunk = *last;
+        }
         open.push_back(*last);
         let acknowledged = open.front().copied().unwrap_or(*last);
         Self { serials, number: *last, acknowledged }

@@ -1,0 +1,153 @@
+//! Estimates how many uncommitted bytes a small write may wait behind.
+//!
+//! The budget is what the cluster commits within a target latency, which is a multiple of the
+//! latency of a write that does not queue. Only commit latencies are measured, so it does not matter
+//! whether a link, a disk or the processor is the limit. On a link with a long round trip, the budget
+//! exceeds what uploads have in flight, and delays no chunk.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use jangada_files::CHUNK_BYTES;
+use jangada_raft::{Index, Time};
+
+/// The target as a multiple of the shortest commit latency.
+const TIMES_SHORTEST: u32 = 5;
+/// The target is also at least this multiple of the recent latency without chunks in flight. That
+/// keeps the link busy after the majority has come to include a distant server.
+const TIMES_RECENT: u32 = 2;
+/// While the recent latency matters, a probe measures it after this time. A probe leaves the link
+/// idle, so the time is also at least this multiple of that latency.
+const PROBE_INTERVAL: (Duration, u32) = (Duration::from_secs(1), 40);
+/// The smallest budget. It admits two ordinary chunks, so that a slow link carries one while the
+/// other is acknowledged. Large chunks are only sent over fast links.
+const MIN_BYTES: u64 = 3 * CHUNK_BYTES as u64 / 2;
+
+/// The limit on uncommitted bytes, and the measurements that it is derived from.
+#[derive(Default)]
+pub(super) struct Budget {
+    /// The limit; `None` until a chunk has missed the target.
+    limit: Option<u64>,
+    /// The proposals that are not committed yet. The node limits their number.
+    proposals: VecDeque<Proposal>,
+    /// The number of chunks in those proposals.
+    chunks: usize,
+    /// The number of chunks in the proposal that is being made.
+    new_chunks: usize,
+    /// The last commit at which chunks were in flight.
+    chunks_until: Time,
+    /// No chunk is admitted until the proposals up to this index are committed.
+    barrier: Index,
+    shortest: Option<Duration>,
+    /// The last two latencies without chunks in flight.
+    latest: [Duration; 2],
+    /// When the last one was measured, or a probe was sent to measure another.
+    measured_at: Option<Time>,
+    /// Whether the chunks in flight are to be committed first, so that a probe can follow.
+    is_draining: bool,
+}
+
+/// The entries that the leader has appended in one turn.
+struct Proposal {
+    last: Index,
+    at: Time,
+    chunks: usize,
+    /// The uncommitted bytes when it was made, including its own.
+    bytes: u64,
+}
+
+impl Budget {
+    /// Whether a chunk may be proposed behind so many uncommitted bytes.
+    pub(super) fn admits(&self, ahead: u64) -> bool {
+        !self.is_draining
+            && self.proposals.front().is_none_or(|it| it.last > self.barrier)
+            && (self.has_no_chunks() || self.limit.is_none_or(|limit| ahead < limit))
+    }
+
+    /// Whether a probe is to be proposed now.
+    pub(super) fn needs_probe(&self) -> bool {
+        self.is_draining && self.has_no_chunks()
+    }
+
+    fn has_no_chunks(&self) -> bool {
+        self.chunks + self.new_chunks == 0
+    }
+
+    /// Begins the next proposal. Chunks of the last one that were not appended have been refused.
+    pub(super) fn begin_proposal(&mut self) {
+        self.new_chunks = 0;
+    }
+
+    /// Records that the next proposal has a chunk.
+    pub(super) fn add_chunk(&mut self) {
+        self.new_chunks += 1;
+    }
+
+    /// Records that the next proposal has a probe, which gets this index.
+    pub(super) fn add_probe(&mut self, index: Index, now: Time) {
+        (self.is_draining, self.barrier, self.measured_at) = (false, index, Some(now));
+    }
+
+    /// Prepares a probe if the recent latency is out of date, and either a chunk `is_delayed`, or
+    /// that latency has raised the target.
+    pub(super) fn schedule_probe(&mut self, is_delayed: bool, now: Time) {
+        let interval = PROBE_INTERVAL.0.max(self.recent() * PROBE_INTERVAL.1);
+        let is_raised = self.shortest.is_some_and(|it| self.target() > it * TIMES_SHORTEST);
+        self.is_draining = (is_delayed || is_raised)
+            && self.measured_at.is_none_or(|at| now.since(at) >= interval);
+    }
+
+    /// The recent latency without chunks in flight. A single stall does not raise it.
+    fn recent(&self) -> Duration {
+        self.latest[0].min(self.latest[1])
+    }
+
+    fn target(&self) -> Duration {
+        (self.shortest.unwrap_or_default() * TIMES_SHORTEST).max(self.recent() * TIMES_RECENT)
+    }
+
+    /// Records the state of the leader's log, in which so many `bytes` are uncommitted.
+    pub(super) fn observe(&mut self, commit: Index, last: Index, bytes: u64, now: Time) {
+        while self.proposals.front().is_some_and(|it| it.last <= commit)
+            && let Some(proposal) = self.proposals.pop_front()
+        {
+            if self.chunks > 0 {
+                self.chunks_until = now;
+            }
+            self.chunks -= proposal.chunks;
+            self.measure(&proposal, now);
+            // The writes behind a chunk that exceeds the budget have waited long enough. The next
+            // chunk would compete with them for the processor, and share their fsync.
+            let is_over_budget = self.limit.is_some_and(|limit| proposal.bytes > limit);
+            if proposal.chunks > 0 && self.chunks == 0 && is_over_budget {
+                self.barrier = last;
+            }
+        }
+        if last > self.proposals.back().map_or(commit, |it| it.last) {
+            let chunks = std::mem::take(&mut self.new_chunks);
+            self.chunks += chunks;
+            self.proposals.push_back(Proposal { last, at: now, chunks, bytes });
+        }
+    }
+
+    /// Adjusts the limit to a proposal that was just committed.
+    fn measure(&mut self, proposal: &Proposal, now: Time) {
+        let took = now.since(proposal.at);
+        self.shortest = Some(self.shortest.map_or(took, |it| it.min(took)));
+        // A later chunk delays a write too, because they may share an fsync.
+        if self.chunks_until <= proposal.at && proposal.chunks + self.chunks == 0 {
+            (self.latest, self.measured_at) = ([self.latest[1], took], Some(now));
+        }
+        if proposal.chunks == 0 || took.is_zero() {
+            return;
+        }
+        let target = self.target();
+        let fitting = MIN_BYTES.max((proposal.bytes as f64 * target.div_duration_f64(took)) as u64);
+        self.limit = match self.limit {
+            // A short queue that meets the target is no evidence against a longer one.
+            limit if took <= target => limit.map(|limit| limit.max(fitting)),
+            Some(limit) => Some(limit.midpoint(fitting)),
+            None => Some(fitting),
+        };
+    }
+}

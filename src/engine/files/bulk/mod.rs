@@ -1,0 +1,166 @@
+//! Admission control for uploads: the leader holds chunks back, so that small requests do not queue
+//! behind them.
+//!
+//! The log is one queue, and a small write is committed only after every entry before it. So while
+//! small requests arrive, the leader proposes a chunk only if the uncommitted entries are within a
+//! [`Budget`]. The other chunks wait here in the order of their arrival, whichever client has sent
+//! them, and small requests overtake them. Without small requests, no chunk waits.
+//!
+//! Uploads cannot starve, because one chunk at a time is always admitted. A slow follower does not
+//! slow them, because the budget is free again as soon as a majority has the entries.
+
+mod budget;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use jangada_files::close_session;
+use jangada_files::internal::{SessionSerial, Traffic};
+use jangada_net::internal::prelude::*;
+use jangada_net::{Consistency, Request};
+use jangada_raft::internal::prelude::*;
+use jangada_raft::{Node, RoleKind, Time};
+use tokio::sync::oneshot;
+
+use crate::messages::call::Call;
+use crate::runtime::clock::Clock;
+use budget::Budget;
+
+/// How long after the last chunk, or the last small request, more of them are expected.
+const MEMORY: Duration = Duration::from_secs(2);
+/// Only a write of this size is checked for being a chunk while no upload is in progress.
+const MIN_CHUNK_BYTES: usize = 16 << 10;
+/// The most calls that wait, their size, and the longest wait. Beyond any of these limits, the oldest
+/// call is proposed regardless of the budget.
+const MAX_WAITING: usize = 1024;
+const MAX_WAITING_BYTES: usize = 32 << 20;
+const MAX_WAIT: Duration = Duration::from_secs(1);
+/// How many later requests of its own session may overtake a chunk. The session must keep their
+/// answers until the chunk is answered, and has space for 256.
+pub(crate) const MAX_OVERTAKING: u64 = 64;
+
+/// The chunks that a leader has not proposed yet.
+pub(crate) struct BulkQueue {
+    clock: Clock,
+    waiting: VecDeque<Waiting>,
+    waiting_bytes: usize,
+    /// When the last chunk arrived; `None` if no upload is in progress.
+    last_chunk: Option<Time>,
+    /// When the last small request arrived during an upload.
+    last_small: Option<Time>,
+    budget: Budget,
+}
+
+/// A chunk, or a write that must not overtake a chunk.
+struct Waiting {
+    call: Call,
+    is_chunk: bool,
+    id: SessionSerial,
+    since: Time,
+}
+
+impl Waiting {
+    /// Whether a write with this serial number must wait behind this call.
+    fn blocks(&self, later: SessionSerial) -> bool {
+        let allowed = if self.is_chunk { MAX_OVERTAKING } else { 0 };
+        later.session == self.id.session && later.serial.saturating_sub(self.id.serial) > allowed
+    }
+}
+
+impl BulkQueue {
+    pub(crate) fn new(clock: Clock) -> Self {
+        let (waiting, budget) = (VecDeque::new(), Budget::default());
+        Self { clock, waiting, waiting_bytes: 0, last_chunk: None, last_small: None, budget }
+    }
+
+    /// Takes the chunks out of these calls, and appends those that may be proposed now.
+    pub(crate) fn hold_or_release(&mut self, calls: &mut Vec<Call>, node: &Node) {
+        let may_be_chunk = |call: &Call| call.request.size() >= MIN_CHUNK_BYTES;
+        if self.last_chunk.is_none() && !calls.iter().any(may_be_chunk) {
+            return;
+        }
+        let now = self.clock.now();
+        for call in std::mem::take(calls) {
+            calls.extend(self.hold(call, now));
+        }
+        self.budget.begin_proposal();
+        let mut ahead = uncommitted_bytes(node);
+        while self.may_release(node, ahead, now)
+            && let Some(Waiting { call, is_chunk, .. }) = self.waiting.pop_front()
+        {
+            self.waiting_bytes -= call.request.size();
+            ahead += call.request.size() as u64;
+            if is_chunk {
+                self.budget.add_chunk();
+            }
+            calls.push(call);
+        }
+        if self.last_chunk.is_some() && self.has_small_traffic(now) {
+            self.budget.schedule_probe(!self.waiting.is_empty(), now);
+        }
+        if self.budget.needs_probe() {
+            self.budget.add_probe(node.last_log().index.next(), now);
+            calls.push(probe());
+        }
+    }
+
+    /// Measures the progress of the log. Returns whether there is something to propose now.
+    pub(crate) fn observe(&mut self, node: &Node) -> bool {
+        if node.role() != RoleKind::Leader {
+            self.budget = Budget::default();
+            return !self.waiting.is_empty();
+        }
+        // The latency of an idle cluster can only be measured before an upload begins.
+        let (now, ahead) = (self.clock.now(), uncommitted_bytes(node));
+        self.budget.observe(node.commit_index(), node.last_log().index, ahead, now);
+        self.last_chunk.take_if(|last| self.waiting.is_empty() && now.since(*last) >= MEMORY);
+        self.may_release(node, ahead, now) || self.last_chunk.is_some() && self.budget.needs_probe()
+    }
+
+    /// Queues a call if it is a chunk or must follow one, and otherwise returns it.
+    fn hold(&mut self, call: Call, now: Time) -> Option<Call> {
+        let (traffic, id) = match &call.request {
+            Request::Write(payload) => Traffic::of_write(payload),
+            // A stale read does not depend on the log.
+            Request::Read(_, Consistency::Stale) => return Some(call),
+            Request::Read(query, _) => (Traffic::of_read(query), None),
+        };
+        match traffic {
+            Traffic::Bulk => self.last_chunk = Some(now),
+            Traffic::Small => self.last_small = Some(now),
+            Traffic::Incidental => {}
+        }
+        let is_chunk = traffic == Traffic::Bulk;
+        let must_wait = |id: &_| is_chunk || self.waiting.iter().any(|it| it.blocks(*id));
+        let Some(id) = id.filter(must_wait) else { return Some(call) };
+        self.waiting_bytes += call.request.size();
+        self.waiting.push_back(Waiting { call, is_chunk, id, since: now });
+        None
+    }
+
+    fn has_small_traffic(&self, now: Time) -> bool {
+        self.last_small.is_some_and(|last| now.since(last) < MEMORY)
+    }
+
+    /// Whether the oldest waiting call may be proposed behind so many uncommitted bytes. A server
+    /// that does not lead releases every call, which it then refuses.
+    fn may_release(&self, node: &Node, ahead: u64, now: Time) -> bool {
+        let Some(oldest) = self.waiting.front() else { return false };
+        !oldest.is_chunk
+            || node.role() != RoleKind::Leader
+            || !self.has_small_traffic(now)
+            || self.budget.admits(ahead)
+            || self.waiting.len() > MAX_WAITING
+            || self.waiting_bytes > MAX_WAITING_BYTES
+            || now.since(oldest.since) >= MAX_WAIT
+    }
+}
+
+/// Returns a write that changes nothing, and whose answer nobody waits for. No session has the id 0.
+fn probe() -> Call {
+    Call { request: Request::Write(close_session(0)), reply: oneshot::channel().0.into() }
+}
+
+fn uncommitted_bytes(node: &Node) -> u64 {
+    node.bytes_between(node.commit_index(), node.last_log().index)
+}
