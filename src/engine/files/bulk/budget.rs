@@ -97,6 +97,13 @@ impl Budget {
             && self.measured_at.is_none_or(|at| now.since(at) >= interval);
     }
 
+    /// Forgets the shortest latency if writes miss the target even without an upload.
+    pub(super) fn note_idle(&mut self) {
+        let recent = self.recent();
+        self.shortest =
+            self.shortest.map(|it| if recent > it * TIMES_SHORTEST { recent } else { it });
+    }
+
     /// The recent latency without chunks in flight. A single stall does not raise it.
     fn recent(&self) -> Duration {
         self.latest[0].min(self.latest[1])

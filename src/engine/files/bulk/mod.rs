@@ -114,7 +114,11 @@ impl BulkQueue {
         let (now, ahead) = (self.clock.now(), uncommitted_bytes(node));
         self.budget.observe(node.commit_index(), node.last_log().index, ahead, now);
         self.last_chunk.take_if(|last| self.waiting.is_empty() && now.since(*last) >= MEMORY);
-        self.may_release(node, ahead, now) || self.last_chunk.is_some() && self.budget.needs_probe()
+        if self.last_chunk.is_none() {
+            self.budget.note_idle();
+            return false;
+        }
+        self.may_release(node, ahead, now) || self.budget.needs_probe()
     }
 
     /// Queues a call if it is a chunk or must follow one, and otherwise returns it.
