@@ -72,15 +72,19 @@ impl FileApi {
         let handle = async |auth: &AuthContext| {
             let (route, subject) = found?;
             is_verbatim(query)?;
+            // The server may learn of a revocation while this request waits. Its doubt then ends,
+            // although it has accepted the token before.
+            let was_doubtful = self.is_doubtful_change(request) || self.is_doubtful_read(request);
+            let is_read = request.method().is_safe();
             if auth.token.as_ref().is_some_and(|token| token.scope().is_some()) {
                 Box::pin(self.require_level(FeatureLevel::SCOPES)).await?;
             }
-            if self.is_doubtful_change(request) {
+            if was_doubtful && !is_read || self.is_doubtful_change(request) {
                 Box::pin(self.confirm_token(auth)).await?;
             }
             match (route.handler)(&self, Call { request, payload, auth }, &subject).await {
                 Err(problem) => Err(Box::pin(self.with_full_disks(problem)).await),
-                Ok(response) if self.is_doubtful_read(request) => {
+                Ok(response) if was_doubtful && is_read || self.is_doubtful_read(request) => {
                     Box::pin(self.confirm_token(auth)).await.map(|()| response)
                 }
                 response => response,
