@@ -233,3 +233,56 @@ fn has_name_of(other: &BearerToken, token: &BearerToken) -> bool {
 fn restored_name(name: &str, identity: &str) -> String {
     format!("{name}-restored-{}", &blake3::hash(identity.as_bytes()).to_hex()[..4])
 }
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use actix_web::http::StatusCode;
+    use actix_web::test::TestRequest;
+    use bytes::Bytes;
+    use jangada_engine::internal::prelude::*;
+    use jangada_engine::{ClockKind, Order, Servers, run};
+    use jangada_files::Via;
+    use jangada_files::internal::Author;
+    use jangada_host::internal::Worker;
+    use jangada_host::{Limits, Tokens, hash_token};
+
+    use super::*;
+    use crate::api::testing::{self, StubAdmin, shared_with};
+
+    #[test]
+    fn a_revoked_token_cannot_read_if_the_server_catches_up_during_the_request() {
+        let status = run(ClockKind::Virtual, async {
+            let sandbox = testing::sandbox();
+            let tokens = Tokens::parse(&format!("app read {}", hash_token("secret"))).unwrap();
+            let (tokens, admin) = (Arc::new(tokens), StubAdmin::at_level(FeatureLevel::SCOPES));
+            tokens.set_current(false);
+            admin.set_ready(false);
+            let mut shared = shared_with(Limits::default(), Arc::new(admin));
+            Arc::get_mut(&mut shared).unwrap().config.tokens = Some(Arc::clone(&tokens));
+            let api = Rc::new(FileApi::new(Worker::new(shared), sandbox.client(), None));
+            let revocation = api.revocation(Box::new(tokens.in_file().remove(0)));
+            sandbox
+                .client()
+                .by(Author::new(Via::Http, "", None))
+                .propose(revocation)
+                .await
+                .unwrap();
+
+            sandbox.order(Order::Pause(Servers::All)).await.unwrap();
+            let request = TestRequest::with_uri("/v1/files");
+            let request = request.insert_header(("authorization", "Bearer secret"));
+            let read = api.answer(request.to_http_request(), Bytes::new().into());
+            let read = actix_web::rt::spawn(read);
+            // Until the token is accepted, and the read waits for the leader.
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            tokens.set_current(true);
+            sandbox.order(Order::Resume(Servers::All)).await.unwrap();
+            read.await.unwrap().status()
+        });
+        assert_eq!(status.unwrap(), StatusCode::UNAUTHORIZED);
+    }
+}
