@@ -12,7 +12,7 @@ pub use crate::config::layers::Layers;
 pub use crate::config::peers::parse_address;
 pub use crate::config::program::cluster_uuid;
 pub use crate::config::s3_users::{DeclaredBucket, S3User};
-pub use crate::config::standalone::{STANDALONE_SECRET, Standalone};
+pub use crate::config::standalone::{STANDALONE_SECRET, STANDALONE_SETTINGS, Standalone};
 pub use crate::config::values::toml_string;
 pub use crate::environment::network::{Acceptor, ClientSocket, Network, StopSignal, Workers};
 pub use crate::environment::{Environment, FileStatus, FileSystem, Threads, Trigger};

@@ -234,13 +234,43 @@ fn the_directory_of_a_larger_cluster_is_refused() {
 }
 
 #[test]
-fn a_cluster_is_created_only_from_a_sole_member_with_its_s3_secret() {
+fn a_cluster_is_created_only_from_a_standalone_server() {
     let init = "jangada init --id 1 --data data --cluster 62b62c98-33cb-441c-b65d-b9be1a0a1311";
-    for (voters, reason) in [("1,2,3", "a cluster with other servers"), ("1", "copy that file")] {
+    for (voters, reason) in
+        [("1,2,3", "a cluster with other servers"), ("1", "start the server once")]
+    {
         let folder = tempfile::tempdir().unwrap();
         let create = "jangada cluster create 127.0.0.1 --from data --dir prod";
         let script = format!("{init} --voters {voters}; ! {create} 2>&1; test ! -e prod");
         let said = output_of(shell(&script, folder.path()));
         assert!(said.contains(reason), "{said}");
+    }
+}
+
+#[test]
+fn a_cluster_keeps_the_settings_and_the_tokens_of_its_standalone_server() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |script: &str| output_of(shell(&format!("exec 2>&1; {script}"), folder.path()));
+    run("echo 'app app-password write=media' >users; echo 0123456789abcdef0123456789abcdef >secret
+         jangada token admin read,write,admin --file tokens");
+    let flags = "--s3-users users --tokens tokens --s3-secret secret --buckets media:public";
+    let before = format!("{} JANGADA_SCRUB=off", credentials(SECRET));
+    drop(Server::start(&folder, &before, flags));
+
+    let create = "jangada cluster create 127.0.0.1:8600 --from data --dir prod";
+    assert!(run(&format!("! {create} --insecure")).contains("leave out --insecure"));
+    let said = run(create);
+    assert!(said.contains("to 127.0.0.1:9100") && said.contains("settings `http`\n"), "{said}");
+    run(&format!(
+        "cmp secret prod/1/s3-secret; cmp prod/1/tokens prod/authority/tokens
+         grep -F -f tokens prod/1/tokens; ! grep -r '{SECRET}' data prod"
+    ));
+    let show = "cd prod; jangada config show --config 1/1.toml";
+    assert!(run(&format!("! ({show})")).contains("set JANGADA_S3_SECRET_KEY"));
+    let shown = run(&format!("{}; {show}", credentials(SECRET)));
+    let users = folder.path().canonicalize().unwrap().join("users");
+    let users = format!("s3-users = \"{}\"", users.display());
+    for line in [&users, r#"buckets = "media:public""#, r#"scrub = "off""#, r#"s3-cert = "off""#] {
+        assert!(shown.contains(line), "{line}: {shown}");
     }
 }

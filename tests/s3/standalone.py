@@ -145,10 +145,7 @@ def rclone_moves_the_objects_of_minio_and_an_application_keeps_its_secret(_):
         found = app.get_object(Bucket="media", Key="a b/é+.txt")
         assert (found["Body"].read(), found["ContentType"], found["Metadata"]["by"]) == (b"second", "a/b", "ada")
         keys = [it["Key"] for it in app.list_object_versions(Bucket="media")["Versions"]]
-        assert keys == ["a b/é+.txt", "reduced"], keys
-        shell(f"unset AWS_CA_BUNDLE; {copy.replace('sync', 'sync --s3-directory-markers')}")
-        keys = [it["Key"] for it in app.list_objects_v2(Bucket="media")["Contents"]]
-        assert "folder/" in keys, keys
+        assert keys == ["a b/é+.txt", "folder/", "reduced"], keys
         assert app.get_object_tagging(Bucket="media", Key="a b/é+.txt")["TagSet"] == []
 
 

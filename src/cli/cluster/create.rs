@@ -19,12 +19,13 @@ use jangada::net::Role;
 use jangada::net::tls::{Authority, Validity};
 use jangada::raft::ServerId;
 use jangada_client::internal::layout_warnings;
-use jangada_host::internal::{STANDALONE_SECRET, toml_string};
+use jangada_host::internal::toml_string;
 use uuid::Uuid;
 
 use super::address::Machine;
 use super::folder::Shape;
 use super::layout::{AUTHORITY, CA, CLIENT, ENDPOINTS, S3_ENDPOINTS, TOKENS, publish, write};
+use super::standalone::Standalone;
 use super::{
     DEFAULT_PORT, Result, S3_PORT_OFFSET, archive, at, joined, layout, own_name, quote_path, s3,
     say,
@@ -48,44 +49,6 @@ pub(super) struct Arguments {
     /// added to it
     #[arg(long, value_name = "DATA", value_parser = directory())]
     from: Option<PathBuf>,
-}
-
-/// The standalone server that becomes the first server of a cluster.
-struct Standalone {
-    data: PathBuf,
-    cluster: Uuid,
-    /// The text of the `s3-secret` that it has generated.
-    s3_secret: String,
-}
-
-impl Standalone {
-    fn read(data: &Path, hosts: usize) -> Result<Self> {
-        if hosts != 1 {
-            return Err(
-                "--from needs only the host of the standalone server: add the other hosts \
-                        afterwards with `jangada cluster add`"
-                    .to_owned(),
-            );
-        }
-        let found = jangada::storage::inspect(data, |_| {}).map_err(|it| it.to_string())?;
-        if found.identity.server != ServerId(1) || found.summary.members().len() > 1 {
-            return Err(format!(
-                "{} belongs to a cluster with other servers: add hosts to that cluster with \
-                 `jangada cluster add` and its own --dir",
-                quote_path(data)
-            ));
-        }
-        let secret = data.join(STANDALONE_SECRET);
-        let s3_secret = fs::read_to_string(&secret).map_err(|error| {
-            format!(
-                "{}. If the server has the setting `s3-secret`, copy that file there, so that its \
-                 access keys keep working",
-                at(&secret)(error)
-            )
-        })?;
-        let data = data.canonicalize().map_err(at(data))?;
-        Ok(Self { data, cluster: found.identity.cluster, s3_secret })
-    }
 }
 
 fn machines(lists: &[String], base: u16, s3: bool) -> Result<Vec<Machine>> {
@@ -144,6 +107,13 @@ pub(super) fn run(
     let machines = machines(&arguments.hosts, shape.port.unwrap_or(DEFAULT_PORT), s3)?;
     let standalone =
         arguments.from.as_deref().map(|data| Standalone::read(data, machines.len())).transpose()?;
+    if shape.insecure && standalone.as_ref().is_some_and(Standalone::is_secured) {
+        return Err(
+            "the standalone server has tokens or certificates, which --insecure would turn \
+                    off: leave out --insecure"
+                .to_owned(),
+        );
+    }
     let plan = Plan {
         more_hosts: &arguments.more_hosts,
         cluster: standalone.as_ref().map_or_else(Uuid::new_v4, |it| it.cluster),
@@ -159,6 +129,10 @@ pub(super) fn run(
     plan.write(draft.path())?;
     publish(draft.path(), dir)?;
     say(plan.instructions(dir));
+    let s3 = plan.machines[0].address(&plan.machines[0].host, S3_PORT_OFFSET);
+    for change in plan.standalone.iter().flat_map(|it| it.changes(&s3)) {
+        print_error(&format!("warning: {change}"));
+    }
     warn_of(layout_warnings(&Vec::from_iter(
         plan.machines.iter().map(|it| (it.id.0, it.host.as_str())),
     )));
@@ -192,7 +166,8 @@ impl Plan<'_> {
             }
         }
         if self.s3 {
-            let scheme = if self.standalone.is_some() { "http" } else { scheme };
+            let is_plain = self.standalone.as_ref().is_some_and(Standalone::serves_plain_s3);
+            let scheme = if is_plain { "http" } else { scheme };
             endpoints(S3_ENDPOINTS, scheme, S3_PORT_OFFSET)?;
             let secret = self.standalone.as_ref().map(|it| it.s3_secret.clone());
             let secret = secret.unwrap_or_else(layout::generate_s3_secret);
@@ -209,8 +184,12 @@ impl Plan<'_> {
     fn write_secrets(&self, dir: &Path) -> Result {
         let (home, client) = (dir.join(AUTHORITY), dir.join(CLIENT));
         let authority = Authority::create(&home, self.cluster).map_err(|it| it.to_string())?;
+        let old_tokens = self.standalone.as_ref().and_then(|it| it.tokens.as_deref());
+        old_tokens.map(|text| write(&home, TOKENS, text)).transpose()?;
+        // The tokens of a standalone server may have the usual names.
+        let prefix = if old_tokens.is_some() { "cluster-" } else { "" };
         for (name, roles) in [("admin", "read,write,admin"), ("metrics", "metrics")] {
-            let token = token::generate(name, roles, &home.join(TOKENS))?;
+            let token = token::generate(&format!("{prefix}{name}"), roles, &home.join(TOKENS))?;
             write(&client, &format!("{name}.token"), &format!("{token}\n"))?;
         }
         let copy = |from: &Path, folder: &Path| {
@@ -250,11 +229,9 @@ impl Plan<'_> {
             let address = machine.address(machine.listening_host(), S3_PORT_OFFSET);
             format!("s3 = \"{address}\"\ns3-secret = \"{}\"\n", layout::S3_SECRET)
         });
-        let mut s3 = s3.unwrap_or_default();
-        if let Some(Standalone { data, .. }) = &self.standalone {
-            s3 += "s3-cert = \"off\"  # remove this line to serve S3 over HTTPS\n";
-            s3 += &format!("data = {}\n", toml_string(&data.to_string_lossy()));
-        }
+        let s3 = s3.unwrap_or_default();
+        let kept = self.standalone.as_ref().map(|it| it.kept_settings(self.archive.is_some()));
+        let kept = kept.unwrap_or_default();
         let archive = self.archive.as_ref().map(archive::Setup::settings).unwrap_or_default();
         format!(
             "# `jangada serve --help` describes every setting.\n\
@@ -268,7 +245,7 @@ impl Plan<'_> {
              advertise-http = \"{advertise_http}\"\n\
              peers = [{peers}]\n\
              {security}\n\
-             {s3}{archive}"
+             {s3}{kept}{archive}"
         )
     }
 
@@ -290,16 +267,13 @@ impl Plan<'_> {
         );
         if self.standalone.is_some() {
             let (jangada, config) = (own_name(), quote_path(&dir.join("1/1.toml")));
-            let s3 = self.machines[0].address(&self.machines[0].host, S3_PORT_OFFSET);
             lines.extend([
                 "\nStop the standalone server. Start it again, with the same S3 credentials, with:"
                     .to_owned(),
                 format!("  {jangada} serve --config {config}"),
-                format!(
-                    "That file serves S3 at http://{s3}. If the server has the settings `s3-users`, \
-                     `buckets`,\n`s3-domains`, `s3-cert` or `s3-key`, add them to that file. If it \
-                     has a token file, append\nthat to the new one. Then add each further host with:"
-                ),
+                "That file has the settings of the server's last start. Then add each further host \
+                 with:"
+                    .to_owned(),
                 format!("  {jangada} cluster add HOST --dir {}", quote_path(dir)),
             ]);
             return lines.join("\n");

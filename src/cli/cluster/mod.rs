@@ -11,6 +11,7 @@ mod node;
 mod processes;
 mod s3;
 mod salvage;
+mod standalone;
 mod template;
 
 pub(super) use grow::client_of;

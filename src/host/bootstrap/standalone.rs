@@ -8,7 +8,7 @@ use jangada_storage::{DataDir, Identity};
 use uuid::Uuid;
 
 use super::{cluster_of, create_founder, existing};
-use crate::config::standalone::{STANDALONE_SECRET, Standalone};
+use crate::config::standalone::{STANDALONE_SECRET, STANDALONE_SETTINGS, Standalone};
 use crate::config::{ConfigError, Settings};
 use crate::environment::Environment;
 use crate::error::ServerError;
@@ -44,9 +44,10 @@ impl Standalone {
         Ok(create_founder(&data, &Identity { cluster, server: id }, &[id], NEWEST_FORMAT, true)?)
     }
 
-    /// Checks that the server is the only member of its cluster, and generates its `s3-secret`.
+    /// Checks that the server is the only member of its cluster, generates its `s3-secret`, and
+    /// records its settings.
     pub(crate) fn prepare(
-        self,
+        &self,
         environment: &Environment,
         directory: &DataDir,
     ) -> Result<(), ServerError> {
@@ -72,6 +73,13 @@ impl Standalone {
                 .locate(&secret)
                 .replace(&format!("{first}{second}\n"))
                 .map_err(failed)?;
+        }
+        let record = environment.files.locate(&directory.path().join(STANDALONE_SETTINGS));
+        // A server with a full disk must still start.
+        if record.read_to_string().ok().as_ref() != Some(&self.settings)
+            && let Err(error) = record.replace(&self.settings)
+        {
+            log::warn!(server = id.0; "cannot write {}: {error}", record.path().display());
         }
         Ok(())
     }

@@ -1,20 +1,24 @@
 //! The setting `standalone` runs a cluster of one server without any preparation. This module gives
 //! such a server its defaults, and `bootstrap/standalone.rs` creates its data directory.
 
-use std::path::Path;
+use std::path::{Path, absolute};
 
-use jangada_text::boolean;
+use jangada_text::{boolean, expand_home};
 
 use super::ConfigError;
+use super::keys::KEYS;
 use super::layers::Layers;
+use super::values::toml_string;
 
 /// The file in the data directory that has the generated `s3-secret`.
 pub const STANDALONE_SECRET: &str = "s3-secret";
+/// The configuration file in the data directory that records the settings of the last start.
+pub const STANDALONE_SETTINGS: &str = "settings.toml";
 /// The origin of the defaults that this module adds.
 const ORIGIN: &str = "from `standalone`";
 
 /// What a standalone server decides for itself, because the settings leave it open.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Standalone {
     /// Whether `listen` is set. Otherwise the server opens no native port.
     pub(crate) has_native_port: bool,
@@ -22,6 +26,8 @@ pub struct Standalone {
     pub(crate) may_move_http: bool,
     /// Whether the server generates its `s3-secret`.
     pub(crate) generates_secret: bool,
+    /// The text of [`STANDALONE_SETTINGS`].
+    pub(crate) settings: String,
 }
 
 impl Layers {
@@ -62,7 +68,24 @@ impl Layers {
             has_native_port: self.is_given("listen"),
             may_move_http: !self.is_given("http"),
             generates_secret: !self.is_given("s3-secret"),
+            settings: self.record(),
         }))
+    }
+
+    /// Formats the given settings as a configuration file, with absolute paths and no secret key.
+    fn record(&self) -> String {
+        let mut text = "# The settings of the last start, for `jangada cluster create --from`.\n\
+                        # The server does not read this file.\n"
+            .to_owned();
+        for key in KEYS.iter().filter(|key| key.name != "s3-secret-key" && self.is_given(key.name))
+        {
+            let value = &self.0[key.name].0;
+            let is_path = matches!(key.value, Some("FILE" | "DIR")) && !self.is_off(key.name);
+            let path = is_path.then(|| absolute(expand_home(Path::new(value))).ok()).flatten();
+            let value = path.map_or_else(|| value.clone(), |it| it.display().to_string());
+            text += &format!("{} = {}\n", key.name, toml_string(&value));
+        }
+        text
     }
 
     fn is_given(&self, key: &str) -> bool {

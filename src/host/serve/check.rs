@@ -87,7 +87,7 @@ impl Config {
         let (data, s3_tls) = (&self.settings.data, credentials.s3.clone());
         // A standalone server generates its `s3-secret` only when it starts.
         let mut loaded = self.clone();
-        let is_generated = self.standalone.is_some_and(|it| it.generates_secret);
+        let is_generated = self.standalone.as_ref().is_some_and(|it| it.generates_secret);
         loaded.s3.take_if(|s3| is_generated && files.status(&s3.secret).is_none());
         let services = (machine.load_services)(environment, &loaded, data, None, s3_tls)?;
         Ok((credentials, services))

@@ -126,7 +126,7 @@ pub(super) fn listen_for_http(
     };
     let api = match listen(wanted.api.clone(), listen_error) {
         // Several standalone servers can share a host if only their S3 ports differ.
-        Err(taken) if standalone.is_some_and(|it| it.may_move_http) => {
+        Err(taken) if standalone.as_ref().is_some_and(|it| it.may_move_http) => {
             let moved: Vec<_> = listen(vec![SocketAddr::new(wanted.api[0].ip(), 0)], listen_error)?;
             log::warn!("{taken}. Using {0} instead: pass `--endpoints {0}` to `jangada`", moved[0]);
             moved

@@ -122,7 +122,7 @@ impl Process {
             config.founders.clear();
         }
         let mut archiving = Archiving::load(&environment, &config, &machine)?;
-        let standalone = config.standalone;
+        let standalone = config.standalone.clone();
         let listen = async || {
             to_listen_at(network, &settings.listen).await?;
             let api = to_listen_at(network, &settings.http).await?;
@@ -142,7 +142,7 @@ impl Process {
             Standalone::create(&environment, &settings, cluster)?;
         }
         let directory = open_directory(files, &settings, machine.name(), seed)?;
-        standalone.map(|it| it.prepare(&environment, &directory)).transpose()?;
+        standalone.as_ref().map(|it| it.prepare(&environment, &directory)).transpose()?;
         let cluster = directory.identity().cluster;
         let watched = WatchedFiles::of(&environment, &config);
         let credentials = Credentials::load(files, &config, cluster)?;
@@ -184,7 +184,7 @@ impl Process {
         let mut of_peers = peers_config(network, &settings, &directory, &credentials);
         of_peers.advertise.http = Some(own_http.clone());
         of_peers.seed = seed;
-        of_peers.listen.take_if(|_| standalone.is_some_and(|it| !it.has_native_port));
+        of_peers.listen.take_if(|_| standalone.as_ref().is_some_and(|it| !it.has_native_port));
         let (later, timing) = (bootstrap::later_replicas(&config, &directory), settings.timing);
         let inbound = PreVoteGate::guard(server.handle(), &directory, &later, timing);
         let inbound = native_clients::guard(
@@ -415,6 +415,7 @@ impl Process {
             Ok(mut config) => {
                 logging::set_filter(&config.settings.log, self.settings.log_format);
                 config.settings.log.clone_from(&self.settings.log);
+                config.standalone.clone_from(&self.config.standalone);
                 if config != self.config {
                     log::warn!("other settings have changed: restart the server to apply them");
                 }

@@ -1,0 +1,149 @@
+//! `jangada cluster create --from` makes a standalone server the first server of a cluster. This
+//! module reads what that server keeps: its data directory, its S3 secret, its tokens and its
+//! settings.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use jangada::daemon::config::KEYS;
+use jangada::http::Tokens;
+use jangada::raft::ServerId;
+use jangada_host::internal::prelude::*;
+use jangada_host::internal::{Layers, STANDALONE_SECRET, STANDALONE_SETTINGS, toml_string};
+use uuid::Uuid;
+
+use super::{Result, at, joined, quote_path};
+
+/// The settings that are taken over in another form, or that only a standalone server has.
+const CONVERTED: [&str; 8] =
+    ["id", "data", "cluster", "standalone", "portable", "s3-secret", "tokens", "s3"];
+/// The settings whose values the new cluster chooses.
+const REPLACED: [&str; 13] = [
+    "listen",
+    "http",
+    "advertise",
+    "advertise-http",
+    "tls",
+    "tls-ca",
+    "tls-cert",
+    "tls-key",
+    "insecure",
+    "https",
+    "https-cert",
+    "https-key",
+    "http-open",
+];
+/// The settings that `--archive` replaces.
+const ARCHIVE: [&str; 3] = ["archive", "archive-key", "archive-credentials"];
+
+/// The standalone server that becomes the first server of a cluster.
+pub(super) struct Standalone {
+    data: PathBuf,
+    pub(super) cluster: Uuid,
+    /// The text of its `s3-secret`.
+    pub(super) s3_secret: String,
+    /// The text of its token file, if it has one.
+    pub(super) tokens: Option<String>,
+    /// The settings of its last start.
+    settings: BTreeMap<&'static str, String>,
+}
+
+impl Standalone {
+    pub(super) fn read(data: &Path, hosts: usize) -> Result<Self> {
+        if hosts != 1 {
+            return Err(
+                "--from needs only the host of the standalone server: add the other hosts \
+                 afterwards with `jangada cluster add`"
+                    .to_owned(),
+            );
+        }
+        let found = jangada::storage::inspect(data, |_| {}).map_err(|it| it.to_string())?;
+        if found.identity.server != ServerId(1) || found.summary.members().len() > 1 {
+            return Err(format!(
+                "{} belongs to a cluster with other servers: add hosts to that cluster with \
+                 `jangada cluster add` and its own --dir",
+                quote_path(data)
+            ));
+        }
+        let settings = read_settings(data)?;
+        let secret = settings.get("s3-secret").map_or(data.join(STANDALONE_SECRET), PathBuf::from);
+        let s3_secret = fs::read_to_string(&secret).map_err(at(&secret))?;
+        let tokens = settings.get("tokens").map(Path::new).map(|file| {
+            jangada_text::read(file, Tokens::MAX_FILE_BYTES)
+                .map_err(|error| format!("{}: {error}", file.display()))
+        });
+        let (tokens, data) = (tokens.transpose()?, data.canonicalize().map_err(at(data))?);
+        Ok(Self { data, cluster: found.identity.cluster, s3_secret, tokens, settings })
+    }
+
+    /// Returns the value of `s3-cert` and `s3-key` that keeps the S3 port as its clients know it.
+    fn s3_certificate(&self) -> Vec<(&'static str, &str)> {
+        let setting = |name| self.settings.get(name).map(String::as_str);
+        let is_https = setting("https").is_some_and(|it| jangada_text::boolean(it) == Ok(true));
+        match (setting("s3-cert"), setting("https-cert").zip(setting("https-key"))) {
+            (Some(certificate), _) => [("s3-cert", certificate)]
+                .into_iter()
+                .chain(setting("s3-key").map(|key| ("s3-key", key)))
+                .collect(),
+            (None, Some((certificate, key))) => vec![("s3-cert", certificate), ("s3-key", key)],
+            (None, None) if is_https => Vec::new(),
+            (None, None) => vec![("s3-cert", "off")],
+        }
+    }
+
+    /// Whether the S3 port has no certificate of its own, and must not use that of the HTTP port.
+    pub(super) fn serves_plain_s3(&self) -> bool {
+        matches!(self.s3_certificate()[..], [_])
+    }
+
+    /// Whether the server has tokens or a certificate.
+    pub(super) fn is_secured(&self) -> bool {
+        self.tokens.is_some() || !self.serves_plain_s3()
+    }
+
+    /// Formats the settings that the server keeps.
+    pub(super) fn kept_settings(&self, has_new_archive: bool) -> String {
+        let is_kept = |name: &&str| {
+            let archive = if has_new_archive { &ARCHIVE[..] } else { &[] };
+            ![&CONVERTED[..], &REPLACED, archive, &["s3-cert", "s3-key"]].concat().contains(name)
+        };
+        let kept = self.settings.iter().map(|(name, value)| (*name, value.as_str()));
+        let data = self.data.to_string_lossy();
+        let lines = [("data", &*data)]
+            .into_iter()
+            .chain(self.s3_certificate())
+            .chain(kept.filter(|(name, _)| is_kept(name)))
+            .map(|(name, value)| format!("{name} = {}\n", toml_string(value)));
+        lines.collect()
+    }
+
+    /// Says what changes for the server's clients, when S3 is served at this address.
+    pub(super) fn changes(&self, s3: &str) -> Vec<String> {
+        let port = |address: &str| address.rsplit(':').next().map(str::to_owned);
+        let old = self.settings.get("s3").map_or("127.0.0.1:9000", String::as_str);
+        let moved = (port(old) != port(s3)).then(|| {
+            format!("S3 moves from {old} to {s3}; its port is that of HOST:PORT plus 500")
+        });
+        let replaced = REPLACED.iter().filter(|name| self.settings.contains_key(*name));
+        let replaced = joined(replaced.map(|name| format!("`{name}`")), ", ");
+        let replaced = (!replaced.is_empty())
+            .then(|| format!("the cluster has its own values for the settings {replaced}"));
+        moved.into_iter().chain(replaced).collect()
+    }
+}
+
+fn read_settings(data: &Path) -> Result<BTreeMap<&'static str, String>> {
+    let file = data.join(STANDALONE_SETTINGS);
+    if !file.try_exists().map_err(at(&file))? {
+        return Err(format!(
+            "{} is missing: start the server once with --standalone, so that it records its \
+             settings",
+            quote_path(&file)
+        ));
+    }
+    let layers = Layers::new(&[("standalone", "false".to_owned())].into(), |_| None, Some(&file));
+    let layers = layers.map_err(|it| it.to_string())?;
+    let given = |name| Some((name, layers.given(name)?.to_owned()));
+    Ok(KEYS.iter().filter_map(|key| given(key.name)).collect())
+}
