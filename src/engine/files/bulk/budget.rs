@@ -16,6 +16,9 @@ const TIMES_SHORTEST: u32 = 5;
 /// The target is also at least this multiple of the recent latency without chunks in flight. That
 /// keeps the link busy after the majority has come to include a distant server.
 const TIMES_RECENT: u32 = 2;
+/// This much of the recent latency is ignored, because uploads cause it themselves: they compete with
+/// the probe for the processor and the disk.
+const CONTENTION: Duration = Duration::from_millis(15);
 /// While the recent latency matters, a probe measures it after this time. A probe leaves the link
 /// idle, so the time is also at least this multiple of that latency.
 const PROBE_INTERVAL: (Duration, u32) = (Duration::from_secs(1), 40);
@@ -110,7 +113,8 @@ impl Budget {
     }
 
     fn target(&self) -> Duration {
-        (self.shortest.unwrap_or_default() * TIMES_SHORTEST).max(self.recent() * TIMES_RECENT)
+        let distance = self.recent().saturating_sub(CONTENTION);
+        (self.shortest.unwrap_or_default() * TIMES_SHORTEST).max(distance * TIMES_RECENT)
     }
 
     /// Records the state of the leader's log, in which so many `bytes` are uncommitted.
