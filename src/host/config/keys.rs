@@ -153,8 +153,8 @@ pub const KEYS: &[Key] = &[
     key(
         "http-workers",
         "N",
-        "The number of HTTP worker threads. `auto` is half the number of CPUs, at least 1 and at \
-         most 4",
+        "The number of HTTP worker threads. `auto` is half the number of CPUs, from 2 to 4, or 1 \
+         with a single CPU",
         Some("auto"),
     ),
     key(

@@ -73,9 +73,10 @@ pub(super) fn workers(text: &str) -> Result<usize, String> {
     /// One for each processor of a large machine.
     const MOST: usize = 256;
     if is_word(text, "auto") {
-        // Every request takes time on the server's own thread, too.
+        // Every request takes time on the server's own thread, too. But a request takes longer
+        // on its worker, so a single worker would leave part of a second processor idle.
         let processors = Environment::system().threads.processors();
-        return Ok((processors / 2).clamp(1, 4));
+        return Ok((processors / 2).clamp(processors.min(2), 4));
     }
     Some(positive_u32(text)? as usize)
         .filter(|it| *it <= MOST)
