@@ -20,9 +20,9 @@ use crate::{Durable, FileId, Reserve, Snapshot, Storage, StorageError, WriteId};
 
 /// The maximum number of bytes that are merged into one write.
 const MAX_MERGED_WRITE_BYTES: usize = 256 << 10;
-/// How many more files than it creates a batch of the log may remove. Each may take 10 ms, and the
-/// log waits for that.
-const REMOVALS: usize = 2;
+/// How many more files than it creates a batch of the log may remove. Each may take 10 ms on a
+/// file system that discards freed blocks, and small writes wait for that.
+const REMOVALS: usize = 1;
 
 impl<D: Disk> SegmentLog<D> {
     /// Makes everything durable if possible, and protects it, as a server does on an orderly

@@ -171,7 +171,7 @@ fn the_log_does_not_wait_for_many_removals() {
         most = most.max(left.saturating_sub(segments(&log)));
     }
     assert!(before > 10 && segments(&log) <= 3, "{} of {before}", segments(&log));
-    assert_eq!(most, 2);
+    assert_eq!(most, 1);
 }
 
 /// A batch of chunks alone does not protect the log: the sync mark still follows.
