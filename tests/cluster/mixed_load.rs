@@ -152,17 +152,20 @@ async fn change_round_trip(sandbox: &Sandbox, after: Duration, round_trip: Durat
     set_links(sandbox, RATE, round_trip).await;
 }
 
-/// With the budget of the short link, the upload would take 13 s.
+/// With the budget of the short link, the upload would take 6 to 13 s.
 #[test]
 fn budget_grows_when_the_link_becomes_long() {
-    keeps_its_leader(async |sandbox| {
-        let client = client_with_file(sandbox).await;
-        set_links(sandbox, RATE, ROUND_TRIP).await;
-        let lengthen = change_round_trip(sandbox, ms(500), ms(60));
-        let work = async { tokio::join!(biased; upload(sandbox, 1, 3 * BYTES), lengthen).0 };
-        let (took, _) = beside(work, ms(7), async || write(&client).await).await;
-        assert!(took < time_on_the_link(3 * BYTES, RATE) + ms(3000), "{took:?}");
-    });
+    for (round_trip, delay) in [(16, 1400), (28, 1800), (60, 3000)] {
+        keeps_its_leader(async |sandbox| {
+            let client = client_with_file(sandbox).await;
+            set_links(sandbox, RATE, ROUND_TRIP).await;
+            let lengthen = change_round_trip(sandbox, ms(500), ms(round_trip));
+            let work = async { tokio::join!(biased; upload(sandbox, 1, 3 * BYTES), lengthen).0 };
+            let (took, _) = beside(work, ms(7), async || write(&client).await).await;
+            let most = time_on_the_link(3 * BYTES, RATE) + ms(delay);
+            assert!(took < most, "{round_trip} ms: {took:?}");
+        });
+    }
 }
 
 /// The budget of the long link delays no chunk, so only a probe can find out.
@@ -199,5 +202,22 @@ fn waiting_chunks_go_to_the_next_leader() {
         beside(work, ms(7), async || write(&client).await).await;
         assert_ne!(leader(sandbox).await, first);
         assert!(client.read_bytes("large-0").await.unwrap() == content(BYTES));
+    });
+}
+
+/// A chunk that the old leader kept would delay the upload until the client's attempt times out.
+#[test]
+fn former_leader_refuses_its_waiting_chunks_at_once() {
+    cluster(async |sandbox| {
+        let (client, first) = (client_with_file(sandbox).await, leader(sandbox).await);
+        set_links(sandbox, RATE, ROUND_TRIP).await;
+        let transfer = async {
+            sleep(ms(500)).await;
+            order(sandbox, Order::Transfer(None)).await;
+        };
+        let work = async { tokio::join!(biased; upload(sandbox, 1, BYTES), transfer).0 };
+        let (took, _) = beside(work, ms(7), async || write(&client).await).await;
+        assert_ne!(leader(sandbox).await, first);
+        assert!(took < time_on_the_link(BYTES, RATE) + ms(300), "{took:?}");
     });
 }

@@ -16,12 +16,12 @@ const TIMES_SHORTEST: u32 = 5;
 /// The target is also at least this multiple of the recent latency without chunks in flight. That
 /// keeps the link busy after the majority has come to include a distant server.
 const TIMES_RECENT: u32 = 2;
-/// This much of the recent latency is ignored, because uploads cause it themselves: they compete with
-/// the probe for the processor and the disk.
-const CONTENTION: Duration = Duration::from_millis(15);
-/// While the recent latency matters, a probe measures it after this time. A probe leaves the link
-/// idle, so the time is also at least this multiple of that latency.
-const PROBE_INTERVAL: (Duration, u32) = (Duration::from_secs(1), 40);
+/// While the recent latency matters, probes measure it after this time. They leave the link idle,
+/// so the time is also at least this multiple of that latency.
+const PROBE_INTERVAL: (Duration, u32) = (Duration::from_secs(1), 60);
+/// The number of probes in a row, of which the fastest counts. The first one is slow because the
+/// servers still apply the chunks before it.
+const PROBES: usize = 2;
 /// The smallest budget. It admits two ordinary chunks, so that a slow link carries one while the
 /// other is acknowledged. Large chunks are only sent over fast links.
 const MIN_BYTES: u64 = 3 * CHUNK_BYTES as u64 / 2;
@@ -37,17 +37,19 @@ pub(super) struct Budget {
     chunks: usize,
     /// The number of chunks in the proposal that is being made.
     new_chunks: usize,
+    /// Whether the proposal that is being made has a probe.
+    has_new_probe: bool,
     /// The last commit at which chunks were in flight.
-    chunks_until: Time,
+    chunks_until: Option<Time>,
     /// No chunk is admitted until the proposals up to this index are committed.
     barrier: Index,
     shortest: Option<Duration>,
-    /// The last two latencies without chunks in flight.
-    latest: [Duration; 2],
+    /// The last latencies of probes, or of writes while there was no upload.
+    latest: [Duration; PROBES],
     /// When the last one was measured, or a probe was sent to measure another.
     measured_at: Option<Time>,
-    /// Whether the chunks in flight are to be committed first, so that a probe can follow.
-    is_draining: bool,
+    /// The number of probes that are due. Each waits until nothing is ahead of it.
+    due_probes: usize,
 }
 
 /// The entries that the leader has appended in one turn.
@@ -55,21 +57,26 @@ struct Proposal {
     last: Index,
     at: Time,
     chunks: usize,
+    has_probe: bool,
     /// The uncommitted bytes when it was made, including its own.
     bytes: u64,
 }
 
 impl Budget {
-    /// Whether a chunk may be proposed behind so many uncommitted bytes.
+    /// Whether a chunk may be proposed if `ahead` bytes are uncommitted.
     pub(super) fn admits(&self, ahead: u64) -> bool {
-        !self.is_draining
-            && self.proposals.front().is_none_or(|it| it.last > self.barrier)
+        self.due_probes == 0
+            && self.is_past_barrier()
             && (self.has_no_chunks() || self.limit.is_none_or(|limit| ahead < limit))
     }
 
     /// Whether a probe is to be proposed now.
     pub(super) fn needs_probe(&self) -> bool {
-        self.is_draining && self.has_no_chunks()
+        self.due_probes > 0 && self.has_no_chunks() && self.is_past_barrier()
+    }
+
+    fn is_past_barrier(&self) -> bool {
+        self.proposals.front().is_none_or(|it| it.last > self.barrier)
     }
 
     fn has_no_chunks(&self) -> bool {
@@ -78,7 +85,7 @@ impl Budget {
 
     /// Begins the next proposal. Chunks of the last one that were not appended have been refused.
     pub(super) fn begin_proposal(&mut self) {
-        self.new_chunks = 0;
+        (self.new_chunks, self.has_new_probe) = (0, false);
     }
 
     /// Records that the next proposal has a chunk.
@@ -86,18 +93,21 @@ impl Budget {
         self.new_chunks += 1;
     }
 
-    /// Records that the next proposal has a probe, which gets this index.
-    pub(super) fn add_probe(&mut self, index: Index, now: Time) {
-        (self.is_draining, self.barrier, self.measured_at) = (false, index, Some(now));
+    /// Records that the next proposal has a probe.
+    pub(super) fn add_probe(&mut self, now: Time) {
+        self.due_probes -= 1;
+        (self.has_new_probe, self.measured_at) = (true, Some(now));
     }
 
-    /// Prepares a probe if the recent latency is out of date, and either a chunk `is_delayed`, or
+    /// Prepares probes if the recent latency is out of date, and either a chunk `is_delayed`, or
     /// that latency has raised the target.
-    pub(super) fn schedule_probe(&mut self, is_delayed: bool, now: Time) {
+    pub(super) fn schedule_probes(&mut self, is_delayed: bool, now: Time) {
         let interval = PROBE_INTERVAL.0.max(self.recent() * PROBE_INTERVAL.1);
         let is_raised = self.shortest.is_some_and(|it| self.target() > it * TIMES_SHORTEST);
-        self.is_draining = (is_delayed || is_raised)
-            && self.measured_at.is_none_or(|at| now.since(at) >= interval);
+        if (is_delayed || is_raised) && self.measured_at.is_none_or(|at| now.since(at) >= interval)
+        {
+            self.due_probes = PROBES;
+        }
     }
 
     /// Forgets the shortest latency if writes miss the target even without an upload.
@@ -113,17 +123,16 @@ impl Budget {
     }
 
     fn target(&self) -> Duration {
-        let distance = self.recent().saturating_sub(CONTENTION);
-        (self.shortest.unwrap_or_default() * TIMES_SHORTEST).max(distance * TIMES_RECENT)
+        (self.shortest.unwrap_or_default() * TIMES_SHORTEST).max(self.recent() * TIMES_RECENT)
     }
 
-    /// Records the state of the leader's log, in which so many `bytes` are uncommitted.
+    /// Records the state of the leader's log, in which `bytes` are uncommitted.
     pub(super) fn observe(&mut self, commit: Index, last: Index, bytes: u64, now: Time) {
         while self.proposals.front().is_some_and(|it| it.last <= commit)
             && let Some(proposal) = self.proposals.pop_front()
         {
             if self.chunks > 0 {
-                self.chunks_until = now;
+                self.chunks_until = Some(now);
             }
             self.chunks -= proposal.chunks;
             self.measure(&proposal, now);
@@ -136,8 +145,12 @@ impl Budget {
         }
         if last > self.proposals.back().map_or(commit, |it| it.last) {
             let chunks = std::mem::take(&mut self.new_chunks);
+            let has_probe = std::mem::take(&mut self.has_new_probe);
             self.chunks += chunks;
-            self.proposals.push_back(Proposal { last, at: now, chunks, bytes });
+            self.proposals.push_back(Proposal { last, at: now, chunks, has_probe, bytes });
+            if has_probe {
+                self.barrier = last;
+            }
         }
     }
 
@@ -145,8 +158,9 @@ impl Budget {
     fn measure(&mut self, proposal: &Proposal, now: Time) {
         let took = now.since(proposal.at);
         self.shortest = Some(self.shortest.map_or(took, |it| it.min(took)));
-        // A later chunk delays a write too, because they may share an fsync.
-        if self.chunks_until <= proposal.at && proposal.chunks + self.chunks == 0 {
+        let is_idle = self.chunks == 0
+            && self.chunks_until.is_none_or(|until| now.since(until) >= PROBE_INTERVAL.0);
+        if proposal.has_probe || is_idle {
             (self.latest, self.measured_at) = ([self.latest[1], took], Some(now));
         }
         if proposal.chunks == 0 || took.is_zero() {

@@ -96,10 +96,10 @@ impl BulkQueue {
             calls.push(call);
         }
         if self.last_chunk.is_some() && self.has_small_traffic(now) {
-            self.budget.schedule_probe(!self.waiting.is_empty(), now);
+            self.budget.schedule_probes(!self.waiting.is_empty(), now);
         }
         if self.budget.needs_probe() {
-            self.budget.add_probe(node.last_log().index.next(), now);
+            self.budget.add_probe(now);
             calls.push(probe());
         }
     }
@@ -146,7 +146,7 @@ impl BulkQueue {
         self.last_small.is_some_and(|last| now.since(last) < MEMORY)
     }
 
-    /// Whether the oldest waiting call may be proposed behind so many uncommitted bytes. A server
+    /// Whether the oldest waiting call may be proposed if `ahead` bytes are uncommitted. A server
     /// that does not lead releases every call, which it then refuses.
     fn may_release(&self, node: &Node, ahead: u64, now: Time) -> bool {
         let Some(oldest) = self.waiting.front() else { return false };
@@ -154,9 +154,13 @@ impl BulkQueue {
             || node.role() != RoleKind::Leader
             || !self.has_small_traffic(now)
             || self.budget.admits(ahead)
-            || self.waiting.len() > MAX_WAITING
+            || self.exceeds_limits(now)
+    }
+
+    fn exceeds_limits(&self, now: Time) -> bool {
+        self.waiting.len() > MAX_WAITING
             || self.waiting_bytes > MAX_WAITING_BYTES
-            || now.since(oldest.since) >= MAX_WAIT
+            || self.waiting.front().is_some_and(|oldest| now.since(oldest.since) >= MAX_WAIT)
     }
 }
 
@@ -167,4 +171,39 @@ fn probe() -> Call {
 
 fn uncommitted_bytes(node: &Node) -> u64 {
     node.bytes_between(node.commit_index(), node.last_log().index)
+}
+
+#[cfg(test)]
+mod tests {
+    use jangada_files::Command;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::internal::prelude::*;
+
+    /// Returns a queue in which `count` chunks of this size have waited since time zero.
+    fn queue_with(count: u64, bytes: usize) -> BulkQueue {
+        let mut queue = BulkQueue::new(Clock::start());
+        for serial in 0..count {
+            let command = Command::Stage { upload: Uuid::nil(), offset: 0, onto: None };
+            let request = jangada_files::Request { session: 1, serial, acknowledged: 0, command };
+            let request = Request::Write(request.encode(&vec![0; bytes]));
+            assert!(queue.hold(Call { request, ..probe() }, Time::default()).is_none());
+        }
+        queue
+    }
+
+    #[test]
+    fn number_size_and_wait_of_chunks_are_limited() {
+        for (count, bytes, millis, expected) in [
+            (1024, 1, 999, false),
+            (1025, 1, 0, true),
+            (127, 256 << 10, 0, false),
+            (129, 256 << 10, 0, true),
+            (1, 1, 1000, true),
+        ] {
+            let now = Time::default() + Duration::from_millis(millis);
+            assert_eq!(queue_with(count, bytes).exceeds_limits(now), expected, "{count} chunks");
+        }
+    }
 }
