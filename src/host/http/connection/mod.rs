@@ -123,6 +123,10 @@ pub(crate) const MAX_HEADER_BYTES: usize = 32 * 1024;
 const READ_BUDGET: u64 = 2048;
 /// The most input that is passed on at a time while a handler reads a body, which should be fast.
 const BODY_READ_BUDGET: u64 = 16 * 1024;
+/// The same limit while more than [`LARGE_BODY_BYTES`] of a body are left. A busy worker gives each
+/// connection equal turns, so a small limit would starve an upload beside hundreds of other clients.
+const LARGE_BODY_READ_BUDGET: u64 = 128 * 1024;
+const LARGE_BODY_BYTES: u64 = 1 << 20;
 /// How actix-web's own responses begin, and the problems that replace them.
 const BARE_RESPONSES: [(&[u8], Code, &str); 3] = [
     (b"HTTP/1.1 400 ", Code::BadRequest, NOT_VALID),
@@ -214,7 +218,8 @@ impl Connection {
         }
         let room = match wanted {
             0 => READ_BUDGET.saturating_sub(forwarded),
-            _ => BODY_READ_BUDGET.saturating_sub(forwarded).min(wanted),
+            1..=LARGE_BODY_BYTES => BODY_READ_BUDGET.saturating_sub(forwarded).min(wanted),
+            _ => LARGE_BODY_READ_BUDGET.saturating_sub(forwarded),
         };
         // Lets actix-web process what it has before it reads more.
         let pause = |context: &Context<'_>| {

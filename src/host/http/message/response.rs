@@ -13,8 +13,8 @@ use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// Memory for a body: from the total, from the share of requests or responses, and from that of its
-/// token.
-pub type MemoryPermits = (OwnedSemaphorePermit, OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
+/// token; or only from the reserve for small requests.
+pub type MemoryPermits = (OwnedSemaphorePermit, [Option<OwnedSemaphorePermit>; 2]);
 
 /// The bytes that one permit for memory stands for.
 pub(crate) const MEMORY_UNIT: usize = 1024;

@@ -45,6 +45,8 @@ pub struct Shared {
     /// a client that may only read, and does not read its responses, could block all writes.
     request_memory: Arc<Semaphore>,
     response_memory: Arc<Semaphore>,
+    /// A reserve outside that memory, so that small requests do not wait behind uploads.
+    small_memory: Arc<Semaphore>,
 }
 
 /// Counts a watch towards the total, and towards those of its token.
@@ -61,6 +63,8 @@ pub enum Wait {
 
 /// Responses up to this size are not counted: actix-web has as large a buffer per connection.
 const UNCOUNTED: usize = 32 * 1024;
+/// The largest request body that may use the reserve for small requests.
+const MAX_SMALL_BYTES: usize = 256 << 10;
 /// With more requests in flight than this, each fetches only [`UNCOUNTED`] bytes at first.
 const MANY_REQUESTS: u64 = 512;
 
@@ -76,6 +80,7 @@ impl Shared {
             memory: semaphore(limits.body_memory / MEMORY_UNIT),
             request_memory: semaphore(limits.body_memory / MEMORY_UNIT / 4 * 3),
             response_memory: semaphore(limits.body_memory / MEMORY_UNIT / 4 * 3),
+            small_memory: semaphore(small_units(limits)),
             metrics: HttpMetrics::new(),
             connections_by_host: Mutex::default(),
             anonymous_limiter: RateLimiter::default(),
@@ -88,7 +93,7 @@ impl Shared {
 
     /// Reserves memory for the body of a request until the permits are dropped. Waits for its turn,
     /// but no longer than a request may take: a client that is refused and tries again later would
-    /// be overtaken by others.
+    /// be overtaken by others. A small request uses the reserve instead of waiting.
     ///
     /// # Errors
     /// If bodies, or those of this token, take too much memory all the time.
@@ -102,6 +107,11 @@ impl Shared {
             reserved => return reserved,
         };
         let units = bytes.div_ceil(MEMORY_UNIT) as u32;
+        if bytes <= MAX_SMALL_BYTES
+            && let Ok(permit) = Arc::clone(&self.small_memory).try_acquire_many_owned(units)
+        {
+            return Ok((permit, [None, None]));
+        }
         let take = |from: &Arc<Semaphore>| Arc::clone(from).acquire_many_owned(units);
         let turn = async {
             let own = match token {
@@ -109,7 +119,7 @@ impl Shared {
                 None => None,
             };
             let part = take(&self.request_memory).await.ok()?;
-            Some((take(&self.memory).await.ok()?, part, own))
+            Some((take(&self.memory).await.ok()?, [Some(part), own]))
         };
         let turn = tokio::time::timeout(self.config.limits.request_timeout, turn).await;
         turn.ok().flatten().ok_or(problem)
@@ -147,13 +157,14 @@ impl Shared {
         let own = own.transpose()?;
         let limit = self.config.limits.body_memory;
         let part = take(kind, limit, "")?;
-        Ok((take(&self.memory, limit, "")?, part, own))
+        Ok((take(&self.memory, limit, "")?, [Some(part), own]))
     }
 
     /// Returns how much memory is reserved for bodies.
     pub(crate) fn reserved_bytes(&self) -> u64 {
-        let units = self.config.limits.body_memory / MEMORY_UNIT - self.memory.available_permits();
-        (units * MEMORY_UNIT) as u64
+        let all = self.config.limits.body_memory / MEMORY_UNIT + small_units(&self.config.limits);
+        let free = self.memory.available_permits() + self.small_memory.available_permits();
+        ((all - free) * MEMORY_UNIT) as u64
     }
 
     /// The most content that a request may fetch before it reserves memory, which it can do only
@@ -237,6 +248,11 @@ impl Shared {
     }
 }
 
+/// The size of the reserve for small requests, in units of [`MEMORY_UNIT`] bytes.
+fn small_units(limits: &Limits) -> usize {
+    limits.body_memory / MEMORY_UNIT / 16
+}
+
 /// The most requests of one kind of [`Wait`]. They must leave room for renewals and releases.
 fn max_waits(limits: &Limits) -> usize {
     limits.requests.min(limits.connections) / 4
@@ -244,8 +260,11 @@ fn max_waits(limits: &Limits) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use actix_web::body::to_bytes;
     use jangada_engine::{ClockKind, run};
+    use tokio::time::timeout;
 
     use super::*;
     use crate::http::access::tokens::{Tokens, hash_token};
@@ -298,6 +317,32 @@ mod tests {
             began.elapsed()
         });
         assert_eq!(waited.unwrap(), timeout / 2 + timeout);
+    }
+
+    /// An upload that waits is first in line for the memory that is still free.
+    #[test]
+    fn small_requests_do_not_wait_behind_an_upload() {
+        let (shared, tokens) = (testing::shared(Limits::default()), two_tokens());
+        let ran = run(ClockKind::Virtual, async {
+            for token in [None, tokens.find("one")] {
+                let reserve = |bytes| Box::pin(shared.reserve_for_request(token.as_deref(), bytes));
+                let mut held = Vec::new();
+                let _waiting = loop {
+                    let mut upload = reserve(5 << 20);
+                    match timeout(Duration::ZERO, &mut upload).await {
+                        Ok(memory) => held.push(memory),
+                        Err(_) => break upload,
+                    }
+                };
+                let uploads = held.len();
+                while let Ok(memory) = timeout(Duration::ZERO, reserve(MAX_SMALL_BYTES)).await {
+                    held.push(memory);
+                }
+                assert_eq!((held.len() - uploads) * MAX_SMALL_BYTES, 16 << 20);
+            }
+        });
+        ran.unwrap();
+        assert_eq!(shared.reserved_bytes(), 0);
     }
 
     fn two_tokens() -> Tokens {
