@@ -48,8 +48,6 @@ const MAX_PENDING_PER_HOST: usize = 48;
 const MIN_HANDSHAKE_TIME: Duration = Duration::from_millis(250);
 /// The delay after the system failed to accept a connection, as for lack of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The shortest time between two warnings that two processes run as one server.
-const DUPLICATE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why a connection was not accepted.
 #[derive(Debug, thiserror::Error)]
@@ -447,9 +445,10 @@ async fn run_connection(
         broken = connection.run(KEEPALIVE_TIMEOUT, take) => broken,
         Ok(successor) = ended => {
             // A server reconnects only after its connection has timed out. A successor that comes
-            // sooner is another process.
+            // sooner may be another process.
             if let (Some(peer), Some(successor)) = (&peer, successor)
                 && began.elapsed() < KEEPALIVE_TIMEOUT
+                && lock(&peer.duplicate).note_superseded(Instant::now())
             {
                 warn_of_duplicate_server(peer, address, successor);
             }
@@ -492,17 +491,12 @@ fn handle_packet(
     Ok(())
 }
 
-/// Warns that two processes run as one server: they supersede each other's connections for ever.
 fn warn_of_duplicate_server(peer: &Peer, address: SocketAddr, other: SocketAddr) {
-    let mut warned_at = lock(&peer.duplicate_warned_at);
-    if warned_at.is_none_or(|at| at.elapsed() >= DUPLICATE_WARNING_INTERVAL) {
-        *warned_at = Some(Instant::now());
-        log::warn!(
-            peer:% = peer.id, address:%, other:%;
-            "two processes run as the same server, and could vote twice: was its data directory \
-             copied? Stop the process that uses the copy"
-        );
-    }
+    log::warn!(
+        peer:% = peer.id, address:%, other:%;
+        "two processes run as the same server, and could vote twice: was its data directory \
+         copied? Stop the process that uses the copy"
+    );
 }
 
 /// Logs why a connection was not accepted, with limited frequency.

@@ -29,6 +29,7 @@ pub(crate) mod caller;
 mod connection;
 mod date;
 mod dial;
+mod duplicate;
 mod level;
 mod load;
 mod log_limiter;
@@ -233,8 +234,7 @@ struct Peer {
     lanes: [Outgoing; 2],
     incoming: [Incoming; 2],
     load: Arc<LinkLoad>,
-    /// When it was last logged that two processes run as this server.
-    duplicate_warned_at: Mutex<Option<Instant>>,
+    duplicate: Mutex<duplicate::DuplicateDetector>,
     tasks: Mutex<Vec<AbortHandle>>,
 }
 
@@ -711,7 +711,7 @@ impl Peer {
             lanes: Default::default(),
             incoming: Default::default(),
             load: Arc::default(),
-            duplicate_warned_at: Mutex::default(),
+            duplicate: Mutex::default(),
             tasks: Mutex::default(),
         }
     }

@@ -1,0 +1,54 @@
+//! Detects that two processes run as one server: they supersede each other's connections for ever.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::connection::KEEPALIVE_TIMEOUT;
+
+/// How long connections must keep superseding each other. After a pause of this process, the
+/// connections that a server has opened and abandoned meanwhile do so too, but all at once.
+const MIN_DURATION: Duration = Duration::from_secs(1);
+/// The shortest time between two warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The evidence that a second process runs as one peer.
+#[derive(Default)]
+pub(super) struct DuplicateDetector {
+    /// The first and the last time in the current series of superseded connections.
+    series: Option<(Instant, Instant)>,
+    warned_at: Option<Instant>,
+}
+
+impl DuplicateDetector {
+    /// Records that a connection was superseded before it could time out. Returns whether to warn.
+    pub(super) fn note_superseded(&mut self, now: Instant) -> bool {
+        let series = self.series.filter(|(_, last)| now - *last < KEEPALIVE_TIMEOUT);
+        let first = series.map_or(now, |(first, _)| first);
+        self.series = Some((first, now));
+        let warns = now - first >= MIN_DURATION
+            && self.warned_at.is_none_or(|at| now - at >= WARNING_INTERVAL);
+        if warns {
+            self.warned_at = Some(now);
+        }
+        warns
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns those of these times, in milliseconds, at which the detector warns.
+    fn warnings(times: impl IntoIterator<Item = u64>) -> Vec<u64> {
+        let (start, mut detector) = (Instant::now(), DuplicateDetector::default());
+        let warns = |at: &u64| detector.note_superseded(start + Duration::from_millis(*at));
+        times.into_iter().filter(warns).collect()
+    }
+
+    #[test]
+    fn bursts_after_pauses_are_no_duplicate_but_an_endless_series_is() {
+        assert!(warnings([0, 1, 50, 11_000, 11_002]).is_empty());
+        assert_eq!(warnings((0..70_000).step_by(500)), [1000, 61_000]);
+    }
+}
