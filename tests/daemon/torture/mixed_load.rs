@@ -56,13 +56,14 @@ fn uploads_and_small_writes_survive_kills() {
 }
 
 /// Replaces one file again and again. After each attempt, the file must be the last acknowledged
-/// version, or one whose upload has failed: that may have been applied all the same.
+/// version, or one whose upload has failed: that may have been applied all the same, but only once.
 async fn upload(number: u64, endpoints: Vec<Endpoint>, stops: &AtomicBool, uploaded: &AtomicU64) {
     let (client, name) = (client_of(endpoints), format!("large-{number}"));
     let (mut acknowledged, mut failed) = (None, Vec::new());
     for version in (0_u64..).take_while(|_| !stops.load(Ordering::Relaxed)) {
-        let line = format!("{number} {version:013}\n");
-        let bytes = line.repeat(UPLOAD_BYTES / line.len());
+        // No two chunks are equal, so a wrong order changes the hash.
+        let line = |at| format!("{number} {version:013} {at:01007}\n");
+        let bytes = String::from_iter((0..UPLOAD_BYTES / 1024).map(line));
         let hash = Some(blake3::hash(bytes.as_bytes()).to_string());
         match client.put(&name, &Content::from_bytes(bytes), Precondition::Always, |_| {}).await {
             Ok(_) => {
@@ -76,6 +77,9 @@ async fn upload(number: u64, endpoints: Vec<Endpoint>, stops: &AtomicBool, uploa
             Err(error) if error.code() == "no_such_file" => None,
             Err(_) => continue,
         };
-        assert!(found == acknowledged || failed.contains(&found), "{name} has lost a version");
+        if found != acknowledged {
+            let applied = failed.iter().position(|it| *it == found);
+            acknowledged = failed.swap_remove(applied.expect("a version was lost"));
+        }
     }
 }
