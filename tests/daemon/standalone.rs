@@ -256,6 +256,8 @@ fn a_cluster_keeps_the_settings_and_the_tokens_of_its_standalone_server() {
     let flags = "--s3-users users --tokens tokens --s3-secret secret --buckets media:public";
     let before = format!("{} JANGADA_SCRUB=off", credentials(SECRET));
     drop(Server::start(&folder, &before, flags));
+    // The settings of a start that fails are not recorded.
+    run(&format!("{before}; ! {SERVE} --tokens missing"));
 
     let create = "jangada cluster create 127.0.0.1:8600 --from data --dir prod";
     assert!(run(&format!("! {create} --insecure")).contains("leave out --insecure"));

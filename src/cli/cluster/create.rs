@@ -103,10 +103,11 @@ pub(super) fn run(
                 .to_owned(),
         );
     }
-    let s3 = shape.s3 || arguments.from.is_some();
-    let machines = machines(&arguments.hosts, shape.port.unwrap_or(DEFAULT_PORT), s3)?;
+    let base = shape.port.unwrap_or(DEFAULT_PORT);
+    let machines = machines(&arguments.hosts, base, shape.s3 || arguments.from.is_some())?;
     let standalone =
         arguments.from.as_deref().map(|data| Standalone::read(data, machines.len())).transpose()?;
+    let s3 = shape.s3 || standalone.as_ref().is_some_and(Standalone::serves_s3);
     if shape.insecure && standalone.as_ref().is_some_and(Standalone::is_secured) {
         return Err(
             "the standalone server has tokens or certificates, which --insecure would turn \
@@ -186,10 +187,11 @@ impl Plan<'_> {
         let authority = Authority::create(&home, self.cluster).map_err(|it| it.to_string())?;
         let old_tokens = self.standalone.as_ref().and_then(|it| it.tokens.as_deref());
         old_tokens.map(|text| write(&home, TOKENS, text)).transpose()?;
-        // The tokens of a standalone server may have the usual names.
-        let prefix = if old_tokens.is_some() { "cluster-" } else { "" };
         for (name, roles) in [("admin", "read,write,admin"), ("metrics", "metrics")] {
-            let token = token::generate(&format!("{prefix}{name}"), roles, &home.join(TOKENS))?;
+            // The tokens of a standalone server may have the usual names.
+            let suffix = old_tokens.map(|_| format!("-{}", &self.cluster.to_string()[..8]));
+            let unique = format!("{name}{}", suffix.unwrap_or_default());
+            let token = token::generate(&unique, roles, &home.join(TOKENS))?;
             write(&client, &format!("{name}.token"), &format!("{token}\n"))?;
         }
         let copy = |from: &Path, folder: &Path| {

@@ -3,7 +3,6 @@
 //! settings.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use jangada::daemon::config::KEYS;
@@ -67,27 +66,37 @@ impl Standalone {
             ));
         }
         let settings = read_settings(data)?;
+        let read = |name, file: &Path| {
+            jangada_text::read(file, Tokens::MAX_FILE_BYTES).map_err(|error| {
+                let (file, record) = (file.display(), quote_path(&data.join(STANDALONE_SETTINGS)));
+                format!("{file}: {error}. If that file has moved, set `{name}` in {record}")
+            })
+        };
         let secret = settings.get("s3-secret").map_or(data.join(STANDALONE_SECRET), PathBuf::from);
-        let s3_secret = fs::read_to_string(&secret).map_err(at(&secret))?;
-        let tokens = settings.get("tokens").map(Path::new).map(|file| {
-            jangada_text::read(file, Tokens::MAX_FILE_BYTES)
-                .map_err(|error| format!("{}: {error}", file.display()))
-        });
+        let s3_secret = read("s3-secret", &secret)?;
+        let tokens = settings.get("tokens").map(|file| read("tokens", Path::new(file)));
         let (tokens, data) = (tokens.transpose()?, data.canonicalize().map_err(at(data))?);
         Ok(Self { data, cluster: found.identity.cluster, s3_secret, tokens, settings })
+    }
+
+    pub(super) fn serves_s3(&self) -> bool {
+        !self.settings.get("s3").is_some_and(|it| it.trim().eq_ignore_ascii_case("off"))
+    }
+
+    fn is_https(&self) -> bool {
+        self.settings.get("https").is_some_and(|it| jangada_text::boolean(it) == Ok(true))
     }
 
     /// Returns the value of `s3-cert` and `s3-key` that keeps the S3 port as its clients know it.
     fn s3_certificate(&self) -> Vec<(&'static str, &str)> {
         let setting = |name| self.settings.get(name).map(String::as_str);
-        let is_https = setting("https").is_some_and(|it| jangada_text::boolean(it) == Ok(true));
         match (setting("s3-cert"), setting("https-cert").zip(setting("https-key"))) {
             (Some(certificate), _) => [("s3-cert", certificate)]
                 .into_iter()
                 .chain(setting("s3-key").map(|key| ("s3-key", key)))
                 .collect(),
             (None, Some((certificate, key))) => vec![("s3-cert", certificate), ("s3-key", key)],
-            (None, None) if is_https => Vec::new(),
+            (None, None) if self.is_https() => Vec::new(),
             (None, None) => vec![("s3-cert", "off")],
         }
     }
@@ -99,7 +108,8 @@ impl Standalone {
 
     /// Whether the server has tokens or a certificate.
     pub(super) fn is_secured(&self) -> bool {
-        self.tokens.is_some() || !self.serves_plain_s3()
+        let has_tls = ["tls", "tls-ca"].iter().any(|name| self.settings.contains_key(name));
+        self.tokens.is_some() || has_tls || self.is_https() || !self.serves_plain_s3()
     }
 
     /// Formats the settings that the server keeps.
@@ -122,7 +132,7 @@ impl Standalone {
     pub(super) fn changes(&self, s3: &str) -> Vec<String> {
         let port = |address: &str| address.rsplit(':').next().map(str::to_owned);
         let old = self.settings.get("s3").map_or("127.0.0.1:9000", String::as_str);
-        let moved = (port(old) != port(s3)).then(|| {
+        let moved = (self.serves_s3() && port(old) != port(s3)).then(|| {
             format!("S3 moves from {old} to {s3}; its port is that of HOST:PORT plus 500")
         });
         let replaced = REPLACED.iter().filter(|name| self.settings.contains_key(*name));

@@ -44,8 +44,7 @@ impl Standalone {
         Ok(create_founder(&data, &Identity { cluster, server: id }, &[id], NEWEST_FORMAT, true)?)
     }
 
-    /// Checks that the server is the only member of its cluster, generates its `s3-secret`, and
-    /// records its settings.
+    /// Checks that the server is the only member of its cluster, and generates its `s3-secret`.
     pub(crate) fn prepare(
         &self,
         environment: &Environment,
@@ -74,13 +73,18 @@ impl Standalone {
                 .replace(&format!("{first}{second}\n"))
                 .map_err(failed)?;
         }
+        Ok(())
+    }
+
+    /// Records the settings with which the server has started.
+    pub(crate) fn record_settings(&self, environment: &Environment, directory: &DataDir) {
         let record = environment.files.locate(&directory.path().join(STANDALONE_SETTINGS));
         // A server with a full disk must still start.
         if record.read_to_string().ok().as_ref() != Some(&self.settings)
             && let Err(error) = record.replace(&self.settings)
         {
+            let id = directory.identity().server;
             log::warn!(server = id.0; "cannot write {}: {error}", record.path().display());
         }
-        Ok(())
     }
 }

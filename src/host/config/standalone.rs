@@ -13,7 +13,7 @@ use super::values::toml_string;
 /// The file in the data directory that has the generated `s3-secret`.
 pub const STANDALONE_SECRET: &str = "s3-secret";
 /// The configuration file in the data directory that records the settings of the last start.
-pub const STANDALONE_SETTINGS: &str = "settings.toml";
+pub const STANDALONE_SETTINGS: &str = "last-settings.toml";
 /// The origin of the defaults that this module adds.
 const ORIGIN: &str = "from `standalone`";
 

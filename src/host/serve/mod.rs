@@ -305,6 +305,7 @@ impl Process {
             services.clone(),
         );
         let stop_http = stop_http.map_err(|error| listen_error(&settings.http, error))?;
+        standalone.inspect(|it| it.record_settings(&environment, &directory));
         let process = Self {
             settings,
             directory,
