@@ -547,7 +547,7 @@ mod tests {
 
     /// The number of bytes passed on until the reader has to wait.
     async fn read_until_pending(stream: &mut Connection) -> u64 {
-        let mut bytes = vec![0; 64 << 10];
+        let mut bytes = vec![0; 1 << 20];
         let mut buffer = ReadBuf::new(&mut bytes);
         poll_fn(|context| {
             while Pin::new(&mut *stream).poll_read(context, &mut buffer).is_ready() {}
@@ -576,6 +576,21 @@ mod tests {
         assert_eq!(read_until_pending(&mut stream).await, 0);
         drop(in_flight);
         assert!(read_until_pending(&mut stream).await > 0);
+    }
+
+    /// A worker gives every connection equal turns, so the size of a turn is an upload's share.
+    #[tokio::test]
+    async fn large_body_gets_more_input_per_turn() {
+        for (body_bytes, expected) in [(1 << 20, 16 << 10), (64 << 20, 128 << 10)] {
+            let (mut stream, _client) = connected(&[]).await;
+            // Unlike input from the socket, this input is certain to be ready.
+            stream.held = vec![b'x'; 1 << 20].into();
+            let _in_flight = Rc::clone(&stream.requests).begin();
+            stream.requests.read_body(body_bytes);
+            for _turn in 0..2 {
+                assert_eq!(read_until_pending(&mut stream).await, expected);
+            }
+        }
     }
 
     /// Otherwise each upload that waits for memory would take 128 KiB, which is counted nowhere.
