@@ -123,7 +123,9 @@ impl Budget {
     }
 
     fn target(&self) -> Duration {
-        (self.shortest.unwrap_or_default() * TIMES_SHORTEST).max(self.recent() * TIMES_RECENT)
+        let (usual, recent) = (self.shortest.unwrap_or_default() * TIMES_SHORTEST, self.recent());
+        // If even probes miss the usual target, the shortest latency is out of date.
+        if recent > usual { recent * TIMES_SHORTEST } else { usual.max(recent * TIMES_RECENT) }
     }
 
     /// Records the state of the leader's log, in which `bytes` are uncommitted.
