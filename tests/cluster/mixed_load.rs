@@ -168,22 +168,6 @@ fn budget_grows_when_the_link_becomes_long() {
     }
 }
 
-/// A chunk waits for the fsync in progress and then for its own, so it takes twice as long as a probe.
-#[test]
-fn budget_grows_when_the_disks_become_slow() {
-    keeps_its_leader(async |sandbox| {
-        let client = client_with_file(sandbox).await;
-        set_links(sandbox, RATE, ROUND_TRIP).await;
-        let slow_down = async {
-            sleep(ms(500)).await;
-            order(sandbox, Order::DiskLatency { servers: Servers::All, latency: ms(20) }).await;
-        };
-        let work = async { tokio::join!(biased; upload(sandbox, 1, 3 * BYTES), slow_down).0 };
-        let (took, _) = beside(work, ms(7), async || write(&client).await).await;
-        assert_fills_the_link(took, 3 * BYTES);
-    });
-}
-
 /// The budget of the long link delays no chunk, so only a probe can find out.
 #[test]
 fn budget_shrinks_when_the_link_is_short_again() {

@@ -123,9 +123,7 @@ impl Budget {
     }
 
     fn target(&self) -> Duration {
-        let (usual, recent) = (self.shortest.unwrap_or_default() * TIMES_SHORTEST, self.recent());
-        // If even probes miss the usual target, the shortest latency is out of date.
-        if recent > usual { recent * TIMES_SHORTEST } else { usual.max(recent * TIMES_RECENT) }
+        (self.shortest.unwrap_or_default() * TIMES_SHORTEST).max(self.recent() * TIMES_RECENT)
     }
 
     /// Records the state of the leader's log, in which `bytes` are uncommitted.
