@@ -276,3 +276,30 @@ fn a_cluster_keeps_the_settings_and_the_tokens_of_its_standalone_server() {
         assert!(shown.contains(line), "{line}: {shown}");
     }
 }
+
+#[test]
+fn cluster_create_follows_an_edited_record_of_the_settings() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |script: &str| output_of(shell(&format!("exec 2>&1; {script}"), folder.path()));
+    run("for name in admin metrics cluster-admin; do jangada token $name read --file tokens; done");
+    drop(Server::start(&folder, &credentials(SECRET), "--tokens tokens"));
+    let record = folder.path().join("data/last-settings.toml");
+    let recorded = fs::read_to_string(&record).unwrap();
+    let edit = |lines: &str| {
+        let is_kept = |line: &&str| !line.starts_with("tokens =") && !line.starts_with("s3 =");
+        let kept: Vec<_> = recorded.lines().filter(is_kept).collect();
+        fs::write(&record, format!("{}\n{lines}\n", kept.join("\n"))).unwrap();
+    };
+
+    let create = "jangada cluster create 127.0.0.1:8600 --from data --dir prod";
+    let said = run(&format!("mv tokens moved; ! {create}"));
+    assert!(said.contains("set `tokens` in data/last-settings.toml"), "{said}");
+
+    edit("tls = 'certificates'");
+    assert!(run(&format!("! {create} --insecure")).contains("leave out --insecure"));
+
+    edit("tokens = 'moved'\ns3 = 'off'");
+    let said = run(create);
+    assert!(!said.contains("S3 moves"), "{said}");
+    run("grep -F -f moved prod/1/tokens; ! grep '^s3 = .*:9100' prod/1/1.toml");
+}
