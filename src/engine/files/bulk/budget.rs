@@ -18,7 +18,9 @@ const TIMES_SHORTEST: u32 = 5;
 const TIMES_RECENT: u32 = 2;
 /// While the recent latency matters, probes measure it after this time. They leave the link idle,
 /// so the time is also at least this multiple of that latency.
-const PROBE_INTERVAL: (Duration, u32) = (Duration::from_secs(1), 60);
+const PROBE_INTERVAL: (Duration, u32) = (Duration::from_millis(400), 60);
+/// This long after the last chunk, ordinary writes measure the recent latency.
+const IDLE_TIME: Duration = Duration::from_secs(1);
 /// The number of probes in a row, of which the fastest counts. The first one is slow because the
 /// servers still apply the chunks before it.
 const PROBES: usize = 2;
@@ -103,9 +105,8 @@ impl Budget {
     /// that latency has raised the target.
     pub(super) fn schedule_probes(&mut self, is_delayed: bool, now: Time) {
         let interval = PROBE_INTERVAL.0.max(self.recent() * PROBE_INTERVAL.1);
-        let is_raised = self.shortest.is_some_and(|it| self.target() > it * TIMES_SHORTEST);
-        if (is_delayed || is_raised) && self.measured_at.is_none_or(|at| now.since(at) >= interval)
-        {
+        let is_outdated = self.measured_at.is_none_or(|at| now.since(at) >= interval);
+        if is_outdated && (is_delayed || self.is_raised()) {
             self.due_probes = PROBES;
         }
     }
@@ -124,6 +125,11 @@ impl Budget {
 
     fn target(&self) -> Duration {
         (self.shortest.unwrap_or_default() * TIMES_SHORTEST).max(self.recent() * TIMES_RECENT)
+    }
+
+    /// Whether the recent latency determines the target.
+    fn is_raised(&self) -> bool {
+        self.shortest.is_some_and(|it| self.target() > it * TIMES_SHORTEST)
     }
 
     /// Records the state of the leader's log, in which `bytes` are uncommitted.
@@ -158,10 +164,14 @@ impl Budget {
     fn measure(&mut self, proposal: &Proposal, now: Time) {
         let took = now.since(proposal.at);
         self.shortest = Some(self.shortest.map_or(took, |it| it.min(took)));
-        let is_idle = self.chunks == 0
-            && self.chunks_until.is_none_or(|until| now.since(until) >= PROBE_INTERVAL.0);
+        let is_idle =
+            self.chunks == 0 && self.chunks_until.is_none_or(|until| now.since(until) >= IDLE_TIME);
         if proposal.has_probe || is_idle {
             (self.latest, self.measured_at) = ([self.latest[1], took], Some(now));
+        } else if self.is_raised() && took * 3 / 2 < self.recent() {
+            // This proposal was clearly faster than the probes, although it could queue. So the
+            // probes have measured a stall, and must be repeated before the queue grows to match it.
+            (self.latest, self.measured_at) = ([took; PROBES], None);
         }
         if proposal.chunks == 0 || took.is_zero() {
             return;
@@ -174,5 +184,71 @@ impl Budget {
             Some(limit) => Some(limit.midpoint(fitting)),
             None => Some(fitting),
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// A leader that commits each proposal before it makes the next.
+    #[derive(Default)]
+    struct Leader {
+        budget: Budget,
+        last: Index,
+        now: Time,
+    }
+
+    impl Leader {
+        fn commit(&mut self, bytes: u64, millis: u64) {
+            self.budget.observe(self.last, self.last.next(), bytes, self.now);
+            (self.last, self.now) = (self.last.next(), self.now + Duration::from_millis(millis));
+            self.budget.observe(self.last, self.last, 0, self.now);
+        }
+
+        fn commit_chunk(&mut self, millis: u64) {
+            self.budget.add_chunk();
+            self.commit(MIB, millis);
+        }
+
+        /// Commits the probes that are due, and returns their number.
+        fn probe(&mut self, is_delayed: bool, millis: u64) -> usize {
+            self.budget.schedule_probes(is_delayed, self.now);
+            let mut count = 0;
+            while self.budget.needs_probe() {
+                self.budget.add_probe(self.now);
+                self.commit(0, millis);
+                count += 1;
+            }
+            count
+        }
+    }
+
+    /// Returns a leader whose latency was 1 ms, and whose probes have just taken 50 ms.
+    fn after_slow_probes() -> Leader {
+        let mut leader = Leader::default();
+        leader.commit(100, 1);
+        (0..50).for_each(|_| leader.commit_chunk(10));
+        assert_eq!(leader.probe(true, 50), PROBES);
+        leader
+    }
+
+    #[test]
+    fn stall_during_the_probes_does_not_raise_the_limit() {
+        let mut leader = after_slow_probes();
+        leader.commit_chunk(10);
+        assert_eq!(leader.probe(false, 1), PROBES);
+        (0..5).for_each(|_| leader.commit_chunk(10));
+        assert!(leader.budget.limit.unwrap() < MIB, "{:?}", leader.budget.limit);
+    }
+
+    #[test]
+    fn jitter_does_not_repeat_the_probes() {
+        let mut leader = after_slow_probes();
+        leader.commit_chunk(40);
+        assert_eq!(leader.probe(true, 50), 0);
+        assert!(leader.budget.limit.unwrap() > 2 * MIB, "{:?}", leader.budget.limit);
     }
 }
