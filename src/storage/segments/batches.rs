@@ -14,15 +14,13 @@ use jangada_raft::Time;
 use super::disk_full::Purpose;
 use super::payload::MIN_UNCOPIED;
 use super::record::{self, CrcSeed, Gap, HEADER_BYTES, LINK_BYTES, RecordKind};
+use super::removals::RemovalClock;
 use super::{Batch, MARK_DELAY, RELEASE_INTERVAL, RETRY, Segment, SegmentLog};
 use crate::disk::{Buffer, Change, Disk, Outcome};
 use crate::{Durable, FileId, Reserve, Snapshot, Storage, StorageError, WriteId};
 
 /// The maximum number of bytes that are merged into one write.
 const MAX_MERGED_WRITE_BYTES: usize = 256 << 10;
-/// How many more files than it creates a batch of the log may remove. Each may take 10 ms on a
-/// file system that discards freed blocks, and small writes wait for that.
-const REMOVALS: usize = 1;
 
 impl<D: Disk> SegmentLog<D> {
     /// Makes everything durable if possible, and protects it, as a server does on an orderly
@@ -38,6 +36,9 @@ impl<D: Disk> SegmentLog<D> {
                 return;
             } else if self.packs.is_releasing() {
                 self.release_some();
+            } else if !self.obsolete_files.is_empty() {
+                self.removal_clock = RemovalClock::default();
+                self.submit_batch(now);
             } else if !self.queue.is_empty() || self.batch_requested || self.packs.is_waiting() {
                 self.submit_batch(now);
             } else if !self.is_protected() {
@@ -58,7 +59,7 @@ impl<D: Disk> SegmentLog<D> {
             if self.batch.is_some() {
                 let Some(outcome) = self.disk.poll(now) else { return };
                 self.on_batch_done(outcome, now);
-            } else if self.batch_requested && self.retry_at.is_none_or(|moment| moment <= now) {
+            } else if self.next_batch().is_some_and(|moment| moment <= now) {
                 self.submit_batch(now);
             } else if self.mark_at.is_some_and(|moment| moment <= now) {
                 self.protect();
@@ -67,6 +68,14 @@ impl<D: Disk> SegmentLog<D> {
             } else {
                 return;
             }
+        }
+    }
+
+    /// Returns when the next batch is to be submitted, if anything waits for one.
+    pub(super) fn next_batch(&self) -> Option<Time> {
+        match self.batch_requested {
+            true => Some(self.retry_at.unwrap_or_default()),
+            false => self.next_removal(),
         }
     }
 
@@ -93,8 +102,7 @@ impl<D: Disk> SegmentLog<D> {
         if includes_log {
             changes.append(&mut self.queue);
             changes.append(&mut self.links);
-            let created = changes.iter().filter(|it| matches!(it, Change::Create { .. })).count();
-            changes.extend(self.removals(created + REMOVALS));
+            self.add_removals(&mut changes, now);
             batch.bytes = std::mem::take(&mut self.queued_bytes);
             batch.purpose = std::mem::take(&mut self.purpose);
             (batch.sequence, batch.durable) = (self.sequence, self.all_written());
@@ -116,15 +124,10 @@ impl<D: Disk> SegmentLog<D> {
             self.durable = batch.durable;
         }
         self.batch = Some(batch);
-        self.batch_requested = self.packs.is_waiting() || !self.obsolete_files.is_empty();
-        self.batch_requested |= !self.queue.is_empty() || !self.deferred_chunks.is_empty();
+        self.batch_requested =
+            self.packs.is_waiting() || !self.queue.is_empty() || !self.deferred_chunks.is_empty();
         (self.retry_at, self.mark_at) = (None, None);
         self.disk.submit(changes, now);
-    }
-
-    pub(super) fn removals(&mut self, most: usize) -> impl Iterator<Item = Change> + use<'_, D> {
-        let removed = self.obsolete_files.len().min(most);
-        self.obsolete_files.drain(..removed).map(|file| Change::Remove { file })
     }
 
     /// Returns a batch that changes nothing when it is done.
@@ -227,7 +230,7 @@ impl<D: Disk> SegmentLog<D> {
         };
         let room = needs_space.then(|| self.room_for_rewriting());
         self.obsolete_files.extend(self.packs.collect_garbage(&self.disk, room));
-        self.batch_requested |= !self.obsolete_files.is_empty() || self.packs.is_waiting();
+        self.batch_requested |= self.packs.is_waiting();
     }
 
     /// Adds a record to the next batch. Returns its offset in the segment.

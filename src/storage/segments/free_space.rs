@@ -139,7 +139,7 @@ impl<D: Disk> SegmentLog<D> {
         segments.map(|segment| self.packs.gain_from(segment.number, segment.bytes)).sum()
     }
 
-    fn little_room(&self) -> Option<u64> {
+    pub(super) fn little_room(&self) -> Option<u64> {
         self.room.filter(|room| *room < LITTLE_ROOM * self.options.segment_bytes)
     }
 

@@ -7,7 +7,7 @@
 //!
 //! - `record.rs`: the format of a record, byte by byte; `payload.rs`: the payloads.
 //! - `recovery/`: how a log is read, and how corruption is distinguished from a torn write.
-//! - `compaction.rs`: how the beginning of a log is removed.
+//! - `compaction.rs`: how the beginning of a log is removed; `removals.rs`: how fast.
 //! - `extents.rs`: where the entries are on the disk.
 //! - `packs/`: where the chunks are; `payload_index.rs`: which of them are in the log itself.
 //! - `batches.rs`: what is submitted to the disk, and when; `disk_full.rs`: what happens to that
@@ -43,6 +43,7 @@ mod payload;
 mod payload_index;
 pub(crate) mod record;
 mod recovery;
+mod removals;
 pub(crate) mod summary;
 #[cfg(test)]
 mod tests;
@@ -67,6 +68,7 @@ use record::{Beginning, CrcSeed, HEADER_BYTES, Header, LINK_BYTES};
 pub(super) use record::{Record, RecordKind};
 pub(super) use recovery::LogFiles;
 use recovery::RecoveredLog;
+use removals::RemovalClock;
 #[cfg(any(test, feature = "disk", feature = "fuzzing"))]
 pub(super) use summary::summarize;
 pub use summary::{LogDumpLine, LogSummary};
@@ -163,6 +165,7 @@ pub(crate) struct SegmentLog<D> {
     /// of the backlog, because it does not mean that the disk is slow.
     snapshot_bytes: u64,
     obsolete_files: VecDeque<FileId>,
+    removal_clock: RemovalClock,
     /// Segments that a lost list may refer to. They are obsolete once another snapshot is durable.
     doubtful_files: Vec<FileId>,
     batch: Option<Batch>,
@@ -344,6 +347,7 @@ impl<D: Disk> SegmentLog<D> {
             snapshot_bytes: 0,
             batch_requested: false,
             obsolete_files: obsolete_files.into(),
+            removal_clock: RemovalClock::default(),
             doubtful_files,
             batch: None,
             release_at: Time::default(),
@@ -692,7 +696,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
         } else if self.batch_requested {
             Some(self.retry_at.unwrap_or_default())
         } else {
-            self.mark_at.into_iter().chain(self.probe()).min()
+            [self.mark_at, self.probe(), self.next_removal()].into_iter().flatten().min()
         };
         release.into_iter().chain(other).min()
     }

@@ -260,7 +260,7 @@ impl Run {
                 Some(log.save_recovered())
             }
             Op::Wait => {
-                while self.log.batch_requested
+                while self.log.next_batch().is_some()
                     || self.log.packs.is_waiting()
                     || !self.log.queue.is_empty()
                     || self.log.batch.is_some()

@@ -77,7 +77,8 @@ fn chunks_of_a_large_tree_are_dropped_in_steps() {
     let (mut steps, mut now) = (0, ms(0));
     while log.chunk_count() > 0 {
         let before = log.chunk_count();
-        now = log.deadline().unwrap().max(now);
+        assert!(log.deadline().is_some_and(|moment| moment <= log.release_at));
+        now = log.release_at.max(now);
         // Only the first of these takes a step.
         (0..3).for_each(|_| log.sync(now));
         assert!((1..=RELEASE_STEP).contains(&(before - log.chunk_count())));

@@ -6,6 +6,7 @@ mod disk_full;
 mod extents;
 mod in_log;
 mod lists;
+mod removals;
 mod rescue;
 mod snapshots;
 

@@ -62,7 +62,7 @@ fn packs(log: &Log) -> Vec<FileId> {
     log.disk.files.keys().copied().filter(|file| matches!(file, FileId::Pack(_))).collect()
 }
 
-fn segments(log: &Log) -> usize {
+pub(super) fn segments(log: &Log) -> usize {
     log.disk.files.len() - packs(log).len()
 }
 

@@ -1,0 +1,52 @@
+//! The segment log limits the rate at which it removes obsolete files while it is being written.
+//!
+//! A file system that discards freed blocks may take 10 ms to remove a segment, and every fsync
+//! waits meanwhile. Without pauses, the deletion of a large file would delay each write for several
+//! removals. There are no pauses if the log is idle, or short of space.
+
+use std::time::Duration;
+
+use jangada_raft::Time;
+
+use super::SegmentLog;
+use crate::disk::{Change, Disk};
+
+/// The limit, in addition to one removal for each segment that is created.
+const BYTES_PER_MILLISECOND: u64 = 160 << 10;
+
+/// The times from which the next removal is scheduled. The default allows one at once.
+#[derive(Default)]
+pub(super) struct RemovalClock {
+    removed_at: Option<Time>,
+    written_at: Option<Time>,
+}
+
+impl<D: Disk> SegmentLog<D> {
+    /// Returns when the next obsolete file is to be removed, if there is one.
+    pub(super) fn next_removal(&self) -> Option<Time> {
+        self.obsolete_files.front()?;
+        let RemovalClock { removed_at, written_at } = self.removal_clock;
+        let needs_space = self.full || self.little_room().is_some();
+        let since = removed_at.min(written_at).filter(|_| !needs_space);
+        let pause = Duration::from_millis(self.options.segment_bytes / BYTES_PER_MILLISECOND);
+        Some(since.map_or(Time::default(), |since| since + pause))
+    }
+
+    /// Adds the removals that are due to the log's changes of the next batch.
+    pub(super) fn add_removals(&mut self, changes: &mut Vec<Change>, now: Time) {
+        let mut count = changes.iter().filter(|it| matches!(it, Change::Create { .. })).count();
+        if self.next_removal().is_some_and(|moment| moment <= now) {
+            self.removal_clock.removed_at = Some(now);
+            count += 1;
+        }
+        if self.sequence > self.synced {
+            self.removal_clock.written_at = Some(now);
+        }
+        changes.extend(self.removals(count));
+    }
+
+    pub(super) fn removals(&mut self, most: usize) -> impl Iterator<Item = Change> + use<'_, D> {
+        let removed = self.obsolete_files.len().min(most);
+        self.obsolete_files.drain(..removed).map(|file| Change::Remove { file })
+    }
+}
