@@ -11,7 +11,7 @@ use jangada_raft::Time;
 use super::SegmentLog;
 use crate::disk::{Change, Disk};
 
-/// The limit, in addition to one removal for each segment that is created.
+/// The limit, unless segments are created faster than this.
 const BYTES_PER_MILLISECOND: u64 = 160 << 10;
 
 /// The times from which the next removal is scheduled. The default allows one at once.
@@ -19,22 +19,34 @@ const BYTES_PER_MILLISECOND: u64 = 160 << 10;
 pub(super) struct RemovalClock {
     removed_at: Option<Time>,
     written_at: Option<Time>,
+    created_at: Option<Time>,
 }
 
 impl<D: Disk> SegmentLog<D> {
     /// Returns when the next obsolete file is to be removed, if there is one.
     pub(super) fn next_removal(&self) -> Option<Time> {
         self.obsolete_files.front()?;
-        let RemovalClock { removed_at, written_at } = self.removal_clock;
-        let needs_space = self.full || self.little_room().is_some();
-        let since = removed_at.min(written_at).filter(|_| !needs_space);
-        let pause = Duration::from_millis(self.options.segment_bytes / BYTES_PER_MILLISECOND);
-        Some(since.map_or(Time::default(), |since| since + pause))
+        let since = self.removal_clock.removed_at.min(self.removal_clock.written_at);
+        Some(since.zip(self.removal_pause()).map_or(Time::default(), |(at, pause)| at + pause))
+    }
+
+    fn removal_pause(&self) -> Option<Duration> {
+        let millis = self.options.segment_bytes / BYTES_PER_MILLISECOND;
+        let has_space = !self.full && self.little_room().is_none();
+        (millis > 0 && has_space).then(|| Duration::from_millis(millis))
     }
 
     /// Adds the removals that are due to the log's changes of the next batch.
     pub(super) fn add_removals(&mut self, changes: &mut Vec<Change>, now: Time) {
         let mut count = changes.iter().filter(|it| matches!(it, Change::Create { .. })).count();
+        // A batch that creates a segment is slow already. It removes as many files as it creates
+        // only if the removals would otherwise fall behind.
+        if count > 0
+            && let Some(previous) = self.removal_clock.created_at.replace(now)
+            && self.removal_pause().is_some_and(|pause| now.since(previous) > pause)
+        {
+            count -= 1;
+        }
         if self.next_removal().is_some_and(|moment| moment <= now) {
             self.removal_clock.removed_at = Some(now);
             count += 1;

@@ -58,6 +58,21 @@ fn removals_keep_up_with_new_segments() {
 }
 
 #[test]
+fn slow_creation_of_segments_adds_no_removals() {
+    let mut log = with_obsolete_segments();
+    let before = log.obsolete_files.len();
+    for now in 1..=20 {
+        if now % 5 == 0 {
+            append_large(&mut log);
+        } else {
+            append_small(&mut log);
+        }
+        log.sync(ms(now));
+    }
+    assert_eq!(before - log.obsolete_files.len(), 5);
+}
+
+#[test]
 fn log_with_little_space_does_not_pause() {
     let mut log = with_obsolete_segments();
     log.room = Some(SEGMENT_BYTES);
