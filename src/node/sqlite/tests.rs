@@ -1,6 +1,8 @@
 //! These tests drive the SQLite state machine directly, without a node. The example `sqlite` has the
 //! simulation, and the test of a whole cluster.
 
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -12,7 +14,7 @@ use crate::{Context, DiskMachine, DiskResult};
 /// 2027-01-15 08:00:00.250 UTC.
 const TIME: Duration = Duration::from_millis(1_800_000_000_250);
 
-pub(super) struct Shop;
+struct Shop;
 
 impl Schema for Shop {
     const NAME: &str = "shop";
@@ -55,6 +57,14 @@ impl Replica {
         self.0.export().unwrap().for_each(|it| copy.0.import(it.unwrap()).unwrap());
         copy.0.commit(b"").unwrap();
         copy
+    }
+}
+
+/// Runs the file `other.sql`, if it is next to the database. The state machine calls this between
+/// two transactions, which is the only time at which another program can take the write lock.
+pub(super) fn run_other_program(database: &Path) {
+    if let Ok(text) = fs::read_to_string(database.with_file_name("other.sql")) {
+        rusqlite::Connection::open(database).unwrap().execute_batch(&text).unwrap();
     }
 }
 
@@ -131,6 +141,19 @@ fn another_program_can_read_the_database_of_an_idle_node_but_not_write_to_it() {
     replica.0.commit(b"").unwrap();
     assert_eq!(edit(), "database is locked");
     assert_eq!(other.query_one("SELECT count(*) FROM items", [], |row| row.get(0)), Ok(0));
+}
+
+#[test]
+fn a_write_between_two_transactions_is_an_error_and_a_checkpoint_is_not() {
+    let Replica(mut machine, directory) = Replica::new();
+    let script = directory.path().join("other.sql");
+    fs::write(&script, "PRAGMA wal_checkpoint").unwrap();
+    (0..3).for_each(|number| machine.commit(&[number]).unwrap());
+    fs::write(&script, "CREATE TABLE mine (a)").unwrap();
+    for _ in 0..2 {
+        let error = machine.commit(b"").unwrap_err().to_string();
+        assert!(error.contains("another program has written to"), "{error}");
+    }
 }
 
 #[test]

@@ -235,6 +235,25 @@ fn a_corrupted_file_is_removed_or_corrected() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_node_that_cannot_record_its_hashes_records_them_again_after_a_restart() {
+    let site = Site::new();
+    sole::<Jobs<1000>>(&site).stop_blocking().unwrap();
+    let file = upgrades::journal(&site, 1);
+    fs::remove_file(&file).unwrap();
+    std::os::unix::fs::symlink("/dev/full", &file).unwrap();
+    let node = sole::<Jobs<1000>>(&site);
+    assert_eq!(patient(&node).propose(2), Ok(true));
+    node.stop_blocking().unwrap();
+    fs::remove_file(&file).unwrap();
+    let node = sole::<Jobs<1000>>(&site);
+    assert_eq!(patient(&node).propose(99), Ok(true));
+    node.stop_blocking().unwrap();
+    assert_has(&refusal::<Jobs<5>>(&site), &["change the past", "(99)"]);
+    assert_eq!(patient(&sole::<Jobs<1000>>(&site)).query(()), Ok(101));
+}
+
+#[test]
 fn an_older_copy_of_the_log_is_accepted_without_what_is_newer() {
     let site = site_with(&[7]);
     copy_folder(&site.path("1/log"), &site.path("older"));

@@ -4,9 +4,9 @@ use super::upgrades::{Trio, assert_has, catch_up, failure, patient};
 use super::*;
 
 #[derive(Default, Serialize, Deserialize)]
-struct Shares(Vec<u64>);
+struct Shares<const MIN: u64 = 0>(Vec<u64>);
 
-impl Machine for Shares {
+impl<const MIN: u64> Machine for Shares<MIN> {
     const NAME: &str = "shares";
     type Command = u64;
     type Reply = usize;
@@ -14,7 +14,7 @@ impl Machine for Shares {
     type Answer = u64;
 
     fn apply(&mut self, among: u64) -> usize {
-        self.0.push(100 / among);
+        self.0.push(100 / among.max(MIN));
         self.0.len()
     }
 
@@ -33,6 +33,17 @@ fn a_query_that_panics_is_an_error_and_ends_no_node() {
         assert_has(&text, &["the index is 7"]);
         assert_eq!(patient(node).query(0), Ok(25));
     }
+}
+
+#[test]
+fn a_binary_that_fixes_a_panic_applies_the_command() {
+    let site = Site::new();
+    let node = site.alone::<Shares>().start_blocking().unwrap();
+    assert_eq!(patient(&node).propose(0), Err(Error::Unknown));
+    assert_has(&failure(&node), &["start a binary that fixes the panic"]);
+    let fixed = site.alone::<Shares<1>>().start_blocking().unwrap();
+    assert_eq!(patient(&fixed).propose(4), Ok(2));
+    assert_eq!(patient(&fixed).query(0), Ok(100));
 }
 
 #[test]

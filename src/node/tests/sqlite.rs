@@ -1,7 +1,7 @@
 //! These tests run nodes with a SQLite database, and make the mistakes that its users make.
 
 use super::table::{refusal, sole};
-use super::upgrades::{Trio, assert_has, catch_up};
+use super::upgrades::{Trio, assert_has, catch_up, failure};
 use super::*;
 use crate::sqlite::{Database, Schema, Sqlite, sql};
 
@@ -20,6 +20,7 @@ schemas! {
     First: [TABLE];
     FromWindows: ["\u{feff}CREATE TABLE t (\r\nv DEFAULT 1)\r\n"];
     Edited: ["CREATE TABLE t (\nv DEFAULT 2)"];
+    Misspelled: [TABLE, "UPDATE u SET v = 3"];
     Three: [TABLE, "UPDATE t SET v = 3"];
     Four: [TABLE, "UPDATE t SET v = 4"];
 }
@@ -45,6 +46,92 @@ fn an_edited_migration_is_refused_by_a_node_and_by_a_restore() {
     let restored = wait(sole::<Sqlite<Edited>>(&other).import(site.path("backup")));
     assert_has(&restored.unwrap_err().to_string(), &advice);
     assert_eq!(sum(&sole::<Sqlite<FromWindows>>(&site)), 1);
+}
+
+#[test]
+fn a_migration_that_always_fails_needs_a_rollback_or_a_fix() {
+    let site = Site::new();
+    let node = sole::<Sqlite<First>>(&site);
+    wait(database(&node).execute(sql("INSERT INTO t DEFAULT VALUES"))).unwrap();
+    node.stop_blocking().unwrap();
+    let advice = ["migration 2 fails even on an empty database", "Fix its SQL, or roll back"];
+    assert_has(&refusal::<Sqlite<Misspelled>>(&site), &advice);
+    let old = sole::<Sqlite<First>>(&site);
+    assert_eq!(sum(&old), 1);
+    old.stop_blocking().unwrap();
+    let fixed = sole::<Sqlite<Three>>(&site);
+    wait(fixed.raise_version()).unwrap();
+    assert_eq!(sum(&fixed), 3);
+}
+
+#[test]
+fn a_node_whose_database_another_program_has_edited_rebuilds_it() {
+    let site = Site::new();
+    let node = sole::<Sqlite<First>>(&site);
+    let insert = |node| wait(database(node).execute(sql("INSERT INTO t DEFAULT VALUES"))).unwrap();
+    insert(&node);
+    wait(node.snapshot()).unwrap();
+    insert(&node);
+    fs::write(site.path("1/machine/state/other.sql"), "UPDATE t SET v = 100").unwrap();
+    // The node commits before it takes a snapshot, which must not contain the edit.
+    assert!(wait(node.snapshot()).is_err());
+    assert_has(&failure(&node), &["another program has written to", "Move `machine/` out"]);
+    fs::rename(site.path("1/machine"), site.path("edited")).unwrap();
+    let rebuilt = sole::<Sqlite<First>>(&site);
+    insert(&rebuilt);
+    assert_eq!(sum(&rebuilt), 3);
+}
+
+#[test]
+fn rejected_sql_succeeds_once_it_follows_the_advice() {
+    let site = Site::new();
+    let node = sole::<Sqlite<First>>(&site);
+    let run = |text: &str| wait(database(&node).transaction(text.split(";;").map(sql)));
+    let columns = |count| Vec::from_iter((0..count).map(|it| format!("c{it}"))).join(",");
+    for (rejected, advice, fixed) in [
+        ("BEGIN;; INSERT INTO t VALUES (1);; COMMIT", "remove `BEGIN`", "INSERT INTO t VALUES (1)"),
+        ("PRAGMA foreign_keys = ON;; SELECT 1", "remove it", "SELECT 1"),
+        ("SELECT 1;;", "leave it out", "SELECT 1"),
+        ("SELECT 1; SELECT 2", "one by one", "SELECT 1;; SELECT 2"),
+        ("CREATE TEMP TABLE a (v)", "an ordinary table", "CREATE TABLE a (v PRIMARY KEY)"),
+        (
+            "CREATE TABLE b (v REFERENCES a DEFERRABLE INITIALLY DEFERRED)",
+            "insert the parent row first",
+            "CREATE TABLE b (v REFERENCES a);; INSERT INTO a VALUES (1);; INSERT INTO b VALUES (1)",
+        ),
+        ("CREATE TABLE _jangada_c (v)", "another name", "CREATE TABLE c (v)"),
+        (
+            "CREATE INDEX by_day ON c (date(v))",
+            "an ordinary column",
+            "ALTER TABLE c ADD day;; CREATE INDEX by_day ON c (day)",
+        ),
+        (
+            "INSERT INTO c (v) VALUES ('{');; ALTER TABLE c ADD parsed AS (json(v))",
+            "Fix the rows",
+            "INSERT INTO c (v) VALUES ('{}');; ALTER TABLE c ADD parsed AS (json(v))",
+        ),
+        (
+            &format!("CREATE TABLE d ({})", columns(2000)),
+            "split it",
+            &format!("CREATE TABLE d ({0});; CREATE TABLE e ({0})", columns(1000)),
+        ),
+    ] {
+        assert_has(&run(rejected).unwrap_err().to_string(), &[advice]);
+        run(fixed).unwrap();
+    }
+    for (text, advice) in [
+        ("EXPLAIN SELECT 1", "in a query"),
+        ("SELECT name FROM sqlite_schema", "in a query"),
+        ("SELECT date(1, 'utc')", "only in queries"),
+    ] {
+        assert_has(&run(text).unwrap_err().to_string(), &[advice]);
+        wait(database(&node).query(sql(text))).unwrap();
+    }
+    let write = || sql("INSERT INTO t VALUES (2)");
+    let why = wait(database(&node).query(write())).unwrap_err().to_string();
+    assert_has(&why, &["use `Database::execute`"]);
+    wait(database(&node).execute(write())).unwrap();
+    assert_eq!(sum(&node), 3);
 }
 
 #[test]

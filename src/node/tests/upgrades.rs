@@ -473,6 +473,8 @@ fn swapped_fields_are_refused_by_name_on_an_old_node_and_on_a_new_one() {
         panic!("it starts")
     };
     assert_has(&why, &[swapped, "put the fields back"]);
+    let old = site.alone::<Old>().start_blocking().unwrap();
+    assert_eq!(patient(&old).query(()), Ok(99));
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -311,6 +311,8 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
         db.execute_batch("COMMIT")?;
         self.uncommitted.clear();
         self.checkpointer.after_commit(db, &self.file)?;
+        #[cfg(test)]
+        super::tests::run_other_program(&self.file);
         self.begin()
     }
 
@@ -341,32 +343,5 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
 impl<S: Schema> fmt::Debug for SqliteMachine<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("SqliteMachine").field(&S::NAME).finish()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::OnceLock;
-
-    use super::*;
-    use crate::sqlite::tests::Shop;
-
-    #[test]
-    fn a_write_between_two_transactions_is_an_error_and_a_checkpoint_is_not() {
-        static OTHER: OnceLock<PathBuf> = OnceLock::new();
-        fn as_other_program(sql: &str) -> rusqlite::Result<()> {
-            Connection::open(OTHER.get().unwrap())?.execute_batch(sql)
-        }
-        let directory = tempfile::tempdir().unwrap();
-        let mut machine = SqliteMachine::<Shop>::open(directory.path()).unwrap();
-        OTHER.set(machine.file.clone()).unwrap();
-        // SQLite calls this hook after a commit, when it has released the lock.
-        machine.session.db.wal_hook(Some(|_, _| as_other_program("PRAGMA wal_checkpoint")));
-        (0..3).for_each(|number| machine.commit(&[number]).unwrap());
-        machine.session.db.wal_hook(Some(|_, _| as_other_program("CREATE TABLE mine (a)")));
-        for _ in 0..2 {
-            let error = machine.commit(b"").unwrap_err().to_string();
-            assert!(error.contains("another program has written to"), "{error}");
-        }
     }
 }
