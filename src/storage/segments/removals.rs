@@ -13,6 +13,8 @@ use crate::disk::{Change, Disk};
 
 /// The limit, unless segments are created faster than this.
 const BYTES_PER_MILLISECOND: u64 = 160 << 10;
+/// The log counts as idle if it was not written for this many pauses, which is usually a second.
+const IDLE_PAUSES: u32 = 10;
 
 /// The times from which the next removal is scheduled. The default allows one at once.
 #[derive(Default)]
@@ -26,8 +28,13 @@ impl<D: Disk> SegmentLog<D> {
     /// Returns when the next obsolete file is to be removed, if there is one.
     pub(super) fn next_removal(&self) -> Option<Time> {
         self.obsolete_files.front()?;
-        let since = self.removal_clock.removed_at.min(self.removal_clock.written_at);
-        Some(since.zip(self.removal_pause()).map_or(Time::default(), |(at, pause)| at + pause))
+        let RemovalClock { removed_at, written_at, .. } = self.removal_clock;
+        Some(match (removed_at, written_at, self.removal_pause()) {
+            (Some(removed), Some(written), Some(pause)) => {
+                (removed + pause).min(written + pause * IDLE_PAUSES)
+            }
+            _ => Time::default(),
+        })
     }
 
     fn removal_pause(&self) -> Option<Duration> {

@@ -39,10 +39,15 @@ fn busy_log_pauses_between_removals() {
 }
 
 #[test]
-fn idle_log_removes_everything_after_one_pause() {
+fn log_removes_everything_once_it_has_been_idle_for_ten_pauses() {
     let mut log = with_obsolete_segments();
-    assert_eq!(log.deadline(), Some(ms(4)));
-    log.sync(ms(4));
+    let before = segments(&log);
+    for removed in 1..10 {
+        assert_eq!(log.deadline(), Some(ms(4 * removed)));
+        log.sync(ms(4 * removed));
+        assert_eq!(before - segments(&log), removed as usize);
+    }
+    log.sync(ms(40));
     assert_eq!(segments(&log), 2);
 }
 
