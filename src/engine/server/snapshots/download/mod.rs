@@ -25,6 +25,8 @@ const MAX_PAGES: u32 = 4096;
 /// Most parts that are requested and have not arrived. With chunks of 1 MiB, one transfer thus
 /// holds at most 16 MiB in memory and in the network, except right after [`SMALL_PARTS`].
 const WINDOW: usize = 16;
+/// The window on a fast link. More requests would only wait at the sender, ahead of its clients.
+const MIN_WINDOW: usize = 4;
 /// After this many parts in a row of at most this size, as many may be requested: blocks of small
 /// files would fill no link otherwise. Large chunks may follow, so the sender's outbox has room
 /// for as many of those.
@@ -83,6 +85,8 @@ pub(crate) struct SnapshotDownload {
     small: usize,
     /// When to request a part again: after a multiple of what the last ones took.
     retry_after: Duration,
+    /// The shortest time in which a part has arrived, which is about the link's round trip.
+    round_trip: Option<Duration>,
     /// The parts that were requested more than once, so that it is not known how long they take.
     repeated: BTreeSet<SnapshotPart>,
     /// When the last part arrived, or the first was requested.
@@ -140,14 +144,22 @@ impl SnapshotDownload {
                 wants.push(*part);
             }
         }
-        let window = if self.small >= SMALL_PARTS.0 { SMALL_PARTS.0 } else { WINDOW };
-        while self.requested.len() < window
+        while self.requested.len() < self.window()
             && let Some(part) = self.next(more_chunks)
         {
             self.requested.insert(part, now);
             wants.push(part);
         }
         wants
+    }
+
+    /// Returns how many parts may be in flight. One large chunk for each millisecond of the round
+    /// trip fills a link of 1 GiB/s.
+    fn window(&self) -> usize {
+        if self.small >= SMALL_PARTS.0 {
+            return SMALL_PARTS.0;
+        }
+        self.round_trip.map_or(WINDOW, |it| (it.as_millis() as usize).clamp(MIN_WINDOW, WINDOW))
     }
 
     fn next(&mut self, more_chunks: bool) -> Option<SnapshotPart> {
@@ -200,12 +212,14 @@ impl SnapshotDownload {
         self.requested.remove(&part);
         self.progress_at = Some(now);
         // This may be the answer to an earlier request, and have taken longer (Karn's algorithm).
-        let shortest = match self.repeated.remove(&part) {
-            true => (self.retry_after / 2).max(self.retry_after.min(PROBE_INTERVAL)),
-            false => self.retry_after / 2,
+        let took = now.since(requested_at);
+        let shortest = if self.repeated.remove(&part) {
+            (self.retry_after / 2).max(self.retry_after.min(PROBE_INTERVAL))
+        } else {
+            self.round_trip = Some(self.round_trip.map_or(took, |it| it.min(took)));
+            self.retry_after / 2
         };
-        let took = now.since(requested_at) * 4;
-        self.retry_after = shortest.max(took).clamp(RETRY_AFTER.0, RETRY_AFTER.1);
+        self.retry_after = shortest.max(took * 4).clamp(RETRY_AFTER.0, RETRY_AFTER.1);
         writes
     }
 

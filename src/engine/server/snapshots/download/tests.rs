@@ -207,6 +207,33 @@ fn part_is_not_requested_again_while_data_arrives_unless_that_never_ends() {
     assert_eq!(repeated_at, Some(BUSY_PATIENCE.as_millis() as u64 + 50));
 }
 
+#[test]
+fn window_follows_the_shortest_round_trip() {
+    let all = snapshot(100);
+    let list = encode_page(&all, 0).unwrap();
+    for (round_trip, window) in [(0, 4), (9, 9), (80, 16)] {
+        let mut fetch = Follower::new(&all, DiskKind::Memory);
+        fetch.next_requests(ms(0), true);
+        assert!(fetch.receive(SnapshotPart::List(0), &list, ms(round_trip)));
+        assert_eq!(fetch.next_requests(ms(round_trip), true).len(), window);
+        // A chunk that has waited in a queue is replaced by one request.
+        let ((id, bytes), later) = (chunk(0), ms(round_trip + 90));
+        assert!(fetch.receive(SnapshotPart::Chunk(id), &bytes, later));
+        assert_eq!(fetch.next_requests(later, true).len(), 1);
+    }
+}
+
+/// The response may belong to the first request, so the link may be slow.
+#[test]
+fn quick_response_to_a_repeated_request_does_not_shrink_the_window() {
+    let all = snapshot(100);
+    let mut fetch = Follower::new(&all, DiskKind::Memory);
+    fetch.next_requests(ms(0), true);
+    assert_eq!(fetch.next_requests(ms(150), true), [SnapshotPart::List(0)]);
+    assert!(fetch.receive(SnapshotPart::List(0), &encode_page(&all, 0).unwrap(), ms(151)));
+    assert_eq!(fetch.next_requests(ms(151), true).len(), WINDOW);
+}
+
 /// A full disk stores no chunk, but another snapshot may need none.
 #[test]
 fn list_is_fetched_even_if_no_chunk_can_be_stored() {
