@@ -474,7 +474,12 @@ fn swapped_fields_are_refused_by_name_on_an_old_node_and_on_a_new_one() {
     };
     assert_has(&why, &[swapped, "put the fields back"]);
     let old = site.alone::<Old>().start_blocking().unwrap();
+    // The second node may have become a voter before it stopped.
+    let joining = site.builder::<Old>(2).join([(1, old.address())]).listen(ANY);
+    let second = joining.start_blocking().unwrap();
     assert_eq!(patient(&old).query(()), Ok(99));
+    wait(old.add_member(2, second.address())).unwrap();
+    catch_up(&second, &old);
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -215,10 +215,13 @@ fn window_follows_the_shortest_round_trip() {
         let mut fetch = Follower::new(&all, DiskKind::Memory);
         fetch.next_requests(ms(0), true);
         assert!(fetch.receive(SnapshotPart::List(0), &list, ms(round_trip)));
-        assert_eq!(fetch.next_requests(ms(round_trip), true).len(), window);
+        let wants = fetch.next_requests(ms(round_trip), true);
+        assert_eq!(wants.len(), window);
         // A chunk that has waited in a queue is replaced by one request.
-        let ((id, bytes), later) = (chunk(0), ms(round_trip + 90));
-        assert!(fetch.receive(SnapshotPart::Chunk(id), &bytes, later));
+        let (_, bytes) =
+            (0..100).map(chunk).find(|(id, _)| wants[0] == SnapshotPart::Chunk(*id)).unwrap();
+        let later = ms(round_trip + 90);
+        assert!(fetch.receive(wants[0], &bytes, later));
         assert_eq!(fetch.next_requests(later, true).len(), 1);
     }
 }
