@@ -1,9 +1,10 @@
-//! Carries the calls of the clients on one thread to the server of the same process, in batches.
+//! Carries the calls of the clients on one thread to the servers, in batches.
 //!
 //! Waking another thread costs more than everything else about a small call. So what clients
 //! request in one turn of their thread's event loop is queued together: the server is woken once,
-//! and logs it as one batch. The responses come back to one task on the thread, which hands them
-//! out.
+//! and logs it as one batch. Calls that a follower forwards to the leader are batched too, so that
+//! they share writes to the socket. The responses come back to one task on the thread, which hands
+//! them out.
 //!
 //! Batching requires an actor system. Without one, each call and each response is sent
 //! individually.
@@ -26,8 +27,8 @@ use crate::runtime::watch;
 pub(super) struct BatchingTransport {
     handle: ReplicaHandle,
     leader: watch::Receiver<Option<ServerId>>,
-    /// Calls that were made in this turn.
-    queued: Rc<RefCell<Vec<Call>>>,
+    /// Calls that were made in this turn, each with its destination.
+    queued: Rc<RefCell<Vec<(ServerId, Call)>>>,
     /// Takes answers back to this thread: no more than there are calls that a server holds. It is
     /// closed if there is no actor system, or no longer.
     replies: UnboundedSender<(ReplySender, Result<Response, CallError>)>,
@@ -56,12 +57,19 @@ impl BatchingTransport {
     }
 
     /// Keeps a call until all tasks that are ready on this thread have had their turn.
-    fn enqueue(&self, call: Call) {
+    fn enqueue(&self, to: ServerId, call: Call) {
         let mut queued = self.queued.borrow_mut();
-        queued.push(call);
+        queued.push((to, call));
         if queued.len() == 1 {
             let (handle, queued) = (self.handle.clone(), self.queued.clone());
-            actix_rt::spawn(async move { handle.0.call_queue.push(queued.take()) });
+            actix_rt::spawn(async move {
+                let mut calls = queued.take();
+                let local = calls.extract_if(.., |(to, _)| *to == handle.0.id);
+                handle.0.call_queue.push(local.map(|(_, call)| call));
+                for (to, call) in calls {
+                    handle.send(to, call);
+                }
+            });
         }
     }
 }
@@ -72,10 +80,12 @@ impl ClientTransport for BatchingTransport {
         if batches && let Reply::SameThread(waiting) = call.reply {
             call.reply = Reply::OtherThread(waiting, self.replies.clone());
         }
-        match to == self.handle.0.id {
-            true if batches => self.enqueue(call),
-            true => self.handle.0.call_queue.push([call]),
-            false => self.handle.send(to, call),
+        if batches {
+            self.enqueue(to, call);
+        } else if to == self.handle.0.id {
+            self.handle.0.call_queue.push([call]);
+        } else {
+            self.handle.send(to, call);
         }
     }
 

@@ -2,6 +2,7 @@
 //! of TCP.
 
 mod archive;
+mod batches;
 mod costs;
 mod replacement;
 mod vanished;
