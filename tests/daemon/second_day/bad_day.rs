@@ -42,7 +42,10 @@ fn a_replaced_server_can_neither_read_nor_change_the_cluster() {
 #[test]
 fn a_server_ends_when_its_data_is_deleted_or_replaced() {
     let Some(mut site) = Site::of_three() else { return };
-    site.run("rm -r disk/1/data; rm disk/2/data/log/*.log; cd disk/3; mv data old; cp -a old data");
+    // `rm` and `cp` fail if the running server creates or renames a file at the same moment.
+    site.run("until rm -rf disk/1/data; do :; done");
+    site.run("rm disk/2/data/log/*.log");
+    site.run("cd disk/3; mv data old; until cp -aT old data; do :; done");
     for server in site.servers.values_mut() {
         server.wait_for("was deleted or replaced while the server ran");
         assert_eq!(server.exit_code(), Some(3));
