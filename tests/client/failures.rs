@@ -445,7 +445,6 @@ fn unsteady(behind: &str) -> String {
 fn stale_backup_reads_from_a_single_server() {
     let (cluster, behind) = (Cluster::alone(&[]), Cluster::alone(&[]));
     run_anywhere(&http(&cluster, 1), &["put", "-", "a"], b"x").good();
-    until("it is ready", || (cluster.get(1, "/readyz")?.0 == 200).then_some(()));
     let endpoints = format!("{},{}", unsteady(&http(&cluster, 1)), http(&behind, 1));
     let backup = ["backup", "saved", "--consistency", "stale", "-o", "json"];
     let saved = run_anywhere(&endpoints, &backup, b"").good().json();

@@ -17,6 +17,7 @@ fn documented_commands_succeed() {
     let page = blocks_in("sh", PAGE).concat();
     assert!(page.matches("curl").count() >= 20, "the page has lost its commands");
     for id in cluster.running() {
+        cluster.await_ready(id);
         let script = page.replace("127.0.0.1:3001", &cluster.http(id));
         output_of(shell(&format!("set -x\n{script}"), folder.path()));
         let copy = std::fs::read_to_string(folder.path().join("copy.txt")).unwrap();

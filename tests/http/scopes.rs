@@ -36,6 +36,7 @@ impl Tenants {
         std::fs::write(&tokens, format!("secret read,write,admin {}\n", hash_token("admin")))
             .unwrap();
         cluster.serve(1, &["--chaos", "--tokens", tokens.to_str().unwrap()]);
+        cluster.await_ready(1);
         let empty = String::new;
         let mut it =
             Self { cluster, token: empty(), uuid: empty(), lock: empty(), upload: empty() };

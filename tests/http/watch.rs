@@ -24,6 +24,7 @@ fn events(wire: &mut RawClient, last: &str) -> Vec<String> {
 
 /// Starts a watch and reads the headers of the response.
 fn watch(cluster: &Cluster, id: u64, target: &str, more: &str) -> RawClient {
+    cluster.await_ready(id);
     let mut wire = RawClient::connect(cluster, id);
     wire.send(format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n{more}\r\n"));
     let mut lines = Vec::new();

@@ -45,7 +45,7 @@ def start_servers(directory):
     for number in (1, 2, 3):
         start(f"jangada serve --config {directory}/{number}/{number}.toml")
     environment = shell(f"jangada cluster env --dir {directory}")
-    until("the cluster is up", lambda: attempt(environment + "jangada status").returncode == 0)
+    until("the servers are ready", lambda: attempt(environment + "jangada ready").returncode == 0)
     return environment
 
 

@@ -1,7 +1,7 @@
 //! These tests pin the paths of the HTTP API, with their methods and their parameters.
 
-use crate::process::{Cluster, until};
-use crate::raw_client::{RawClient, ask, get};
+use crate::process::Cluster;
+use crate::raw_client::{RawClient, ask};
 
 const NEW_TOKEN: &str = r#"{"name":"a","roles":["read"],"rate":1,
     "hash":"sha256:0000000000000000000000000000000000000000000000000000000000000000"}"#;
@@ -83,7 +83,6 @@ const REQUESTS: &[(&str, &str, &str, u16)] = &[
 #[test]
 fn routes_stay() {
     let cluster = Cluster::alone(&["--chaos"]);
-    until("it is ready", || (get(&cluster, 1, "/readyz").status == 200).then_some(()));
     for &(method, target, body, status) in REQUESTS {
         for method in [method].into_iter().chain((method == "GET").then_some("HEAD")) {
             let answer = ask(&cluster, 1, method, target, &[], body.as_bytes());

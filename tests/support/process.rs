@@ -189,11 +189,11 @@ impl Cluster {
         Self::with_options(options)
     }
 
-    /// Starts a single server without TLS but with these flags, and waits until it leads.
+    /// Starts a single server without TLS but with these flags, and waits until it is ready.
     pub(crate) fn alone(flags: &'static [&'static str]) -> Self {
         let options = ClusterOptions { servers: 1, flags, ..Default::default() };
         let cluster = Self::with_options(options);
-        cluster.leader();
+        cluster.await_ready(1);
         cluster
     }
 
@@ -360,6 +360,12 @@ impl Cluster {
         assert!(!line.is_empty(), "S{id} did not start: {}", self.log(id));
         let report: Value = serde_json::from_str(&line).expect("the line is JSON");
         assert_eq!((&report["event"], &report["id"]), (&"serving".into(), &id.into()));
+    }
+
+    /// Waits until `/readyz` succeeds. A successful write does not imply that, because readiness
+    /// comes from a periodic sample of the server's state.
+    pub(crate) fn await_ready(&self, id: u64) {
+        until("the server is ready", || self.get(id, "/readyz").filter(|it| it.0 == 200));
     }
 
     /// The HTTP address of a server.

@@ -114,7 +114,7 @@ fn a_survivor_and_a_new_majority_refuse_each_other() {
     put(&cluster, 1, "new");
     cluster.serve(3, &[]);
     await_refusal(&cluster, 3);
-    until("the majority is ready", || cluster.get(1, "/readyz").filter(|it| it.0 == 200));
+    cluster.await_ready(1);
     assert!(!names(&cluster, 3).contains(&"new".to_owned()));
 
     // What the message says to do. All three then take the same token.
