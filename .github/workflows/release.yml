@@ -1,4 +1,4 @@
-# Builds the binaries, the Debian packages and the images for a tag such as v0.1.2, and attaches them
+# Builds the binaries, the Debian packages and the images for a tag such as v0.1.3, and attaches them
 # to a draft release. `docker load` reads an image's file.
 name: Build a release
 
