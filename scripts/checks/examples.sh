@@ -61,11 +61,12 @@ check_examples() {
     done | two_at_once
 }
 
-# Tests the module `sqlite` of jangada-node and its example, which no other check compiles.
+# Tests the module `sqlite` of jangada-node, its example and its promises, which no other check compiles.
 check_sqlite() {
     local with_sqlite=(-p jangada -p jangada-node --features sqlite) failed=0
     cargo_test "${with_sqlite[@]}" --example sqlite || failed=1
     cargo_test "${with_sqlite[@]}" --lib sqlite:: || failed=1
+    cargo_test "${with_sqlite[@]}" --test promises sqlite || failed=1
     cargo_test "${with_sqlite[@]}" --doc sqlite || failed=1
     return "$failed"
 }

@@ -6,7 +6,7 @@
 # has all scenarios of the one before it, unchanged.
 in_released_folder() {
     local folder release status=0
-    for release in cfe76432 87e592b3; do
+    for release in cfe76432 87e592b3 52a9c40a; do
         folder=$(mktemp -d)
         git archive "$release:$1" | tar -x -C "$folder" && (cd "$folder" && "${@:2}") || status=1
         rm -r "$folder"

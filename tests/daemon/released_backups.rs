@@ -17,7 +17,7 @@ const SAVE: &str = r#"
 #[test]
 #[ignore = "needs the released program: scripts/check upgrade"]
 fn a_backup_of_each_release_is_restored() {
-    for release in [Release::First, Release::Second, Release::Third] {
+    for release in [Release::First, Release::Second, Release::Third, Release::Fourth] {
         let program = release.program();
         let mut old = Cluster::with_options(ClusterOptions::default());
         old.install(1, Some(&program));

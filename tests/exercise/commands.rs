@@ -103,6 +103,30 @@ fn released_folders_get_the_same_verdicts() {
     desk.expect(check, 1, "blank,fail,0,election\npython,pass,4,\nrust,pass,4,\n");
 }
 
+/// Release 52a9c40a wrote these folders: three solutions of all six stages, one of the first four,
+/// and a skeleton with its failed run.
+#[test]
+fn released_folders_of_six_stages_get_the_same_verdicts() {
+    let desk = Desk::new();
+    let folders = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/52a9c40a/exercises.tar.gz");
+    desk.expect(&format!("tar --no-same-owner -xzf '{folders}'"), 0, "");
+    desk.expect("jangada exercise show blank --trace", 1, "S1 < {");
+
+    let check = "jangada exercise check --seeds 2 blank four python rust | cut -d, -f1-4";
+    desk.expect(check, 1, "blank,fail,0,election\nfour,pass,4,\npython,pass,6,\nrust,pass,6,\n");
+}
+
+#[test]
+fn the_released_solution_in_go_passes_all_six_stages() {
+    if skip::without("go") {
+        return;
+    }
+    let desk = Desk::new();
+    let folders = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/52a9c40a/exercises.tar.gz");
+    desk.expect(&format!("tar --no-same-owner -xzf '{folders}'"), 0, "");
+    desk.expect("jangada exercise check --seeds 2 --csv go | cut -d, -f1-4", 0, "go,pass,6,\n");
+}
+
 #[test]
 fn the_manual_shows_what_the_commands_print() {
     let desk =

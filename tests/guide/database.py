@@ -13,6 +13,7 @@ EXAMPLE = (ROOT / "examples/sqlite.rs").read_text()
 ON_DISK = re.sub(r"(Client|Node::)<Store>", r"\1<jangada_node::OnDisk<StoreFile>>", SOURCE) + (
     ROOT / "tests/guide/store_file.rs"
 ).read_text()
+ON_DISK_RELEASES = RELEASES[1:]
 
 
 def build(outside: Path) -> None:
@@ -22,7 +23,8 @@ def build(outside: Path) -> None:
     crate = Crate(outside / "notes", programs | {"src/bin/kv_file.rs": ON_DISK})
     crate.cargo("build", "--features", "jangada-node/sqlite,tokio/signal")
     assert "set sail" in crate.run(TARGET / "debug/notes")
-    Crate(outside / "kv_file_released", {"src/main.rs": ON_DISK}, RELEASES[-1]).build_once()
+    for commit in ON_DISK_RELEASES:
+        Crate(outside / f"kv_file_{commit}", {"src/main.rs": ON_DISK}, commit).build_once()
 
 
 def operate(folder: Path) -> None:
@@ -37,8 +39,8 @@ def operate(folder: Path) -> None:
     nodes.kill(*IDS)
 
 
-def take_over_from_release(folder: Path) -> None:
-    nodes = Nodes(folder, "kv_file_released")
+def take_over_from_release(folder: Path, commit: str) -> None:
+    nodes = Nodes(folder, f"kv_file_{commit}")
     with appending() as wait_for_more:
         for number in (*IDS, IDS[0]):
             wait_for_more()
@@ -48,6 +50,6 @@ def take_over_from_release(folder: Path) -> None:
         began = time.monotonic()
         while time.monotonic() < began + 4:
             wait_for_more()
-        nodes.replace("kv_file_released", IDS[0])
+        nodes.replace(f"kv_file_{commit}", IDS[0])
         wait_for_more()
     nodes.kill(*IDS)

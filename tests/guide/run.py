@@ -37,7 +37,8 @@ def main() -> None:
         service.take_over_from_release(folder / commit, commit)
     upgrade.roll_out(folder / "queue")
     database.operate(folder / "bank")
-    database.take_over_from_release(folder / "kv_file")
+    for commit in database.ON_DISK_RELEASES:
+        database.take_over_from_release(folder / f"kv_file_{commit}", commit)
 
 
 if __name__ == "__main__":

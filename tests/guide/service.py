@@ -11,7 +11,7 @@ from pathlib import Path
 from outside import COMMANDS, IDS, SOURCE, Crate, Nodes, request
 from system import shell, until
 
-RELEASES = ["cfe76432", "87e592b3"]
+RELEASES = ["cfe76432", "87e592b3", "52a9c40a"]
 
 
 def build_and_simulate(outside: Path) -> None:

@@ -31,6 +31,8 @@ fn exit_codes_of_the_tools_stay() {
         ("adopt missing --machine bank", 3),
         ("exercise new python new", 0),
         ("exercise new cobol other", 2),
+        ("exercise create go other --solved kv", 0),
+        ("ready --endpoints http://127.0.0.1:1", 1),
         ("archive ls", 2),
         ("archive verify", 2),
         ("cluster create a,b,c --dir calm.jangada", 1),
@@ -75,6 +77,7 @@ fn exit_codes_of_the_client_commands_stay() {
         ("bucket show box", 3),
         ("archive now", 5),
         ("unlock not-a-token", 2),
+        ("ready", 0),
         ("upgrade", 0),
         ("upgrade --raise --to 1", 5),
     ] {

@@ -23,7 +23,10 @@ mod seals;
 mod settings;
 mod stored_files;
 mod stored_nodes;
+#[cfg(feature = "sqlite")]
+mod stored_sqlite;
+mod stored_standalone;
 #[path = "../support/mod.rs"]
 mod support;
 
-use support::{process, raw_client, signer};
+use support::{process, raw_client, signer, terminal};

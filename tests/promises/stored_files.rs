@@ -48,14 +48,18 @@ fn ask(cluster: &Cluster, command: &str) -> String {
 }
 
 /// Runs each command of a transcript, which has `$ COMMAND` and its output on alternate lines.
-fn assert_answers(cluster: &Cluster, transcript: &str) {
+pub(crate) fn assert_transcript(transcript: &str, ask: impl Fn(&str) -> String) {
     let text = fs::read_to_string(golden(transcript)).unwrap();
     for pair in text.lines().collect::<Vec<_>>().chunks(2) {
         let (command, then) = (pair[0].strip_prefix("$ ").unwrap(), pair[1]);
-        let now = ask(cluster, command);
+        let now = ask(command);
         let value = |text: &str| serde_json::from_str(text).unwrap_or(Value::from(text.trim()));
         assert!(is_within(&value(then), &value(&now)), "{command}\nthen: {then}\nnow: {now}");
     }
+}
+
+fn assert_answers(cluster: &Cluster, transcript: &str) {
+    assert_transcript(transcript, |command| ask(cluster, command));
 }
 
 /// Whether two values are equal, except that objects may have gained fields.
@@ -130,10 +134,14 @@ fn tokens_and_the_position_of_the_audit_log_are_kept() {
     assert_eq!(logged.lines().count(), 1, "the release has logged all earlier changes: {logged}");
 }
 
-/// Starts an empty server that demands tokens, with the files of release 87e592b3 in its folder.
-fn empty_cluster() -> Cluster {
+/// Starts an empty server that demands tokens, with the files of a release in its folder.
+fn empty_cluster(commit: &str) -> Cluster {
     let mut cluster = Cluster::with_options(ClusterOptions { s3: true, ..Default::default() });
-    unpack("87e592b3/files.tar.gz", &cluster.path(""));
+    unpack(&format!("{commit}/files.tar.gz"), &cluster.path(""));
+    // Restored access keys work only with the secret under which they were created.
+    if let Ok(secret) = fs::read(cluster.path("standalone/s3-secret")) {
+        fs::write(cluster.path("s3-secret"), secret).unwrap();
+    }
     cluster.make("init", 1, &["--voters", "1"]);
     cluster.serve(1, &["--tokens", cluster.path("tokens").to_str().unwrap()]);
     cluster
@@ -144,7 +152,7 @@ const ARCHIVE: &str =
 
 #[test]
 fn a_backup_of_format_2_1_is_restored_whole() {
-    let cluster = empty_cluster();
+    let cluster = empty_cluster("87e592b3");
     ask(&cluster, "jangada restore backup-2.1");
     assert_answers(&cluster, "87e592b3/restored-2.1.txt");
 }
@@ -152,7 +160,7 @@ fn a_backup_of_format_2_1_is_restored_whole() {
 #[test]
 fn backups_of_format_2_2_and_the_archive_restore_settings_and_credentials() {
     for command in ["restore backup-2.2", "restore backup-2.2.tar", "archive restore"] {
-        let cluster = empty_cluster();
+        let cluster = empty_cluster("87e592b3");
         ask(&cluster, &format!("{ARCHIVE}; jangada {command} --credentials"));
         assert_answers(&cluster, "87e592b3/restored-2.2.txt");
         assert_access_key_works(&cluster);
@@ -173,4 +181,71 @@ fn the_cluster_continues_its_archive_and_earlier_restore_points_stay() {
         jangada cat twin | cmp - last/twin";
     ask(&cluster, &format!("{ARCHIVE}; {script}"));
     assert_eq!(ask(&cluster, "cat first/gone last/new"), "deleted later\nadded\n");
+}
+
+const STANDALONE_ARCHIVE: &str =
+    r#"export JANGADA_ARCHIVE="file://$PWD/archive" JANGADA_ARCHIVE_KEY=archive-key"#;
+
+#[test]
+fn a_backup_and_the_archive_of_level_5_restore_tokens_with_their_scopes() {
+    for command in ["restore backup.tar", "archive restore"] {
+        let cluster = empty_cluster("52a9c40a");
+        ask(&cluster, &format!("{STANDALONE_ARCHIVE}; jangada {command} --credentials"));
+        assert_answers(&cluster, "52a9c40a/restored.txt");
+        assert_access_key_works(&cluster);
+    }
+}
+
+#[test]
+fn the_backup_of_a_scoped_token_is_restored_whole() {
+    let cluster = empty_cluster("52a9c40a");
+    let script = "jangada restore backup-scoped -q; jangada cat app/note; jangada cat ação/later";
+    assert_eq!(ask(&cluster, script), "scoped\nmore\nin the log\n");
+}
+
+#[test]
+fn the_metadata_copies_of_the_archive_stand_in_for_the_beginning_of_each_pack() {
+    let cluster = empty_cluster("52a9c40a");
+    let corrupt = "for pack in archive/packs/*/*; do
+        head -c 64 /dev/zero | dd of=$pack conv=notrunc status=none
+    done";
+    ask(&cluster, &format!("{STANDALONE_ARCHIVE}; {corrupt}"));
+
+    let without_copies = "mv archive/metadata aside
+        if jangada archive restore --to lost; then exit 1; fi
+        mv aside archive/metadata";
+    ask(&cluster, &format!("{STANDALONE_ARCHIVE}; {without_copies}"));
+
+    ask(&cluster, &format!("{STANDALONE_ARCHIVE}; jangada archive restore --credentials"));
+    assert_answers(&cluster, "52a9c40a/restored.txt");
+}
+
+/// S3 was down when it was removed. The others have a snapshot from afterwards, so only their files
+/// `removed` tell them that it is no new member.
+#[test]
+fn a_removed_server_stays_removed() {
+    // Without TLS, anybody could claim to be a member, so a server does not refuse Raft messages.
+    let mut cluster = Cluster::with_options(ClusterOptions { tls: true, ..Default::default() });
+    cluster.uuid = "52a9c40a-0000-4000-8000-000000000001".to_owned();
+    fs::remove_dir_all(cluster.certs()).unwrap();
+    cluster.cert(&["ca", cluster.certs().to_str().unwrap(), "--cluster", &cluster.uuid]);
+
+    unpack("52a9c40a/files.tar.gz", &cluster.path(""));
+    for id in 1..=3 {
+        fs::rename(cluster.path(&format!("removal/{id}")), cluster.data(id)).unwrap();
+    }
+    // A server gets its ports at its first start, and the others must know them.
+    for id in 1..=3 {
+        cluster.serve(id, &[]);
+        cluster.kill(id);
+    }
+
+    cluster.serve(1, &[]);
+    cluster.serve(3, &[]);
+    until("S1 refuses S3", || cluster.log(1).find("from S3, which was removed"));
+    let removed = fs::read_to_string(cluster.data(1).join("removed")).unwrap();
+    assert!(removed.contains("\nticket 1 7 33769920659047\n"), "{removed}");
+
+    cluster.serve(2, &[]);
+    assert_eq!(ask(&cluster, "jangada cat before; jangada cat after"), "before\nafter\n");
 }

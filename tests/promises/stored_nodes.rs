@@ -4,7 +4,8 @@
 //!
 //! `tests/golden/COMMIT/nodes.tar.gz` has two nodes for each machine. They have applied the
 //! commands 1 to 30, with a snapshot after the first 20. Those of 87e592b3 were raised to version 2
-//! after the first 10, and exported at the end.
+//! after the first 10, and exported at the end. Those of 52a9c40a were restored from a backup of the
+//! first 10, so they have format 3. They were restarted after 25, and exported at the end.
 
 use std::fs;
 use std::path::Path;
@@ -29,7 +30,7 @@ fn nodes_of(commit: &str) -> TempDir {
 }
 
 /// Starts both nodes, which know of each other only by their files `addresses`.
-fn start<M: AnyMachine>(folder: &Path) -> [Node<M>; 2] {
+pub(crate) fn start<M: AnyMachine>(folder: &Path) -> [Node<M>; 2] {
     let ports = [(); 2].map(|()| reserve_port(0).unwrap());
     let address = |id: usize| ports[id - 1].local_addr().unwrap().as_socket().unwrap().to_string();
     let data = |id: usize| folder.join(M::NAME).join(id.to_string());
@@ -62,16 +63,18 @@ fn assert_goes_on<M: AnyJournal>(commit: &str) {
 fn directories_of_a_machine_in_memory_open_whole() {
     assert_goes_on::<Journal<1>>("cfe76432");
     assert_goes_on::<Journal<2>>("87e592b3");
+    assert_goes_on::<Journal<2>>("52a9c40a");
 }
 
 #[test]
 fn directories_of_a_machine_on_disk_open_whole() {
     assert_goes_on::<OnDisk<JournalFile<1>>>("cfe76432");
     assert_goes_on::<OnDisk<JournalFile<2>>>("87e592b3");
+    assert_goes_on::<OnDisk<JournalFile<2>>>("52a9c40a");
 }
 
-fn assert_is_imported<M: AnyJournal>() {
-    let folder = nodes_of("87e592b3");
+fn assert_is_imported<M: AnyJournal>(commit: &str) {
+    let folder = nodes_of(commit);
     let builder = Node::<M>::builder(1, folder.path().join("new")).cluster("new");
     let node = builder.members([(1, "127.0.0.1:0")]).admin("127.0.0.1:0").start_blocking().unwrap();
     block_on(node.import(folder.path().join(M::NAME).join("machine.backup"))).unwrap();
@@ -82,8 +85,10 @@ fn assert_is_imported<M: AnyJournal>() {
 
 #[test]
 fn backups_of_both_machines_are_imported_whole() {
-    assert_is_imported::<Journal<2>>();
-    assert_is_imported::<OnDisk<JournalFile<2>>>();
+    for commit in ["87e592b3", "52a9c40a"] {
+        assert_is_imported::<Journal<2>>(commit);
+        assert_is_imported::<OnDisk<JournalFile<2>>>(commit);
+    }
 }
 
 /// A journal with the same types, which ignores commands.

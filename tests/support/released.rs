@@ -13,6 +13,8 @@ pub(crate) enum Release {
     Second,
     /// Commit 87e592b3, which understands the feature levels up to 4.
     Third,
+    /// Commit 52a9c40a, which understands the feature levels up to 5.
+    Fourth,
 }
 
 impl Release {
@@ -21,6 +23,7 @@ impl Release {
             Self::First => "a9fd7c1e",
             Self::Second => "cfe76432",
             Self::Third => "87e592b3",
+            Self::Fourth => "52a9c40a",
         }
     }
 

@@ -369,6 +369,7 @@ fn a_backup_is_the_way_back_to_each_release() {
         (Release::First, json!([joined, typed]), json!(["notes/"])),
         (Release::Second, json!([["part_checksums"], ["content_type"]]), json!([])),
         (Release::Third, json!([]), json!([])),
+        (Release::Fourth, json!([]), json!([])),
     ] {
         let mut old = Cluster::with_options(ClusterOptions::default());
         old.install(1, Some(&release.program()));

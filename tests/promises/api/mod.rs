@@ -27,6 +27,7 @@ mod net_frame;
 mod net_handshake;
 mod net_packet;
 mod net_tls;
+mod r52a9c40a;
 mod r87e592b3;
 mod raft;
 mod replay;

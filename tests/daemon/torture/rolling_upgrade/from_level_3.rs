@@ -50,6 +50,12 @@ fn a_cluster_of_87e592b3_is_upgraded_and_rolled_back_without_downtime() {
     upgrade_and_roll_back(&Release::Third.program(), 4);
 }
 
+#[test]
+#[ignore = "needs the released program: scripts/check upgrade"]
+fn a_cluster_of_52a9c40a_is_upgraded_and_rolled_back_without_downtime() {
+    upgrade_and_roll_back(&Release::Fourth.program(), 5);
+}
+
 fn upgrade_and_roll_back(old: &Path, old_level: u64) {
     let flags = &["--snapshot-entries", "200", "--snapshot-keep", "20"];
     let mut cluster =
