@@ -98,6 +98,9 @@ impl Admission for FileAdmission {
         // The level comes first, because the envelope with the time would count as raising it.
         let command = self.shared.feature_level().impose_on(command);
         let time = self.adds_time.then(|| self.corrected(&command, date()));
+        if let Some((history, time)) = self.shared.clock_history().zip(time) {
+            history.observe(time);
+        }
         let command = if let Some(time) = time { timed(command, time) } else { command };
         if is_on(Bug::TokensIgnoreFounding) {
             return with_cluster(command, self.cluster);

@@ -17,12 +17,13 @@ use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_raft::{Entry, Index, Payload, RoleKind, Term, Time};
 
-use super::expiry::Sweeper;
+use super::expiry::{Sweeper, date_for_uploads};
 use super::locks::{Countdown, Moment, Waiters, lock_events};
 use crate::messages::call::Reply;
 use crate::messages::{Query, StateSummary};
 use crate::observe::record::{Recorder, RecorderExt};
 use crate::runtime::clock::AgreedDate;
+use crate::runtime::clock_history::{Postponed, Search};
 use crate::seam::machine::StateMachine;
 use crate::seam::owner::Owner;
 use crate::seam::shared_status::SharedStatus;
@@ -75,6 +76,13 @@ impl Upkeep for FileUpkeep {
         answer: &Bytes,
     ) {
         self.applied_term = entry.term;
+        // An entry of a later term may have replaced the end of that log.
+        if let Some(last) = self.shared.unapplied_start()
+            && (index >= last.index || entry.term > last.term)
+        {
+            self.shared.set_unapplied_start(None);
+            self.recall_logged_clock(machine, index);
+        }
         let (Payload::Command(command), Some(store)) = (&entry.payload, machine.file_store())
         else {
             return;
@@ -175,6 +183,31 @@ impl FileUpkeep {
         }
     }
 
+    /// Shows the history of clocks the last date in the log with which the server has started.
+    fn recall_logged_clock(&self, machine: &dyn StateMachine, index: Index) {
+        if let Some((history, store)) = self.shared.clock_history().zip(machine.file_store())
+            && history.covered() < index
+            && let Some(date) = store.last_logged_time_after(history.covered().0)
+        {
+            history.observe_logged(date);
+        }
+    }
+
+    /// Returns the term in which this server leads, if it may search for expired data. A leader that
+    /// checks dates against its history must first have applied all entries of earlier terms,
+    /// because the date in its proposal applies to those, too.
+    fn searching_term(&self) -> Option<Term> {
+        let (RoleKind::Leader, term) = self.shared.role()? else { return None };
+        (self.shared.clock_history().is_none() || term == self.applied_term).then_some(term)
+    }
+
+    /// Withdraws the report of a search that this server no longer makes.
+    fn clear_postponed(&self, search: Search) {
+        if let Some(history) = self.shared.clock_history() {
+            history.set_postponed(search, Postponed::default());
+        }
+    }
+
     /// Tells the waiters of the names that the entries after `seen` have taken or freed.
     fn wake_waiters(&mut self, store: &FileStore, seen: Index) {
         let (now, is_free) = (self.server.clock.now(), |name: &str| store.is_free(name));
@@ -213,17 +246,21 @@ impl FileUpkeep {
     /// time, so a part that gets into the log before it keeps its upload. Returns when to look
     /// again.
     fn expire_multiparts(&mut self, store: &FileStore) -> Option<Time> {
-        if !store.has_multiparts() || !matches!(self.shared.role(), Some((RoleKind::Leader, _))) {
+        if !store.has_multiparts() || self.searching_term().is_none() {
+            self.clear_postponed(Search::AbandonedUploads);
             return None;
         }
         let now = self.server.clock.now();
         if now >= self.next_sweep {
             self.next_sweep = now + SWEEP_INTERVAL;
             // The servers of earlier levels may not tell their dates.
-            let date = match store.level() < FeatureLevel::BUCKET_SETTINGS {
+            let mut date = match store.level() < FeatureLevel::BUCKET_SETTINGS {
                 true => Some(self.server.local.date(now)),
                 false => self.shared.agreed_date().map(AgreedDate::for_expiry),
             };
+            if let Some(history) = self.shared.clock_history() {
+                date = date.map(|present| date_for_uploads(store, history, present));
+            }
             if let Some(date) = date.filter(|date| store.has_abandoned_multiparts(*date)) {
                 self.server.propose(expire_multiparts(date));
             }
@@ -239,11 +276,15 @@ impl FileUpkeep {
         }
         if rules.1.is_none() {
             self.sweeper = Sweeper::default();
-            return None;
         }
-        let (RoleKind::Leader, term) = self.shared.role()? else { return None };
+        let Some(term) = self.searching_term().filter(|_| rules.1.is_some()) else {
+            self.clear_postponed(Search::LifecycleRules);
+            return None;
+        };
+        let history = self.shared.clock_history();
         let date = self.shared.agreed_date().map(AgreedDate::for_expiry);
-        if let Some(entry) = self.sweeper.step(store, term, self.server.clock.now(), date) {
+        if let Some(entry) = self.sweeper.step(store, term, self.server.clock.now(), date, history)
+        {
             self.server.propose(entry);
         }
         Some(self.sweeper.next_step)

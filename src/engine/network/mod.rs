@@ -170,7 +170,12 @@ impl Network {
 
     /// Uses this transport for every server but `home` from now on.
     pub(crate) fn set_transport(&self, home: ServerId, transport: Arc<dyn PeerTransport>) {
-        self.0.borrow_mut().transport = Some((home, transport));
+        let inner = &mut *self.0.borrow_mut();
+        // Otherwise a server that is elected before its next broadcast would go by its own clock.
+        if let Some((date, _)) = inner.endpoints.get(&home).and_then(|endpoint| endpoint.date) {
+            transport.tell_date(date);
+        }
+        inner.transport = Some((home, transport));
     }
 
     /// Sets whether servers are notified when another one ends.

@@ -53,6 +53,7 @@ use crate::messages::pending_calls::PendingCalls;
 use crate::observe::event::EventKind;
 use crate::observe::record::{Recorder, RecorderExt};
 use crate::runtime::clock::{Clock, ClockExt, LocalClock, WallClock};
+use crate::runtime::clock_history::ClockHistory;
 use crate::runtime::panic::install_panic_hook;
 use crate::runtime::random::{RngStream, seeded_rng};
 use crate::runtime::start_error::StartError;
@@ -337,6 +338,12 @@ pub impl Replica {
     /// before the server has had a turn.
     fn follow_level(&self, recorded: impl Fn() -> FeatureLevel + 'static) {
         self.running.shared.feature_level().follow(Box::new(recorded));
+    }
+
+    /// Makes a file server add to this history, and expire only what its clocks agree on. Call it
+    /// once, before the server has had a turn.
+    fn keep_clock_history(&self, history: ClockHistory) {
+        self.running.shared.set_clock_history(history);
     }
 
     /// Says that each snapshot of its machine costs as much as the whole state. It then takes them

@@ -3,6 +3,7 @@
 
 pub(crate) mod background;
 pub(crate) mod clock;
+pub(crate) mod clock_history;
 pub(crate) mod current_thread;
 pub(crate) mod offload;
 pub(crate) mod panic;

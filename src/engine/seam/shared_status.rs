@@ -9,13 +9,14 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use jangada_raft::{Index, RoleKind, ServerId, Term};
+use jangada_raft::{Index, Position, RoleKind, ServerId, Term};
 
 use super::controls::Gate;
 use super::disk::MachineHome;
 use super::feature_level::KnownLevel;
 use crate::messages::StateSummary;
 use crate::runtime::clock::AgreedDate;
+use crate::runtime::clock_history::ClockHistory;
 
 /// The status that a server, its state machine and the supervisor share, so that a crash or a pause
 /// takes effect at once, whatever is in the mailboxes.
@@ -34,6 +35,9 @@ struct StatusCells {
     removals: Cell<Removals>,
     feature_level: KnownLevel,
     agreed_date: Cell<Option<AgreedDate>>,
+    clock_history: OnceCell<ClockHistory>,
+    /// The last entry of the log with which the server has started, until that is applied.
+    unapplied_start: Cell<Option<Position>>,
     /// The term of the last applied entry, and the buckets in which things expire by their dates.
     expiring: RefCell<(Term, BTreeSet<String>)>,
     machine_home: OnceCell<MachineHome>,
@@ -151,6 +155,25 @@ impl SharedStatus {
 
     pub(crate) fn set_agreed_date(&self, date: Option<AgreedDate>) {
         self.0.agreed_date.set(date);
+    }
+
+    /// Returns the clocks that a server process has seen. A server of a sandbox keeps no history,
+    /// because there a jump of all clocks is the way to let days pass.
+    pub(crate) fn clock_history(&self) -> Option<&ClockHistory> {
+        self.0.clock_history.get()
+    }
+
+    pub(crate) fn set_clock_history(&self, history: ClockHistory) {
+        self.0.clock_history.get_or_init(|| history);
+    }
+
+    /// Returns the last entry of the log with which the server has started, until that is applied.
+    pub(crate) fn unapplied_start(&self) -> Option<Position> {
+        self.0.unapplied_start.get()
+    }
+
+    pub(crate) fn set_unapplied_start(&self, last: Option<Position>) {
+        self.0.unapplied_start.set(last);
     }
 
     /// Whether a change may expire by its date, given a test of whether it `concerns` some buckets.

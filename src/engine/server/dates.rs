@@ -4,6 +4,8 @@
 //! A clock that is ahead would expire files early. So would one that is behind, by making new files
 //! look old. Therefore the servers exchange their wall-clock times (*dates*), and the leader
 //! derives an [`AgreedDate`] that no minority of wrong clocks can move in the dangerous direction.
+//! Where a majority has only one clock, the [history of clocks](crate::runtime::clock_history)
+//! protects the data.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -19,28 +21,57 @@ use crate::runtime::clock::{AgreedDate, Timestamp};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 impl Server {
-    /// Broadcasts this server's date when due. On the leader, also updates the agreed date.
+    /// Broadcasts this server's date when due, and adds the cluster's date to the history of clocks.
+    /// On the leader, also updates the agreed date.
     pub(super) fn poll_dates(&mut self, now: Time) {
         let leads = self.node.role() == RoleKind::Leader;
-        let is_due = now >= self.next_date || leads != self.shared.agreed_date().is_some();
-        if !is_due || !self.admission.needs_dates() {
+        let is_due = now >= self.next_date;
+        if !is_due && leads == self.shared.agreed_date().is_some() {
             return;
         }
+
+        // The servers of earlier feature levels may not tell their dates.
+        if !self.admission.needs_dates() {
+            if is_due && self.shared.clock_history().is_some() {
+                self.next_date = now + INTERVAL;
+                self.record_date(now, Some(self.local.date(now)));
+            }
+            return;
+        }
+
         let own = Duration::from_secs(self.local.date(now).seconds().try_into().unwrap_or(0));
-        if now >= self.next_date {
+        if is_due {
             self.next_date = now + INTERVAL;
             self.network.tell_date(self.id, own);
         }
+
         // A custom transport might not carry dates. Use this server's date in that case.
-        let date_of = |server| match self.network.date_of(self.id) {
-            Some(_) => self.network.date_of(server),
-            None => Some((own, Duration::ZERO)),
+        let carries_dates = self.network.date_of(self.id).is_some();
+        let date_of = |server| {
+            if carries_dates { self.network.date_of(server) } else { Some((own, Duration::ZERO)) }
         };
-        let agreed = leads.then(|| agree(self.node.configuration(), date_of));
-        self.shared.set_agreed_date(agreed.flatten());
+        let agreed = agree(self.node.configuration(), date_of);
+        if is_due {
+            self.record_date(now, agreed.map(|it| it.not_passed));
+        }
+
+        let agreed = agreed.filter(|_| leads);
+        self.shared.set_agreed_date(agreed);
         if is_on(Bug::ExpiresByOwnClock) {
             let by_own = |agreed| AgreedDate { reached: self.local.date(now), ..agreed };
-            self.shared.set_agreed_date(agreed.flatten().map(by_own));
+            self.shared.set_agreed_date(agreed.map(by_own));
+        }
+    }
+
+    /// Counts the running time, and records the date that the cluster goes by, if it is known.
+    fn record_date(&self, now: Time, date: Option<Timestamp>) {
+        let Some(history) = self.shared.clock_history() else { return };
+        history.tick(now);
+        if let Some(date) = date {
+            history.observe(date);
+            if self.shared.unapplied_start().is_none() {
+                history.set_covered(self.shared.applied());
+            }
         }
     }
 }

@@ -89,6 +89,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     let ctx = Context::<Server>::new();
     let (shared, call_queue) = (SharedStatus::default(), CallQueue::new(ctx.address().recipient()));
     shared.set_role(node.role(), node.term());
+    shared.set_unapplied_start(Some(node.last_log()));
     let mut applying = Index(0);
     if is_on(Bug::LastAppliedSurvives) {
         applying = node.last_log().index;

@@ -4,7 +4,7 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use easy_ext::ext;
 use jangada_museum::Bug;
@@ -14,13 +14,19 @@ use uuid::Uuid;
 use super::FileStore;
 use super::execute::Files;
 use crate::protocol::expiry::ExpiryRule;
-use crate::protocol::limits::MAX_DELETIONS;
+use crate::protocol::limits::{MAX_DELETIONS, MULTIPART_LIFETIME};
 use crate::protocol::name::FileName;
 use crate::protocol::reply::Answer;
 use crate::protocol::timestamp::Timestamp;
 use crate::tables::bucket_sizes::bucket_of;
 use crate::tables::file::File;
 use crate::tables::multiparts::OpenMultipart;
+
+/// The time from which the age of a file or an upload counts, up to the time at which it expires.
+type Lifetime = Range<Timestamp>;
+
+/// A rule with a date counts as a lifetime of this many seconds that ends at that date.
+const LIFETIME_BEFORE_DATE: i64 = 7 * 24 * 60 * 60;
 
 /// How far a search for expired uploads and files has got. It begins with the uploads.
 #[derive(Debug)]
@@ -51,15 +57,24 @@ pub impl FileStore {
     }
 
     /// Takes one short step of a sweep. Returns what has expired at this time, which fits into one
-    /// entry, and the rest of the sweep.
-    fn sweep(&self, sweep: Sweep, now: Timestamp) -> (Vec<Uuid>, Option<Sweep>) {
+    /// entry, and the rest of the sweep. `confirms` is asked about each expired file or upload,
+    /// with its lifetime under each rule that deletes it.
+    fn sweep(
+        &self,
+        sweep: Sweep,
+        now: Timestamp,
+        confirms: &mut dyn FnMut(&[Lifetime]) -> bool,
+    ) -> (Vec<Uuid>, Option<Sweep>) {
         let files = &self.files;
+        let mut is_due = |ended: Vec<Lifetime>| !ended.is_empty() && confirms(&ended);
         let (due, rest, bucket) = match sweep {
             Sweep::Uploads(after) => {
                 let uploads = files.multiparts.iter().filter(|(id, _)| Some(*id) > after);
                 let seen: Vec<_> = uploads.take(MAX_DELETIONS).collect();
                 let rest = seen.get(MAX_DELETIONS - 1).map(|(id, _)| Sweep::Uploads(Some(*id)));
-                let due = seen.iter().filter(|(_, upload)| files.is_upload_due(upload, now));
+                let due = seen
+                    .iter()
+                    .filter(|(_, upload)| is_due(files.ended_lifetimes_of_upload(upload, now)));
                 (due.map(|(id, _)| *id).collect(), rest, String::new())
             }
             Sweep::Files { bucket, after } => {
@@ -69,11 +84,32 @@ pub impl FileStore {
                     .collect();
                 let last = seen.get(MAX_DELETIONS - 1).map(|(_, file)| file.name.to_string());
                 let rest = last.map(|after| Sweep::Files { bucket: bucket.clone(), after });
-                let due = seen.iter().filter(|(uuid, file)| files.is_file_due(*uuid, file, now));
+                let due = seen
+                    .iter()
+                    .filter(|(uuid, file)| is_due(files.ended_lifetimes_of_file(*uuid, file, now)));
                 (due.map(|(uuid, _)| *uuid).collect(), rest, bucket)
             }
         };
         (due, rest.or_else(|| files.sweep_after(&bucket)))
+    }
+
+    /// Returns, for each upload in parts, the time from its last part until it counts as abandoned.
+    fn idle_lifetimes(&self) -> impl Iterator<Item = Lifetime> {
+        let seconds = MULTIPART_LIFETIME.as_secs().cast_signed();
+        let starts = self.files.multiparts.iter().filter_map(|(_, upload)| upload.touched);
+        starts.map(move |start| start..Timestamp::from_seconds(start.seconds() + seconds))
+    }
+
+    /// Returns the time at which a leader has logged the last change of a file, if that came after
+    /// the entry at `index`. If no file has such a time, it is that of the latest upload in parts.
+    /// Visits every file.
+    fn last_logged_time_after(&self, index: u64) -> Option<Timestamp> {
+        let files = self.files.catalogue.iter();
+        let stamps = files.filter_map(|(_, file)| Some((file.index(), file.stamp.as_ref()?.time)));
+        match stamps.max() {
+            Some((last, time)) => (last > index).then_some(time),
+            None => self.idle_lifetimes().map(|it| it.start).max().filter(|_| index == 0),
+        }
     }
 }
 
@@ -105,22 +141,37 @@ impl Files {
     }
 
     fn is_file_due(&self, uuid: Uuid, file: &File, now: Timestamp) -> bool {
-        let tags = LazyCell::new(|| file.attributes.unpack().tags());
-        let deletes = |rule: &ExpiryRule| {
-            let due =
-                rule.expiry_if_tagged(file.name.as_str(), file.size(), file.attributes.modified);
-            due.is_some_and(|due| due <= now) && rule.selects_tags(&tags)
-        };
-        self.rules_for(&file.name).iter().any(deletes) && self.locks.of_file(uuid).is_none()
+        !self.ended_lifetimes_of_file(uuid, file, now).is_empty()
     }
 
-    fn is_upload_due(
-        &self,
-        OpenMultipart { name, began, .. }: &OpenMultipart,
-        now: Timestamp,
-    ) -> bool {
-        let rules = self.rules_for(name).iter();
-        rules.filter_map(|rule| rule.expiry_of_upload(name.as_str(), *began)).any(|due| due <= now)
+    fn is_upload_due(&self, upload: &OpenMultipart, now: Timestamp) -> bool {
+        !self.ended_lifetimes_of_upload(upload, now).is_empty()
+    }
+
+    /// Returns the file's lifetime under each rule by which it has expired at this time.
+    fn ended_lifetimes_of_file(&self, uuid: Uuid, file: &File, now: Timestamp) -> Vec<Lifetime> {
+        let tags = LazyCell::new(|| file.attributes.unpack().tags());
+        let modified = file.attributes.modified;
+        let ended_lifetime = |rule: &ExpiryRule| {
+            let end = rule.expiry_if_tagged(file.name.as_str(), file.size(), modified)?;
+            let start = match rule.date {
+                Some(date) => Timestamp::from_seconds(date.saturating_sub(LIFETIME_BEFORE_DATE)),
+                None => modified?,
+            };
+            let has_ended =
+                end <= now && rule.selects_tags(&tags) && self.locks.of_file(uuid).is_none();
+            has_ended.then_some(start..end)
+        };
+        self.rules_for(&file.name).iter().filter_map(ended_lifetime).collect()
+    }
+
+    /// Returns the upload's lifetime under each rule by which it has expired at this time.
+    fn ended_lifetimes_of_upload(&self, upload: &OpenMultipart, now: Timestamp) -> Vec<Lifetime> {
+        let ended_lifetime = |rule: &ExpiryRule| {
+            let end = rule.expiry_of_upload(upload.name.as_str(), upload.began)?;
+            (end <= now).then_some(upload.began?..end)
+        };
+        self.rules_for(&upload.name).iter().filter_map(ended_lifetime).collect()
     }
 
     fn rules_for(&self, name: &FileName) -> &[ExpiryRule] {

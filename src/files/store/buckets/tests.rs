@@ -45,7 +45,7 @@ impl Harness {
     fn sweep_at(&mut self, second: i64) -> Vec<String> {
         let (now, mut rest) = (Timestamp::from_seconds(second), Some(Sweep::Uploads(None)));
         while let Some(sweep) = rest {
-            let (due, next) = self.store.sweep(sweep, now);
+            let (due, next) = self.store.sweep(sweep, now, &mut |_| true);
             self.apply(expire_by_rules(now, due)).unwrap();
             rest = next;
         }

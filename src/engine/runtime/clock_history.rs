@@ -1,0 +1,433 @@
+//! Keeps a wrong wall clock from making data look older than it is.
+//!
+//! A server cannot tell whether its clock has jumped, has been corrected, or has kept time while the
+//! server was off. So it believes none of these. It counts its own *running time*, and whenever the
+//! date changes by more than that, it keeps the former clock running beside the new one. Something
+//! that lives for N days expires only when the clocks of the last N days of running time agree.
+//!
+//! That is safe because the clock which dated a file is either among those, or was last seen N days
+//! of running time ago. It delays expiry by N days at most, because older clocks no longer count.
+//!
+//! The history is not replicated. It only narrows what a leader proposes.
+
+use std::fmt::Write;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use jangada_net::internal::lock;
+use jangada_raft::{Index, Time};
+
+use super::clock::Timestamp;
+
+const DAY: i64 = 24 * 60 * 60;
+/// Two readings that differ by no more than this many seconds are of the same clock.
+const TOLERANCE: i64 = 30;
+/// The most running time between two ticks. The monotonic clock of a virtual machine can jump, too.
+const LONGEST_TICK: Duration = Duration::from_secs(10);
+/// Beyond this many clocks, the two that are closest become one, which can only delay expiry.
+const MAX_CLOCKS: usize = 256;
+/// The first line of the encoded history. The last line is a hash of those before it.
+const FORMAT: &str = "format 1";
+
+/// The clocks that a server has seen. Clones share their state.
+#[derive(Clone, Debug, Default)]
+pub struct ClockHistory(Arc<Mutex<History>>);
+
+/// How many files and uploads have expired by the present clock, but not by a former one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Postponed {
+    /// Their number.
+    pub count: u64,
+    /// By how many seconds the slowest of those former clocks is behind the present one.
+    pub jump_seconds: u64,
+    /// The seconds of running time after which all of them will have expired.
+    pub wait_seconds: u64,
+}
+
+/// The two searches for data that has expired.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Search {
+    LifecycleRules,
+    AbandonedUploads,
+}
+
+#[derive(Debug, Default)]
+struct History {
+    /// For how long the server has run, in all its starts together.
+    running: Duration,
+    /// The running time at which this process started, in seconds.
+    started: i64,
+    last_tick: Option<Time>,
+    /// The clocks, ordered by their offsets.
+    clocks: Vec<SeenClock>,
+    /// The history knows the clocks that have dated the log up to this entry.
+    covered: Index,
+    /// Counts the clocks that this process has added.
+    revision: u64,
+    /// What each [`Search`] has last postponed.
+    postponed: [Postponed; 2],
+}
+
+/// A clock whose date is the running time plus an offset. All numbers are seconds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct SeenClock {
+    offset: i64,
+    /// The highest offset among the clocks that were merged into this one.
+    highest_offset: i64,
+    /// The running times of its first and its last reading.
+    first_seen: i64,
+    last_seen: i64,
+}
+
+impl ClockHistory {
+    /// Reads what [`encode`](Self::encode) has written. Returns `None` if the text is corrupted.
+    pub fn decode(text: &str) -> Option<Self> {
+        let (body, hash) = text.trim_end().rsplit_once('\n')?;
+        let mut lines = body.lines();
+        if hash != blake3::hash(body.as_bytes()).to_hex().as_str() || lines.next()? != FORMAT {
+            return None;
+        }
+
+        let running: u32 = lines.next()?.strip_prefix("running ")?.parse().ok()?;
+        let covered = Index(lines.next()?.strip_prefix("index ")?.parse().ok()?);
+        let clocks = lines.map(SeenClock::decode).collect::<Option<_>>()?;
+        let history = History {
+            running: Duration::from_secs(running.into()),
+            started: running.into(),
+            clocks,
+            covered,
+            ..History::default()
+        };
+        Some(Self(Arc::new(Mutex::new(history))))
+    }
+
+    /// Returns the text from which the next start continues.
+    pub fn encode(&self) -> String {
+        let history = lock(&self.0);
+        let mut body = format!("{FORMAT}\nrunning {}\nindex {}", history.now(), history.covered.0);
+        for SeenClock { offset, highest_offset, first_seen, last_seen } in &history.clocks {
+            _ = write!(body, "\nclock {offset} {highest_offset} {first_seen} {last_seen}");
+        }
+        format!("{body}\n{}\n", blake3::hash(body.as_bytes()).to_hex())
+    }
+
+    /// Returns a number that grows with each new clock, after which the history must be saved.
+    pub fn revision(&self) -> u64 {
+        lock(&self.0).revision
+    }
+
+    /// Returns what this server has postponed, if it leads.
+    pub fn postponed(&self) -> Postponed {
+        let [mut all, other] = lock(&self.0).postponed;
+        all.add(other);
+        all
+    }
+
+    /// Counts the running time. Must be called far more often than every [`LONGEST_TICK`].
+    pub(crate) fn tick(&self, now: Time) {
+        let mut history = lock(&self.0);
+        if let Some(last) = history.last_tick.replace(now) {
+            history.running += now.since(last).min(LONGEST_TICK);
+        }
+    }
+
+    /// Records a date that the cluster goes by now.
+    pub(crate) fn observe(&self, date: Timestamp) {
+        let mut history = lock(&self.0);
+        let now = history.now();
+        history.observe(now, date);
+    }
+
+    /// Records the date of the last change in the log with which the server has started. It is the
+    /// only evidence of the former clock if the history was lost, or was not saved before a crash.
+    pub(crate) fn observe_logged(&self, date: Timestamp) {
+        let mut history = lock(&self.0);
+        let started = history.started;
+        history.observe(started, date);
+    }
+
+    /// Returns the last entry whose clock the history knows.
+    pub(crate) fn covered(&self) -> Index {
+        lock(&self.0).covered
+    }
+
+    pub(crate) fn set_covered(&self, index: Index) {
+        lock(&self.0).covered = index;
+    }
+
+    /// Checks a lifetime that has ended by the `present` clock against the former clocks. Returns
+    /// the reason to wait, if there is one.
+    pub(crate) fn postpones(
+        &self,
+        lifetime: &Range<Timestamp>,
+        present: Timestamp,
+    ) -> Option<Postponed> {
+        let history = lock(&self.0);
+        let now = history.now();
+        let start = lifetime.start.seconds();
+        let end = lifetime.end.seconds();
+        let length = end - start;
+
+        // The oldest of the recent clocks always counts, because a client may have given the date.
+        // Another one counts only if it can have given the date. So a host that boots in 1970
+        // delays only the files from 1970.
+        let recent = history.clocks.iter().filter(|clock| now - clock.last_seen <= length);
+        let oldest = recent.clone().min_by_key(|clock| clock.first_seen)?;
+        let counting =
+            recent.filter(|clock| *clock == oldest || start <= now + clock.highest_offset + DAY);
+
+        let mut reason = None;
+        for clock in counting {
+            let date = now + clock.offset - TOLERANCE;
+            if date < end {
+                let wait = (end - date).min(clock.last_seen + length + 1 - now);
+                let reason = reason.get_or_insert(Postponed { count: 1, ..Postponed::default() });
+                reason.add(Postponed {
+                    count: 0,
+                    jump_seconds: present.seconds().abs_diff(date),
+                    wait_seconds: wait.unsigned_abs(),
+                });
+            }
+        }
+        reason
+    }
+
+    /// Publishes the result of a search.
+    pub(crate) fn set_postponed(&self, search: Search, postponed: Postponed) {
+        lock(&self.0).postponed[search as usize] = postponed;
+    }
+}
+
+impl Postponed {
+    pub(crate) fn add(&mut self, other: Self) {
+        self.count += other.count;
+        self.jump_seconds = self.jump_seconds.max(other.jump_seconds);
+        self.wait_seconds = self.wait_seconds.max(other.wait_seconds);
+    }
+}
+
+impl History {
+    /// Returns the running time in seconds.
+    fn now(&self) -> i64 {
+        self.running.as_secs().cast_signed()
+    }
+
+    fn observe(&mut self, running: i64, date: Timestamp) {
+        let offset = date.seconds() - running;
+        let place = self.clocks.partition_point(|clock| clock.offset < offset - TOLERANCE);
+        if let Some(clock) = self.clocks.get_mut(place)
+            && clock.offset <= offset + TOLERANCE
+        {
+            clock.first_seen = clock.first_seen.min(running);
+            clock.last_seen = clock.last_seen.max(running);
+            return;
+        }
+
+        let clock =
+            SeenClock { offset, highest_offset: offset, first_seen: running, last_seen: running };
+        if self.clocks.len() >= MAX_CLOCKS {
+            self.merge_closest();
+        }
+        let place = self.clocks.partition_point(|clock| clock.offset < offset);
+        self.clocks.insert(place, clock);
+        self.revision += 1;
+    }
+
+    fn merge_closest(&mut self) {
+        let width = |&upper: &usize| {
+            let merged = self.clocks[upper - 1].merge(self.clocks[upper]);
+            merged.highest_offset - merged.offset
+        };
+        if let Some(upper) = (1..self.clocks.len()).min_by_key(width) {
+            let removed = self.clocks.remove(upper);
+            self.clocks[upper - 1] = self.clocks[upper - 1].merge(removed);
+        }
+    }
+}
+
+impl SeenClock {
+    fn decode(line: &str) -> Option<Self> {
+        let mut words = line.strip_prefix("clock ")?.split(' ');
+        let mut next = || words.next()?.parse().ok();
+        Some(Self {
+            offset: next()?,
+            highest_offset: next()?,
+            first_seen: next()?,
+            last_seen: next()?,
+        })
+    }
+
+    /// Returns a clock that postpones whatever one of the two does.
+    fn merge(self, other: Self) -> Self {
+        Self {
+            offset: self.offset.min(other.offset),
+            highest_offset: self.highest_offset.max(other.highest_offset),
+            first_seen: self.first_seen.min(other.first_seen),
+            last_seen: self.last_seen.max(other.last_seen),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const HOUR: i64 = 60 * 60;
+    const YEAR: i64 = 365 * DAY;
+    const LIFETIME: i64 = 30 * DAY;
+
+    /// A server on a host whose clock is ahead of the true time by `error` seconds.
+    struct Host {
+        history: ClockHistory,
+        true_time: i64,
+        error: i64,
+    }
+
+    impl Host {
+        fn new(error: i64) -> Self {
+            let host = Self { history: ClockHistory::default(), true_time: 57 * YEAR, error };
+            host.history.observe(host.date());
+            host
+        }
+
+        fn date(&self) -> Timestamp {
+            Timestamp::from_seconds(self.true_time + self.error)
+        }
+
+        fn run(&mut self, seconds: i64) {
+            lock(&self.history.0).running += Duration::from_secs(seconds.unsigned_abs());
+            self.true_time += seconds;
+            self.history.observe(self.date());
+        }
+
+        fn set_error(&mut self, error: i64) {
+            self.error = error;
+            self.run(0);
+        }
+
+        fn restart_after(&mut self, seconds: i64) {
+            self.history = ClockHistory::decode(&self.history.encode()).unwrap();
+            self.true_time += seconds;
+            self.run(0);
+        }
+
+        fn expires(&self, modified: Timestamp) -> bool {
+            let end = Timestamp::from_seconds(modified.seconds() + LIFETIME);
+            end <= self.date() && self.history.postpones(&(modified..end), self.date()).is_none()
+        }
+    }
+
+    #[test]
+    fn a_clock_that_was_wrong_for_a_moment_delays_no_other_file() {
+        for error in [8 * YEAR, -57 * YEAR] {
+            let mut host = Host::new(0);
+            let file = host.date();
+            host.run(LIFETIME - HOUR);
+            host.set_error(error);
+            host.restart_after(1);
+            host.run(10);
+            assert!(!host.expires(file));
+
+            host.set_error(0);
+            host.run(HOUR + TOLERANCE);
+            assert!(host.expires(file));
+        }
+    }
+
+    #[test]
+    fn a_date_from_a_client_is_not_judged_by_the_new_clock_alone() {
+        let mut host = Host::new(0);
+        host.run(HOUR);
+        host.restart_after(5 * DAY);
+        let fresh = host.date();
+        host.set_error(8 * YEAR);
+        host.run(DAY);
+        assert!(!host.expires(fresh));
+        assert!(host.expires(Timestamp::from_seconds(50 * YEAR)));
+    }
+
+    #[test]
+    fn the_reason_says_how_far_the_clock_has_jumped_and_how_long_expiry_waits() {
+        let mut host = Host::new(0);
+        let lifetime = host.date()..Timestamp::from_seconds(host.true_time + LIFETIME);
+        host.run(20 * DAY);
+        host.restart_after(40 * DAY);
+
+        let reason = host.history.postpones(&lifetime, host.date()).unwrap();
+        let days = [reason.jump_seconds, reason.wait_seconds].map(|it| it.cast_signed() / DAY);
+        assert_eq!((reason.count, days), (1, [40, 10]));
+    }
+
+    #[test]
+    fn a_server_that_is_off_every_night_keeps_few_clocks_and_expires_files() {
+        let mut host = Host::new(0);
+        let mut file = host.date();
+        for day in 1..=MAX_CLOCKS as i64 + 130 {
+            host.run(12 * HOUR);
+            host.restart_after(12 * HOUR);
+            if day % 64 == 59 {
+                assert!(!host.expires(file), "{day}");
+            } else if day % 64 == 0 {
+                assert!(host.expires(file), "{day}");
+                file = host.date();
+            }
+        }
+        assert_eq!(lock(&host.history.0).clocks.len(), MAX_CLOCKS);
+    }
+
+    #[test]
+    fn a_jump_of_the_monotonic_clock_is_no_running_time() {
+        let history = ClockHistory::default();
+        for seconds in [0, 1, 86_400, 86_401] {
+            history.tick(Time::default() + Duration::from_secs(seconds));
+        }
+        assert_eq!(lock(&history.0).running, LONGEST_TICK + Duration::from_secs(2));
+    }
+
+    #[test]
+    fn a_corrupted_history_is_refused() {
+        let text = Host::new(0).history.encode();
+        for corrupted in ["", &text[..text.len() / 2], &text.replace("running 0", "running 9")] {
+            assert!(ClockHistory::decode(corrupted).is_none(), "{corrupted}");
+        }
+    }
+
+    fn errors() -> impl Strategy<Value = i64> {
+        prop_oneof![Just(0), -HOUR..HOUR, -60 * DAY..60 * DAY, -50 * YEAR..50 * YEAR]
+    }
+
+    fn durations() -> impl Strategy<Value = i64> {
+        prop_oneof![0..100_i64, 0..40 * DAY]
+    }
+
+    proptest! {
+        /// In each phase the clock is set, a file is written, and the server runs and restarts.
+        #[test]
+        fn no_clock_expires_a_file_early_or_keeps_it_for_ever(
+            first_error in errors(),
+            phases in prop::collection::vec((errors(), durations(), durations()), 1..12),
+        ) {
+            let mut host = Host::new(first_error);
+            let mut files = Vec::new();
+            for (error, uptime, downtime) in phases {
+                host.set_error(error);
+                files.push((host.date(), host.true_time));
+                host.run(uptime);
+                host.restart_after(downtime);
+                for &(modified, written) in &files {
+                    prop_assert!(!host.expires(modified) || host.true_time - written >= LIFETIME);
+                }
+            }
+
+            host.set_error(0);
+            let corrected = host.date();
+            host.run(LIFETIME + 2 * TOLERANCE);
+            for (modified, _) in files {
+                prop_assert!(host.expires(modified) || modified > corrected);
+            }
+        }
+    }
+}
