@@ -1,11 +1,15 @@
 //! The object `format` marks a prefix as an archive, and names the format of that archive. It is
 //! the only object that is neither encrypted nor authenticated, so nothing may depend on it alone.
 
+use std::time::Duration;
+
 use jangada_client::Error;
+use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::{Archive, altered};
 use crate::Result;
+use crate::store::WHOLE;
 
 pub(crate) const MARKER_NAME: &str = "format";
 const CURRENT: &str = "jangada-archive-2\n";
@@ -23,22 +27,60 @@ pub(crate) enum Marker {
     Corrupted(String),
 }
 
+/// Returns the name of an object that is written only to test the store.
+pub(crate) fn test_object_name(unique: Uuid) -> String {
+    format!("test-{unique}")
+}
+
 impl Archive {
-    /// Checks that the bucket can be listed, read and written, and that what it has fits the key.
-    /// No object is written twice, because some stores forbid or throttle that. `unique` goes into
-    /// the name of a test object.
+    /// Checks that the bucket can be listed and written, that it returns what was written, and that
+    /// what it has fits the key. No object is written twice, because some stores forbid or throttle
+    /// that. `unique` goes into the name of a test object.
     pub async fn check(&self, unique: Uuid) -> Result {
         self.all_series().await?;
-        match self.marker().await? {
-            Marker::Missing | Marker::Earlier => self.write_marker().await,
-            Marker::Current | Marker::Corrupted(_) => {
-                let name = format!("test-{unique}");
-                self.bucket.put(&name, "test\n".into()).await?;
-                // A write-once bucket keeps the object.
-                let _ = self.bucket.delete(&name).await;
-                Ok(())
-            }
+        if matches!(self.marker().await?, Marker::Missing | Marker::Earlier) {
+            self.write_marker().await?;
+            return self.check_reads(MARKER_NAME, CURRENT).await;
         }
+
+        let name = test_object_name(unique);
+        let content = "a test of the archive\n";
+        self.bucket.put(&name, content.into()).await?;
+        let checked = self.check_reads(&name, content).await;
+        // A write-once bucket keeps the object.
+        let _ = self.bucket.delete(&name).await;
+        checked
+    }
+
+    /// Does what [`check`](Self::check) does, but gives up after a time `limit`.
+    pub async fn check_within(&self, limit: Duration, unique: Uuid) -> Result {
+        if let Ok(checked) = timeout(limit, self.check(unique)).await {
+            return checked;
+        }
+        let silence = || format!("the object store did not respond within {limit:?}");
+        Err(Error::Unavailable(self.bucket.last_retried_error().unwrap_or_else(silence)))
+    }
+
+    /// Reads an object that has just been written, in each of the ways in which a restore reads.
+    async fn check_reads(&self, name: &str, content: &str) -> Result {
+        let size = content.len() as u64;
+        for range in [WHOLE, 3..size - 3, 0..size + 4096] {
+            let expected = &content[range.start as usize..range.end.min(size) as usize];
+            let why = match self.bucket.get(name, range).await {
+                Ok(Some(found)) if found == expected => continue,
+                Ok(Some(_)) => {
+                    return Err(Error::InvalidRequest(format!(
+                        "the object store has accepted `{name}`, but returns other bytes for it: \
+                         check the URL and any proxy"
+                    )));
+                }
+                Ok(None) => format!("the object store has accepted `{name}`, but does not have it"),
+                Err(Error::Damaged(why)) => why,
+                Err(error) => return Err(error),
+            };
+            return Err(Error::Unavailable(why));
+        }
+        Ok(())
     }
 
     /// Reads the object `format`.
@@ -46,7 +88,7 @@ impl Archive {
     /// # Errors
     /// If the store fails, or the archive has a later format.
     pub(crate) async fn marker(&self) -> Result<Marker> {
-        let text = match self.bucket.get(MARKER_NAME, 0..64).await {
+        let text = match self.bucket.get(MARKER_NAME, 0..CURRENT.len() as u64).await {
             Ok(None) => return Ok(Marker::Missing),
             Ok(Some(text)) if text == CURRENT => return Ok(Marker::Current),
             Ok(Some(text)) if text == FIRST => return Ok(Marker::Earlier),

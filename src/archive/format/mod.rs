@@ -25,10 +25,10 @@ use uuid::Uuid;
 use self::catalogue::{Catalogue, SHORT_DIGITS};
 use self::key::SALT_BYTES;
 use crate::Result;
-use crate::store::Bucket;
+use crate::store::{Bucket, WHOLE};
 
 /// The size limit of an object that is read as a whole.
-pub(crate) const MAX_OBJECT_BYTES: u64 = 64 << 20;
+pub(crate) const MAX_OBJECT_BYTES: u64 = WHOLE.end;
 /// A catalogue is stored under two numbers before it is confirmed. Nothing else refers to the last
 /// one, so its loss would take a point away unnoticed.
 pub(crate) const COPIES: usize = 2;
@@ -171,7 +171,7 @@ impl Archive {
 
     /// Whether the store fails to return an object. Unlike an alteration, that may pass.
     pub(crate) async fn is_unreadable(&self, name: &str) -> bool {
-        self.bucket.get(name, 0..MAX_OBJECT_BYTES).await.is_err()
+        self.bucket.get(name, WHOLE).await.is_err()
     }
 
     /// Encrypts an object that consists of one part.
@@ -187,7 +187,7 @@ impl Archive {
             let (salt, sealed) = object.split_at_checked(SALT_BYTES)?;
             postcard::from_bytes(&self.key.cipher(salt, name).open(0, sealed)?).ok()
         };
-        let object = self.bucket.get(name, 0..MAX_OBJECT_BYTES).await?;
+        let object = self.bucket.get(name, WHOLE).await?;
         object.map(|it| open(it).ok_or_else(|| altered(name))).transpose()
     }
 

@@ -5,8 +5,12 @@ mod chunks;
 mod fetch;
 mod files;
 mod garbage;
+pub(crate) mod hashes;
+mod machine;
 mod prefetch;
 mod restore;
+mod sample;
+mod spool;
 pub(crate) mod verify;
 
 use std::collections::BTreeSet;
@@ -19,6 +23,7 @@ pub(crate) use garbage::Garbage;
 use jangada_client::{ArchivePoint, Error};
 use jangada_raft::ChunkId;
 pub use restore::intact_extents;
+pub(crate) use sample::Selection;
 
 use crate::Result;
 use crate::format::catalogue::{Catalogue, PointRecord};
@@ -64,7 +69,7 @@ impl Archive {
 
     /// Reads the latest catalogue of a series that is not corrupted. If that may lack points, it also
     /// returns the reason.
-    async fn readable_catalogue(
+    pub(crate) async fn readable_catalogue(
         &self,
         series: &str,
         listed: &BTreeSet<Version>,

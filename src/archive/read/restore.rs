@@ -1,136 +1,201 @@
 //! Presents a restore point as a backup, so that the client's restore can put it into a cluster.
 
 use std::fmt;
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::panic::AssertUnwindSafe;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
 
 use futures_util::TryStreamExt;
-use jangada_client::internal::{FrameWriter, RemoteContents, remote_backup, spooled_content};
+use jangada_client::internal::{RemoteContents, remote_backup, spooled_content};
 use jangada_client::{BackupSource, Content, Error};
 use jangada_files::ContentHash;
 use jangada_files::internal::ArchivedFile;
+use jangada_net::internal::lock;
 
+use super::Files;
 use super::fetch::BATCH_BYTES;
-use super::{Files, Point, batches};
+use super::hashes::Hashes;
+use super::spool::{open_spool, spool_error};
 use crate::Result;
 use crate::store::Pending;
+
+/// The spools of failed files may take as many bytes as the largest file, and so many more. That is
+/// enough for all files that are under way at one time.
+const SPARE_SPOOL_BYTES: u64 = 1 << 30;
 
 /// Is called with the size of each piece of content that has been fetched.
 pub(crate) type OnFetched = Arc<dyn Fn(u64) + Send + Sync>;
 
-/// Files that are only read, so a panic cannot leave them half changed.
-struct Contents(AssertUnwindSafe<Files>, AssertUnwindSafe<OnFetched>);
+struct Contents {
+    /// The files are only read, so a panic cannot leave them half changed.
+    files: AssertUnwindSafe<Files>,
+    progress: AssertUnwindSafe<OnFetched>,
+    /// The spool of the [`Hashes`], if they have one.
+    hash_spool: Option<PathBuf>,
+    /// The spools of the files that have failed, each with its size.
+    set_aside: Mutex<Vec<(PathBuf, u64)>>,
+    /// The most bytes that those may take.
+    set_aside_limit: u64,
+}
 
 impl Files {
     /// Returns a backup with these files. Those that the store has no hash for are read first.
     pub async fn into_backup(mut self, progress: OnFetched) -> Result<BackupSource> {
-        for file in self.files.iter_mut().filter(|it| !it.details.info.hash.is_known()) {
-            let hash = self.chunks.stream(&file.extents).try_fold(
-                blake3::Hasher::new(),
-                async |mut hasher, pieces| {
-                    for piece in pieces {
-                        hasher.update(&piece);
-                        progress(piece.len() as u64);
-                    }
-                    Ok(hasher)
-                },
-            );
-            match hash.await {
+        let hash_spool = self.hash_spool();
+        self.add_hashes(Hashes::open(hash_spool.as_deref(), BATCH_BYTES as u64), &progress).await?;
+
+        let settings = self.settings.take();
+        let lost = std::mem::take(&mut self.lost);
+        let largest = self.files.iter().map(|it| it.details.info.size).max().unwrap_or(0);
+        let contents = Arc::new(Contents {
+            files: AssertUnwindSafe(self),
+            progress: AssertUnwindSafe(progress),
+            hash_spool,
+            set_aside: Mutex::default(),
+            set_aside_limit: largest.saturating_add(SPARE_SPOOL_BYTES),
+        });
+
+        let files = &contents.files;
+        let version = |name: &str| files.lost_versions.get(name).copied().unwrap_or_default();
+        let lost = lost.into_iter().map(|(name, why)| (version(&name), name, why));
+        Ok(remote_backup(files.index, &files.files, lost, settings, contents.clone()))
+    }
+
+    /// Returns the spool for the hashes of just these contents, unless there is little to hash.
+    fn hash_spool(&self) -> Option<PathBuf> {
+        let mut contents = blake3::Hasher::new();
+        let mut bytes = 0;
+        for file in self.files.iter().filter(|it| !it.details.info.hash.is_known()) {
+            bytes += file.details.info.size;
+            contents.update(&file.details.info.size.to_le_bytes());
+            for (id, range) in &file.extents {
+                contents.update(&id.0).update(&(range.start as u64).to_le_bytes());
+            }
+        }
+        let purpose = format!("hashes {BATCH_BYTES} {}", contents.finalize());
+        (bytes > BATCH_BYTES as u64).then(|| self.temporary_spool(&purpose))
+    }
+
+    fn temporary_spool(&self, purpose: &str) -> PathBuf {
+        self.chunks.archive.spool_path(&std::env::temp_dir(), purpose)
+    }
+
+    /// Gives each file its hash, or moves it to the lost ones.
+    async fn add_hashes(&mut self, mut hashes: Hashes, progress: &OnFetched) -> Result {
+        let unhashed = self.files.iter_mut().filter(|it| !it.details.info.hash.is_known());
+        for (number, file) in (0..).zip(unhashed) {
+            let info = &mut file.details.info;
+            match hashes.of_file(number, &self.chunks, &file.extents, &**progress).await {
                 Err(Error::Damaged(why)) => {
-                    let info = &file.details.info;
                     self.lost.insert(info.name.to_string(), why);
                     self.lost_versions.insert(info.name.to_string(), (info.uuid, info.revision));
                 }
-                hasher => file.details.info.hash = hasher?.finalize().into(),
+                hash => info.hash = hash?,
             }
         }
         self.files.retain(|it| it.details.info.hash.is_known());
-        let (settings, lost) = (self.settings.take(), std::mem::take(&mut self.lost));
-        let contents = Arc::new(Contents(AssertUnwindSafe(self), AssertUnwindSafe(progress)));
-        let version = |name: &str| contents.0.lost_versions.get(name).copied().unwrap_or_default();
-        let lost = lost.into_iter().map(|(name, why)| (version(&name), name, why));
-        Ok(remote_backup(contents.0.index, &contents.0.files, lost, settings, contents.clone()))
+        Ok(())
     }
 }
 
 impl RemoteContents for Contents {
     fn fetch<'a>(&'a self, name: &'a str) -> Pending<'a, Content> {
         Box::pin(async move {
-            let file = self.0.named(name).expect("invariant: the backup has only these files");
-            let (size, chunks) = (file.details.info.size, &self.0.chunks);
-            if size <= BATCH_BYTES as u64 {
-                let content = chunks.stream(&file.extents).try_concat().await?.concat();
-                self.1(size);
-                return Ok(Content::from_bytes(content));
+            let file = self.files.named(name).expect("invariant: the backup has only these files");
+            if !is_spooled(file) {
+                let pieces = self.files.chunks.stream(&file.extents).try_concat().await?;
+                (self.progress)(file.details.info.size);
+                return Ok(Content::from_bytes(pieces.concat()));
             }
-            let failed =
-                |error| Error::Local { what: "its temporary copy (see TMPDIR)".to_owned(), error };
-            let (mut spool, kept) = open_spool(&self.spool_path(file), file).map_err(failed)?;
-            self.1(spool.stream_position().map_err(failed)?);
-            let mut stream = chunks.stream(&file.extents[kept..]);
-            while let Some(pieces) = stream.try_next().await? {
-                pieces.iter().try_for_each(|piece| spool.write_all(piece)).map_err(failed)?;
-                self.1(pieces.iter().map(|it| it.len() as u64).sum());
+
+            match self.download(file).await {
+                // What is kept of failed files must not keep the others from being restored.
+                Err(Error::Local { error, .. }) if is_full(&error) && self.delete_set_aside() => {
+                    self.download(file).await
+                }
+                downloaded => downloaded,
             }
-            Ok(spooled_content(spool, size, name))
         })
     }
 
     fn probe<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
-        Box::pin(self.0.probe(name))
+        Box::pin(self.files.probe(name))
     }
 
     fn release(&self, name: &str) {
-        if let Some(file) =
-            self.0.named(name).filter(|it| it.details.info.size > BATCH_BYTES as u64)
-        {
+        if let Some(spool) = self.spool_of(name) {
             // There is none if the file was stored as a copy of another.
-            let _ = fs::remove_file(self.spool_path(file));
+            let _ = fs::remove_file(spool);
+        }
+    }
+
+    fn set_aside(&self, name: &str) {
+        let Some(spool) = self.spool_of(name) else { return };
+        let size = fs::symlink_metadata(&spool).map_or(0, |it| it.len());
+        let mut set_aside = lock(&self.set_aside);
+        let taken: u64 = set_aside.iter().map(|(_, size)| size).sum();
+        if size > 0 && taken + size <= self.set_aside_limit {
+            set_aside.push((spool, size));
+        } else {
+            let _ = fs::remove_file(spool);
+        }
+    }
+
+    fn finish(&self) {
+        if let Some(spool) = &self.hash_spool {
+            let _ = fs::remove_file(spool);
         }
     }
 }
 
 impl Contents {
-    /// Returns the path of the temporary copy of a large file. It outlasts an interrupted restore, so
-    /// that the next one can go on. Nobody can predict the name without the key of the archive.
-    fn spool_path(&self, file: &ArchivedFile) -> PathBuf {
+    /// Returns the path of the spool of a file, if that is large enough to have one.
+    fn spool_of(&self, name: &str) -> Option<PathBuf> {
+        let info = &self.files.named(name).filter(|it| is_spooled(it))?.details.info;
+        Some(self.files.temporary_spool(&format!("spool {} {}", info.uuid, info.hash)))
+    }
+
+    /// Fetches what the spool of a large file lacks.
+    async fn download(&self, file: &ArchivedFile) -> Result<Content> {
         let info = &file.details.info;
-        let mark = self.0.chunks.archive.key.mark(&format!("spool {} {}", info.uuid, info.hash));
-        std::env::temp_dir().join(format!("jangada-restore-{mark}"))
+        let spool = self.spool_of(info.name.as_str()).and_then(|it| open_spool(&it));
+        let mut spool = spool.map_or_else(tempfile::tempfile, Ok).map_err(spool_error)?;
+
+        let kept = intact_extents(&mut spool, &file.extents);
+        let end = file.extents[..kept].iter().map(|(_, range)| range.len() as u64).sum();
+        spool.set_len(end).map_err(spool_error)?;
+        spool.seek(SeekFrom::Start(end)).map_err(spool_error)?;
+        (self.progress)(end);
+
+        let mut stream = self.files.chunks.stream(&file.extents[kept..]);
+        while let Some(pieces) = stream.try_next().await? {
+            for piece in pieces {
+                spool.write_all(&piece).map_err(spool_error)?;
+                (self.progress)(piece.len() as u64);
+            }
+        }
+        Ok(spooled_content(spool, info.size, info.name.as_str()))
+    }
+
+    /// Deletes the spools of the files that have failed, and returns whether there were any.
+    fn delete_set_aside(&self) -> bool {
+        let spools = std::mem::take(&mut *lock(&self.set_aside));
+        for (spool, _) in &spools {
+            let _ = fs::remove_file(spool);
+        }
+        !spools.is_empty()
     }
 }
 
-/// Opens a temporary copy at the end of what is right in it, and returns how many extents that is.
-fn open_spool(path: &Path, file: &ArchivedFile) -> io::Result<(File, usize)> {
-    let mut options = OpenOptions::new();
-    let opened =
-        match options.read(true).write(true).mode(0o600).clone().create_new(true).open(path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => options.open(path),
-            created => created,
-        };
-    // Another restore may be using the file, or another user may have put something in its place.
-    let is_own = |spool: &File| {
-        let (Ok(opened), Ok(named), Ok(own)) = (
-            spool.metadata(),
-            fs::symlink_metadata(path),
-            tempfile::tempfile().and_then(|it| it.metadata()),
-        ) else {
-            return false;
-        };
-        (opened.ino(), opened.nlink(), opened.uid()) == (named.ino(), 1, own.uid())
-            && spool.try_lock().is_ok()
-    };
-    let Some(mut spool) = opened.ok().filter(is_own) else { return Ok((tempfile::tempfile()?, 0)) };
-    let kept = intact_extents(&mut spool, &file.extents);
-    let end = file.extents[..kept].iter().map(|(_, range)| range.len() as u64).sum();
-    spool.set_len(end)?;
-    spool.seek(SeekFrom::Start(end))?;
-    Ok((spool, kept))
+fn is_spooled(file: &ArchivedFile) -> bool {
+    file.details.info.size > BATCH_BYTES as u64
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Counts the whole chunks with which a partly written copy of a file rightly begins.
@@ -144,18 +209,6 @@ pub fn intact_extents(copy: &mut impl Read, extents: &[(ContentHash, Range<usize
 
 impl fmt::Debug for Contents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Contents").field("index", &self.0.index).finish_non_exhaustive()
-    }
-}
-
-impl Point {
-    /// Passes the point of a program's own machine to `write`, as the file of `jangada backup`.
-    pub async fn write_backup(&self, write: &mut dyn FnMut(&[u8]) -> Result) -> Result {
-        let ((chunks, leaves), mut frames) = (self.chunks().await?, FrameWriter::default());
-        for batch in batches(&leaves, |id| chunks.length(id).unwrap_or(BATCH_BYTES / 8)) {
-            let fetched = chunks.fetch(batch.to_vec()).await?;
-            batch.iter().try_for_each(|id| write(&frames.frame(fetched.chunk(id)?)))?;
-        }
-        write(&frames.frame(&[]))
+        f.debug_struct("Contents").field("index", &self.files.index).finish_non_exhaustive()
     }
 }

@@ -15,6 +15,7 @@ use crate::format::marker::{MARKER_NAME, Marker};
 use crate::format::pack_id::PackId;
 use crate::format::splice::is_blob;
 use crate::format::{Archive, COPIES, Version, altered, missing};
+use crate::store::is_store_error;
 
 const PACKS_AT_ONCE: usize = 4;
 
@@ -49,6 +50,11 @@ struct PackReport {
 }
 
 impl Verdict {
+    /// Whether all faults are errors of the object store, so that nothing is known to be corrupted.
+    pub fn has_only_store_errors(&self) -> bool {
+        !self.faults.is_empty() && self.faults.iter().all(|it| is_store_error(it))
+    }
+
     /// Records corruption, and passes any other error on.
     fn note<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
         match result {

@@ -1,7 +1,11 @@
 //! These tests run a file server with its archiver in virtual time, and read what it has written.
 
 mod corruption;
+mod interruptions;
+mod read_back;
 mod retention;
+#[cfg(feature = "stores")]
+mod stores;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,7 +23,7 @@ use jangada_net::internal::lock;
 use jangada_raft::{Configuration, PersistentState, ServerId};
 use jangada_storage::internal::ServerDisk;
 use jangada_storage::{DiskKind, Identity};
-use rand::SeedableRng;
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
@@ -78,6 +82,14 @@ struct Cluster {
 
 impl Cluster {
     async fn start(retention: &str) -> Self {
+        Self::start_behind(retention, |store, _| store).await
+    }
+
+    /// Starts a server that reaches its store through the bucket that `front` returns.
+    async fn start_behind(
+        retention: &str,
+        front: impl FnOnce(Arc<Store>, Client) -> Arc<dyn Bucket>,
+    ) -> Self {
         let identity = Identity { cluster: Uuid::max(), server: ServerId(1) };
         let founding = PersistentState::founding(Configuration::new([identity.server]));
         // The snapshots on this kind of disk have lists of chunks, however small they are.
@@ -89,9 +101,11 @@ impl Cluster {
         let server =
             Replica::start_with_clock(options, Arc::new(Duration::default)).unwrap().handle();
         let (store, progress) = (Arc::new(Store::default()), Progress::default());
-        let archive = Archive::new(store.clone(), "k".repeat(32).parse().unwrap());
+        let archive =
+            Archive::new(front(store.clone(), server.client()), "k".repeat(32).parse().unwrap());
         archive.check(Uuid::max()).await.unwrap();
         let retention = retention.parse().unwrap();
+        let uuids = Mutex::new(ChaCha8Rng::seed_from_u64(2));
         let archiver = Archiver {
             archive: archive.clone(),
             plan: Plan { interval: INTERVAL, retention, grace: INTERVAL },
@@ -101,7 +115,7 @@ impl Cluster {
             machine: None,
             identity: Box::new(String::new),
             clock: Arc::new(Duration::default),
-            random: Arc::new(Uuid::max),
+            random: Arc::new(move || Uuid::from_bytes(lock(&uuids).random())),
             progress: progress.clone(),
         };
         let (client, archiver) = (server.client(), spawn_local(archiver.run()));

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use http::Response;
 use jangada_client::Error;
 
+use super::CANNOT_BE_READ;
+
 /// Error codes of S3 and its clones that a retry does not fix, with what does.
 const REMEDIES: [(&[&str], &str); 12] = [
     (&["AccessDenied", "Unauthorized"], "check the credentials and their permissions"),
@@ -80,6 +82,8 @@ pub(super) enum Failure {
     Unreachable(String),
     /// The response was cut short, was late or made no sense, or a file could not be read.
     Broken(String),
+    /// Something other than the store has responded, such as the login page of a proxy.
+    Foreign(String),
 }
 
 pub(super) fn invalid(why: impl fmt::Display) -> Error {
@@ -111,6 +115,17 @@ impl Failure {
             if !TRANSIENT.contains(&code.as_str()))
     }
 
+    /// Whether a store may fail like this because a range ends after its object.
+    pub(super) fn may_concern_range(&self) -> bool {
+        match self {
+            Self::Refused { status, .. } => {
+                !matches!(status, 401 | 403 | 404 | 429 | 503) && self.remedy().is_none()
+            }
+            Self::Broken(_) => true,
+            Self::NotFound | Self::Unreachable(_) | Self::Foreign(_) => false,
+        }
+    }
+
     /// Says what fixes the failure, if that is known.
     pub(super) fn remedy(&self) -> Option<String> {
         let Self::Refused { code, region, .. } = self else { return None };
@@ -124,9 +139,9 @@ impl Failure {
         let what = match operation {
             Operation::Put => format!("{store} cannot be written"),
             Operation::Get if !name.contains('/') => {
-                format!("`{name}` cannot be read from {store}")
+                format!("`{name}` {CANNOT_BE_READ} {store}")
             }
-            Operation::Get => format!("the object {name} cannot be read from {store}"),
+            Operation::Get => format!("the object {name} {CANNOT_BE_READ} {store}"),
             Operation::List => format!("{store} cannot be listed"),
             Operation::Delete => format!("the object {name} cannot be deleted from {store}"),
         };
@@ -149,7 +164,7 @@ impl Failure {
             // MinIO answers `SlowDownRead` if an object has too few intact shards.
             Self::Refused { status, code, .. } => *status == 500 || code == "SlowDownRead",
             Self::Broken(_) => true,
-            Self::NotFound | Self::Unreachable(_) => false,
+            Self::NotFound | Self::Unreachable(_) | Self::Foreign(_) => false,
         };
         match Error::Unavailable(why.clone()) {
             // The cause is an untrusted certificate, or the wrong one of `http` and `https`.
@@ -195,7 +210,7 @@ impl fmt::Display for Failure {
             Self::Refused { code, message, .. } => {
                 write!(f, "{code}: {}", message.trim_end_matches('.'))
             }
-            Self::Unreachable(why) | Self::Broken(why) => f.write_str(why),
+            Self::Unreachable(why) | Self::Broken(why) | Self::Foreign(why) => f.write_str(why),
         }
     }
 }

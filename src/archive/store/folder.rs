@@ -55,7 +55,8 @@ impl Folder {
             let (sender, outcome) = oneshot::channel();
             let runtime = tokio::runtime::Builder::new_current_thread;
             let work = move || {
-                let done = runtime().build().map(|it| it.block_on(operation(&files, &own_name)));
+                let done = runtime().enable_time().build();
+                let done = done.map(|it| it.block_on(operation(&files, &own_name)));
                 drop((sender.send(done), permit));
             };
             std::thread::Builder::new().spawn(work)?;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 
 use jangada_client::Endpoint;
@@ -63,6 +64,32 @@ impl Location {
         let is_host = !first.contains('@') && format!("http://{first}").parse::<Endpoint>().is_ok();
         (first.contains(['@', ':']) && !is_host).then_some(secret)
     }
+
+    /// Whether this is a local directory within another, or that one itself, by whatever links or
+    /// mounts. Neither has to exist yet.
+    pub fn is_inside(&self, directory: &Path) -> bool {
+        let Self::Folder(folder) = self else { return false };
+        let folder = resolve(folder);
+        let directory = resolve(directory);
+        let identity = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+        folder.starts_with(&directory)
+            || identity(&directory)
+                .is_some_and(|own| folder.ancestors().any(|it| identity(it) == Some(own)))
+    }
+}
+
+/// Makes a path absolute, and follows the links in the part of it that exists.
+fn resolve(path: &Path) -> PathBuf {
+    let mut resolved = PathBuf::new();
+    for component in std::path::absolute(path).as_deref().unwrap_or(path).components() {
+        if component == Component::ParentDir {
+            resolved.pop();
+        } else {
+            resolved.push(component);
+        }
+        resolved = resolved.canonicalize().unwrap_or(resolved);
+    }
+    resolved
 }
 
 impl FromStr for Location {
@@ -228,6 +255,29 @@ mod tests {
             ("s3://box?regoin=a", "`region=NAME`"),
         ] {
             assert!(url.parse::<Location>().unwrap_err().contains(words), "{url}");
+        }
+    }
+
+    #[test]
+    fn a_folder_is_inside_a_directory_by_any_way() {
+        let top = tempfile::tempdir().unwrap();
+        let path = |name: &str| top.path().join(name);
+        std::fs::create_dir_all(path("data/log")).unwrap();
+        std::os::unix::fs::symlink("data/log", path("link")).unwrap();
+
+        for (folder, directory, expected) in [
+            ("data", "data", true),
+            ("data/new/archive", "data", true),
+            ("link/archive", "data", true),
+            ("data/log/archive", "link", true),
+            ("new/archive", "new", true),
+            ("new/../data/archive", "data", true),
+            ("data/../archive", "data", false),
+            ("data-archive", "data", false),
+            ("", "data", false),
+        ] {
+            let found = Location::Folder(path(folder)).is_inside(&path(directory));
+            assert_eq!(found, expected, "{folder} in {directory}");
         }
     }
 

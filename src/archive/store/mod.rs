@@ -32,6 +32,18 @@ pub(crate) const PARALLEL: usize = 8;
 /// For how long a server waits for a store that neither takes nor sends a byte.
 pub const SILENCE: Duration = Duration::from_secs(30);
 
+/// The range that stands for a whole object. No object that is read as a whole is larger.
+pub(crate) const WHOLE: Range<u64> = 0..64 << 20;
+
+/// The message of each failed read has these words after the name of the object.
+const CANNOT_BE_READ: &str = "cannot be read from";
+
+/// Whether the fault of an object is an error that the store has responded with. Such an object is
+/// neither missing nor known to be corrupted, and may be readable later.
+pub(crate) fn is_store_error(fault: &str) -> bool {
+    fault.contains(CANNOT_BE_READ)
+}
+
 /// An operation of a [`Bucket`].
 pub type Pending<'a, T> = BoxFuture<'a, Result<T>>;
 
@@ -63,6 +75,11 @@ pub trait Bucket: Send + Sync {
 
     /// Deletes an object, if there is one.
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
+
+    /// Returns the last error after which a request was retried, if the bucket retries.
+    fn last_retried_error(&self) -> Option<String> {
+        None
+    }
 }
 
 /// Prepares the client of a store, without contacting it. The client makes one attempt at each
@@ -77,6 +94,15 @@ pub fn open_bucket(
         Location::Folder(path) => Arc::new(folder::Folder::open(path, silence)?),
         Location::S3(bucket) => Arc::new(s3::S3::open(bucket, credentials, silence)?),
     })
+}
+
+/// Prepares the client of an S3 store that is a function.
+#[cfg(test)]
+#[cfg(feature = "stores")]
+pub(crate) fn simulated_s3(url: &str, exchange: Arc<s3::Exchange>) -> Arc<dyn Bucket> {
+    let Ok(Location::S3(bucket)) = url.parse() else { panic!("{url} names no bucket") };
+    let credentials = "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret".parse().unwrap();
+    Arc::new(s3::S3::connect(&bucket, &credentials, |_| Ok(exchange)).unwrap())
 }
 
 /// Fails, because this program has no client for a store.

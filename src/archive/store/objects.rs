@@ -1,24 +1,34 @@
 //! Maps the four operations of a bucket to the crate `object_store`.
 
 use std::ops::Range;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
+use tokio::time::timeout;
 
-use super::Listing;
 use super::failure::Failure;
+use super::{Listing, WHOLE};
+
+/// After a failed read, the store gets this long to tell the size of the object. It may be down.
+const SIZE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The objects below a prefix. The methods are those of [`Bucket`](super::Bucket).
 pub(super) struct Objects {
     store: Box<dyn ObjectStore>,
     prefix: Path,
+    /// Whether a response has broken off because its range was too long. Each such response may cost
+    /// a timeout.
+    breaks_off_long_ranges: AtomicBool,
 }
 
 impl Objects {
     pub(super) fn new(store: impl ObjectStore, prefix: Path) -> Self {
-        Self { store: Box::new(store), prefix }
+        Self { store: Box::new(store), prefix, breaks_off_long_ranges: AtomicBool::new(false) }
     }
 
     fn path(&self, name: &str) -> Path {
@@ -35,29 +45,106 @@ impl Objects {
         name: &str,
         range: Range<u64>,
     ) -> Result<Option<Bytes>, Failure> {
-        let (path, start) = (self.path(name), range.start);
-        let error = match self.store.get_range(&path, range).await {
-            Ok(bytes) => return Ok(Some(bytes)),
-            Err(error) => error,
+        let path = self.path(name);
+        let read = if range == WHOLE {
+            self.read(&path, None).await
+        } else {
+            self.read_range(&path, range).await
         };
-        // Stores report a range that begins after the end of an object in many ways.
-        let may_be_truncated = error.to_string().to_lowercase().contains("range");
-        match error.into() {
-            Failure::NotFound => Ok(None),
-            Failure::Refused { status: 416, .. } => Ok(Some(Bytes::new())),
-            _ if may_be_truncated && self.store.head(&path).await?.size <= start => {
-                Ok(Some(Bytes::new()))
+        match read {
+            Err(Failure::NotFound) => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    /// Reads what an object has of a range, however the store treats one that ends after the object.
+    /// Amazon shortens it. Others send the whole object, refuse, fail, or stop in mid-response.
+    async fn read_range(&self, path: &Path, range: Range<u64>) -> Result<Bytes, Failure> {
+        // Only a read of an object's beginning has to guess how much there is.
+        if range.start == 0
+            && self.breaks_off_long_ranges.load(Relaxed)
+            && let Ok(size) = self.size_of(path).await
+        {
+            return self.read_within(path, range, size).await;
+        }
+
+        let failure = match self.read(path, Some(range.clone())).await {
+            Err(failure) if failure.may_concern_range() => failure,
+            read => return read,
+        };
+        if matches!(failure, Failure::Refused { status: 416, .. }) {
+            let whole = self.read(path, None).await?;
+            let size = whole.len() as u64;
+            return Ok(whole.slice(range.start.min(size) as usize..range.end.min(size) as usize));
+        }
+
+        // Only the size of the object tells whether the range was to blame.
+        match self.size_of(path).await {
+            Ok(size) if size < range.end => {
+                let bytes = self.read_within(path, range, size).await?;
+                if matches!(failure, Failure::Broken(_)) && !bytes.is_empty() {
+                    self.breaks_off_long_ranges.store(true, Relaxed);
+                }
+                Ok(bytes)
             }
-            failure => Err(failure),
+            // A rejection would not be retried, although the next attempt may learn the size.
+            Err(outage) if failure.is_rejection() && !outage.is_rejection() => {
+                Err(Failure::Broken(format!("{failure}, and then {outage}")))
+            }
+            _ => Err(failure),
+        }
+    }
+
+    /// Reads what an object of this `size` has of a range.
+    async fn read_within(
+        &self,
+        path: &Path,
+        range: Range<u64>,
+        size: u64,
+    ) -> Result<Bytes, Failure> {
+        if range.start >= size {
+            return Ok(Bytes::new());
+        }
+        self.read(path, Some(range.start..range.end.min(size))).await
+    }
+
+    /// Makes one request for a range, or for the whole object.
+    async fn read(&self, path: &Path, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
+        let found = self.store.get_opts(path, GetOptions::new().with_range(range)).await?;
+        let announced = found.range.end - found.range.start;
+        if announced > WHOLE.end {
+            return Err(Failure::Broken(format!("it has more than {} bytes", WHOLE.end)));
+        }
+
+        let bytes = found.bytes().await?;
+        if bytes.len() as u64 != announced {
+            let sent = bytes.len();
+            return Err(Failure::Broken(format!(
+                "the object store has announced {announced} bytes, but sent {sent}"
+            )));
+        }
+        Ok(bytes)
+    }
+
+    async fn size_of(&self, path: &Path) -> Result<u64, Failure> {
+        match timeout(SIZE_TIMEOUT, self.store.head(path)).await {
+            Ok(found) => Ok(found?.size),
+            Err(_) => Err(Failure::Broken(format!("there was no response for {SIZE_TIMEOUT:?}"))),
         }
     }
 
     pub(super) async fn list(&self, folder: &str) -> Result<Listing, Failure> {
         let folder = self.path(folder);
-        let below =
-            |path: &str| path.get(folder.as_ref().len() + 1..).unwrap_or_default().to_owned();
-        let objects = self.store.list(Some(&folder));
-        Ok(objects.map_ok(|it| (below(it.location.as_ref()), it.size)).try_collect().await?)
+        let prefix = format!("{folder}/");
+        let mut objects = self.store.list(Some(&folder));
+        let mut listing = Listing::new();
+        while let Some(object) = objects.try_next().await? {
+            // Some stores also list the folder itself.
+            if let Some(name) = object.location.as_ref().strip_prefix(&prefix) {
+                listing.insert(name.to_owned(), object.size);
+            }
+        }
+        Ok(listing)
     }
 
     pub(super) async fn delete(&self, name: &str) -> Result<(), Failure> {

@@ -18,7 +18,7 @@ use jangada_client::Error;
 use jangada_net::internal::lock;
 use tokio::time::{Instant, sleep};
 
-use super::{Bucket, Listing, Pending};
+use super::{Bucket, Listing, Pending, WHOLE};
 use crate::Result;
 
 const PROBE: &str = "probe";
@@ -57,6 +57,7 @@ pub struct Retrying {
     patience: Patience,
     has_answered: AtomicBool,
     unreadable: Mutex<BTreeMap<String, Unreadable>>,
+    last_retried_error: Mutex<Option<String>>,
 }
 
 struct Unreadable {
@@ -76,8 +77,13 @@ impl Patience {
 impl Retrying {
     /// Wraps a client. After each failure, `reopen` may replace it.
     pub fn new(client: Arc<dyn Bucket>, reopen: Reopen, patience: Patience) -> Self {
-        let (has_answered, unreadable) = Default::default();
-        Self { client: Mutex::new((client, reopen)), patience, has_answered, unreadable }
+        Self {
+            client: Mutex::new((client, reopen)),
+            patience,
+            has_answered: AtomicBool::new(false),
+            unreadable: Mutex::default(),
+            last_retried_error: Mutex::default(),
+        }
     }
 
     /// Makes one attempt, and a second if the first has failed with outdated credentials.
@@ -131,7 +137,9 @@ impl Retrying {
             (Ok(_), error) => Error::Damaged(error.to_string()),
             (Err(_), Error::Damaged(why)) => Error::Unavailable(why),
             // A probe that is throttled decides nothing, so both requests are repeated.
-            (Err(outage @ Error::Unavailable(_)), _) => outage,
+            (Err(Error::Unavailable(outage)), error) => {
+                Error::Unavailable(format!("{error}; also, {outage}"))
+            }
             (Err(_), error) => error,
         }
     }
@@ -211,6 +219,7 @@ impl<'a> Backoff<'a> {
     }
 
     async fn wait(&mut self, error: &Error) {
+        *lock(&self.bucket.last_retried_error) = Some(error.to_string());
         (self.bucket.patience.on_retry)(error, self.began.elapsed());
         let longest = FIRST_PAUSE.saturating_mul(1 << self.retries.min(16)).min(LONGEST_PAUSE);
         // The jitter spreads out parallel requests, and is reproducible in a simulation.
@@ -230,7 +239,7 @@ impl Bucket for Retrying {
             match self.repeat(name, put).await {
                 // A write-once bucket refuses the retry of a put whose response was lost.
                 Err(refusal @ (Error::Conflict(_) | Error::InvalidRequest(_))) => {
-                    let stored = self.read_once(name, 0..bytes.len() as u64 + 1).await;
+                    let stored = self.read_once(name, WHOLE).await;
                     if stored.is_ok_and(|it| it == Some(bytes)) { Ok(()) } else { Err(refusal) }
                 }
                 outcome => outcome.inspect(|()| drop(lock(&self.unreadable).remove(name))),
@@ -248,6 +257,10 @@ impl Bucket for Retrying {
 
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
         Box::pin(self.repeat(name, move |it| Box::pin(async move { it.delete(name).await })))
+    }
+
+    fn last_retried_error(&self) -> Option<String> {
+        lock(&self.last_retried_error).clone()
     }
 }
 

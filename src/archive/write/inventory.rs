@@ -61,6 +61,11 @@ impl Inventory {
         self.chunks.get(id)?.place
     }
 
+    /// Returns the pack from which the next point would take a chunk.
+    pub(super) fn pack_of(&self, id: &ChunkId) -> Option<PackId> {
+        self.place_of(id).map(|(pack, _)| pack)
+    }
+
     /// Returns the size that the store must report for a pack.
     pub(super) fn object_size(&self, pack: PackId) -> Option<u64> {
         Some(self.packs.get(&pack)?.object_size)

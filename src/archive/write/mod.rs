@@ -22,6 +22,7 @@
 mod contents;
 mod inventory;
 mod majority;
+mod own_store;
 mod packer;
 mod point;
 mod progress;
@@ -147,6 +148,7 @@ impl Archiver {
             self.progress.0.send_modify(|state| {
                 state.leads = None;
                 state.corrupted.clear();
+                state.read_back_warning = None;
             });
         }
     }
@@ -258,6 +260,7 @@ impl Archiver {
     ) -> Result {
         self.ensure_marker(is_asked).await?;
         kept.take_if(|it| it.is_abandoned);
+        self.ensure_outside().await?;
         let series = match kept {
             Some(series) => series,
             None => kept.insert(Series::open(self, term, stopwatch).await?),
@@ -271,6 +274,7 @@ impl Archiver {
         series.prune().await;
         let published = series.publish().await;
         added.and(published)?;
+        series.read_back(is_thorough).await?;
         if is_thorough {
             series.forget_resent_packs().await;
         }
@@ -286,7 +290,8 @@ impl Archiver {
         // A server has written that object at its first start.
         let is_empty = self.archive.all_series().await?.is_empty();
         if marker == Marker::Missing && is_empty && !is_asked {
-            return Err(unavailable(GONE));
+            let check_error = self.progress.0.borrow().check_error.clone();
+            return Err(unavailable(check_error.unwrap_or_else(|| GONE.to_owned())));
         }
         match self.archive.write_marker().await {
             Err(error) if matches!(marker, Marker::Corrupted(_)) => {

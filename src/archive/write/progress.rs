@@ -26,6 +26,12 @@ pub(super) struct State {
     pub(super) status: ArchiveStatus,
     /// Why the server has failed to read the archive, if it is a follower and has.
     pub(super) follower_error: Option<String>,
+    /// Why the store has not passed its first check yet, if it has failed that.
+    pub(super) check_error: Option<String>,
+    /// What a read-back has found to be wrong with earlier points.
+    pub(super) read_back_warning: Option<String>,
+    /// Whether the archive was found to be inside this cluster's own file store.
+    pub(super) is_own_store: bool,
     /// The objects that an operator has reported as corrupted, until a round deals with them.
     pub(super) corrupted: BTreeSet<String>,
     /// The numbers of the last round that was asked for, that has begun, and that has ended.
@@ -44,6 +50,7 @@ impl State {
     fn status(&self) -> Option<ArchiveStatus> {
         Some(ArchiveStatus {
             lag_seconds: self.leads.and(self.current_at)?.elapsed().as_secs(),
+            warning: self.status.warning.clone().or(self.read_back_warning.clone()),
             ..self.status.clone()
         })
     }
@@ -58,6 +65,21 @@ impl Progress {
     /// Says why this server cannot read the archive, if it is a follower and cannot.
     pub fn follower_error(&self) -> Option<String> {
         self.0.borrow().follower_error.clone()
+    }
+
+    /// Records why the store has failed its first check, or that it has passed. The check creates the
+    /// archive, so until then a leader reports this error, and not that the archive is gone.
+    pub fn report_check(&self, error: Option<String>) {
+        self.0.send_modify(|state| state.check_error = error);
+    }
+
+    pub(super) fn report_read_back(&self, warning: Option<String>) {
+        self.0.send_modify(|state| {
+            if let Some(new) = warning.as_ref().filter(|_| state.read_back_warning.is_none()) {
+                log::warn!("{new}");
+            }
+            state.read_back_warning = warning;
+        });
     }
 
     /// Has the next round that is asked for send the chunks in these objects again.

@@ -16,6 +16,7 @@ use super::Archiver;
 use crate::Result;
 use crate::format::Version;
 use crate::format::catalogue::{Catalogue, SHORT_DIGITS};
+use crate::store::is_store_error;
 
 /// A leader waits so many intervals for unreadable catalogues, and at most [`LONGEST_WAIT`], because
 /// a series that it abandons gets no more retention.
@@ -24,6 +25,11 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 const CLAIM: &str = "claim\n";
 pub(super) const RIVAL: &str =
     "a copy of this cluster may have written to the same series of restore points";
+
+/// Returns how long a leader waits for unreadable catalogues before it starts a new series.
+pub(super) fn wait_for_catalogues(archiver: &Archiver) -> Duration {
+    LONGEST_WAIT.min(archiver.plan.interval * WAITING_INTERVALS)
+}
 
 /// Returns the name of the series, and its latest catalogue unless it is new. The server has been
 /// the leader for `has_led`.
@@ -46,8 +52,9 @@ pub(super) async fn find(
         loop {
             let catalogue = match archive.catalogue_at(name, version).await {
                 Err(Error::Damaged(fault)) => {
-                    let patience = LONGEST_WAIT.min(archiver.plan.interval * WAITING_INTERVALS);
-                    if has_led < patience && archive.is_unreadable(&version.name_in(name)).await {
+                    if has_led < wait_for_catalogues(archiver)
+                        && archive.is_unreadable(&version.name_in(name)).await
+                    {
                         return Err(Error::Unavailable(fault));
                     }
                     reason = fault;
@@ -121,7 +128,7 @@ pub(super) async fn last_point(
     let Some((version, name)) = latest.filter(|it| Some(it.0) != *known) else { return Ok(None) };
     let catalogue = match archive.catalogue_at(name, version).await {
         // The store works, and corruption is for the leader and `archive verify` to report.
-        Err(Error::Damaged(_)) => return Ok(None),
+        Err(Error::Damaged(fault)) if !is_store_error(&fault) => return Ok(None),
         catalogue => catalogue?,
     };
     *known = Some(version);

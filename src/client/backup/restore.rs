@@ -15,7 +15,6 @@ use serde::Serialize;
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::plan::{ClientRestoreExt, RestoreOptions, Step};
-use super::source::Place;
 use super::{Archive, BackupEntry, BackupSource, FailedFile, LeftOut, Manifest, one_piece};
 use crate::api::FilePart;
 use crate::api::attributes::for_older_server;
@@ -97,6 +96,8 @@ struct Restoring<'a> {
     originals: BTreeMap<&'a str, AsyncMutex<Option<&'a BackupEntry>>>,
     /// Whether the cluster has turned out to be below feature level 3.
     keeps_only_contents: AtomicBool,
+    /// Whether the object store of an archive has refused all reads, as with expired credentials.
+    is_source_refused: AtomicBool,
     /// Lets only one large content at a time be fetched into a temporary file.
     large_turn: AsyncMutex<()>,
 }
@@ -174,6 +175,7 @@ impl Client {
             source,
             originals,
             keeps_only_contents: AtomicBool::new(false),
+            is_source_refused: AtomicBool::new(false),
             large_turn: AsyncMutex::default(),
         };
         let (count, in_a_row) = (source.manifest.backup.files.len(), AtomicUsize::new(0));
@@ -184,13 +186,20 @@ impl Client {
             let ((entry, step), left) = (&missing[number], locked(&shared).not_tried);
             locked(&progress)(count - left, count);
             let outcome = restoring.restore_file(entry, step).await;
-            match &outcome {
-                Err(error) if !is_about_the_file(error) => in_a_row.fetch_add(1, Relaxed),
-                _ => in_a_row.swap(0, Relaxed),
-            };
-            if outcome.as_ref().err().is_none_or(is_about_the_file) {
-                source.release(entry);
+            let is_general_failure = outcome.as_ref().is_err_and(|it| restoring.is_general(it));
+            if is_general_failure {
+                in_a_row.fetch_add(1, Relaxed);
+            } else {
+                in_a_row.store(0, Relaxed);
             }
+
+            // What has been downloaded of a file stays until the cluster has the file.
+            match source.remote() {
+                Some(contents) if outcome.is_ok() => contents.release(&entry.name),
+                Some(contents) if !is_general_failure => contents.set_aside(&entry.name),
+                _ => {}
+            }
+
             locked(&shared).record(&entry.name, outcome);
             if in_a_row.load(Relaxed) < MAX_FAILURES_IN_A_ROW { Ok(()) } else { Err(()) }
         });
@@ -199,11 +208,29 @@ impl Client {
         report.failed.sort_by(|one, other| one.name.cmp(&other.name));
         report.losses.sort_by(|one, other| one.name.cmp(&other.name));
         report.skipped_markers.sort();
+        if let Some(contents) = source.remote().filter(|_| report.failed.is_empty()) {
+            contents.finish();
+        }
         (report, has_given_up)
     }
 }
 
 impl<'a> Restoring<'a> {
+    /// Whether the other files are going to fail in the same way.
+    fn is_general(&self, error: &Error) -> bool {
+        let is_refusal = matches!(error, Error::InvalidRequest(_));
+        !is_about_the_file(error) || is_refusal && self.is_source_refused.load(Relaxed)
+    }
+
+    async fn content(&self, entry: &BackupEntry) -> Result<Content, Error> {
+        let content = self.source.content(entry).await;
+        // The refusal of a single object would be `Error::Damaged`.
+        if self.source.remote().is_some() && matches!(content, Err(Error::InvalidRequest(_))) {
+            self.is_source_refused.store(true, Relaxed);
+        }
+        content
+    }
+
     /// Does what [`take`](Self::take) does, but sends each content only once if the cluster can
     /// copy it. Copies then share their bytes, as they did in the saved cluster.
     async fn restore_file(
@@ -312,10 +339,10 @@ impl<'a> Restoring<'a> {
         entry: &BackupEntry,
         precondition: Precondition,
     ) -> Result<Option<Vec<&'static str>>, Error> {
-        let is_large = matches!(self.source.place, Place::Remote(_)) && entry.size > LARGE_BYTES;
+        let is_large = self.source.remote().is_some() && entry.size > LARGE_BYTES;
         let _turn = if is_large { Some(self.large_turn.lock().await) } else { None };
-        let (saved, content) =
-            (Shape::of(&self.source.manifest, entry), self.source.content(entry).await?);
+        let saved = Shape::of(&self.source.manifest, entry);
+        let content = self.content(entry).await?;
         let (store, bare) =
             (|shape| self.store(entry, &content, shape, precondition), Shape::default());
         if is_on(Bug::RestoreNeedsAttributes) {

@@ -88,10 +88,11 @@ impl BackupSource {
         }
     }
 
-    /// Frees what was kept of the content of a file, so that an interrupted restore could go on.
-    pub(super) fn release(&self, entry: &BackupEntry) {
-        if let Place::Remote(contents) = &self.place {
-            contents.release(&entry.name);
+    /// Returns what fetches the contents, if they are stored remotely.
+    pub(super) fn remote(&self) -> Option<&dyn RemoteContents> {
+        match &self.place {
+            Place::Remote(contents) => Some(&**contents),
+            Place::Folder(_) | Place::Archive { .. } => None,
         }
     }
 
@@ -134,4 +135,11 @@ pub trait RemoteContents: std::fmt::Debug + Send + Sync + RefUnwindSafe {
 
     /// Deletes any temporary copy of the file with this name.
     fn release(&self, name: &str);
+
+    /// Keeps the temporary copy of a file that has failed for the next attempt, unless such copies
+    /// take too much space. The restore goes on with other files.
+    fn set_aside(&self, name: &str);
+
+    /// Deletes what was kept for another attempt at the restore as a whole.
+    fn finish(&self);
 }

@@ -123,7 +123,7 @@ impl Series<'_> {
     }
 
     /// Returns the lifetime of a pack, unless no kept point needs the pack any more.
-    fn lifetime_if_kept(&self, pack: PackId) -> Option<Lifetime> {
+    pub(super) fn lifetime_if_kept(&self, pack: PackId) -> Option<Lifetime> {
         self.catalogue.packs.get(&pack).copied().filter(|it| it.serves_any(&self.catalogue.points))
     }
 

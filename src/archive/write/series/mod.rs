@@ -1,8 +1,10 @@
 //! A leader takes over the series of its cluster, and publishes its catalogues.
 
 mod compaction;
+mod read_back;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,8 +24,12 @@ use crate::format::catalogue::Catalogue;
 use crate::format::key::SALT_BYTES;
 use crate::format::pack_id::PackId;
 use crate::format::{COPIES, MAX_OBJECT_BYTES, Version};
-use crate::store::PARALLEL;
+use crate::store::{PARALLEL, WHOLE};
 use compaction::Compaction;
+use read_back::ReadBack;
+
+/// Where an object has its salt.
+const SALT: Range<u64> = 0..SALT_BYTES as u64;
 
 /// A series, as the leader of one term has it.
 pub(super) struct Series<'a> {
@@ -42,10 +48,13 @@ pub(super) struct Series<'a> {
     is_stored: bool,
     /// The names and the salts of the first and the last catalogue that this leader has stored.
     witnesses: Vec<(String, Vec<u8>)>,
+    /// Since when the store has failed to return those.
+    unreadable_since: Option<Instant>,
     /// The catalogues that were listed when the last one was confirmed.
     pub(super) listed: BTreeSet<Version>,
     pub(super) inventory: Inventory,
     pub(super) compaction: Compaction,
+    read_backs: ReadBack,
     next_pack: PackId,
     stopwatch: &'a Stopwatch,
     /// What the stopwatch showed when the series was opened, and the elapsed time of the series then.
@@ -94,8 +103,10 @@ impl<'a> Series<'a> {
             sealed: None,
             is_stored: true,
             witnesses: Vec::new(),
+            unreadable_since: None,
             listed: BTreeSet::new(),
             inventory: Inventory::default(),
+            read_backs: ReadBack::default(),
             next_pack,
             surveyed: None,
             missing: Vec::new(),
@@ -119,7 +130,10 @@ impl<'a> Series<'a> {
         let mut indexes = stream::iter(usable).map(&read).buffered(PARALLEL);
         while let Some((pack, index)) = indexes.next().await {
             match index {
-                Err(Error::Damaged(_)) => self.note_lost(pack),
+                Err(Error::Damaged(fault)) => {
+                    log::warn!("{fault}");
+                    self.note_lost(pack);
+                }
                 index => self.inventory.add_pack(pack, index?),
             }
         }
@@ -150,11 +164,16 @@ impl<'a> Series<'a> {
             return self.publish().await;
         };
         let (archive, name) = (&self.archiver.archive, self.version.name_in(&self.name));
-        let length = if is_thorough { sealed.len() + 1 } else { SALT_BYTES };
-        if self.begins_with(&name, length, &sealed[..length.min(sealed.len())]).await? {
-            return Ok(());
+        let (range, expected) =
+            if is_thorough { (WHOLE, &sealed[..]) } else { (SALT, &sealed[..SALT_BYTES]) };
+        match archive.bucket.get(&name, range).await {
+            Ok(Some(found)) if found == expected => return Ok(()),
+            Ok(_) | Err(Error::Damaged(_)) => {}
+            Err(error) => return Err(error),
         }
         let is_corrupted = match archive.catalogue(&name).await {
+            // Only the first read has failed.
+            Ok(Some(_)) if self.is_stored_as(&name, &sealed).await? => return Ok(()),
             Ok(Some(_)) => return self.abandon(RIVAL),
             Ok(None) => false,
             Err(Error::Damaged(_)) => true,
@@ -171,40 +190,57 @@ impl<'a> Series<'a> {
         }
     }
 
-    /// Whether the first `length` bytes of an object can be read, and are the `expected` ones.
-    async fn begins_with(&self, name: &str, length: usize, expected: &[u8]) -> Result<bool> {
-        match self.archiver.archive.bucket.get(name, 0..length as u64).await {
-            Err(Error::Damaged(_)) => Ok(false),
-            found => Ok(found?.is_some_and(|it| it == expected)),
-        }
+    async fn is_stored_as(&self, name: &str, expected: &[u8]) -> Result<bool> {
+        let found = self.archiver.archive.bucket.get(name, WHOLE).await?;
+        Ok(found.is_some_and(|it| it == expected))
     }
 
     /// Sends the last catalogue until it is stored. An attempt that has failed may still arrive, so
     /// its name can be neither skipped nor given to another.
     async fn store(&mut self) -> Result {
         let Some(sealed) = self.sealed.clone().filter(|_| !self.is_stored) else { return Ok(()) };
-        if !self.is_same_store().await? {
+        if let Some(doubt) = self.doubt_about_store().await? {
             // A successor may have deleted those catalogues.
             self.archiver.confirm(self.version.term).await?;
-            return self.abandon("the object store has been emptied or replaced");
+            return self.abandon(&doubt);
         }
         let (name, salt) = (self.version.name_in(&self.name), sealed[..SALT_BYTES].to_vec());
-        self.archiver.archive.bucket.put(&name, sealed).await?;
+        let stored = self.archiver.put_outside(&name, sealed).await;
+        // Without a witness, this leader could not tell the next store from that one.
+        self.is_abandoned |= self.archiver.is_own_store() && self.witnesses.is_empty();
+        stored?;
         self.is_stored = true;
         self.witnesses.truncate(1);
         self.witnesses.push((name, salt));
         Ok(())
     }
 
-    /// Whether the store is still the one that the series was read from. In another, such as a disk
+    /// Says why the store may not be the one that the series was read from. In another, such as a disk
     /// that was mounted late, this leader's catalogue would replace points that it does not know.
-    async fn is_same_store(&self) -> Result<bool> {
+    ///
+    /// # Errors
+    /// While the store fails to tell. Leaving the series costs a full upload, so that has to last.
+    async fn doubt_about_store(&mut self) -> Result<Option<String>> {
+        let mut doubt = None;
+        let mut store_error = None;
         for (name, salt) in &self.witnesses {
-            if self.begins_with(name, SALT_BYTES, salt).await? {
-                return Ok(true);
+            match self.archiver.archive.bucket.get(name, SALT).await {
+                Ok(Some(found)) if found == *salt => {
+                    self.unreadable_since = None;
+                    return Ok(None);
+                }
+                Ok(_) => doubt = Some("the object store has been emptied or replaced".to_owned()),
+                Err(Error::Damaged(why)) => store_error = Some(why),
+                Err(error) => return Err(error),
             }
         }
-        Ok(self.witnesses.is_empty())
+
+        let Some(why) = store_error else { return Ok(doubt) };
+        let since = self.unreadable_since.get_or_insert_with(Instant::now);
+        if since.elapsed() < succession::wait_for_catalogues(self.archiver) {
+            return Err(unavailable(why));
+        }
+        Ok(Some(why))
     }
 
     /// Stores and confirms the next catalogue, if it differs from the last.
@@ -268,8 +304,8 @@ impl<'a> Series<'a> {
     pub(super) fn note_lost(&mut self, pack: PackId) {
         let name = pack.name_in(&self.name);
         log::warn!(
-            "{name} is missing from the archive; uploading again the chunks that the cluster \
-             still has"
+            "{name} is missing, corrupted or unreadable; uploading again the chunks that the \
+             cluster still has"
         );
         (self.catalogue.checksum, self.exported) = (None, None);
         self.close(pack);

@@ -223,8 +223,14 @@ impl ClientCommand for Verify {
             format!("the archive is intact: {count} up to {time}, {bytes} in {objects} objects")
         } else {
             let affected = verdict.damaged_points.len();
-            let mut message =
-                format!("the archive is corrupted: the corruption affects {affected} of {count}");
+            let mut message = if verdict.has_only_store_errors() {
+                format!(
+                    "the object store refuses or fails to return some objects: its errors affect \
+                     {affected} of {count}"
+                )
+            } else {
+                format!("the archive is corrupted: the corruption affects {affected} of {count}")
+            };
             // The latest point of a rebuilt cluster may lack just what the corruption has hit.
             let has_one_series = points.iter().all(|it| last.id.starts_with(it.series()));
             if has_one_series && !verdict.damaged_points.contains(&last.id) {

@@ -1,7 +1,6 @@
 //! `jangada archive restore` restores a restore point into a cluster or a local directory.
 
 use std::cell::OnceCell;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,7 +12,6 @@ use jangada_client::internal::prelude::*;
 use jangada_sync::internal::{Extracted, extract, local_error, plan_extraction};
 use jangada_text::internal::replace_durably;
 use serde_json::json;
-use tempfile::NamedTempFile;
 
 use super::super::backup::RestoreRules;
 use super::super::backup::report::dry_run;
@@ -99,15 +97,23 @@ impl ClientCommand for Restore {
         };
         match restored {
             Ok(()) | Err(Failure::AlreadyReported(_)) => fail_for(loss).and(restored),
-            Err(Failure::Client(Error::Unavailable(why))) => {
-                Err(Error::Unavailable(why + &self.resumption().unwrap_or_default()).into())
-            }
+            Err(Failure::Client(error)) => Err(self.with_resumption(error).into()),
             failed => failed,
         }
     }
 }
 
 impl Restore {
+    /// Adds how to resume the restore to the error of an outage.
+    fn with_resumption(&self, error: Error) -> Error {
+        match error {
+            Error::Unavailable(why) => {
+                Error::Unavailable(why + &self.resumption().unwrap_or_default())
+            }
+            error => error,
+        }
+    }
+
     async fn extract(&self, found: &Files, dir: &Path, screen: &Screen) -> Result<(), Failure> {
         let (written, Extracted { stored, present, failed }) = if self.rules.dry_run {
             plan_extraction(found, dir, self.rules.replace).await
@@ -162,18 +168,18 @@ impl Restore {
             let written = [(&*path.to_string_lossy(), path.exists())];
             return dry_run(screen, &written, 0, (Vec::new(), json!({})));
         }
-        let mut file = std::fs::create_dir_all(&dir)
-            .and_then(|()| NamedTempFile::new_in(&dir))
-            .map_err(failed)?;
+
+        std::fs::create_dir_all(&dir).map_err(failed)?;
         let bar = screen.bytes("fetch", point.summary.bytes);
-        let written = point
-            .write_backup(&mut |bytes| bar.wrap_write(&mut file).write_all(bytes).map_err(failed))
-            .await;
+        let downloaded = point.download_backup(&dir, &|bytes| bar.inc(bytes)).await;
         bar.finish_and_clear();
-        written?;
+        let file = downloaded.map_err(|error| self.with_resumption(error))?;
         let source = MachineSource::open(file.path())?;
+
+        // The download stays for the next attempt, unless the cluster has taken it.
         if self.to.is_none() {
-            return self.rules.restore_machine(client, screen, &source).await;
+            self.rules.restore_machine(client, screen, &source).await?;
+            return Ok(file.close().map_err(failed)?);
         }
         replace_durably(file.as_file(), file.path(), &path).map_err(failed)?;
         Ok(screen.show(

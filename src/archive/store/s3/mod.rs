@@ -1,6 +1,9 @@
 //! Keeps an archive in an S3 bucket. The client detects which checksum the object store accepts,
 //! and whether the host name of the URL includes the bucket.
 
+mod response;
+
+use std::fmt;
 use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::Pin;
@@ -21,6 +24,7 @@ use object_store::client::{
 use object_store::path::Path;
 use object_store::{ClientOptions, RetryConfig};
 
+use self::response::Expected;
 use super::failure::{Failure, Operation, advice_for_archive, invalid};
 use super::location::{Addressing, S3Location};
 use super::objects::Objects;
@@ -60,17 +64,40 @@ enum Protection {
 
 /// Carries the requests of `object_store` to the one server of the archive. Each error response
 /// becomes a [`Failure`], because `object_store` would drop some of its details.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 struct Transport {
-    server: OtherServer,
+    exchange: Arc<Exchange>,
     verifies_crc: Arc<AtomicBool>,
 }
+
+/// Makes one attempt at a request, as [`OtherServer::exchange`] does.
+pub(crate) type Exchange =
+    dyn Fn(http::Request<Bytes>) -> BoxFuture<'static, Exchanged> + Send + Sync;
+
+type Exchanged = Result<http::Response<Bytes>, (FailureKind, String)>;
 
 impl S3 {
     pub(super) fn open(
         location: &S3Location,
         credentials: &Credentials,
         silence: Duration,
+    ) -> Result<Self> {
+        let authority = credentials.get("AWS_CA_BUNDLE").map(AsRef::as_ref);
+        Self::connect(location, credentials, |endpoint| {
+            let server = OtherServer::new(endpoint, authority, silence)
+                .map_err(|error| invalid(advice_for_archive(&error.to_string())))?;
+            Ok(Arc::new(move |request| {
+                let server = server.clone();
+                Box::pin(async move { server.exchange(request).await })
+            }))
+        })
+    }
+
+    /// Prepares a client whose requests go to the function that `reach` returns for the endpoint.
+    pub(super) fn connect(
+        location: &S3Location,
+        credentials: &Credentials,
+        reach: impl FnOnce(Endpoint) -> Result<Arc<Exchange>>,
     ) -> Result<Self> {
         let (S3Location { bucket, prefix, addressing, .. }, get) =
             (location, |name| credentials.get(name));
@@ -84,9 +111,7 @@ impl S3 {
             return Err(invalid("the credentials must have only visible ASCII characters"));
         }
         let endpoint = endpoint_of(location, credentials, region)?;
-        let server =
-            OtherServer::new(endpoint.clone(), get("AWS_CA_BUNDLE").map(AsRef::as_ref), silence)
-                .map_err(|error| invalid(advice_for_archive(&error.to_string())))?;
+        let exchange = reach(endpoint.clone())?;
         let verifies_crc = Arc::<AtomicBool>::default();
         let builder = AmazonS3Builder::new()
             .with_access_key_id(id)
@@ -98,7 +123,7 @@ impl S3 {
             .with_allow_http(true)
             .with_disable_bulk_delete(true)
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
-            .with_http_connector(Transport { server, verifies_crc: verifies_crc.clone() });
+            .with_http_connector(Transport { exchange, verifies_crc: verifies_crc.clone() });
         let signed = token.into_iter().fold(builder, AmazonS3Builder::with_token);
         let client = |builder: AmazonS3Builder, prefix: &str| -> Result<Objects> {
             let store = builder.build().map_err(invalid)?;
@@ -146,8 +171,7 @@ impl S3 {
                 }
             }
         }
-        let telling = rejections.iter().position(|it| it.remedy().is_some());
-        Err(rejections.swap_remove(telling.unwrap_or(0)))
+        Err(most_telling(rejections))
     }
 
     async fn names_in(&self, folder: &str) -> Result<Listing, Failure> {
@@ -162,6 +186,27 @@ impl S3 {
         }
         by_host.list(folder).await
     }
+}
+
+/// Returns the rejection with a known remedy, or else the last, which no checksum can have caused.
+/// Any of the others may be the real cause, so its message names their codes.
+fn most_telling(mut rejections: Vec<Failure>) -> Failure {
+    if let Some(known) = rejections.iter().position(|it| it.remedy().is_some()) {
+        return rejections.swap_remove(known);
+    }
+
+    let mut last = rejections.pop().expect("invariant: each attempt was rejected");
+    if let Failure::Refused { code, message, .. } = &mut last {
+        for earlier in rejections {
+            if let Failure::Refused { code: other, .. } = earlier
+                && other != *code
+                && !message.contains(&other)
+            {
+                *message += &format!(" (with a checksum: {other})");
+            }
+        }
+    }
+    last
 }
 
 /// Returns the server to which all requests go.
@@ -216,6 +261,12 @@ impl Bucket for S3 {
     }
 }
 
+impl fmt::Debug for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transport").finish_non_exhaustive()
+    }
+}
+
 impl HttpConnector for Transport {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
@@ -235,17 +286,19 @@ impl HttpService for Transport {
             let body =
                 if let [whole] = &pieces[..] { whole.clone() } else { pieces.concat().into() };
             let is_put = head.method == http::Method::PUT;
-            let failure = match self.server.exchange(http::Request::from_parts(head, body)).await {
-                Ok(response) if response.status().is_success() => {
-                    let has_crc = response.headers().contains_key("x-amz-checksum-crc64nvme");
-                    self.verifies_crc.fetch_or(is_put && has_crc, Relaxed);
-                    return Ok(response.map(Into::into));
-                }
-                Ok(response) => Failure::of(&response),
-                Err((FailureKind::Unreachable, why)) => Failure::Unreachable(why),
-                Err((_, why)) => Failure::Broken(why),
+            let request = http::Request::from_parts(head, body);
+            let expected = Expected::by(&request);
+
+            let outcome = match (self.exchange)(request).await {
+                Ok(response) => expected.accept(response),
+                Err((FailureKind::Unreachable, why)) => Err(Failure::Unreachable(why)),
+                Err((_, why)) => Err(Failure::Broken(why)),
             };
-            Err(HttpError::new(HttpErrorKind::Unknown, failure))
+            let response = outcome.map_err(|it| HttpError::new(HttpErrorKind::Unknown, it))?;
+
+            let has_crc = response.headers().contains_key("x-amz-checksum-crc64nvme");
+            self.verifies_crc.fetch_or(is_put && has_crc, Relaxed);
+            Ok(response.map(Into::into))
         })
     }
 }

@@ -1,0 +1,164 @@
+//! A restore into a cluster needs the hash of each file before it stores any. The store has none for
+//! some files that were joined from parts, so the restore reads those first.
+//!
+//! That may take hours. So each *segment* of a file is hashed as a subtree of BLAKE3, and a
+//! [spool](super::spool) records the results for the next attempt.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufReader, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::path::Path;
+
+use blake3::Hasher;
+use blake3::hazmat::{
+    ChainingValue, HasherExt, Mode, merge_subtrees_non_root, merge_subtrees_root,
+};
+use futures_util::TryStreamExt;
+use jangada_files::ContentHash;
+
+use super::Chunks;
+use super::spool::open_spool;
+use crate::Result;
+
+/// A record has the numbers of a file and of its segment, the hash of that, and a checksum.
+const RECORD_BYTES: usize = 4 + 4 + 32 + 8;
+
+/// The hashes of the segments of some files.
+pub(crate) struct Hashes {
+    /// The size of a segment, which is a power of two, and at least 1 KiB.
+    segment_bytes: u64,
+    /// The hashes, by the numbers of the file and the segment. That of a file's only segment is the
+    /// hash of the file.
+    known: BTreeMap<(u32, u32), ChainingValue>,
+    spool: Option<File>,
+}
+
+impl Hashes {
+    /// Reads the intact records of an earlier attempt, if there is to be a spool.
+    pub(crate) fn open(spool: Option<&Path>, segment_bytes: u64) -> Self {
+        let mut hashes = Self { segment_bytes, known: BTreeMap::new(), spool: None };
+        let Some(mut spool) = spool.and_then(open_spool) else { return hashes };
+
+        let mut reader = BufReader::new(&spool);
+        let mut record = [0; RECORD_BYTES];
+        let mut end = 0;
+        while reader.read_exact(&mut record).is_ok()
+            && let Some((place, hash)) = decode(&record)
+        {
+            hashes.known.insert(place, hash);
+            end += RECORD_BYTES as u64;
+        }
+
+        if spool.seek(SeekFrom::Start(end)).is_ok() {
+            hashes.spool = Some(spool);
+        }
+        hashes
+    }
+
+    /// Returns the hash of the file with this `number`, and reads what is not hashed yet. `progress`
+    /// is called with each number of bytes that has been dealt with.
+    pub(crate) async fn of_file(
+        &mut self,
+        number: u32,
+        chunks: &Chunks,
+        extents: &[(ContentHash, Range<usize>)],
+        progress: &(dyn Fn(u64) + Send + Sync),
+    ) -> Result<ContentHash> {
+        let size: u64 = extents.iter().map(|(_, range)| range.len() as u64).sum();
+        if size == 0 {
+            return Ok(blake3::hash(&[]).into());
+        }
+
+        // Skip the segments of earlier attempts.
+        let recorded = (0..).map_while(|segment| self.known.get(&(number, segment)).copied());
+        let mut segments = Vec::from_iter(recorded);
+        let mut offset = size.min(segments.len() as u64 * self.segment_bytes);
+        progress(offset);
+
+        // Hash the others.
+        let rest = extents_from(extents, offset);
+        let mut stream = chunks.stream(&rest);
+        let mut hasher = Hasher::new();
+        while let Some(pieces) = stream.try_next().await? {
+            for mut piece in pieces {
+                progress(piece.len() as u64);
+                while !piece.is_empty() {
+                    if hasher.count() == 0 {
+                        hasher.set_input_offset(offset);
+                    }
+                    let room = (self.segment_bytes - hasher.count()) as usize;
+                    let part = piece.split_to(room.min(piece.len()));
+                    hasher.update(&part);
+                    offset += part.len() as u64;
+
+                    if hasher.count() == self.segment_bytes || offset == size {
+                        let hash = if size <= self.segment_bytes {
+                            hasher.finalize().into()
+                        } else {
+                            hasher.finalize_non_root()
+                        };
+                        self.record((number, segments.len() as u32), hash);
+                        segments.push(hash);
+                        hasher = Hasher::new();
+                    }
+                }
+            }
+        }
+
+        let root = match halves(&segments) {
+            Some((left, right)) => merge_subtrees_root(&join(left), &join(right), Mode::Hash),
+            None => segments[0].into(),
+        };
+        Ok(root.into())
+    }
+
+    fn record(&mut self, place: (u32, u32), hash: ChainingValue) {
+        // The restore can do without the spool.
+        self.spool.take_if(|spool| spool.write_all(&encode(place, hash)).is_err());
+    }
+}
+
+/// Returns the extents of a content from an offset on.
+fn extents_from(
+    extents: &[(ContentHash, Range<usize>)],
+    mut offset: u64,
+) -> Vec<(ContentHash, Range<usize>)> {
+    let mut rest = Vec::new();
+    for (id, range) in extents {
+        let skipped = offset.min(range.len() as u64) as usize;
+        offset -= skipped as u64;
+        if skipped < range.len() {
+            rest.push((*id, range.start + skipped..range.end));
+        }
+    }
+    rest
+}
+
+/// Splits several subtrees as BLAKE3 does: the left half has the largest power of two.
+fn halves(subtrees: &[ChainingValue]) -> Option<(&[ChainingValue], &[ChainingValue])> {
+    let left = 1 << (subtrees.len() - 1).checked_ilog2()?;
+    Some(subtrees.split_at(left))
+}
+
+fn join(subtrees: &[ChainingValue]) -> ChainingValue {
+    match halves(subtrees) {
+        Some((left, right)) => merge_subtrees_non_root(&join(left), &join(right), Mode::Hash),
+        None => subtrees[0],
+    }
+}
+
+fn encode((file, segment): (u32, u32), hash: ChainingValue) -> Vec<u8> {
+    let mut record = [&file.to_le_bytes()[..], &segment.to_le_bytes(), &hash].concat();
+    let checksum = blake3::hash(&record);
+    record.extend(&checksum.as_bytes()[..RECORD_BYTES - record.len()]);
+    record
+}
+
+fn decode(record: &[u8]) -> Option<((u32, u32), ChainingValue)> {
+    let (file, rest) = record.split_first_chunk()?;
+    let (segment, rest) = rest.split_first_chunk()?;
+    let place = (u32::from_le_bytes(*file), u32::from_le_bytes(*segment));
+    let hash = *rest.first_chunk()?;
+    (encode(place, hash) == record).then_some((place, hash))
+}

@@ -1,0 +1,117 @@
+//! Detects an archive that lies in the file store of its own cluster. Such an archive is lost
+//! together with the cluster, and grows without end, because each restore point includes the
+//! previous one.
+//!
+//! Addresses do not reveal that: the URL may lead to a proxy, or to any member. Instead, the leader
+//! looks whether an object that it has just stored appears among the changes of its own files.
+
+use bytes::Bytes;
+use jangada_client::Error;
+use jangada_engine::Consistency;
+use jangada_engine::internal::prelude::*;
+use jangada_files::{Answer, MAX_PAGE, Query, Refusal};
+use tokio::time::timeout;
+
+use super::{Archiver, CONFIRMATION_TIMEOUT};
+use crate::Result;
+use crate::format::marker::test_object_name;
+
+/// Whether the archiver's own cluster has received an object.
+#[derive(PartialEq)]
+enum Arrival {
+    /// The object has become the file with this name.
+    As(String),
+    Elsewhere,
+    /// The cluster has changed too much to tell.
+    Unknown,
+}
+
+impl Archiver {
+    /// Stores an object, and fails if the archive turns out to be inside this cluster.
+    pub(super) async fn put_outside(&self, name: &str, bytes: Bytes) -> Result {
+        if self.put_and_watch(name, bytes).await? == Arrival::Elsewhere {
+            return Ok(());
+        }
+        // Somebody may only have copied the object into the cluster.
+        self.test_for_own_store().await
+    }
+
+    /// Fails if the archive was found to be inside this cluster, and still is.
+    pub(super) async fn ensure_outside(&self) -> Result {
+        if self.is_own_store() { self.test_for_own_store().await } else { Ok(()) }
+    }
+
+    pub(super) fn is_own_store(&self) -> bool {
+        self.progress.0.borrow().is_own_store
+    }
+
+    async fn test_for_own_store(&self) -> Result {
+        let name = test_object_name((self.random)());
+        let arrival = self.put_and_watch(&name, "test\n".into()).await?;
+        // A write-once bucket keeps the object.
+        let _ = self.archive.bucket.delete(&name).await;
+
+        let is_own_store = matches!(arrival, Arrival::As(_));
+        self.progress.0.send_modify(|state| state.is_own_store = is_own_store);
+        let Arrival::As(file) = arrival else { return Ok(()) };
+        let folder = file.strip_suffix(&name).unwrap_or(&file);
+        Err(Error::InvalidRequest(format!(
+            "the archive is inside the cluster that it should protect, in the folder `{folder}`, \
+             so no restore point is written: set `archive` or AWS_ENDPOINT_URL to another object \
+             store, and then delete that folder"
+        )))
+    }
+
+    async fn put_and_watch(&self, name: &str, bytes: Bytes) -> Result<Arrival> {
+        // A custom state machine has no S3 port.
+        if self.machine.is_some() {
+            self.archive.bucket.put(name, bytes).await?;
+            return Ok(Arrival::Elsewhere);
+        }
+
+        let before = self.server.summary().await;
+        self.archive.bucket.put(name, bytes).await?;
+        Ok(match before {
+            Some(state) => self.find_change(name, state.index.0).await,
+            None => Arrival::Unknown,
+        })
+    }
+
+    /// Searches the changes after a log index for a file whose name ends in that of an object. A
+    /// leader applies a change before any member acknowledges it.
+    async fn find_change(&self, object: &str, mut after: u64) -> Arrival {
+        let Some(now) = self.server.summary().await else { return Arrival::Unknown };
+        let mut otherwise = Arrival::Elsewhere;
+        while after < now.index.0 {
+            let query = Query::Changes { after, limit: MAX_PAGE as u64 };
+            let Some(reply) = self.query_locally(&query).await else {
+                return Arrival::Unknown;
+            };
+            match Answer::decode(&reply) {
+                Ok(Answer::Changes { changes, next }) => {
+                    let mut names = changes.iter().map(|it| it.name.as_str());
+                    if let Some(file) = names.find(|it| it.ends_with(object)) {
+                        return Arrival::As(file.to_owned());
+                    }
+                    if changes.is_empty() {
+                        break;
+                    }
+                    after = next;
+                }
+                Err(Refusal::HistoryGone { first }) => {
+                    after = first;
+                    otherwise = Arrival::Unknown;
+                }
+                _ => return Arrival::Unknown,
+            }
+        }
+        otherwise
+    }
+
+    /// Asks this server's state machine.
+    async fn query_locally(&self, query: &Query) -> Option<Bytes> {
+        let own = self.server.proposer(self.server.id());
+        let asked = timeout(CONFIRMATION_TIMEOUT, own.query(query.encode(), Consistency::Stale));
+        Some(asked.await.ok()?.ok()?.answer)
+    }
+}

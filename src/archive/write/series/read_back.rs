@@ -1,0 +1,245 @@
+//! The leader reads back what it has written, by the code that a restore uses. An object store may
+//! accept objects that it cannot or will not return, and such an archive must not look healthy.
+//!
+//! After each restore point, the leader looks for its catalogue, and reads its root. A
+//! *thorough* read-back also finds the latest catalogue as a restore does, and reads samples of the
+//! kept packs in turn.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jangada_client::Error;
+use jangada_raft::ChunkId;
+use tokio::time::{Instant, sleep};
+
+use super::Series;
+use crate::Result;
+use crate::format::catalogue::PointRecord;
+use crate::format::pack_id::PackId;
+use crate::read::Selection;
+use crate::store::is_store_error;
+use crate::write::unavailable;
+
+/// A thorough read-back reads so many usual blobs of one pack: 1 MiB.
+const BLOBS_PER_SAMPLE: usize = 2;
+/// It begins no further sample after so many usual blobs, or so many packs.
+const BLOBS_PER_READ_BACK: usize = 8;
+const PACKS_PER_READ_BACK: usize = 8;
+/// The most faulty packs that are remembered, and read again each time.
+const MAX_FAULTS: usize = 4;
+/// A listing may hide a new catalogue for this long.
+const LISTING_DELAY: Duration = Duration::from_secs(8);
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+
+/// The state of read-backs, which a new leader does not inherit.
+#[derive(Default)]
+pub(crate) struct ReadBack {
+    /// The number of the last point that has passed; `None` until one has, and after a failure.
+    passed: Option<u64>,
+    /// The pack that was last sampled in turn.
+    cursor: Option<PackId>,
+    /// The packs that have failed, each with the sample that has shown it.
+    faults: BTreeMap<PackId, Fault>,
+    /// The packs from this one on were written to replace faulty ones, unless all has passed since.
+    replacements: Option<PackId>,
+}
+
+struct Fault {
+    selection: Selection,
+    why: String,
+}
+
+impl Series<'_> {
+    /// Reads back the last point, which must be published. If a pack of it is corrupted, a new point
+    /// replaces it. A round that `is_thorough` also replaces packs that the store refuses to return.
+    ///
+    /// # Errors
+    /// If the store fails, or a restore of the last point would.
+    pub(crate) async fn read_back(&mut self, is_thorough: bool) -> Result {
+        let Err(error) = self.read_last_point(is_thorough).await else { return Ok(()) };
+        if !matches!(error, Error::Damaged(_)) || !self.give_up_faulty_packs(is_thorough) {
+            return Err(error);
+        }
+
+        log::warn!("{error}");
+        self.add_point().await?;
+        self.publish().await?;
+        self.read_last_point(true).await
+    }
+
+    async fn read_last_point(&mut self, is_thorough: bool) -> Result {
+        let Some(&point) = self.catalogue.points.last() else { return Ok(()) };
+        let passed = self.read_backs.passed.take();
+        let is_new = passed != Some(point.number);
+        let catalogue = self.version.name_in(&self.name);
+        let is_thorough = is_thorough
+            || passed.is_none()
+            || is_new && !self.archiver.archive.has(&catalogue).await?;
+
+        // Choose the samples. A fault must not be forgotten because the next sample lies elsewhere.
+        let mut required = Vec::new();
+        if is_thorough {
+            self.find_as_a_restore_does(&point).await?;
+            let kept = self.catalogue.kept_packs();
+            self.read_backs.faults.retain(|pack, _| kept.contains(pack));
+            required.extend(self.read_backs.faults.iter().map(|(pack, it)| (*pack, it.selection)));
+        }
+        if is_thorough || is_new {
+            let root = ChunkId(point.root);
+            required.extend(self.inventory.pack_of(&root).map(|it| (it, Selection::Chunk(root))));
+        }
+
+        // Read them.
+        let mut faults = BTreeMap::new();
+        for (pack, selection) in required {
+            self.read_sample(pack, selection, &point, &mut faults).await?;
+        }
+        if is_thorough {
+            self.read_samples_in_turn(&point, &mut faults).await?;
+            self.read_backs.faults.clear();
+        }
+        self.read_backs.faults.append(&mut faults);
+
+        self.judge(&point)
+    }
+
+    /// Reads a sample of the newest pack, and then of the kept packs in turn.
+    async fn read_samples_in_turn(
+        &mut self,
+        point: &PointRecord,
+        faults: &mut BTreeMap<PackId, Fault>,
+    ) -> Result {
+        let mut packs = self.catalogue.kept_packs();
+        let Some(newest) = packs.pop() else { return Ok(()) };
+        let start = (self.archiver.random)().as_u64_pair().1;
+        let bytes = BLOBS_PER_SAMPLE * self.archiver.blob_bytes;
+        let window = Selection::Window { start, bytes };
+        let mut read = self.read_sample(newest, window, point, faults).await?;
+
+        // A server that restarts often must not always begin with the same packs.
+        let next = match self.read_backs.cursor {
+            Some(cursor) => packs.partition_point(|it| *it <= cursor),
+            None => start.checked_rem(packs.len() as u64).unwrap_or(0) as usize,
+        };
+        packs.rotate_left(next);
+        for pack in packs.into_iter().take(PACKS_PER_READ_BACK - 1) {
+            read += self.read_sample(pack, window, point, faults).await?;
+            self.read_backs.cursor = Some(pack);
+            if read >= BLOBS_PER_READ_BACK * self.archiver.blob_bytes {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a sample, adds its fault if a restore point suffers from that, and returns its size.
+    async fn read_sample(
+        &self,
+        pack: PackId,
+        selection: Selection,
+        point: &PointRecord,
+        faults: &mut BTreeMap<PackId, Fault>,
+    ) -> Result<usize> {
+        // One pack of the last point is always worth knowing, but few others are.
+        let is_current = self.is_used_by(point, pack);
+        let alike = faults.keys().filter(|it| self.is_used_by(point, **it) == is_current).count();
+        let limit = if is_current { MAX_FAULTS } else { 1 };
+        if alike >= limit || faults.contains_key(&pack) {
+            return Ok(0);
+        }
+
+        let archive = &self.archiver.archive;
+        let sample = archive.sample(&self.name, pack, selection).await?;
+        if let Some(why) = sample.fault.clone()
+            && (is_current || !archive.makes_up_for(&self.name, &sample).await?)
+        {
+            faults.insert(pack, Fault { selection, why });
+        }
+        Ok(sample.bytes)
+    }
+
+    fn is_used_by(&self, point: &PointRecord, pack: PackId) -> bool {
+        self.catalogue.packs.get(&pack).is_some_and(|life| life.includes(point.number))
+    }
+
+    /// Fails if a pack of the last point is faulty. A faulty pack of earlier points is a warning.
+    fn judge(&mut self, point: &PointRecord) -> Result {
+        let mut current = None;
+        let mut earlier = None;
+        for (pack, fault) in &self.read_backs.faults {
+            if self.is_used_by(point, *pack) {
+                current.get_or_insert(&fault.why);
+            } else if self.lifetime_if_kept(*pack).is_some() {
+                earlier.get_or_insert(&fault.why);
+            }
+        }
+
+        let warning = earlier.map(|why| format!("earlier restore points may lack files: {why}"));
+        self.archiver.progress.report_read_back(warning);
+        if let Some(why) = current {
+            return Err(Error::Damaged(format!(
+                "the last restore point cannot be read back: {why}"
+            )));
+        }
+
+        self.read_backs.passed = Some(point.number);
+        self.read_backs.replacements = None;
+        Ok(())
+    }
+
+    /// Has the next point upload the data of faulty packs again. Returns whether there are any.
+    fn give_up_faulty_packs(&mut self, is_thorough: bool) -> bool {
+        let ReadBack { faults, replacements, .. } = &self.read_backs;
+        let next = self.catalogue.next_number();
+        let is_usable = |pack| self.catalogue.packs.get(pack).is_some_and(|it| it.includes(next));
+        let usable = Vec::from_iter(faults.iter().filter(|(pack, _)| is_usable(pack)));
+
+        // An error of the store may pass. And if it spoils the replacements too, more uploads would
+        // only cost money. Either case waits for the operator, or for the next hour.
+        let is_futile = usable.iter().any(|(pack, fault)| {
+            is_store_error(&fault.why) || replacements.is_some_and(|first| **pack >= first)
+        });
+        if usable.is_empty() || is_futile && !is_thorough {
+            return false;
+        }
+
+        let packs = Vec::from_iter(usable.into_iter().map(|(pack, _)| *pack));
+        self.read_backs.replacements.get_or_insert(self.next_pack);
+        self.inventory.forget_references();
+        for pack in packs {
+            self.note_lost(pack);
+        }
+        true
+    }
+
+    /// Waits until a reader that knows only the URL and the key finds a point.
+    async fn find_as_a_restore_does(&self, point: &PointRecord) -> Result {
+        let archive = &self.archiver.archive;
+        let began = Instant::now();
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let listed = archive.all_series().await?.remove(&self.name).unwrap_or_default();
+            // The next round finds out whether a successor has written that, or a copy of the cluster.
+            if listed.last() > Some(&self.version) {
+                return Ok(());
+            }
+
+            let (catalogue, fault) = archive.readable_catalogue(&self.name, &listed).await?;
+            if fault.is_none() && catalogue.points.contains(point) {
+                return Ok(());
+            }
+
+            if began.elapsed() >= LISTING_DELAY {
+                let name = self.version.name_in(&self.name);
+                let why = fault.unwrap_or_else(|| {
+                    format!("the object store has accepted {name}, but does not list it")
+                });
+                return Err(unavailable(format!(
+                    "a restore would not find the last restore point: {why}"
+                )));
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(LISTING_DELAY / 8);
+        }
+    }
+}
