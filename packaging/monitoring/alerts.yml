@@ -136,6 +136,14 @@ groups:
           summary: "The archive of {{ $labels.job }} has an error or a warning, such as a failed request or a missing object."
           description: Run `jangada doctor` to see the cause.
 
+      - alert: JangadaDataMissing
+        # doctor: data_missing
+        expr: max by (job) (jangada_data_missing) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} started without its data, and serves no files."
+          description: Mount the data volumes, or restore from the archive. `jangada doctor` has the steps.
+
       - alert: JangadaS3SecretDiffers
         # doctor: setup
         expr: jangada_s3_foreign_keys > 0

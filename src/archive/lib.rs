@@ -11,6 +11,7 @@
 //! | `store` | the four operations of a bucket, and the settings that select an object store |
 //! | `format` | the objects, as `src/archive/FORMAT.md` describes them |
 //! | `read` | finds restore points, and reads their files |
+//! | `predecessors` | finds the restore points that other clusters have left |
 //! | `write` | how a leader writes the archive, and why a deposed leader cannot corrupt it |
 //!
 //! The servers, the command line and the simulation use this crate. It has no stable API.
@@ -20,6 +21,7 @@
 mod format;
 #[doc(hidden)]
 pub mod internal;
+mod predecessors;
 mod read;
 #[cfg(test)]
 mod round_trips;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use jangada_archive::internal::Archive;
 use jangada_engine::ReplicaHandle;
 use jangada_files::{FileStore, HistoryLimits};
 use jangada_host::internal::prelude::*;
@@ -20,7 +21,9 @@ use crate::api::FileApi;
 use crate::change_feed::FileChanges;
 use crate::clients::StoreClients;
 use crate::idle_uploads;
+use crate::missing_data::{Identity, MissingData};
 use crate::replicated_tokens::ReplicatedTokens;
+use crate::s3::missing_data::Barrier;
 use crate::s3::{S3Port, foreign_keys};
 
 /// How much file history a server keeps. It takes some 12 MiB if only small files are replaced.
@@ -32,6 +35,7 @@ struct FileServices {
     tokens: Option<ReplicatedTokens>,
     /// Whether authentication is off, although the cluster has tokens.
     ignores_tokens: bool,
+    missing_data: Arc<MissingData>,
 }
 
 /// Returns the machine and the services that make a process a file server.
@@ -61,6 +65,7 @@ fn load_services(
         )
     });
     let s3 = s3.transpose()?.map(Arc::new);
+    let missing_data = Arc::new(MissingData::new(environment, data, tokens.clone()));
     let tokens = tokens.map(|tokens| ReplicatedTokens::open(environment, data, tokens));
     let ignores_tokens = tokens.is_none() && ReplicatedTokens::exist_in(environment, data);
     // Other servers only warn, because earlier releases let them start.
@@ -69,15 +74,36 @@ fn load_services(
                    authentication off: set `tokens` again, or delete this file to turn it off";
         return Err(ConfigError::in_file(&ReplicatedTokens::path_in(data), why).into());
     }
-    Ok(Arc::new(FileServices { s3, tokens, ignores_tokens }))
+    Ok(Arc::new(FileServices { s3, tokens, ignores_tokens, missing_data }))
 }
 
 impl Services for FileServices {
+    fn before_start(
+        &self,
+        archive: Archive,
+        identity: Identity,
+        is_log_empty: bool,
+    ) -> LocalFuture<'_, Result<(), ServerError>> {
+        Box::pin(self.missing_data.before_start(archive, identity, is_log_empty))
+    }
+
+    fn admits_native_clients(&self) -> bool {
+        self.missing_data.may_serve()
+    }
+
     fn responder(&self, port: Port, worker: Worker, server: &ReplicaHandle) -> Rc<dyn Responder> {
-        match (port, self.s3.clone()) {
-            (Port::S3, Some(s3)) => s3.responder(StoreClients::new(worker.shared, server.client())),
-            (_, s3) => Rc::new(FileApi::new(worker, server.client(), s3)),
+        let missing_data = Arc::clone(&self.missing_data);
+        let Some(s3) = self.s3.clone().filter(|_| port == Port::S3) else {
+            let api = FileApi::new(worker, server.client(), self.s3.clone());
+            return Rc::new(api.guarded_by(missing_data));
+        };
+
+        let shared = Arc::clone(&worker.shared);
+        let gateway = Arc::clone(&s3).responder(StoreClients::new(worker.shared, server.client()));
+        if missing_data.may_serve() {
+            return gateway;
         }
+        Rc::new(Barrier { gateway, port: s3, missing_data, shared, client: server.client() })
     }
 
     fn warnings(&self) -> Vec<String> {
@@ -90,11 +116,13 @@ impl Services for FileServices {
     }
 
     fn unready_reason(&self) -> Option<String> {
-        self.s3.as_ref()?.buckets.unready_reason()
+        // A restore must be able to reach the server, also through a Service of Kubernetes.
+        let reason = self.s3.as_ref()?.buckets.unready_reason();
+        reason.filter(|_| self.missing_data.problem().is_none())
     }
 
     fn error(&self) -> Option<String> {
-        self.tokens.as_ref()?.error()
+        self.missing_data.problem().or_else(|| self.tokens.as_ref()?.error())
     }
 
     fn shared_settings(&self) -> Vec<(&'static str, String)> {
@@ -113,7 +141,10 @@ impl Services for FileServices {
     }
 
     fn register_metrics(&self, registry: &mut Registry) {
-        self.s3.iter().for_each(|s3| s3.metrics.register(registry));
+        self.missing_data.register_metrics(registry);
+        if let Some(s3) = &self.s3 {
+            s3.metrics.register(registry);
+        }
     }
 
     fn change_feed(&self, server: &ReplicaHandle) -> Option<Box<dyn ChangeFeed>> {
@@ -131,11 +162,20 @@ impl Services for FileServices {
         }
     }
 
-    fn run(&self, server: ReplicaHandle) -> LocalFuture<'_, ()> {
+    fn run<'a>(&'a self, admin: &'a dyn Admin, server: ReplicaHandle) -> LocalFuture<'a, ()> {
         Box::pin(async move {
             let create_buckets = async {
+                // Declared buckets would make the store look used, and their settings would
+                // conflict with the restored ones.
+                let client = server.client();
+                if self.missing_data.decide(admin, &client).await {
+                    if let Some(s3) = &self.s3 {
+                        s3.buckets.defer();
+                    }
+                    self.missing_data.wait_for_restore(&client).await;
+                }
                 if let Some(s3) = &self.s3 {
-                    s3.buckets.create(server.client()).await;
+                    s3.buckets.create(client).await;
                 }
                 std::future::pending::<()>().await;
             };

@@ -20,6 +20,7 @@ mod hosting;
 mod idle_uploads;
 #[doc(hidden)]
 pub mod internal;
+mod missing_data;
 mod renewal;
 mod replicated_tokens;
 mod s3;

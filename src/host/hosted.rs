@@ -6,6 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use jangada_archive::internal::Archive;
 use jangada_engine::{ReplicaHandle, StateMachine, StateMachineFactory};
 use jangada_net::internal::Https;
 use jangada_raft::MachineName;
@@ -41,6 +42,22 @@ type LoadServices = fn(
 /// What a state machine adds to its process: routes, metrics and background tasks. The default
 /// methods add nothing, which leaves the routes that administer the cluster.
 pub trait Services: Send + Sync {
+    /// Shows these services the archive, if there is one, before the server starts. `identity`
+    /// returns what tells the cluster's series from all others, once the server has had a leader.
+    fn before_start(
+        &self,
+        _archive: Archive,
+        _identity: Box<dyn Fn() -> String + Send + Sync>,
+        _is_log_empty: bool,
+    ) -> LocalFuture<'_, Result<(), ServerError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Returns whether clients may use the native port now.
+    fn admits_native_clients(&self) -> bool {
+        true
+    }
+
     /// Returns what answers the requests to one port. Each worker calls this on its own thread.
     fn responder(&self, _port: Port, worker: Worker, _server: &ReplicaHandle) -> Rc<dyn Responder> {
         Rc::new(worker)
@@ -90,7 +107,7 @@ pub trait Services: Send + Sync {
     }
 
     /// Runs the other background tasks on the server's thread. The server fails if this completes.
-    fn run(&self, _server: ReplicaHandle) -> LocalFuture<'_, ()> {
+    fn run<'a>(&'a self, _admin: &'a dyn Admin, _server: ReplicaHandle) -> LocalFuture<'a, ()> {
         Box::pin(std::future::pending())
     }
 }

@@ -606,6 +606,9 @@ def the_point_of_another_cluster_is_restored_only_by_its_name():
     with cluster(IN_FOLDER):
         first, then = write("ours"), now()
         Path("other").mkdir()
+        # An empty cluster would wait for a restore.
+        with chdir("other"), cluster("jangada cluster up --servers 1 --port 3100", asks_for_point=False):
+            shell(ENV + "jangada put - note", "first")
         with chdir("other"), cluster(IN_FOLDER.replace("$PWD", str(Path.cwd().parent)) + OTHER):
             write("theirs")
             with chdir(".."):
@@ -620,6 +623,7 @@ def a_rebuild_that_was_given_up_is_not_taken_for_the_cluster():
         whole = store_photos(70_000)
     shell("cp cluster/archive-key key; rm -r cluster")
     with cluster(IN_FOLDER + " --archive-key key"):
+        shell(ENV + "jangada archive restore photos/empty")
         write("hello")
         refused(ENV + "jangada archive restore --to out", whole)
         shell(ENV + f"jangada archive restore --to out --series {whole[:8]} s3://photos/")

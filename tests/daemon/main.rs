@@ -31,6 +31,7 @@ mod local_cluster;
 mod machines;
 mod manual;
 mod metrics_page;
+mod missing_data;
 mod monitoring;
 mod node_backups;
 mod nodes;

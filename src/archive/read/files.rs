@@ -11,7 +11,9 @@ use jangada_client::internal::StoreSettings;
 use jangada_client::internal::api::Credentials;
 use jangada_files::internal::prelude::*;
 use jangada_files::internal::{ArchivedFile, Losses, files_with_tail};
-use jangada_files::{Answer, ChunkStore, ContentHash, FileStore, Query, RestoreError, Selection};
+use jangada_files::{
+    Answer, BearerToken, ChunkStore, ContentHash, FileStore, Query, RestoreError, Selection,
+};
 use jangada_raft::ChunkId;
 use jangada_storage::internal::is_list;
 use uuid::Uuid;
@@ -129,6 +131,17 @@ impl Point {
             lost_versions,
             index: self.record.index,
         })
+    }
+
+    /// Reads the valid and the revoked tokens, and as few blocks of files as it can.
+    pub async fn tokens(&self) -> Result<Vec<BearerToken>> {
+        const NO_FILE: &str = "\0";
+        let (mut chunks, leaves) = self.chunks().await?;
+        let restored = match chunks.only_for(NO_FILE, &leaves) {
+            Some(needed) => self.store(&mut chunks, &needed, true, &|_| {}).await?,
+            None => self.store(&mut chunks, &leaves, false, &|_| {}).await?,
+        };
+        Ok(settings_of(&restored.store, &[]).credentials.tokens)
     }
 
     /// Says what the reader of a file or folder, or with `""` of everything, has lost without a name.

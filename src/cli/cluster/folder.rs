@@ -87,8 +87,9 @@ impl Folder {
         if servers.is_empty() {
             let path = path.display();
             return Err(format!(
-                "no server in {path} has its data directory; to start a new, empty cluster, move \
-                 {path} away or choose another --dir"
+                "no server in {path} has its data directory. If a volume is not mounted, mount it. \
+                 To start a new, empty cluster, into which you can restore, move {path} away or \
+                 choose another --dir"
             ));
         }
         let folder = Self { path: path.to_owned(), servers };

@@ -10,21 +10,25 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use jangada::actors::Consistency;
 use jangada::client::{self, Client, Options};
 use jangada::storage::DataDir;
+use jangada_client::internal::api::DATA_MISSING;
 use jangada_console::internal::{ChildProcess, ServerFolder};
 use jangada_storage::internal::prelude::*;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
-use super::folder::{Folder, POLL_INTERVAL, Shape, UP, url};
+use super::folder::{Folder, POLL_INTERVAL, Shape, UP, read_settings, url};
 use super::{Result, at, s3, say};
 use crate::cli::print_error;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long `up` waits for a leader that can tell whether the cluster's data is missing.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often `up` looks whether `down` has ended the cluster.
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -119,6 +123,9 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
             if let Err(why) = s3::variables(&folder).await {
                 print_error(&why);
             }
+            if let Some(warning) = missing_data(&folder).await {
+                print_error(&format!("warning: {warning}"));
+            }
             crate::cli::note_debug_build();
             say(format_args!("up; Ctrl+C ends it. In another terminal:{next_steps}"));
             while is_claimed() {
@@ -144,6 +151,18 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
         }
         outcome
     })
+}
+
+/// Returns why the cluster waits for a restore, if it does. Only one with an archive can.
+async fn missing_data(folder: &Folder) -> Option<String> {
+    let server = folder.servers.first()?;
+    read_settings(server).ok()?.archive?;
+
+    let endpoints = vec![url(server).ok()?.parse().ok()?];
+    let options = Options { endpoints, timeout: ELECTION_TIMEOUT, ..Options::default() };
+    let client = Client::new(options).ok()?;
+    let refusal = client.details("any", None, Consistency::Linearizable).await.err()?.to_string();
+    refusal.contains(DATA_MISSING).then_some(refusal)
 }
 
 /// Locks the file that says that the cluster is up.

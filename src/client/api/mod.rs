@@ -14,6 +14,7 @@ pub(crate) mod level;
 mod limits;
 pub(crate) mod locks;
 pub(crate) mod machine;
+mod missing_data;
 mod percent_encoding;
 mod tokens;
 pub(crate) mod uploads;
@@ -40,6 +41,7 @@ pub(crate) use locks::RELEASE;
 pub use locks::{Holder, HolderPage, IF_LOCK, LOCKS, MAX_VALUE_BYTES, RENEW};
 pub use machine::{MACHINE, MachineVersions, MemberVersion, NewVersion, Restored};
 pub(crate) use machine::{MACHINE_BACKUP, MACHINE_RESTORE, MACHINE_UPGRADE};
+pub use missing_data::{DATA_MISSING, DATA_MISSING_REMEDY, RESTORE, RESTORE_MARKER};
 pub use percent_encoding::encode;
 pub use tokens::{
     CREDENTIALS, Credentials, NewToken, PREFIX_ROLE, TOKENS, TokenInfo, TokenList, prefix_role,

@@ -119,7 +119,8 @@ pub impl Client {
         options: RestoreOptions,
     ) -> Result<RestorePlan<'a>, Error> {
         let (manifest, mut report) = (&source.manifest, RestoreReport::about(&source.manifest));
-        let client = self.in_one_cluster();
+        let restorer = self.for_restore();
+        let client = restorer.in_one_cluster();
         let (files, has_originals) =
             client.missing_files(source, options.replace, &mut report).await?;
         let mut is_origin = has_originals
@@ -127,7 +128,7 @@ pub impl Client {
             || manifest.founding().is_some_and(|it| Some(it) == client.founding());
         let mut credentials = None;
         if options.credentials {
-            let mut plan = self.plan_credentials(manifest).await?;
+            let mut plan = restorer.plan_credentials(manifest).await?;
             is_origin |= plan.is_origin;
             if is_origin && !options.replace {
                 plan.keep_keys_revoked();
@@ -135,19 +136,19 @@ pub impl Client {
             credentials = Some(plan);
         }
         let stored = Vec::from_iter(files.iter().map(|(entry, _)| *entry));
-        let mut buckets = self.plan_buckets(manifest, options, is_origin, &mut report).await?;
+        let mut buckets = restorer.plan_buckets(manifest, options, is_origin, &mut report).await?;
         if !files.is_empty() {
-            self.check_may_prepare(&buckets).await?;
+            restorer.check_may_prepare(&buckets).await?;
         }
         let effects = match options.expiry {
-            Some(expiry) => self.check_rules(&mut buckets, manifest, &stored, expiry).await?,
+            Some(expiry) => restorer.check_rules(&mut buckets, manifest, &stored, expiry).await?,
             None => RuleEffects::default(),
         };
         let new =
             files.iter().filter(|(_, step)| matches!(step, Step::Store(Precondition::Absent)));
         let new = Vec::from_iter(new.map(|(entry, _)| *entry));
         let limits = credentials.as_ref().and_then(|it| it.limits).unwrap_or_default();
-        let mut obstacles = self.exceeded_limits(&new, limits, &buckets).await;
+        let mut obstacles = restorer.exceeded_limits(&new, limits, &buckets).await;
         obstacles.extend(credentials.as_ref().and_then(CredentialPlan::obstacle));
         Ok(RestorePlan { source, files, buckets, credentials, report, effects, obstacles })
     }
@@ -163,20 +164,21 @@ pub impl Client {
         progress: impl Fn(usize, usize),
     ) -> Result<(RestoreReport, Option<RestoredCredentials>), Error> {
         let RestorePlan { source, files, mut buckets, credentials, mut report, .. } = plan;
+        let restorer = self.for_restore();
         // The limits come before the files, which may need them.
         let credentials = match credentials {
-            Some(plan) => Some(self.apply_credentials(plan).await?),
+            Some(plan) => Some(restorer.apply_credentials(plan).await?),
             None => None,
         };
         if !files.is_empty() {
-            self.prepare_buckets(&mut buckets).await?;
+            restorer.prepare_buckets(&mut buckets).await?;
         }
         let has_given_up;
-        (report, has_given_up) = self.store_files(source, &files, report, progress).await;
+        (report, has_given_up) = restorer.store_files(source, &files, report, progress).await;
         if has_given_up {
             return Ok((report, credentials));
         }
-        self.finish_buckets(buckets, &mut report).await;
+        restorer.finish_buckets(buckets, &mut report).await;
         if report.left_out.limits.is_some_and(|limits| limits != Default::default())
             && let Ok(limits) = self.limits().await
         {

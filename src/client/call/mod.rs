@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use uuid::Uuid;
 
 use self::directory::Directory;
-use super::api::SERVERS;
+use super::api::{RESTORE, SERVERS};
 use super::concurrent::locked;
 use super::endpoint::Endpoint;
 use super::environment::{Environment, OperatingSystem};
@@ -100,6 +100,8 @@ pub struct Client {
     pub(super) fence: Option<LockToken>,
     /// The founding of the cluster that its answers must come from, if that matters.
     founding: Option<bootstrap_id::Expected>,
+    /// Whether its requests belong to a restore.
+    is_restoring: bool,
     shared: Arc<Shared>,
     activity: Arc<Activity>,
 }
@@ -211,6 +213,7 @@ impl Client {
             page_size,
             fence,
             founding,
+            is_restoring: false,
             shared,
             activity,
         })
@@ -227,6 +230,11 @@ impl Client {
     /// Otherwise a change is refused with `lock_lost`. The check and the change are one step.
     pub fn if_lock(&self, token: LockToken) -> Self {
         Self { fence: Some(token), ..self.clone() }
+    }
+
+    /// Returns the same client for a restore. A cluster whose data is missing serves no other.
+    pub(super) fn for_restore(&self) -> Self {
+        Self { is_restoring: true, ..self.clone() }
     }
 
     /// Returns a client for requests about locks. It uses their own connections, and its requests
@@ -591,6 +599,9 @@ impl Client {
         }
         if locked(&self.directory).is_outdated() {
             head = head.header(SERVERS, "?");
+        }
+        if self.is_restoring {
+            head = head.header(RESTORE, "1");
         }
         for (name, value) in &request.headers {
             head = head.header(name, value);

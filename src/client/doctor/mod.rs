@@ -2,6 +2,7 @@
 //! upcoming problems. The rules are in `rules.rs`.
 
 pub(crate) mod exposure;
+mod missing_data;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -94,9 +95,13 @@ impl Client {
                 )),
             }
         }
+        let missing_data = missing_data::take_finding(&mut reports);
+        let has_data = missing_data.is_none();
+        findings.splice(..0, missing_data);
         findings.extend(rules::of_cluster(&roster.status, &reports));
         findings.extend(rules::of_outsiders(&roster, &reports));
         let leader = roster.endpoints.iter().find(|(id, _)| Some(*id) == roster.status.leader);
+        let leader = leader.filter(|_| has_data);
         // A leader that has not answered has its finding already.
         if let Some((_, leader)) =
             leader.filter(|(id, _)| reports.iter().any(|it| it.checkup.status.id == *id))

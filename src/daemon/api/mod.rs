@@ -13,6 +13,7 @@ mod download;
 pub(crate) mod fuzzing;
 mod handlers;
 mod headers;
+mod missing_data;
 #[cfg(test)]
 mod openapi;
 mod parameters;
@@ -38,6 +39,7 @@ use jangada_host::internal::{
 use watch::feed::Feed;
 
 use crate::clients::StoreClients;
+use crate::missing_data::MissingData;
 use crate::s3::S3Port;
 
 /// The file API of one HTTP worker. The handlers are its methods.
@@ -51,6 +53,8 @@ pub(crate) struct FileApi {
     feed: RefCell<Option<Rc<Feed>>>,
     /// The feature level that the cluster had when it was last asked for. It never falls.
     level: Cell<FeatureLevel>,
+    /// Decides whether files may be served. Without it, they always may.
+    missing_data: Option<Arc<MissingData>>,
 }
 
 impl FileApi {
@@ -58,7 +62,11 @@ impl FileApi {
         let shared = Arc::clone(&worker.shared);
         let store = StoreClients::new(Arc::clone(&shared), client);
         let level = Cell::new(FeatureLevel::FIRST);
-        Self { worker, shared, store, s3, feed: RefCell::default(), level }
+        Self { worker, shared, store, s3, feed: RefCell::default(), level, missing_data: None }
+    }
+
+    pub(crate) fn guarded_by(self, missing_data: Arc<MissingData>) -> Self {
+        Self { missing_data: Some(missing_data), ..self }
     }
 
     async fn answer(self: Rc<Self>, request: HttpRequest, payload: Payload) -> HttpResponse {
@@ -105,7 +113,10 @@ impl Responder for FileApi {
         request: HttpRequest,
         payload: Payload,
     ) -> LocalFuture<'static, HttpResponse> {
-        Box::pin(Self::answer(self, request, payload))
+        let Some(missing_data) = self.missing_data.clone().filter(|it| !it.may_serve()) else {
+            return Box::pin(Self::answer(self, request, payload));
+        };
+        Box::pin(self.answer_without_data(missing_data, request, payload))
     }
 }
 

@@ -33,6 +33,8 @@ enum Progress {
     Delayed,
     /// The store has refused a bucket, for this reason.
     Refused(String),
+    /// A restore comes first, and needs a server that is ready.
+    Deferred,
     Done,
 }
 
@@ -40,6 +42,11 @@ impl DeclaredBuckets {
     pub(super) fn new(buckets: &[DeclaredBucket]) -> Self {
         let progress = if buckets.is_empty() { Progress::Done } else { Progress::Started };
         Self { buckets: buckets.to_vec(), progress: Mutex::new(progress) }
+    }
+
+    /// Lets the server be ready before [`create`](Self::create) is called.
+    pub(crate) fn defer(&self) {
+        *lock(&self.progress) = Progress::Deferred;
     }
 
     /// Returns when all buckets exist.
@@ -73,7 +80,7 @@ impl DeclaredBuckets {
     /// Returns why the server is not ready, unless all buckets exist.
     pub(crate) fn unready_reason(&self) -> Option<String> {
         match &*lock(&self.progress) {
-            Progress::Done => None,
+            Progress::Deferred | Progress::Done => None,
             Progress::Refused(why) => Some(why.clone()),
             _ => Some("the server has not yet created the buckets of its settings".to_owned()),
         }

@@ -8,6 +8,7 @@ pub(crate) mod foreign_keys;
 mod gateway;
 mod health;
 mod metrics;
+pub(crate) mod missing_data;
 mod secret;
 
 use std::sync::{Arc, Mutex};

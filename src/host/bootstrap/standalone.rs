@@ -8,10 +8,13 @@ use jangada_storage::{DataDir, Identity};
 use uuid::Uuid;
 
 use super::{cluster_of, create_founder, existing};
+use crate::config::file::read_text;
 use crate::config::standalone::{STANDALONE_SECRET, STANDALONE_SETTINGS, Standalone};
-use crate::config::{ConfigError, Settings};
+use crate::config::{Config, ConfigError, Settings};
 use crate::environment::Environment;
 use crate::error::ServerError;
+
+const MAX_SECRET_BYTES: u64 = 4096;
 
 impl Standalone {
     /// Returns the UUID for a new cluster, unless the data directory exists.
@@ -48,7 +51,9 @@ impl Standalone {
     pub(crate) fn prepare(
         &self,
         environment: &Environment,
+        config: &Config,
         directory: &DataDir,
+        derived_secret: Option<String>,
     ) -> Result<(), ServerError> {
         let (id, state) = (directory.identity().server, directory.storage().load().persistent);
         let latest = state.log.iter().rev().find_map(|entry| entry.configuration.as_deref());
@@ -62,16 +67,8 @@ impl Standalone {
             ))
             .into());
         }
-        let secret = directory.path().join(STANDALONE_SECRET);
-        if self.generates_secret && environment.files.status(&secret).is_none() {
-            let [first, second] = [(); 2].map(|()| environment.new_uuid().simple());
-            let failed =
-                |error: io::Error| ServerError::System { what: "to store `s3-secret`", error };
-            environment
-                .files
-                .locate(&secret)
-                .replace(&format!("{first}{second}\n"))
-                .map_err(failed)?;
+        if self.generates_secret {
+            provide_secret(environment, config, directory, derived_secret)?;
         }
         Ok(())
     }
@@ -87,4 +84,40 @@ impl Standalone {
             log::warn!(server = id.0; "cannot write {}: {error}", record.path().display());
         }
     }
+}
+
+/// Gives the data directory an `s3-secret`, unless it has one. Generated access keys work only with
+/// that secret, so a server with an archive takes one that it can find again without its volume: the
+/// file beside the archive's key, as `cluster up` does, or else the secret `derived` from that key.
+fn provide_secret(
+    environment: &Environment,
+    config: &Config,
+    directory: &DataDir,
+    derived: Option<String>,
+) -> Result<(), ServerError> {
+    let files = &*environment.files;
+    let path = directory.path().join(STANDALONE_SECRET);
+    let saved = config.archive.as_ref().map(|it| it.key.with_file_name(STANDALONE_SECRET));
+    let is_saved = saved.as_ref().is_some_and(|saved| files.status(saved).is_some());
+
+    // A server that has got its archive later has a random secret.
+    if files.status(&path).is_some() {
+        let own = read_text(files, &path, MAX_SECRET_BYTES).unwrap_or_default();
+        if !is_saved && derived.is_some_and(|derived| derived != own.trim()) {
+            log::warn!(
+                "keys from `jangada key create` can be restored from the archive only with {}: \
+                 keep a copy of that file next to `archive-key`",
+                path.display()
+            );
+        }
+        return Ok(());
+    }
+
+    let random = || [(); 2].map(|()| environment.new_uuid().simple().to_string()).concat();
+    let secret = match saved.filter(|_| is_saved) {
+        Some(saved) => read_text(files, &saved, MAX_SECRET_BYTES)?,
+        None => derived.unwrap_or_else(random),
+    };
+    let failed = |error: io::Error| ServerError::System { what: "to store `s3-secret`", error };
+    files.locate(&path).replace(&format!("{}\n", secret.trim())).map_err(failed)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use jangada_archive::internal::{Archive, Archiver, Export, Plan, Progress};
+use jangada_archive::internal::{Archive, Archiver, Export, Key, Plan, Progress};
 use jangada_client::Error;
 use jangada_engine::Consistency;
 use jangada_net::internal::Founding;
@@ -15,6 +15,7 @@ use jangada_storage::internal::DataPath;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 use tokio::time::{sleep, timeout};
+use uuid::Uuid;
 
 use super::credentials::Credentials;
 use super::sole_member::is_called;
@@ -38,7 +39,8 @@ const RECHECK_PAUSE: Duration = Duration::from_secs(10);
 
 /// The archive of a server that is starting.
 pub(super) struct Archiving {
-    archive: Archive,
+    pub(super) archive: Archive,
+    key: Key,
     plan: Plan,
     /// The text for [`CHECKED`].
     record: String,
@@ -65,12 +67,19 @@ impl Archiving {
         let shared = format!("{url} (key {:.4}, {keep})", key.mark("key"));
         Ok(Some(Self {
             archive,
+            key,
             plan: settings.plan()?,
             record,
             unchecked: None,
             shared,
             progress: Progress::default(),
         }))
+    }
+
+    /// Returns a secret for this `purpose` that follows from the key of the archive, and does not
+    /// reveal it.
+    pub(super) fn derive_secret(&self, purpose: &str) -> String {
+        (0..4).map(|part| self.key.mark(&format!("secret {purpose} {part}"))).collect()
     }
 
     /// Tries the store, unless this server has used it with this URL and key before. An outage stops
@@ -160,7 +169,7 @@ impl Archiving {
             server: admin.handle.clone(),
             peers: Some(admin.links.peers.clone()),
             machine,
-            identity: Box::new(move || format!("{cluster} {}", founding.id().unwrap_or_default())),
+            identity: identity(cluster, founding),
             clock: environment.clock.clone(),
             random: environment.random.clone(),
             progress: self.progress,
@@ -175,6 +184,14 @@ impl Archiving {
         })?;
         Ok(ended)
     }
+}
+
+/// Returns what tells the series of a cluster from all others, also from a later one's with its UUID.
+pub(super) fn identity(
+    cluster: Uuid,
+    founding: Arc<Founding>,
+) -> Box<dyn Fn() -> String + Send + Sync> {
+    Box::new(move || format!("{cluster} {}", founding.id().unwrap_or_default()))
 }
 
 fn write_record(file: &DataPath, record: &str) {

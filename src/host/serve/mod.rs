@@ -41,7 +41,7 @@ use crate::admin::why::initial_members;
 use crate::admin::{AdminService, Links};
 use crate::bootstrap;
 use crate::bootstrap::{PreVoteGate, level};
-use crate::config::standalone::Standalone;
+use crate::config::standalone::{STANDALONE_SECRET, Standalone};
 use crate::config::{Config, ConfigError, Settings};
 use crate::environment::Environment;
 use crate::error::{ServerError, unexpected_end};
@@ -142,7 +142,10 @@ impl Process {
             Standalone::create(&environment, &settings, cluster)?;
         }
         let directory = open_directory(files, &settings, machine.name(), seed)?;
-        standalone.as_ref().map(|it| it.prepare(&environment, &directory)).transpose()?;
+        if let Some(standalone) = &standalone {
+            let derived_secret = archiving.as_ref().map(|it| it.derive_secret(STANDALONE_SECRET));
+            standalone.prepare(&environment, &config, &directory, derived_secret)?;
+        }
         let cluster = directory.identity().cluster;
         let watched = WatchedFiles::of(&environment, &config);
         let credentials = Credentials::load(files, &config, cluster)?;
@@ -154,18 +157,21 @@ impl Process {
             .as_ref()
             .map(|path| AuditLog::open(&environment, path, directory.path()))
             .transpose()?;
+        let name = machine.name();
         if let Some(archiving) = &mut archiving {
-            archiving
-                .check_once(&environment, &config, &credentials, &directory, machine.name())
-                .await?;
+            archiving.check_once(&environment, &config, &credentials, &directory, name).await?;
         }
         let (acceptor, http) = match listeners {
             Some(open) => open,
             None => listen().await?,
         };
+        let own_founding = bootstrap::of_directory(&environment, &directory)?;
+        if let Some(archiving) = &archiving {
+            let identity = archive::identity(cluster, own_founding.clone());
+            let is_log_empty = bootstrap::is_empty(&directory);
+            services.before_start(archiving.archive.clone(), identity, is_log_empty).await?;
+        }
         let mut registry = Registry::with_prefix("jangada");
-        let (name, own_founding) =
-            (machine.name(), bootstrap::of_directory(&environment, &directory)?);
         let server =
             start_server(&environment, &settings, &directory, machine, seed, &mut registry)?;
         observe(server.events());
@@ -191,6 +197,7 @@ impl Process {
             own_machine.is_none(),
             credentials.tokens.clone(),
             levels.clone(),
+            services.clone(),
             inbound,
         );
         let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
@@ -401,7 +408,7 @@ impl Process {
             () = auditing => None,
             () = if_any(archiver.map(|ended| async { _ = ended.await })) => None,
             () = run_jobs(&self.server, jobs) => None,
-            () = self.services.run(handle.clone()) => None,
+            () = self.services.run(&*self.admin, handle.clone()) => None,
             () = replicas::follow(files, replicas_file, handle.clone(), peers) => None,
             () = self.removed.follow(handle.id(), peers, members) => None,
             () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,

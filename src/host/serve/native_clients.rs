@@ -11,6 +11,7 @@ use jangada_net::internal::prelude::*;
 use jangada_net::internal::{Levels, LogLimiter, Origin, Proof, lock};
 use jangada_net::{CallError, Delivery, Request, Role};
 
+use crate::hosted::Services;
 use crate::http::access::tokens::Tokens;
 
 /// Returns what passes deliveries on to `server`, with authors if it `has_files`.
@@ -18,12 +19,16 @@ pub(super) fn guard(
     has_files: bool,
     tokens: Option<Arc<Tokens>>,
     levels: Arc<Levels>,
+    services: Arc<dyn Services>,
     server: impl Fn(Delivery) + Send + Sync,
 ) -> impl Fn(Delivery) + Send + Sync {
     let log_limiter = Mutex::new(LogLimiter::default());
     move |delivery| {
         let Delivery::Call { caller, mut request } = delivery else { return server(delivery) };
         if let Origin { role: Role::Client(name), address: ip, proof, .. } = caller.origin() {
+            if !services.admits_native_clients() {
+                return caller.answer(Err(CallError::Unreachable));
+            }
             let address = Some(*ip);
             let mut token = None;
             let author = match proof {

@@ -5,6 +5,7 @@ use jangada_client::Error;
 use jangada_files::{Attributes, FeatureLevel};
 use tokio::time::sleep;
 
+use super::empty_volumes::start_without_volumes;
 use super::oversight::all_answer;
 use super::{found, members};
 use crate::cluster::Cluster;
@@ -18,6 +19,7 @@ use crate::{tools, users};
 
 /// Takes a backup, loses all machines, and restores the backup into a new cluster.
 pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
+    start_without_volumes(old, rng).await?;
     let token = old.client(rng).create_token("application", &["read"], None).await.ok();
     let backup = tools::take_backup(old, rng).await?;
     switch_off(old).await;
@@ -46,6 +48,12 @@ pub(crate) async fn found_again(old: &Cluster, rng: &mut Rng) -> Check<Cluster> 
     if !has_founding_id(&old.setup) {
         return restore_anew(old, rng).await;
     }
+    start_without_volumes(old, rng).await?;
+    // Beside the old archive, the new cluster takes files only after a restore.
+    let mut backup = None;
+    if old.setup.has_archive {
+        backup = Some(tools::take_backup(old, rng).await?);
+    }
     for _ in 0..rng.range(1..3) {
         members::add(old, rng).await?;
     }
@@ -59,6 +67,9 @@ pub(crate) async fn found_again(old: &Cluster, rng: &mut Rng) -> Check<Cluster> 
     let new = old.successor(setup);
     found(&new, rng)?;
     heal(&new, rng).await?;
+    if let Some(backup) = &backup {
+        tools::restore_into(&new, rng, backup).await?;
+    }
     write_a_file(&new, rng).await?;
     drop(cut);
     sleep(duration(rng)).await;
@@ -77,11 +88,11 @@ pub(crate) async fn write_a_file(cluster: &Cluster, rng: &mut Rng) -> Check {
     call.changed(&put, |change| change.writes(name, &content).is_some()).map(drop)
 }
 
-fn has_founding_id(setup: &Setup) -> bool {
+pub(super) fn has_founding_id(setup: &Setup) -> bool {
     has_level(setup, FeatureLevel::ATTRIBUTES)
 }
 
-fn has_level(setup: &Setup, needed: FeatureLevel) -> bool {
+pub(super) fn has_level(setup: &Setup, needed: FeatureLevel) -> bool {
     setup.init_level.is_none_or(|level| FeatureLevel::new(level) >= needed)
 }
 

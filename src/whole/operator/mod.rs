@@ -4,6 +4,7 @@
 pub(crate) mod certificates;
 pub(crate) mod chores;
 pub(crate) mod disasters;
+mod empty_volumes;
 pub(crate) mod members;
 pub(crate) mod oversight;
 pub(crate) mod salvage;

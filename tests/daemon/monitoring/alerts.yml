@@ -104,6 +104,8 @@ tests:
       - {series: 'jangada_archive_lag_seconds{job="well"}', values: 960x6}
       - {series: 'jangada_archive_failing{job="ill"}', values: 1x6}
       - {series: 'jangada_archive_failing{job="well"}', values: 0 0 1x4}
+      - {series: 'jangada_data_missing{job="ill"}', values: 1x6}
+      - {series: 'jangada_data_missing{job="well"}', values: 0x6}
       - {series: 'jangada_s3_foreign_keys{job="ill"}', values: 1x6}
       - {series: 'jangada_s3_foreign_keys{job="well"}', values: 0x6}
       - {series: 'jangada_s3_requests_total{job="ill", status="5xx"}', values: 0+6x6}
@@ -126,5 +128,6 @@ tests:
           - {labels: '{alertname="JangadaArchiveBehind", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaArchiveBehind", job="unset"}', value: 1}
           - {labels: '{alertname="JangadaArchiveFailing", job="ill"}', value: 1}
+          - {labels: '{alertname="JangadaDataMissing", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaS3SecretDiffers", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaS3Errors", job="ill"}', value: 1}

@@ -1,0 +1,114 @@
+//! Decides which requests the HTTP API serves while [the cluster's data is missing](MissingData):
+//! those of a restore, and those that prepare the cluster for one.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use actix_web::dev::Payload;
+use actix_web::http::header::USER_AGENT;
+use actix_web::http::{Method, StatusCode};
+use actix_web::{HttpRequest, HttpResponse};
+use jangada_client::internal::api::{RESTORE, RESTORE_MARKER, UPLOADS};
+use jangada_engine::Consistency;
+use jangada_host::internal::{Code, Operation, Problem, preferred_wait};
+
+use super::FileApi;
+use super::router::ROUTER;
+use crate::missing_data::{MissingData, Verdict};
+
+/// The operations of the file API that neither show nor change files.
+const ADMINISTRATION: [&str; 12] = [
+    "limits",
+    "set_limits",
+    "upgrade",
+    "keys",
+    "create_key",
+    "revoke_key",
+    "tokens",
+    "create_token",
+    "revoke_token",
+    "credentials",
+    "restore_credentials",
+    "uploads",
+];
+
+/// The clients whose restores do not send the header [`RESTORE`]. They plan with these operations,
+/// and then leave their marker, which ends the wait.
+const RELEASED_CLIENTS: [&str; 3] = ["jangada/0.1.0", "jangada/0.1.1", "jangada/0.1.2"];
+const PLANNING: [&str; 3] = ["list", "buckets", "bucket"];
+
+impl FileApi {
+    /// Answers a request at a server that may not serve files yet.
+    ///
+    /// An empty cluster does not know the tokens that its predecessor has created. Their owners
+    /// should learn that data is missing, and not only that their tokens are wrong.
+    pub(super) async fn answer_without_data(
+        self: Rc<Self>,
+        missing_data: Arc<MissingData>,
+        request: HttpRequest,
+        payload: Payload,
+    ) -> HttpResponse {
+        if let Some(problem) = self.refusal(&missing_data, &request).await {
+            return self.worker.respond(&request, None, async |_| Err(problem)).await;
+        }
+
+        let has_body = request.method() != Method::HEAD;
+        let response = Self::answer(self, request, payload).await;
+        match missing_data.problem() {
+            Some(problem) if has_body && response.status() == StatusCode::UNAUTHORIZED => {
+                let detail = format!(
+                    "the token is missing, wrong or revoked, or is not in this server's token \
+                     file. Besides, {problem}"
+                );
+                response.set_body(Problem::new(Code::Unauthorized, detail).response().into_body())
+            }
+            _ => response,
+        }
+    }
+
+    /// Returns why a request is refused, if it is.
+    async fn refusal(&self, missing_data: &MissingData, request: &HttpRequest) -> Option<Problem> {
+        let _in_flight = self.shared.begin(request);
+        let found = ROUTER.find(request.method().as_str(), request.path(), request.query_string());
+        let operation = found.and_then(Result::ok).map(|(route, _)| &route.operation);
+
+        // The cluster's own routes must work without a leader, which is when they are needed most.
+        // With a leader, they wait only so that no revoked token can change anything.
+        let is_harmless = match operation {
+            // A cluster at a low feature level cannot revoke tokens.
+            Some(operation) => operation.name == "upgrade",
+            None => {
+                request.method().is_safe()
+                    || self.shared.config.tokens.is_none()
+                    || self.shared.admin.leader().is_none()
+            }
+        };
+        if is_harmless {
+            return None;
+        }
+
+        let client = self.store.reader(Consistency::Linearizable);
+        let verdict = missing_data.verdict(&client, preferred_wait(request)).await;
+        let code = match verdict {
+            Verdict::Serve => return None,
+            Verdict::Undecided | Verdict::Stuck(_) => Code::Unavailable,
+            Verdict::Missing(_) if operation.is_none_or(|it| helps_restore(request, it)) => {
+                return None;
+            }
+            // Clients do not retry after this code.
+            Verdict::Missing(_) => Code::NotReady,
+        };
+        Some(Problem::new(code, verdict.explanation()))
+    }
+}
+
+fn helps_restore(request: &HttpRequest, operation: &Operation) -> bool {
+    let agent = request.headers().get(USER_AGENT);
+    let is_released = agent.is_some_and(|agent| RELEASED_CLIENTS.iter().any(|it| agent == it));
+    let leaves_marker = request.path().starts_with(&format!("{UPLOADS}/{RESTORE_MARKER}"));
+
+    request.headers().contains_key(RESTORE)
+        || ADMINISTRATION.contains(&operation.name)
+        || leaves_marker
+        || is_released && PLANNING.contains(&operation.name)
+}

@@ -1,0 +1,303 @@
+//! Keeps an empty volume from silently becoming a new cluster.
+//!
+//! Servers whose volumes are not mounted bootstrap a cluster without files. They cannot refuse to
+//! start, because a restore needs just such a cluster. So if the archive has the restore points of
+//! an earlier cluster, they run, but serve no files until a restore begins. The store stays empty
+//! meanwhile, and an empty store gets no restore points.
+//!
+//! One empty server may only have a new disk, so the replicated state decides: a cluster that has a
+//! file, an upload or restore points of its own is in use. The server keeps a file in its data
+//! directory until it knows that, so a restart changes nothing.
+
+mod revocations;
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use jangada_archive::internal::{Archive, Predecessors};
+use jangada_client::internal::api::{DATA_MISSING, DATA_MISSING_REMEDY, RESTORE_MARKER};
+use jangada_engine::{Client, ClientError};
+use jangada_files::Selection;
+use jangada_host::internal::{Admin, Environment};
+use jangada_host::{ServerError, Tokens};
+use jangada_net::internal::lock;
+use jangada_storage::internal::DataPath;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use tokio::time::{sleep, timeout};
+
+/// The data directory has this file until the server knows that its cluster lacks no data.
+const FILE: &str = "started-empty";
+const FILE_TEXT: &str = "This server started without data, beside an archive that may have some.\n";
+/// A starting server waits this long for the object store. It asks again when it has a leader.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time between two checks of the file store.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// The pause after the archive could not be read.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The longest that a request waits for a decision.
+const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
+
+const UNDECIDED: &str = "this server started with an empty data directory, and serves no files \
+                         until it knows whether the cluster's data is missing";
+
+/// Returns what tells this cluster's series from all others.
+pub(crate) type Identity = Box<dyn Fn() -> String + Send + Sync>;
+
+/// Whether a server may serve files.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Verdict {
+    /// Nothing is missing, or a restore has begun. This is final.
+    Serve,
+    /// The server has yet to hear from a leader, or from the archive.
+    Undecided,
+    /// The cluster is empty, and the server cannot decide, as the text explains.
+    Stuck(String),
+    /// The cluster waits for a restore, as the text explains.
+    Missing(String),
+}
+
+/// Decides whether the data of a server's cluster is missing. All threads of the server share it.
+pub(crate) struct MissingData {
+    environment: Environment,
+    directory: DataPath,
+    tokens: Option<Arc<Tokens>>,
+    /// The archive, if the server has started with a reason to examine it.
+    archive: OnceLock<(Archive, Identity)>,
+    verdict: Mutex<Verdict>,
+    /// Whether the verdict is [`Verdict::Serve`], so that requests need no lock.
+    may_serve: AtomicBool,
+    gauge: Gauge,
+}
+
+impl Verdict {
+    /// Returns the text for a client that is refused.
+    pub(crate) fn explanation(&self) -> &str {
+        match self {
+            Self::Serve | Self::Undecided => UNDECIDED,
+            Self::Stuck(text) | Self::Missing(text) => text,
+        }
+    }
+}
+
+impl MissingData {
+    pub(crate) fn new(environment: &Environment, data: &Path, tokens: Option<Arc<Tokens>>) -> Self {
+        Self {
+            environment: environment.clone(),
+            directory: environment.files.locate(data),
+            tokens,
+            archive: OnceLock::new(),
+            verdict: Mutex::new(Verdict::Serve),
+            may_serve: AtomicBool::new(true),
+            gauge: Gauge::default(),
+        }
+    }
+
+    pub(crate) fn register_metrics(&self, registry: &mut Registry) {
+        let help = "1 while the cluster waits for a restore, because it started empty although its \
+                    archive has restore points";
+        registry.register("data_missing", help, self.gauge.clone());
+    }
+
+    /// Looks for a reason to doubt the data directory, before the server opens its ports.
+    pub(crate) async fn before_start(
+        &self,
+        archive: Archive,
+        identity: Identity,
+        is_log_empty: bool,
+    ) -> Result<(), ServerError> {
+        let file = self.directory.join(FILE);
+        let was_in_doubt = self.environment.files.status(file.path()).is_some();
+        if !is_log_empty && !was_in_doubt {
+            return Ok(());
+        }
+
+        // The first cluster of an archive has no predecessor, and need not wait for anything.
+        if let Ok(Ok(false)) = timeout(LISTING_TIMEOUT, archive.has_series()).await {
+            if was_in_doubt {
+                self.remove_file().await;
+            }
+            return Ok(());
+        }
+
+        // The file must be durable before the first entry is, which makes the directory look used.
+        if !was_in_doubt {
+            let failed = |error| ServerError::System { what: "to store `started-empty`", error };
+            file.replace(FILE_TEXT).map_err(failed)?;
+        }
+        self.archive.get_or_init(|| (archive, identity));
+        *lock(&self.verdict) = Verdict::Undecided;
+        self.may_serve.store(false, Relaxed);
+        Ok(())
+    }
+
+    pub(crate) fn may_serve(&self) -> bool {
+        self.may_serve.load(Relaxed)
+    }
+
+    /// Returns what the operator has to know, if anything.
+    pub(crate) fn problem(&self) -> Option<String> {
+        match self.last_verdict() {
+            Verdict::Serve | Verdict::Undecided => None,
+            Verdict::Stuck(text) | Verdict::Missing(text) => Some(text),
+        }
+    }
+
+    /// Returns the verdict for a request, whose client is willing to `wait` so long. It asks the
+    /// leader, because a restore may just have begun at another server.
+    pub(crate) async fn verdict(&self, client: &Client, wait: Option<Duration>) -> Verdict {
+        let decided = async {
+            while !self.may_serve() {
+                self.check_store(client).await;
+                if self.last_verdict() != Verdict::Undecided {
+                    return;
+                }
+                sleep(INTERVAL).await;
+            }
+        };
+        let wait = wait.unwrap_or(DECISION_TIMEOUT).clamp(INTERVAL, DECISION_TIMEOUT);
+        _ = timeout(wait, decided).await;
+        self.last_verdict()
+    }
+
+    /// Finds out whether the cluster's data is missing, and returns that.
+    pub(crate) async fn decide(&self, admin: &dyn Admin, client: &Client) -> bool {
+        let Some((archive, identity)) = self.archive.get() else { return false };
+        let examine = async {
+            // A server learns the bootstrap ID, which is part of the identity, from its first leader.
+            while !has_joined(admin).await || self.check_store(client).await != Some(false) {
+                sleep(INTERVAL).await;
+            }
+            loop {
+                match self.examine_archive(archive, &identity(), client).await {
+                    Ok(verdict) => return self.set(verdict),
+                    Err(why) => self.set(Verdict::Stuck(format!("{UNDECIDED}: {why}"))),
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.wait_for_use(client) => {}
+            () = examine => {}
+        }
+
+        let is_missing = !self.may_serve();
+        if !is_missing {
+            self.remove_file().await;
+        }
+        is_missing
+    }
+
+    /// Returns when a restore has begun, and has ended.
+    pub(crate) async fn wait_for_restore(&self, client: &Client) {
+        self.wait_for_use(client).await;
+        log::info!("a restore has begun, so this server serves files now");
+        self.remove_file().await;
+
+        while !matches!(has_upload(client, RESTORE_MARKER).await, Ok(false)) {
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn wait_for_use(&self, client: &Client) {
+        while !self.may_serve() && self.check_store(client).await != Some(true) {
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Returns whether the store has a file or an upload, if a leader responds. Lets the server
+    /// serve if it has.
+    async fn check_store(&self, client: &Client) -> Option<bool> {
+        let has_file = !client.browse(first_of("")).await.ok()?.files.is_empty();
+        let is_in_use = has_file || has_upload(client, "").await.ok()?;
+        if is_in_use {
+            self.set(Verdict::Serve);
+        }
+        Some(is_in_use)
+    }
+
+    /// Returns the verdict on an empty cluster, once that has its predecessors' revocations.
+    async fn examine_archive(
+        &self,
+        archive: &Archive,
+        identity: &str,
+        client: &Client,
+    ) -> Result<Verdict, String> {
+        let predecessors = archive.predecessors(identity).await.map_err(|it| unreadable(&it))?;
+        if let Some(tokens) = &self.tokens {
+            revocations::inherit(&predecessors.last_points, tokens, client).await?;
+        }
+        Ok(verdict_on(&predecessors))
+    }
+
+    fn last_verdict(&self) -> Verdict {
+        lock(&self.verdict).clone()
+    }
+
+    fn set(&self, new: Verdict) {
+        let mut verdict = lock(&self.verdict);
+        if *verdict == Verdict::Serve || *verdict == new {
+            return;
+        }
+        if let Verdict::Stuck(text) | Verdict::Missing(text) = &new {
+            log::error!("{text}");
+        }
+        self.gauge.set(matches!(new, Verdict::Missing(_)).into());
+        self.may_serve.store(new == Verdict::Serve, Relaxed);
+        *verdict = new;
+    }
+
+    async fn remove_file(&self) {
+        let directory = self.directory.clone();
+        let remove = move || {
+            let removed = directory.join(FILE).remove_file().and_then(|()| directory.sync_dir());
+            if let Err(error) = removed
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                log::warn!("`{FILE}` cannot be removed, so the next start checks again: {error}");
+            }
+        };
+        self.environment.threads.run_blocking(Box::new(remove)).await;
+    }
+}
+
+/// Predecessors whose last restore points have no files leave nothing to wait for.
+fn verdict_on(predecessors: &Predecessors) -> Verdict {
+    let mut summaries = predecessors.last_points.iter().map(|point| &point.summary);
+    let example = match summaries.find(|summary| summary.files > 0) {
+        Some(summary) => format!(", such as {}", summary.id),
+        None if predecessors.may_be_incomplete => String::new(),
+        None => return Verdict::Serve,
+    };
+    Verdict::Missing(format!(
+        "{DATA_MISSING}: it started empty, but its archive has restore points of an earlier \
+         cluster{example}, so it serves no files; {DATA_MISSING_REMEDY}"
+    ))
+}
+
+fn unreadable(error: &jangada_client::Error) -> String {
+    format!("the archive cannot be read: {error}")
+}
+
+async fn has_joined(admin: &dyn Admin) -> bool {
+    admin.status().await.is_ok_and(|status| !status.recovering && status.last_applied > 0)
+}
+
+fn first_of(prefix: &str) -> Selection {
+    let mut selection = Selection::new(prefix);
+    selection.limit = 1;
+    selection
+}
+
+async fn has_upload(client: &Client, prefix: &str) -> Result<bool, ClientError> {
+    match client.multiparts(first_of(prefix), None).await {
+        // A leader of an early release has no such uploads.
+        Err(ClientError::Refused(_)) => Ok(false),
+        listing => Ok(!listing?.uploads.is_empty()),
+    }
+}

@@ -1,0 +1,142 @@
+//! A token file outlives the data directory, but the revocations of its tokens do not. So an empty
+//! cluster repeats the revocations that it finds in its predecessors' restore points.
+//!
+//! If the file's administrator was revoked, nobody could run the restore. The cluster then also
+//! accepts the administrators that the predecessor had.
+
+use std::collections::BTreeSet;
+
+use jangada_archive::internal::Point;
+use jangada_client::Error;
+use jangada_engine::internal::prelude::*;
+use jangada_engine::{Client, ClientError};
+use jangada_files::internal::Author;
+use jangada_files::{Answer, BearerToken, Command, Query, Via};
+use jangada_host::Tokens;
+use jangada_host::internal::prelude::*;
+
+use super::unreadable;
+
+/// The author of these changes in the audit log.
+const AUTHOR: &str = "archive";
+
+/// Revokes the tokens of the token file that are revoked in any of these restore points, which begin
+/// with the newest. All servers may do this at once.
+pub(super) async fn inherit(
+    points: &[Point],
+    tokens: &Tokens,
+    client: &Client,
+) -> Result<(), String> {
+    let mut saved = Vec::new();
+    for point in points {
+        match point.tokens().await {
+            // Corruption must not prevent the restore of what is intact.
+            Err(Error::Damaged(why)) => {
+                log::warn!("tokens that were revoked earlier may be accepted again: {why}");
+            }
+            found => saved.push(found.map_err(|it| unreadable(&it))?),
+        }
+    }
+
+    let in_file = tokens.in_file();
+    let changes = Changes::new(&saved, &in_file);
+    if changes.revoked.is_empty() {
+        return Ok(());
+    }
+    changes.apply(tokens, client).await.map_err(|error| {
+        format!("the revocations of the earlier cluster's tokens cannot be repeated: {error}")
+    })
+}
+
+/// What an empty cluster takes over from its predecessors.
+struct Changes {
+    revoked: Vec<BearerToken>,
+    successors: Vec<BearerToken>,
+}
+
+impl Changes {
+    /// Compares a token file with the tokens of each predecessor, beginning with the newest.
+    fn new(saved: &[Vec<BearerToken>], in_file: &[BearerToken]) -> Self {
+        let revocations = saved.iter().flatten().filter(|token| token.is_revoked);
+        let revoked_hashes = BTreeSet::from_iter(revocations.map(|token| &token.hash));
+        let is_revoked = |token: &&BearerToken| revoked_hashes.contains(&token.hash);
+        let revoked = Vec::from_iter(in_file.iter().filter(is_revoked).cloned());
+
+        // Only a cluster that has revoked an administrator of this very file passes on its own.
+        let is_lost_administrator = |token: &BearerToken| {
+            token.is_revoked
+                && revoked.iter().any(|own| own.hash == token.hash && own.is_administrator())
+        };
+        let revoker = saved.iter().find(|tokens| tokens.iter().any(is_lost_administrator));
+        let administrators = revoker.into_iter().flatten().filter(|it| it.is_administrator());
+        let successors = administrators.filter(|token| !is_revoked(token)).cloned().collect();
+        Self { revoked, successors }
+    }
+
+    async fn apply(self, tokens: &Tokens, client: &Client) -> Result<(), ClientError> {
+        let writer = client.clone().by(Author::new(Via::Http, AUTHOR, None));
+
+        // An administrator can be revoked only when its successor is there.
+        for mut token in self.successors {
+            token.created = None;
+            match writer.propose(Command::AddToken { token: Box::new(token) }).await {
+                // The operator has revoked or replaced the token since this cluster first started.
+                Ok(_) | Err(ClientError::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let administrators = tokens.in_file().into_iter().filter(BearerToken::is_administrator);
+        let administrators = Vec::from_iter(administrators.map(|token| token.hash));
+        for token in self.revoked {
+            log::warn!("revoking the token `{}`, as the earlier cluster had done", token.name);
+            let token = Box::new(token);
+            let administrators = administrators.clone();
+            writer.propose(Command::RevokeToken { token, administrators }).await?;
+        }
+
+        // The next request must not depend on when this server applies those entries.
+        let found = client.query(Query::Tokens { known: None }).await?;
+        if let Answer::Tokens { tokens: replicated, .. } = found.answer {
+            tokens.set_replicated(found.index.0, &replicated);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Parses words such as `ada:admin`. A `-` before the name marks a revoked token.
+    fn tokens(text: &str) -> Vec<BearerToken> {
+        let parse = |word: &str| {
+            let (name, roles) = word.trim_start_matches('-').split_once(':').unwrap();
+            let mut token = BearerToken::default();
+            token.name = name.to_owned();
+            token.hash = name.to_owned();
+            token.roles = roles.to_owned();
+            token.is_revoked = word.starts_with('-');
+            token
+        };
+        text.split_whitespace().map(parse).collect()
+    }
+
+    #[test]
+    fn successors_come_only_from_a_cluster_that_revoked_an_administrator_of_the_file() {
+        let in_file = tokens("first:admin reader:read");
+        let names =
+            |all: Vec<BearerToken>| Vec::from_iter(all.into_iter().map(|it| it.name)).join(" ");
+        for (saved, revoked, successors) in [
+            (&["-first:admin second:admin app:read"][..], "first", "second"),
+            (&["-other:admin second:admin"], "", ""),
+            (&["-reader:read second:admin"], "reader", ""),
+            (&["stranger:admin", "-first:admin second:admin"], "first", "second"),
+            (&["-second:admin", "-first:admin second:admin third:admin"], "first", "third"),
+        ] {
+            let changes =
+                Changes::new(&Vec::from_iter(saved.iter().map(|it| tokens(it))), &in_file);
+            assert_eq!(names(changes.revoked), revoked, "{saved:?}");
+            assert_eq!(names(changes.successors), successors, "{saved:?}");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Closes the S3 port while [the cluster's data is missing](MissingData). A restore does not use that
+//! port, and its clients would take an empty bucket for the truth.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use actix_web::dev::Payload;
+use actix_web::http::Method;
+use actix_web::{HttpRequest, HttpResponse};
+use jangada_engine::Client;
+use jangada_host::internal::{
+    Code, LocalFuture, Problem, RefusalFormat, Responder, Shared, without_body,
+};
+
+use super::{S3Port, health};
+use crate::missing_data::{MissingData, Verdict};
+
+/// Stands in front of the S3 port of one worker.
+pub(crate) struct Barrier {
+    pub(crate) gateway: Rc<dyn Responder>,
+    pub(crate) port: Arc<S3Port>,
+    pub(crate) missing_data: Arc<MissingData>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) client: Client,
+}
+
+impl Responder for Barrier {
+    fn answer(
+        self: Rc<Self>,
+        request: HttpRequest,
+        payload: Payload,
+    ) -> LocalFuture<'static, HttpResponse> {
+        if self.missing_data.may_serve() {
+            return Rc::clone(&self.gateway).answer(request, payload);
+        }
+        Box::pin(async move {
+            match self.refusal(&request).await {
+                Some(refusal) => refusal,
+                None => Rc::clone(&self.gateway).answer(request, payload).await,
+            }
+        })
+    }
+
+    fn refusal_format(&self) -> RefusalFormat {
+        self.gateway.refusal_format()
+    }
+}
+
+impl Barrier {
+    async fn refusal(&self, request: &HttpRequest) -> Option<HttpResponse> {
+        let _in_flight = self.shared.begin(request);
+
+        // A restart would not help, so the server counts as alive. A server that is not ready for
+        // another reason says so at once.
+        let health = health::respond(request, &self.port.domains, &*self.shared.admin);
+        if let Some(health) = &health
+            && (request.path().contains("live") || !health.status().is_success())
+        {
+            return None;
+        }
+
+        let verdict = self.missing_data.verdict(&self.client, None).await;
+        let mut response = match health {
+            _ if verdict == Verdict::Serve => return None,
+            Some(_) => Problem::new(Code::NotReady, verdict.explanation()).response(),
+            None => service_unavailable(verdict.explanation()),
+        };
+        self.shared.close_if_needed(request, &mut response);
+        Some(if request.method() == Method::HEAD { without_body(response) } else { response })
+    }
+}
+
+fn service_unavailable(message: &str) -> HttpResponse {
+    let message = message.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    HttpResponse::ServiceUnavailable().content_type("application/xml").body(format!(
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\
+         <Error><Code>ServiceUnavailable</Code><Message>{message}</Message></Error>"
+    ))
+}
