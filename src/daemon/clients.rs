@@ -5,11 +5,11 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_engine::internal::RunBlocking;
 use jangada_engine::internal::prelude::*;
+use jangada_engine::internal::{ChunkMemory, RunBlocking};
 use jangada_engine::{Client, Consistency};
-use jangada_files::ByteSize;
-use jangada_host::internal::{Code, Problem, Shared};
+use jangada_files::{ByteSize, Limits};
+use jangada_host::internal::{Code, Owner, Problem, Reservation, Shared};
 
 /// The most clients of one worker for changes: enough for some 3,000 at a time.
 const MAX_WRITERS: usize = 16;
@@ -74,6 +74,30 @@ impl StoreClients {
         let another = self.client.with_new_session();
         writers.push(another.clone());
         Ok(another)
+    }
+
+    /// Waits for the least memory with which an upload of several chunks works.
+    ///
+    /// The cluster stages only so many of these uploads at a time. In a large cluster, each counts
+    /// with more than it holds, so that slow uploads at all servers cannot take all those places.
+    ///
+    /// # Errors
+    /// If bodies, or those of this owner, take too much memory all the time.
+    pub(crate) async fn reserve_for_chunks(
+        &self,
+        owner: Owner,
+        bytes: usize,
+    ) -> Result<Reservation, Problem> {
+        let servers = self.shared.admin.connected_servers().len() + 1;
+        let bytes_per_place =
+            self.shared.request_memory_limit() / Limits::default().uploads * servers;
+        self.shared.reserve_for_request_of(owner, bytes.max(bytes_per_place)).await
+    }
+
+    /// Returns the memory from which an upload takes further chunks while some is spare.
+    pub(crate) fn chunk_memory(&self, owner: Owner) -> ChunkMemory {
+        let mut spare = self.shared.spare_memory(owner);
+        ChunkMemory::new(move |bytes| spare.try_resize(bytes))
     }
 
     /// Says why a content of this length does not fit on the disks of a majority, if it does not.

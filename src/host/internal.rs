@@ -27,7 +27,7 @@ pub use crate::http::message::body::Body;
 pub use crate::http::message::etags::{Versions, parse_version};
 pub use crate::http::message::prefer::preferred_wait;
 pub use crate::http::message::query::{self, parse_json, percent_decode};
-pub use crate::http::message::response::{HeadBody, MemoryPermits, json, to_json, without_body};
+pub use crate::http::message::response::{HeadBody, json, to_json, without_body};
 pub use crate::http::metrics::{Labels, durations, status_class};
 pub use crate::http::problem::{Code, Details, Problem, RawResponse};
 pub use crate::http::routes::cluster::{AdminParameters, HandOver, Health, Version, Why, health};
@@ -45,6 +45,7 @@ pub use crate::http::server::{LocalFuture, Port, Responder};
 #[cfg(feature = "testing")]
 pub use crate::http::testing;
 pub use crate::http::worker::Worker;
+pub use crate::http::worker::memory::{Owner, Reservation};
 pub use crate::http::worker::shared::{Shared, Wait, WatchPermits};
 pub use crate::members::goal::{Goal, Missed};
 pub use crate::members::grace_period::expired;

@@ -100,6 +100,14 @@ pub(crate) fn overloaded() -> S3Error {
     s3_error!(SlowDown, "too many requests are in progress")
 }
 
+pub(crate) fn out_of_memory() -> S3Error {
+    s3_error!(
+        SlowDown,
+        "the transfers of this access key have reached their share of the server's memory: try \
+         again later, or run fewer at a time"
+    )
+}
+
 /// The error of an operation of several steps, between which another write has got.
 pub(crate) fn changed_meanwhile() -> S3Error {
     s3_error!(ServiceUnavailable, "a concurrent write interfered with this request: try again")

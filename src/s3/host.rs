@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_core::Stream;
 use jangada_engine::Client;
-use jangada_engine::internal::RunBlocking;
+use jangada_engine::internal::{ChunkMemory, RunBlocking};
 
 use crate::refusal::Refusal;
 
@@ -27,6 +27,8 @@ pub type Reservation = Box<dyn Any>;
 pub enum Direction {
     /// The body that the server receives.
     Request,
+    /// The same for a content that goes to the cluster in several chunks.
+    ChunkedRequest,
     /// The body that the server sends.
     Response,
     /// The same for a request without a signature. Such bodies must leave memory for the others.
@@ -50,12 +52,19 @@ pub trait Host {
     }
 
     /// Waits for memory, from 1 to `MAX_RESERVATION` bytes; `None` if the server is overloaded.
-    /// Only requests that are signed or public ask, and before their body is read.
+    /// Only requests that are signed or public ask, and before their body is read. The memory
+    /// counts towards the share of the access key.
     fn reserve(
         &self,
+        access_key: &str,
         direction: Direction,
         bytes: usize,
     ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>>;
+
+    /// Returns the memory from which an upload of this access key takes further chunks.
+    fn chunk_memory(&self, _access_key: &str) -> ChunkMemory {
+        ChunkMemory::new(|_| true)
+    }
 
     /// Says why a content of this length does not fit on the disks, if that is known.
     #[doc(hidden)]

@@ -50,6 +50,7 @@ pub(crate) const USES: &[Activity] = table! {
 /// and the other plans stay as they are.
 pub(crate) const EXTRA_USES: &[Activity] = table! {
     "tenant", 15, users::tenant::tenant;
+    "slow-uploads", 4, users::s3::crowd::slow_uploads;
 };
 
 /// The faults, and the chores of the operator. The cluster has to heal when these have ended.

@@ -10,13 +10,13 @@ use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, VARY};
 use bytes::Bytes;
 use jangada_client::internal::api::blocks::{BLOCK_BYTES, Blocks};
 use jangada_engine::internal::Download;
-use jangada_host::internal::{InFlight, MemoryPermits};
+use jangada_host::internal::{InFlight, Reservation};
 
 /// A range of a file's content.
 pub(crate) struct PagedBody {
     pub(crate) pages: Download,
     pub(crate) length: u64,
-    pub(crate) _memory: MemoryPermits,
+    pub(crate) _memory: Reservation,
     /// Keeps requests behind it in the socket. actix-web would buffer them, and poll the connection
     /// without a pause once that buffer is full.
     pub(crate) _in_flight: Option<InFlight>,

@@ -37,9 +37,25 @@ impl Upload {
     /// dropped, whatever its size.
     pub(crate) async fn hash(&mut self) -> Result<Option<blake3::Hash>, Problem> {
         self.body.remove_limit();
-        while self.next_chunk().await?.is_some() {}
-        let Some(hasher) = &mut self.hasher else { return Ok(None) };
-        Ok(Some(hasher.finish().await.map_err(|error| not_hashed(&error))?.finalize()))
+        if self.first.is_some() {
+            self.next_chunk().await?;
+        }
+        let mut hasher = match &mut self.hasher {
+            Some(hasher) => Some(hasher.finish().await.map_err(|error| not_hashed(&error))?),
+            None => None,
+        };
+
+        // A refused request may have no memory reserved, so its pieces are hashed as they arrive.
+        loop {
+            let piece = self.body.piece().await?;
+            if piece.is_empty() {
+                return Ok(hasher.map(|hasher| hasher.finalize()));
+            }
+            self.received.inc_by(piece.len() as u64);
+            if let Some(hasher) = &mut hasher {
+                hasher.update(&piece);
+            }
+        }
     }
 
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, Problem> {

@@ -15,11 +15,11 @@ use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use futures_core::Stream;
 use jangada_client::internal::api::LinkRequest;
-use jangada_engine::internal::RunBlocking;
+use jangada_engine::internal::{ChunkMemory, RunBlocking};
 use jangada_engine::{Client, Consistency};
 use jangada_files::AccessKey;
 use jangada_host::internal::{
-    Body, Code, HeadBody, InFlight, LocalFuture, Problem, RawResponse, RefusalFormat,
+    Body, Code, HeadBody, InFlight, LocalFuture, Owner, Problem, RawResponse, RefusalFormat,
     RequestTracker, Responder, without_body,
 };
 use jangada_net::internal::lock;
@@ -246,9 +246,11 @@ impl Host for PortHost {
 
     fn reserve(
         &self,
+        access_key: &str,
         direction: Direction,
         bytes: usize,
     ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>> {
+        let owner = Owner::access_key(access_key);
         Box::pin(async move {
             let (shared, mut public) = (&self.store.shared, None);
             if direction == Direction::PublicResponse {
@@ -259,13 +261,18 @@ impl Host for PortHost {
                 );
             }
             let permits = match direction {
-                Direction::Request => shared.reserve_for_request(None, bytes).await,
+                Direction::Request => shared.reserve_for_request_of(owner, bytes).await,
+                Direction::ChunkedRequest => self.store.reserve_for_chunks(owner, bytes).await,
                 Direction::Response | Direction::PublicResponse => {
-                    shared.reserve_for_response(None, bytes)
+                    shared.reserve_for_response_of(owner, bytes)
                 }
             };
             Some(Box::new((permits.ok()?, public)) as Reservation)
         })
+    }
+
+    fn chunk_memory(&self, access_key: &str) -> ChunkMemory {
+        self.store.chunk_memory(Owner::access_key(access_key))
     }
 
     fn check_room(&self, length: u64) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {

@@ -13,10 +13,11 @@ pub struct Limits {
     /// Open watches; more are answered with 503.
     pub watches: usize,
     /// Memory for the bodies of requests and responses in flight, in bytes; beyond that, requests
-    /// are answered with 503. A small body counts with its size, a larger upload with 5 MiB, a
-    /// larger download with 512 KiB. Responses up to 32 KiB do not count. Requests and responses
-    /// may each use at most three quarters, and one token 144 MiB. Requests of up to 256 KiB
-    /// have a reserve of another sixteenth.
+    /// are answered with 503. A small body counts with its size, and a larger upload or download
+    /// with 512 KiB. A fast upload takes up to 5 MiB while memory is spare. Responses up to 32 KiB
+    /// do not count. Requests and responses may each use at most three quarters, and one token or
+    /// access key three quarters of what the others leave. Requests of up to 256 KiB have a reserve
+    /// of another sixteenth.
     pub body_memory: usize,
     /// Bytes of the content in one request; more are refused with 413. From 1 GiB on, the default,
     /// it leaves a content of announced length to the cluster's limit of a file.

@@ -110,8 +110,12 @@ impl Call<'_> {
         if let Err(error) = checked {
             return Box::pin(self.refuse_content(payload, part, head_key, error.into())).await;
         }
-        let memory = self.reserve(Direction::Request, payload.memory()).await?;
-        let writer = self.writer()?;
+        let direction = if is_large { Direction::ChunkedRequest } else { Direction::Request };
+        let memory = self.reserve(direction, payload.memory()).await?;
+        let mut writer = self.writer()?;
+        if is_large {
+            writer = writer.with_chunk_memory(self.host.chunk_memory(self.access_key));
+        }
         let (is_first, staged) = match head_key {
             Some(key) => {
                 let both =

@@ -25,7 +25,7 @@ use jangada_files::{Access, AccessKey, FileName, NameError, Timestamp, Via};
 
 pub(crate) use self::attributes::is_stored;
 use crate::codes::{S3ErrorCode, S3Result, s3_error};
-use crate::error::{not_implemented, overloaded};
+use crate::error::{not_implemented, out_of_memory, overloaded};
 use crate::gate::{Head, Operation};
 use crate::host::{Direction, Host, MAX_RESERVATION, Reservation};
 use crate::payload::{Payload, Wire};
@@ -89,7 +89,7 @@ impl Call<'_> {
     async fn command(&self, operation: Operation, mut payload: Payload) -> S3Result<Response> {
         let length = payload.length().map_or(MAX_XML, |it| it.min(MAX_XML as u64) as usize);
         // Memory is reserved for the XML text, and for what is parsed from it.
-        let _memory = self.reserve(Direction::Request, payload.memory().max(2 * length)).await?;
+        let _memory = self.reserve(Direction::Request, 2 * length).await?;
         let body = payload.collect(MAX_XML).await?;
         match operation {
             Operation::CreateBucket => self.create_bucket(&body).await,
@@ -171,8 +171,9 @@ impl Call<'_> {
             return Ok(None);
         }
         let direction = if self.is_anonymous() { Direction::PublicResponse } else { direction };
-        let reservation = self.host.reserve(direction, bytes.min(MAX_RESERVATION)).await;
-        reservation.map(Some).ok_or_else(overloaded)
+        let reservation =
+            self.host.reserve(self.access_key, direction, bytes.min(MAX_RESERVATION)).await;
+        reservation.map(Some).ok_or_else(out_of_memory)
     }
 }
 

@@ -24,9 +24,6 @@ use crate::error::{custom, failed};
 use crate::gate::{Head, Operation};
 use crate::host::RequestBody;
 
-/// About the most memory that an upload takes: 4 MiB of chunks in flight, and the one being read.
-const UPLOAD_MEMORY: u64 = 20 * CHUNK_BYTES as u64;
-
 pub(crate) struct Payload {
     wire: Wire,
     /// The length that the request announces, if any.
@@ -126,11 +123,10 @@ impl Payload {
         self.hasher.idle().expect("invariant: nothing has been read").add(algorithm);
     }
 
-    /// The memory that it takes to pass the content on to the cluster, in bytes.
+    /// The least memory that it takes to pass the content on to the cluster, in bytes: that of one
+    /// chunk, and of the pieces that it was copied from, until they are hashed.
     pub(crate) fn memory(&self) -> usize {
-        let length = self.length.unwrap_or(u64::MAX);
-        // A chunk is copied if it arrives in pieces.
-        (length.min(UPLOAD_MEMORY) + length.min(CHUNK_BYTES as u64)) as usize
+        2 * self.length.unwrap_or(u64::MAX).min(CHUNK_BYTES as u64) as usize
     }
 
     /// Reads all of a content that has at most `limit` bytes.

@@ -231,6 +231,7 @@ impl Host for TestHost {
 
     fn reserve(
         &self,
+        _: &str,
         _: Direction,
         bytes: usize,
     ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>> {

@@ -65,24 +65,58 @@ fn both_ports_have_one_limit_of_connections() {
 }
 
 #[test]
-fn uploads_are_refused_when_they_have_taken_their_share_of_memory() {
-    let (cluster, key) = start(1, &["--http-silence", "1m"]);
-    let (address, headers, body) =
-        (cluster.s3(1), &[("expect", "100-continue")], &vec![0; 8 << 20]);
-    let head = key.head(&address, Request { method: "PUT", target: "/notes/a", headers, body });
-    let mut admitted = Vec::new();
-    let refusal = loop {
-        let mut stream = connect(&address, PATIENCE).unwrap();
-        stream.write_all(head.as_bytes()).unwrap();
-        match Response::read(&stream, false).unwrap() {
-            Response { status: 100, .. } => admitted.push(stream),
-            refusal => break refusal,
-        }
-        assert!(admitted.len() < 192, "each takes more than 1 MiB of 192");
-    };
-    assert_eq!(refusal.outcome(), (503, "SlowDown"));
-    drop(admitted);
-    begin_upload(&cluster, &key, body);
+fn the_uploads_of_one_access_key_are_refused_when_they_have_taken_its_share_of_memory() {
+    let (cluster, key) = start(1, &["--http-silence", "10m"]);
+    let other = Key::create(&cluster, 1, "other --write notes");
+    let address = cluster.s3(1);
+    let begun = key.ask(&address, "POST", "/notes/b?uploads=", "");
+    let part = format!("/notes/b?partNumber=1&uploadId={}", begun.element("UploadId").unwrap());
+    let content = "x".repeat(6 << 20);
+
+    for target in ["/notes/a", &part] {
+        let headers = &[("expect", "100-continue")];
+        let request = Request { method: "PUT", target, headers, body: content.as_bytes() };
+        let head = key.head(&address, request);
+        let mut admitted = Vec::new();
+        let refusal = loop {
+            let mut stream = connect(&address, PATIENCE).unwrap();
+            stream.write_all(head.as_bytes()).unwrap();
+            match Response::read(&stream, false).unwrap() {
+                Response { status: 100, .. } => admitted.push(stream),
+                refusal => break refusal,
+            }
+            assert!(admitted.len() <= 288, "each takes 512 KiB of 144 MiB");
+        };
+        assert_eq!(refusal.outcome(), (503, "SlowDown"));
+        assert!(admitted.len() > 200, "only {} were admitted", admitted.len());
+        assert_eq!(other.ask(&address, "PUT", "/notes/c", &content).outcome(), OK);
+
+        // An upload that was admitted can finish, although its key has no memory to spare.
+        admitted[0].write_all(content.as_bytes()).unwrap();
+        assert_eq!(Response::read(&admitted[0], false).unwrap().outcome(), OK);
+
+        drop(admitted);
+        until("the memory is free", || {
+            cluster.metric(1, "jangada_http_reserved_bytes").filter(|bytes| *bytes == 0)
+        });
+    }
+}
+
+#[test]
+fn a_stalled_upload_counts_only_the_chunks_that_it_still_holds() {
+    let (cluster, key) = start(1, &["--http-silence", "10m"]);
+    let content = vec![7; 3 << 20];
+    let mut stream = begin_upload(&cluster, &key, &content);
+    stream.write_all(&content[..2 << 20]).unwrap();
+    until("the server has read what was sent", || {
+        cluster.metric(1, "jangada_s3_received_bytes_total").filter(|bytes| *bytes == 2 << 20)
+    });
+    until("the confirmed chunks are no longer counted", || {
+        cluster.metric(1, "jangada_http_reserved_bytes").filter(|bytes| *bytes == 512 << 10)
+    });
+
+    stream.write_all(&content[2 << 20..]).unwrap();
+    assert_eq!(Response::read(stream, false).unwrap().outcome(), OK);
 }
 
 #[test]

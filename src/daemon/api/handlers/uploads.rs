@@ -108,7 +108,9 @@ impl FileApi {
         }
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let body = Body::content(request, payload, &self.shared.config.limits)?;
-        let (length, client) = (body.length(), self.writer(request)?);
+        let length = body.length();
+        let owner = Token::owner_of_request(auth.token.as_deref());
+        let client = self.writer(request)?.with_chunk_memory(self.store.chunk_memory(owner));
         // These checks come first, so that the client does not send a body in vain.
         let admitted = async {
             body.check_length()?;
@@ -116,7 +118,7 @@ impl FileApi {
             client.parts(upload, 0, 0).await?;
             let file = format!("/{}", upload.name);
             self.check_limits(request, &file, Growth::Replace, length.unwrap_or(0)).await?;
-            self.shared.reserve_for_request(auth.token.as_deref(), body.memory()).await
+            self.reserve_for_content(owner, &body).await
         };
         let admitted = admitted.await;
         // By default, the offset assumes that all earlier parts are as long as this one.

@@ -19,7 +19,7 @@ use jangada_files::{
     MAX_BATCH, MAX_DELETIONS, Removal, Test,
 };
 use jangada_host::internal::{
-    AuthContext, Body, Code, MemoryPermits, Problem, Token, checked_name, json, parse_json,
+    AuthContext, Body, Code, Owner, Problem, Reservation, Token, checked_name, json, parse_json,
     parse_version, query,
 };
 use jangada_museum::Bug;
@@ -366,6 +366,7 @@ impl FileApi {
     ) -> Result<ClientResponse, Problem> {
         let mut body = Body::content(request, payload, &self.shared.config.limits)?;
         let length = body.length();
+        let owner = Token::owner_of_request(token);
         let admitted = async {
             checked?;
             body.check_length()?;
@@ -373,7 +374,7 @@ impl FileApi {
                 let growth = if change.create.is_some() { Growth::Replace } else { Growth::Append };
                 Box::pin(self.check_limits(request, &change.file, growth, length)).await?;
             }
-            let memory = self.shared.reserve_for_request(token, body.memory()).await?;
+            let memory = self.reserve_for_content(owner, &body).await?;
             Ok::<_, Problem>((memory, body.chunk(CHUNK_BYTES).await?))
         };
         let (memory, first) = match admitted.await {
@@ -406,11 +407,24 @@ impl FileApi {
         };
         // A large upload runs in a task of its own, which outlives a client that disconnects, and
         // then discards the staged chunks.
+        let client = client.with_chunk_memory(self.store.chunk_memory(owner));
         let task = actix_web::rt::spawn(async move {
             let _memory = memory;
             change.stage_and_commit(client, content, onto).await
         });
         task.await.unwrap_or_else(|_| Err(unexpected()))
+    }
+
+    /// Waits for the least memory with which the content in a body can be uploaded.
+    pub(super) async fn reserve_for_content(
+        &self,
+        owner: Owner,
+        body: &Body,
+    ) -> Result<Reservation, Problem> {
+        if body.has_several_chunks() {
+            return self.store.reserve_for_chunks(owner, body.memory_to_stream()).await;
+        }
+        self.shared.reserve_for_request_of(owner, body.memory_to_stream()).await
     }
 
     pub(crate) async fn delete(
@@ -457,10 +471,11 @@ impl FileApi {
         request: &HttpRequest,
         payload: Payload,
         auth: &AuthContext,
-    ) -> Result<(Bytes, MemoryPermits), Problem> {
+    ) -> Result<(Bytes, Reservation), Problem> {
         let limits = &self.shared.config.limits;
         let mut body = Body::new(request, payload, limits, MAX_LIST_BODY as u64)?;
-        let memory = self.shared.reserve_for_request(auth.token.as_deref(), body.memory()).await?;
+        let token = auth.token.as_deref();
+        let memory = self.shared.reserve_for_request(token, body.memory_to_collect()).await?;
         // Asking for one byte more than the limit reads the whole body, or fails.
         Ok((body.chunk(MAX_LIST_BODY + 1).await?, memory))
     }

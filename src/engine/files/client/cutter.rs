@@ -4,6 +4,7 @@
 //! A byte is copied once between its [`Source`] and the log: pieces are gathered after a reserved
 //! prefix, and the header of the command is later written into that prefix.
 
+use std::rc::Rc;
 use std::time::Duration;
 use std::{io, mem};
 
@@ -11,6 +12,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use jangada_files::CHUNK_BYTES;
 use jangada_files::internal::LARGE_CHUNK_BYTES;
 use tokio::time::Instant;
+
+use super::memory::{ChunkMemory, Lease};
 
 /// Provides the content to load, chunk by chunk.
 pub trait Source {
@@ -47,6 +50,12 @@ pub(super) struct Cutter<'a, S> {
     /// What the source has provided beyond them.
     rest: Bytes,
     has_ended: bool,
+    /// Whether the last chunk took so long to arrive that the next one must not be large.
+    is_slow: bool,
+    /// Limits the memory of the chunks.
+    memory: Option<Rc<ChunkMemory>>,
+    /// The memory of the next chunk, and then of the one that was returned last.
+    lease: Option<Lease>,
 }
 
 /// Consecutive bytes of a content.
@@ -60,12 +69,41 @@ pub(super) enum Chunk {
 impl<'a, S: Source> Cutter<'a, S> {
     /// Returns a cutter that gathers full chunks from pieces of any size.
     pub(super) fn gathering(source: &'a mut S, size: Option<u64>) -> Self {
-        Self { source, size, always_gathers: true, offset: 0, rest: Bytes::new(), has_ended: false }
+        Self {
+            source,
+            size,
+            always_gathers: true,
+            offset: 0,
+            rest: Bytes::new(),
+            has_ended: false,
+            is_slow: false,
+            memory: None,
+            lease: None,
+        }
     }
 
     /// Returns a cutter that passes on each piece at once, unless it can make large chunks.
     pub(super) fn eager(source: &'a mut S, size: u64) -> Self {
         Self { always_gathers: false, ..Self::gathering(source, Some(size)) }
+    }
+
+    /// Returns the same cutter, which counts its chunks towards this memory.
+    pub(super) fn within(self, memory: Option<Rc<ChunkMemory>>) -> Self {
+        Self { memory, ..self }
+    }
+
+    /// Takes the memory for the next chunk. Returns `false` if none is spare.
+    pub(super) fn try_reserve(&mut self, may_be_large: bool) -> bool {
+        let Some(memory) = &self.memory else { return true };
+        if self.lease.is_none() {
+            self.lease = memory.try_lease(self.next_length(self.is_large(may_be_large)));
+        }
+        self.lease.is_some()
+    }
+
+    /// Returns the memory of the chunk that was returned last. Call it before the next is reserved.
+    pub(super) fn take_lease(&mut self) -> Option<Lease> {
+        self.lease.take()
     }
 
     /// Waits until the source provides more, or ends. Returns whether there is more.
@@ -84,13 +122,29 @@ impl<'a, S: Source> Cutter<'a, S> {
         self.size?.checked_sub(self.offset).filter(|left| *left > 0)
     }
 
-    /// Returns the next chunk, which is empty at the end.
-    pub(super) async fn next(&mut self, may_be_large: bool) -> io::Result<Chunk> {
-        let is_large = may_be_large && self.size.unwrap_or(self.offset) >= LARGE_CONTENT;
+    fn is_large(&self, may_be_large: bool) -> bool {
+        may_be_large && !self.is_slow && self.size.unwrap_or(self.offset) >= LARGE_CONTENT
+    }
+
+    /// Returns the length of the next chunk, if the source provides as much in time.
+    fn next_length(&self, is_large: bool) -> usize {
         let full = if is_large { LARGE_CHUNK_BYTES } else { CHUNK_BYTES } as u64;
         // Chunks end at multiples of their size, so that equal contents share those of equal size.
         let length = full - self.offset % full;
-        let length = self.left().map_or(length, |left| left.min(length)) as usize;
+        self.left().map_or(length, |left| left.min(length)) as usize
+    }
+
+    /// Returns the next chunk, which is empty at the end. Unless its memory is
+    /// [reserved](Self::try_reserve), no earlier chunk may hold any.
+    pub(super) async fn next(&mut self, may_be_large: bool) -> io::Result<Chunk> {
+        let mut is_large = self.is_large(may_be_large);
+        if !self.try_reserve(may_be_large) {
+            // There is always memory for one ordinary chunk.
+            is_large = false;
+            self.try_reserve(false);
+        }
+
+        let length = self.next_length(is_large);
         let chunk = if !self.has_more().await? || !(is_large || self.always_gathers) {
             Chunk::Plain(mem::take(&mut self.rest))
         } else if self.rest.len() >= length {
@@ -104,14 +158,29 @@ impl<'a, S: Source> Cutter<'a, S> {
 
     /// Gathers this many bytes, or fewer if the source ends or is slow.
     async fn gather(&mut self, length: usize) -> io::Result<Chunk> {
-        let end = HEADER_ROOM + length;
+        let mut end = HEADER_ROOM + length;
         let mut buffer = BytesMut::with_capacity(end);
         buffer.resize(HEADER_ROOM, 0);
+
         let began = Instant::now();
-        let is_overdue = |bytes| bytes >= HEADER_ROOM + CHUNK_BYTES && began.elapsed() >= PATIENCE;
-        while buffer.len() < end && !is_overdue(buffer.len()) && self.has_more().await? {
+        while buffer.len() < end && self.has_more().await? {
             buffer.extend_from_slice(&self.rest.split_to(self.rest.len().min(end - buffer.len())));
+
+            // A slow source makes do with an ordinary chunk, and frees the memory of the large one.
+            if end > HEADER_ROOM + CHUNK_BYTES && began.elapsed() >= PATIENCE {
+                if buffer.len() >= HEADER_ROOM + CHUNK_BYTES {
+                    break;
+                }
+                end = HEADER_ROOM + CHUNK_BYTES;
+                let large = mem::replace(&mut buffer, BytesMut::with_capacity(end));
+                buffer.extend_from_slice(&large);
+                if let Some(lease) = &mut self.lease {
+                    lease.shrink_to(CHUNK_BYTES);
+                }
+            }
         }
+        self.is_slow = began.elapsed() >= PATIENCE;
+
         // A buffer that is partly unused must not become an entry, which would keep all of it.
         let (is_full, chunk) = (buffer.len() == end, Chunk::Gathered(buffer));
         Ok(if is_full { chunk } else { Chunk::Plain(chunk.into_bytes()) })
@@ -209,8 +278,10 @@ mod tests {
             }
         }
 
-        let chunk = Cutter::gathering(&mut Slow, Some(1 << 30)).next(true).await.unwrap();
-        assert_eq!(chunk.len(), CHUNK_BYTES);
+        let mut source = Slow;
+        let mut cutter = Cutter::gathering(&mut source, Some(1 << 30));
+        assert_eq!(cutter.next(true).await.unwrap().len(), CHUNK_BYTES);
+        assert!(!cutter.is_large(true), "the next chunk does not even begin as a large one");
     }
 
     #[tokio::test(start_paused = true)]

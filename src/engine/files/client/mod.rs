@@ -14,6 +14,7 @@ pub(crate) mod download;
 pub(crate) mod guard;
 mod holders;
 pub(crate) mod locks;
+pub(crate) mod memory;
 mod multipart;
 mod objects;
 pub(crate) mod read;
@@ -46,6 +47,7 @@ pub use acquire::LockRequest;
 pub use cutter::Source;
 pub use guard::Lock;
 pub use holders::Holder;
+use memory::ChunkMemory;
 use session::{ClientSessionExt, Serials};
 pub use staged::Staged;
 use tasks::Twin;
@@ -105,6 +107,8 @@ pub struct Client {
     /// For chunks of an upload: why the last one got no answer, if so. An earlier attempt may have
     /// succeeded.
     chunk_lost: Option<Rc<Cell<Option<NotDone>>>>,
+    /// Limits the memory for the chunks of its upload.
+    chunk_memory: Option<Rc<ChunkMemory>>,
 }
 
 /// What the clones of a client share.
@@ -214,6 +218,7 @@ impl Client {
             author: None,
             scope: None,
             chunk_lost: None,
+            chunk_memory: None,
         }
     }
 

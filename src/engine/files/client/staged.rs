@@ -4,12 +4,15 @@
 //! change commits it as a file, an append or a part. In between, the caller can verify it. Content
 //! of at most one chunk is only read in the first step, and travels with the change.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use easy_ext::ext;
 use jangada_files::{Answer, CHUNK_BYTES, Command, Query};
 use uuid::Uuid;
 
 use super::cutter::Cutter;
+use super::memory::ChunkMemory;
 use super::{Client, ClientError, ClientResponse, Source};
 
 /// Content that was [uploaded](Client::upload), and that nobody sees yet. It can be used once, by a
@@ -131,7 +134,7 @@ impl Client {
         source: &mut impl Source,
         commands: impl AsyncFnOnce() -> Result<F, ClientError>,
     ) -> Result<Staged, ClientError> {
-        let mut chunks = Cutter::gathering(source, size);
+        let mut chunks = Cutter::gathering(source, size).within(self.chunk_memory.clone());
         let first =
             chunks.next(self.suits_large_chunks(size)).await.map_err(ClientError::Source)?;
         if first.len() <= CHUNK_BYTES && !chunks.has_more().await.map_err(ClientError::Source)? {
@@ -145,6 +148,11 @@ impl Client {
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientStagedExt)]
 pub impl Client {
+    /// Returns the same client, for one upload whose chunks stay within this memory.
+    fn with_chunk_memory(&self, memory: ChunkMemory) -> Client {
+        Client { chunk_memory: Some(Rc::new(memory)), ..self.clone() }
+    }
+
     /// Uploads content that is to be appended to the file with the uuid `onto`, which comes from
     /// `append_target`. With `None`, this is [`upload`](Client::upload).
     async fn upload_after(

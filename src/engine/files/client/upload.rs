@@ -14,6 +14,7 @@ use tokio::task::{JoinHandle, LocalSet};
 use uuid::Uuid;
 
 use super::cutter::{Chunk, Cutter, Source};
+use super::memory::Lease;
 use super::{Client, ClientError, ClientExt, ClientResponse, Shared, Staged};
 use crate::client::NotDone;
 use crate::files::client::session::{ClientSessionExt, Data};
@@ -65,10 +66,23 @@ impl Client {
         let staging = async {
             let (mut offset, mut staged) = (0, 0);
             let mut ended = false;
+            // The tasks that send the parts of a chunk share its memory.
+            let mut lease = rest.take_lease().map(Rc::new);
             loop {
-                if at_hand.len() == 0 && !ended {
-                    let next = rest.next(self.suits_large_chunks(rest.left())).await;
-                    at_hand = next.map_err(ClientError::Source)?;
+                // Without memory for another chunk, the upload waits for one of its own to be
+                // confirmed. It never waits for other uploads, which may be slow.
+                let mut lacks_memory = false;
+                let mut may_be_large = false;
+                if at_hand.len() == 0 {
+                    lease = None;
+                    may_be_large = self.suits_large_chunks(rest.left());
+                    lacks_memory =
+                        !ended && !under_way.is_empty() && !rest.try_reserve(may_be_large);
+                }
+
+                if at_hand.len() == 0 && !ended && !lacks_memory {
+                    at_hand = rest.next(may_be_large).await.map_err(ClientError::Source)?;
+                    lease = rest.take_lease().map(Rc::new);
                     ended = at_hand.len() == 0;
                     let found = offset + at_hand.len() as u64;
                     if let Some(size) = size
@@ -81,7 +95,7 @@ impl Client {
                 let (length, window) = self.shared.requester.window().sizes(at_hand.len());
                 let is_full =
                     under_way.len() == MAX_CHUNKS || (offset - staged) as usize + length > window;
-                if (ended || is_full)
+                if (ended || is_full || lacks_memory)
                     && let Some(oldest) = under_way.pop_front()
                 {
                     let outcome = joined(oldest).await;
@@ -92,7 +106,11 @@ impl Client {
                     return Ok(offset);
                 } else {
                     let client = Client { chunk_lost: Some(Rc::clone(&lost)), ..self.clone() };
-                    let send = client.stage(command(upload, offset), at_hand.split_to(length));
+                    let send = client.stage(
+                        command(upload, offset),
+                        at_hand.split_to(length),
+                        lease.clone(),
+                    );
                     offset += length as u64;
                     under_way.push_back(match &own_tasks {
                         Some(tasks) => tasks.spawn_local(send),
@@ -132,8 +150,13 @@ impl Client {
         Ok(content)
     }
 
-    /// Sends one chunk, and returns its length.
-    async fn stage(self, command: Command, chunk: Chunk) -> Result<u64, ClientError> {
+    /// Sends one chunk, and returns its length. Its memory is counted until then.
+    async fn stage(
+        self,
+        command: Command,
+        chunk: Chunk,
+        _lease: Option<Rc<Lease>>,
+    ) -> Result<u64, ClientError> {
         let length = chunk.len() as u64;
         self.send(command, Data::Chunk(chunk), None).await.map(|_| length)
     }

@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Duration, Instant};
 
 use super::roles::{Role, parse_roles, role_list};
-use crate::http::message::response::MEMORY_UNIT;
+use crate::http::worker::memory::Owner;
 
 /// The tokens of a server, which can be replaced while it runs. Only their hashes are stored.
 #[derive(Debug, Default)]
@@ -51,8 +51,6 @@ pub struct Token {
     is_withdrawn: AtomicBool,
     /// Limits its watches.
     pub(crate) watches: Arc<Semaphore>,
-    /// Limits the memory for its uploads and downloads, in units of [`MEMORY_UNIT`] bytes.
-    pub(crate) body_memory: Arc<Semaphore>,
 }
 
 /// The hash of a token. Both kinds are kept as a `blake3::Hash`, which compares in constant time.
@@ -78,9 +76,6 @@ struct Level {
 const MAX_TOKENS: usize = 1000;
 /// The most watches of one token, which leaves some for others.
 pub(crate) const MAX_WATCHES: usize = 192;
-/// The most memory for the uploads and downloads of one token, in bytes. It is three quarters of
-/// what all uploads, or all downloads, may have, which leaves some for others.
-pub(crate) const MAX_BODY_MEMORY: usize = 144 << 20;
 
 impl Hash {
     /// Returns the hashes of a token, one of each kind.
@@ -318,7 +313,6 @@ impl Token {
         };
         let (name, limiter) = ((*name).to_owned(), RateLimiter::default());
         let watches = Arc::new(Semaphore::new(MAX_WATCHES));
-        let body_memory = Arc::new(Semaphore::new(MAX_BODY_MEMORY / MEMORY_UNIT));
         Ok(Self {
             name,
             roles,
@@ -329,8 +323,12 @@ impl Token {
             id: TokenId::of(&hash.to_string()),
             is_withdrawn: AtomicBool::new(false),
             watches,
-            body_memory,
         })
+    }
+
+    /// Returns whose share of the memory the body of a request with this token counts towards.
+    pub fn owner_of_request(token: Option<&Self>) -> Owner {
+        token.map_or(Owner::WithoutToken, |token| Owner::token(&token.name))
     }
 
     fn is(&self, other: &Self) -> bool {

@@ -27,8 +27,8 @@ use crate::http::problem::{Code, Problem};
 /// The most bytes of a content that a download fetches together with its metadata.
 pub(crate) const PAGE_BYTES: u64 = CHUNK_BYTES as u64;
 
-/// About the most memory that an upload takes: 4 MiB of chunks in flight, and the one being read.
-const UPLOAD_MEMORY: usize = 20 * CHUNK_BYTES;
+/// The least memory with which a large upload works: the chunk that it reads, and one that is hashed.
+const UPLOAD_MEMORY: usize = 2 * CHUNK_BYTES;
 
 /// The body of a request, which fails if it grows too large or arrives too slowly.
 pub struct Body {
@@ -144,16 +144,22 @@ impl Body {
         Self::of_any_length(request, payload, limits, if is_free { u64::MAX } else { limits.body })
     }
 
-    /// The memory needed to read it, in bytes.
-    pub fn memory(&self) -> usize {
+    /// Returns whether it may have more than one chunk.
+    pub fn has_several_chunks(&self) -> bool {
+        self.length.is_none_or(|length| length > CHUNK_BYTES as u64)
+    }
+
+    /// The least memory that it takes to pass it on chunk by chunk, in bytes.
+    pub fn memory_to_stream(&self) -> usize {
         match self.length {
-            Some(length) if length <= CHUNK_BYTES as u64 => length as usize,
-            // A chunk is copied if it arrives in pieces.
-            Some(length) if length < UPLOAD_MEMORY as u64 => {
-                UPLOAD_MEMORY.min(length as usize + CHUNK_BYTES)
-            }
+            Some(length) if !self.has_several_chunks() => length as usize,
             _ => UPLOAD_MEMORY,
         }
+    }
+
+    /// The memory that it takes to read all of it at once, in bytes.
+    pub fn memory_to_collect(&self) -> usize {
+        self.length.unwrap_or(self.limits.body) as usize
     }
 
     /// Lets the rest of the body be read, however long it is.

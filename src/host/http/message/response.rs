@@ -10,14 +10,8 @@ use actix_web::http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
 use serde::Serialize;
-use tokio::sync::OwnedSemaphorePermit;
 
-/// Memory for a body: from the total, from the share of requests or responses, and from that of its
-/// token; or only from the reserve for small requests.
-pub type MemoryPermits = (OwnedSemaphorePermit, [Option<OwnedSemaphorePermit>; 2]);
-
-/// The bytes that one permit for memory stands for.
-pub(crate) const MEMORY_UNIT: usize = 1024;
+use crate::http::worker::memory::Reservation;
 
 /// A body that is complete in memory.
 pub(crate) struct BufferedBody {
@@ -25,7 +19,7 @@ pub(crate) struct BufferedBody {
     pub(crate) bytes: Bytes,
     /// The most bytes that are passed on at a time: actix-web copies them.
     pub(crate) piece: usize,
-    pub(crate) _memory: Option<MemoryPermits>,
+    pub(crate) _memory: Option<Reservation>,
 }
 
 /// The size of a body that is not sent.

@@ -4,6 +4,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod exchange;
+pub(crate) mod memory;
 mod redirect;
 pub(crate) mod shared;
 

@@ -12,13 +12,14 @@ use jangada_net::internal::LogLimiter;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::config::limits::Limits;
-use crate::http::access::tokens::{MAX_BODY_MEMORY, MAX_WATCHES, RateLimiter, Token};
+use crate::http::access::tokens::{MAX_WATCHES, RateLimiter, Token};
 use crate::http::admin::Admin;
 use crate::http::config::HttpConfig;
 use crate::http::message::body::PAGE_BYTES;
-use crate::http::message::response::{BufferedBody, MEMORY_UNIT, MemoryPermits};
+use crate::http::message::response::BufferedBody;
 use crate::http::metrics::HttpMetrics;
 use crate::http::problem::{Code, Problem};
+use crate::http::worker::memory::{BodyMemory, Owner, Purpose, Reservation};
 
 /// The state that all workers share.
 pub struct Shared {
@@ -39,14 +40,7 @@ pub struct Shared {
     watches: Arc<Semaphore>,
     /// Limits the requests that wait, with one semaphore for each kind of [`Wait`].
     waits: [Arc<Semaphore>; 2],
-    /// Limits the memory of all bodies, in units of [`MEMORY_UNIT`] bytes.
-    memory: Arc<Semaphore>,
-    /// The shares of it for request bodies and for response bodies, three quarters each. Otherwise
-    /// a client that may only read, and does not read its responses, could block all writes.
-    request_memory: Arc<Semaphore>,
-    response_memory: Arc<Semaphore>,
-    /// A reserve outside that memory, so that small requests do not wait behind uploads.
-    small_memory: Arc<Semaphore>,
+    memory: Arc<BodyMemory>,
 }
 
 /// Counts a watch towards the total, and towards those of its token.
@@ -77,10 +71,7 @@ impl Shared {
             requests: semaphore(limits.requests),
             watches: semaphore(limits.watches),
             waits: [(); 2].map(|()| semaphore(max_waits(limits))),
-            memory: semaphore(limits.body_memory / MEMORY_UNIT),
-            request_memory: semaphore(limits.body_memory / MEMORY_UNIT / 4 * 3),
-            response_memory: semaphore(limits.body_memory / MEMORY_UNIT / 4 * 3),
-            small_memory: semaphore(small_units(limits)),
+            memory: BodyMemory::new(limits.body_memory),
             metrics: HttpMetrics::new(),
             connections_by_host: Mutex::default(),
             anonymous_limiter: RateLimiter::default(),
@@ -91,41 +82,56 @@ impl Shared {
         }
     }
 
-    /// Reserves memory for the body of a request until the permits are dropped. Waits for its turn,
-    /// but no longer than a request may take: a client that is refused and tries again later would
-    /// be overtaken by others. A small request uses the reserve instead of waiting.
+    /// Reserves memory for the body of a request, which counts towards the share of its token.
     ///
     /// # Errors
-    /// If bodies, or those of this token, take too much memory all the time.
+    /// Fails for the same reason as [`reserve_for_request_of`](Self::reserve_for_request_of).
     pub async fn reserve_for_request(
         &self,
         token: Option<&Token>,
         bytes: usize,
-    ) -> Result<MemoryPermits, Problem> {
-        let problem = match self.reserve(&self.request_memory, token, bytes) {
-            Err(problem) => problem,
-            reserved => return reserved,
-        };
-        let units = bytes.div_ceil(MEMORY_UNIT) as u32;
-        if bytes <= MAX_SMALL_BYTES
-            && let Ok(permit) = Arc::clone(&self.small_memory).try_acquire_many_owned(units)
-        {
-            return Ok((permit, [None, None]));
-        }
-        let take = |from: &Arc<Semaphore>| Arc::clone(from).acquire_many_owned(units);
-        let turn = async {
-            let own = match token {
-                Some(token) => Some(take(&token.body_memory).await.ok()?),
-                None => None,
-            };
-            let part = take(&self.request_memory).await.ok()?;
-            Some((take(&self.memory).await.ok()?, [Some(part), own]))
-        };
-        let turn = tokio::time::timeout(self.config.limits.request_timeout, turn).await;
-        turn.ok().flatten().ok_or(problem)
+    ) -> Result<Reservation, Problem> {
+        self.reserve_for_request_of(Token::owner_of_request(token), bytes).await
     }
 
-    /// Reserves memory for the body of a response until the permits are dropped.
+    /// Reserves memory for the body of a request. Waits for its turn, but no longer than a request
+    /// may take: a client that is refused and tries again later would be overtaken by others. A
+    /// small request uses the reserve instead of waiting.
+    ///
+    /// # Errors
+    /// If bodies, or those of this owner, take too much memory all the time.
+    pub async fn reserve_for_request_of(
+        &self,
+        owner: Owner,
+        bytes: usize,
+    ) -> Result<Reservation, Problem> {
+        if let Some(reservation) = self.memory.try_reserve(owner, Purpose::Request, bytes) {
+            return Ok(reservation);
+        }
+        if bytes <= MAX_SMALL_BYTES
+            && let Some(reservation) = self.memory.try_reserve(owner, Purpose::SmallRequest, bytes)
+        {
+            return Ok(reservation);
+        }
+
+        // This is boxed, because it would enlarge the future of every small write.
+        let turn = self.memory.wait_for(owner, bytes);
+        let turn = Box::pin(tokio::time::timeout(self.config.limits.request_timeout, turn));
+        turn.await.map_err(|_| self.out_of_memory(owner))
+    }
+
+    /// Returns an empty reservation for the further chunks of an upload. It grows only while memory
+    /// is spare.
+    pub fn spare_memory(&self, owner: Owner) -> Reservation {
+        self.memory.empty(owner, Purpose::Spare)
+    }
+
+    /// Returns the most memory that the bodies of all requests may hold, in bytes.
+    pub fn request_memory_limit(&self) -> usize {
+        self.memory.direction_limit()
+    }
+
+    /// Reserves memory for the body of a response, which counts towards the share of its token.
     ///
     /// # Errors
     /// If bodies, or those of this token, take too much memory already.
@@ -133,38 +139,37 @@ impl Shared {
         &self,
         token: Option<&Token>,
         bytes: usize,
-    ) -> Result<MemoryPermits, Problem> {
-        self.reserve(&self.response_memory, token, bytes)
+    ) -> Result<Reservation, Problem> {
+        let owner = token.map_or(Owner::Nobody, |token| Owner::token(&token.name));
+        self.reserve_for_response_of(owner, bytes)
     }
 
-    fn reserve(
+    /// Reserves memory for the body of a response.
+    ///
+    /// # Errors
+    /// If bodies, or those of this owner, take too much memory already.
+    pub fn reserve_for_response_of(
         &self,
-        kind: &Arc<Semaphore>,
-        token: Option<&Token>,
+        owner: Owner,
         bytes: usize,
-    ) -> Result<MemoryPermits, Problem> {
-        let units = bytes.div_ceil(MEMORY_UNIT) as u32;
-        let take = |from: &Arc<Semaphore>, limit: usize, whose: &str| {
-            Arc::clone(from).try_acquire_many_owned(units).map_err(|_| {
-                let detail = format!(
-                    "the transfers{whose} in progress have reached their memory limit of {limit} \
-                     bytes: try again later"
-                );
-                Problem::new(Code::Overloaded, detail)
-            })
-        };
-        let own = token.map(|token| take(&token.body_memory, MAX_BODY_MEMORY, " of this token"));
-        let own = own.transpose()?;
+    ) -> Result<Reservation, Problem> {
+        let reservation = self.memory.try_reserve(owner, Purpose::Response, bytes);
+        reservation.ok_or_else(|| self.out_of_memory(owner))
+    }
+
+    fn out_of_memory(&self, owner: Owner) -> Problem {
         let limit = self.config.limits.body_memory;
-        let part = take(kind, limit, "")?;
-        Ok((take(&self.memory, limit, "")?, [Some(part), own]))
+        let whose = if matches!(owner, Owner::Token(_)) { " of this token" } else { "" };
+        let detail = format!(
+            "the transfers{whose} in progress have reached their share of the memory limit of \
+             {limit} bytes: try again later"
+        );
+        Problem::new(Code::Overloaded, detail)
     }
 
     /// Returns how much memory is reserved for bodies.
     pub(crate) fn reserved_bytes(&self) -> u64 {
-        let all = self.config.limits.body_memory / MEMORY_UNIT + small_units(&self.config.limits);
-        let free = self.memory.available_permits() + self.small_memory.available_permits();
-        ((all - free) * MEMORY_UNIT) as u64
+        self.memory.held_bytes() as u64
     }
 
     /// The most content that a request may fetch before it reserves memory, which it can do only
@@ -248,11 +253,6 @@ impl Shared {
     }
 }
 
-/// The size of the reserve for small requests, in units of [`MEMORY_UNIT`] bytes.
-fn small_units(limits: &Limits) -> usize {
-    limits.body_memory / MEMORY_UNIT / 16
-}
-
 /// The most requests of one kind of [`Wait`]. They must leave room for renewals and releases.
 fn max_waits(limits: &Limits) -> usize {
     limits.requests.min(limits.connections) / 4
@@ -294,7 +294,9 @@ mod tests {
         };
         let answers: Vec<_> = std::iter::from_fn(answer).collect();
         assert_eq!(answers.len(), 3);
-        assert!(shared.reserve(&shared.request_memory, None, 100 << 10).is_ok());
+        assert!(
+            shared.memory.try_reserve(Owner::WithoutToken, Purpose::Request, 100 << 10).is_some()
+        );
     }
 
     /// Hundreds of uploads at once are slower, but none is refused.
@@ -338,7 +340,7 @@ mod tests {
                 while let Ok(memory) = timeout(Duration::ZERO, reserve(MAX_SMALL_BYTES)).await {
                     held.push(memory);
                 }
-                assert_eq!((held.len() - uploads) * MAX_SMALL_BYTES, 16 << 20);
+                assert_eq!((held.len() - uploads) * MAX_SMALL_BYTES, 12 << 20);
             }
         });
         ran.unwrap();
@@ -355,13 +357,15 @@ mod tests {
     fn one_token_cannot_take_all_memory_for_bodies() {
         let (shared, tokens) = (testing::shared(Limits::default()), two_tokens());
         let upload = |token| {
-            shared.reserve(&shared.request_memory, tokens.find(token).as_deref(), 1 << 20).ok()
+            let owner = Token::owner_of_request(tokens.find(token).as_deref());
+            shared.memory.try_reserve(owner, Purpose::Request, 1 << 20)
         };
         let download =
             |token| shared.reserve_for_response(tokens.find(token).as_deref(), 1 << 20).ok();
         let uploads: Vec<_> = std::iter::from_fn(|| upload("one")).collect();
-        assert_eq!(uploads.len(), MAX_BODY_MEMORY >> 20);
-        assert!(download("one").is_none(), "uploads and downloads count together");
+        assert_eq!(uploads.len(), 144);
+        let downloads: Vec<_> = std::iter::from_fn(|| download("one")).collect();
+        assert_eq!(downloads.len(), 48, "uploads and downloads also count together");
         assert!(upload("other").is_some() && download("other").is_some());
     }
 

@@ -9,6 +9,7 @@ mod browsers;
 mod buckets;
 mod checksum;
 mod conditions;
+pub(crate) mod crowd;
 mod deletes;
 mod keys;
 mod listings;

@@ -128,6 +128,10 @@ impl Invocation {
         Self { id, key: key.clone(), signing, is_host_style, attempts: 0 }
     }
 
+    pub(super) fn without_id(self) -> Self {
+        Self { id: None, ..self }
+    }
+
     pub(super) fn has_id(&self) -> bool {
         self.id.is_some()
     }
@@ -160,7 +164,7 @@ impl Invocation {
         None
     }
 
-    fn sign(&self, request: &Request, host: &str, time: u64) -> http::Request<Bytes> {
+    pub(super) fn sign(&self, request: &Request, host: &str, time: u64) -> http::Request<Bytes> {
         let key = (&*self.key.id, self.key.secret.as_deref().unwrap_or_default());
         let (host, target) = match request.target.strip_prefix(&format!("/{BUCKET}/")) {
             Some(rest) if self.is_host_style => {

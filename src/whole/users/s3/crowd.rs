@@ -1,0 +1,197 @@
+//! Simulates crowds of clients that upload slowly, each crowd with one access key or token. They
+//! must not keep anybody else from uploading, and a small crowd not even its own application.
+//!
+//! No upload here is ever finished, so none of them changes the store.
+
+use std::fmt::Write;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Method;
+use jangada_client::{AccessKey, KeyRequest};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::request::{Invocation, Request, Sender};
+use super::{User, buckets};
+use crate::cluster::machine::Machine;
+use crate::cluster::waiting::admin_client;
+use crate::cluster::{Cluster, Port};
+use crate::network::CLIENTS;
+use crate::random::Rng;
+use crate::users::names::BUCKET;
+use crate::violation::{Check, ensure};
+
+/// A crowd of this size holds far less than its share of a server's memory.
+const SMALL_CROWD: usize = 60;
+/// A crowd of this size needs more than its share.
+const LARGE_CROWD: usize = 400;
+const LARGE_FILE: usize = 5 << 20;
+const SMALL_FILE: usize = 250 << 10;
+/// What a slow client sends each second, which is enough for the server's minimum rate.
+const BYTES_PER_SECOND: usize = 2048;
+/// How long a bystander waits for a refusal. A request waits for memory for 5 s.
+const BYSTANDER_SECONDS: usize = 7;
+/// How long a crowd stays at most, which is longer than all bystanders.
+const CROWD_SECONDS: usize = 12;
+/// Both ports have these words in the refusal of a request for which there is no memory.
+const NO_MEMORY: &str = "have reached their share of";
+
+enum Credential {
+    Key(AccessKey),
+    Token(String),
+}
+
+/// An upload as it is sent to a port.
+#[derive(Clone)]
+struct RawUpload {
+    port: Port,
+    /// The request line and the headers, without the empty line after them.
+    head: String,
+    body: Bytes,
+}
+
+/// Lets one or two crowds upload to a server, and checks that other uploads are admitted meanwhile.
+pub(crate) async fn slow_uploads(cluster: &Cluster, rng: &mut Rng) -> Check {
+    let mut credentials = Vec::new();
+    for _ in 0..rng.range(2..4) {
+        let Some(credential) = create_credential(cluster, rng).await? else { return Ok(()) };
+        credentials.push(credential);
+    }
+    let machine = cluster.any_machine(rng);
+    let crowd_size = *rng.pick(&[SMALL_CROWD, LARGE_CROWD, LARGE_CROWD]);
+
+    // All credentials but the first get a crowd, which leaves when `clients` is dropped.
+    let mut clients = JoinSet::new();
+    for credential in &credentials[1..] {
+        let size = *rng.pick(&[SMALL_FILE, LARGE_FILE, LARGE_FILE]);
+        let upload = RawUpload::new(cluster, rng, credential, size);
+        cluster.note(format_args!(
+            "{crowd_size} slow clients send to {machine}: {}",
+            upload.head.escape_debug()
+        ));
+        for _ in 0..crowd_size {
+            clients.spawn_local(upload.clone().send_slowly(
+                cluster.clone(),
+                machine.clone(),
+                CROWD_SECONDS,
+            ));
+        }
+    }
+    sleep(rng.millis(500..2500)).await;
+
+    let bystanders = if crowd_size == SMALL_CROWD { &credentials[..] } else { &credentials[..1] };
+    let mut responses = JoinSet::new();
+    for credential in bystanders {
+        let upload = RawUpload::new(cluster, rng, credential, LARGE_FILE);
+        responses.spawn_local(upload.send_slowly(
+            cluster.clone(),
+            machine.clone(),
+            BYSTANDER_SECONDS,
+        ));
+    }
+
+    // A fault may explain any other outcome than a lack of memory.
+    for response in responses.join_all().await.into_iter().flatten() {
+        ensure!(
+            !response.contains(NO_MEMORY),
+            "slow_clients_block_nobody",
+            "beside crowds of {crowd_size} slow clients, {machine} responds: {response}"
+        );
+        if response.is_empty() {
+            cluster.count("uploads admitted beside slow ones");
+        }
+    }
+    Ok(())
+}
+
+/// Creates a token, or an access key and the bucket. Returns `None` if the cluster cannot.
+async fn create_credential(cluster: &Cluster, rng: &mut Rng) -> Check<Option<Credential>> {
+    let admin = admin_client(cluster, rng);
+    let name = format!("crowd-{}", rng.uuid());
+    if rng.chance(0.3) {
+        let created = admin.create_token(&name, &["read", "write"], None).await;
+        return Ok(created.ok().map(Credential::Token));
+    }
+
+    let mut wanted = KeyRequest::new(name);
+    wanted.admin = vec!["*".into()];
+    let Ok(key) = admin.create_key(&wanted).await else { return Ok(None) };
+    let mut user = User { cluster, rng, key, repeats: Vec::new() };
+    user.call(buckets::create(BUCKET, &user.key)).await?;
+    Ok(Some(Credential::Key(user.key)))
+}
+
+impl RawUpload {
+    /// Chooses one of the ways in which the credential can upload a file of this size.
+    fn new(cluster: &Cluster, rng: &mut Rng, credential: &Credential, size: usize) -> Self {
+        let content = Bytes::from(vec![0; size]);
+        match credential {
+            Credential::Key(key) => Self::over_s3(cluster, rng, key, content),
+            Credential::Token(token) => {
+                let head = format!(
+                    "PUT /v1/files/slow HTTP/1.1\r\nhost: localhost\r\n\
+                     authorization: Bearer {token}\r\ncontent-length: {size}\r\n"
+                );
+                Self { port: Port::Api, head, body: content }
+            }
+        }
+    }
+
+    fn over_s3(cluster: &Cluster, rng: &mut Rng, key: &AccessKey, content: Bytes) -> Self {
+        let mut request = Request::new(Method::PUT, &format!("{BUCKET}/slow"));
+        if rng.chance(0.2) {
+            request = Request::new(Method::POST, BUCKET);
+            request.sender = Sender::Form { key: "slow".to_owned(), most_bytes: content.len() };
+        }
+        request.body = content;
+
+        // With an ID, the store would remember that the upload was admitted.
+        let invocation = Invocation::new(rng, &request, key).without_id();
+        let signed = invocation.sign(&request, "localhost", cluster.wall_clock().as_secs());
+        let (parts, body) = signed.into_parts();
+
+        let mut head = format!("{} {} HTTP/1.1\r\n", parts.method, parts.uri);
+        for (name, value) in &parts.headers {
+            _ = write!(head, "{name}: {}\r\n", String::from_utf8_lossy(value.as_bytes()));
+        }
+        if !parts.headers.contains_key("content-length") {
+            _ = write!(head, "content-length: {}\r\n", body.len());
+        }
+        Self { port: Port::S3, head, body }
+    }
+
+    /// Sends the beginning of the upload for some seconds. Returns what the server has responded by
+    /// then, which is nothing if it has admitted the upload, or `None` if the connection has failed.
+    async fn send_slowly(
+        self,
+        cluster: Cluster,
+        machine: Rc<Machine>,
+        seconds: usize,
+    ) -> Option<String> {
+        let interface = cluster.network.interface(CLIENTS);
+        let mut socket = interface.dial(machine.address(self.port)).await.ok()?;
+        socket.write_all(format!("{}\r\n", self.head).as_bytes()).await.ok()?;
+
+        let mut response = Vec::new();
+        for piece in self.body.chunks(BYTES_PER_SECOND).take(seconds) {
+            let next_second = Instant::now() + Duration::from_secs(1);
+            timeout_at(next_second, socket.write_all(piece)).await.ok()?.ok()?;
+            while let Ok(read) = timeout_at(next_second, socket.read_buf(&mut response)).await {
+                if matches!(read, Ok(0) | Err(_)) {
+                    return (!response.is_empty()).then(|| text_of(&response));
+                }
+            }
+            if !response.is_empty() {
+                break;
+            }
+        }
+        Some(text_of(&response))
+    }
+}
+
+fn text_of(response: &[u8]) -> String {
+    String::from_utf8_lossy(response).into_owned()
+}
