@@ -4,12 +4,14 @@
 
 use std::process::Command;
 
-use crate::process::{Cluster, jangada, run, shell, until};
+use crate::process::{Cluster, jangada, reserve_port, run, shell, until};
 
 #[test]
 fn exit_codes_of_the_tools_stay() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("calm.jangada"), "servers 3\nwait leader\n").unwrap();
+    let closed_port = reserve_port(0).unwrap();
+    let closed_address = closed_port.local_addr().unwrap().as_socket().unwrap();
     for (command, code) in [
         ("--version", 0),
         ("no-such-command", 2),
@@ -32,7 +34,7 @@ fn exit_codes_of_the_tools_stay() {
         ("exercise new python new", 0),
         ("exercise new cobol other", 2),
         ("exercise create go other --solved kv", 0),
-        ("ready --endpoints http://127.0.0.1:1", 1),
+        (&format!("ready --endpoints http://{closed_address}"), 1),
         ("archive ls", 2),
         ("archive verify", 2),
         ("cluster create a,b,c --dir calm.jangada", 1),
