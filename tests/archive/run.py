@@ -17,13 +17,13 @@ import threading
 import time
 import traceback
 import uuid
-from contextlib import chdir
+from contextlib import chdir, contextmanager
 from pathlib import Path
 
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
 
-from programs import CURL, ENV, cluster, eventually, garage, minio, running, seaweedfs  # noqa: E402
+from programs import CURL, ENV, KEY, SECRET, cluster, eventually, garage, minio, running, seaweedfs  # noqa: E402
 from proxy import proxy  # noqa: E402
 from reader import Archive  # noqa: E402
 from system import attempt, blocks, refused, rerun_in_namespaces, shell, until  # noqa: E402
@@ -383,6 +383,158 @@ def names_are_read_without_the_contents_and_one_file_without_the_others():
             shell(ENV + "jangada archive " + command)
             assert sum(between.sizes) < most, between.sizes
         shell(ENV + "jangada archive restore --to out files/small/7; diff -r {.,out}/files/small/7")
+
+
+@contextmanager
+def standalone(name, flags, port=3001):
+    """Runs a server with the bucket `offsite`, which the credentials of the tests may use."""
+    variables = f"JANGADA_S3_ACCESS_KEY={KEY} JANGADA_S3_SECRET_KEY={SECRET} JANGADA_BUCKETS=offsite"
+    ports = f"--http 127.0.0.1:{port} --s3 127.0.0.1:{port + 500}"
+    client = f"JANGADA_ENDPOINTS=http://127.0.0.1:{port} jangada "
+    with running(f"env {variables} jangada serve --standalone --data {name} {ports} {flags}", signal.SIGTERM):
+        eventually(client + "ls offsite/")
+        yield client
+
+
+@test
+def another_jangada_can_hold_the_archive_but_no_member_of_the_own_cluster():
+    os.environ.update(AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET, AWS_ENDPOINT_URL="http://127.0.0.1:3701")
+    with standalone("other", "", port=3201), proxy() as between, cluster(TURN_ON.strip() + " --s3"):
+        write("elsewhere")
+        assert shell(ENV + "jangada archive restore -q --to out; cat out/note") == "elsewhere"
+
+        # The proxy now leads to a follower, which has got the same bucket.
+        own = shell(ENV + "jangada bucket create -q offsite; jangada key create archiver --write offsite")
+        shell(f"{own}\nenv | grep '^AWS_[AS]' > new; echo AWS_ENDPOINT_URL={os.environ['AWS_ENDPOINT_URL']} >> new")
+        shell(ENV + "cat new > cluster/archive-credentials; jangada transfer 1")
+        between.store = "127.0.0.1:3502"
+        refused(ENV + "jangada archive now", "inside the cluster that it should protect")
+        assert "`offsite/jangada/`" in attempt(ENV + "jangada doctor").stdout
+        assert "packs/" not in shell(ENV + "jangada ls offsite/")
+
+
+@test
+def a_store_that_returns_no_packs_is_reported_under_the_name_of_its_error():
+    with garage(), proxy() as between, cluster(TURN_ON.strip() + " --servers 1"):
+        write("one")
+        between.denies = lambda it: it.command == "GET" and "/packs/" in it.path and "?" not in it.path
+        refused(ENV + "jangada archive now", "AccessDenied")
+        assert re.search("cannot be read back.*AccessDenied", attempt(ENV + "jangada doctor").stdout)
+        said = attempt(ENV + "jangada archive verify 2>&1").stdout
+        assert "AccessDenied" in said and "corrupt" not in said, said
+        between.denies = lambda _: False
+        point()
+
+
+def reads_contents(request, pack):
+    """Whether a request is for the pack with this number, and not for its index."""
+    is_index = request.headers.get("range", "bytes=0-").startswith("bytes=0-")
+    return "/packs/" in request.path and request.path.endswith(f"-{pack}") and not is_index
+
+
+@test
+def a_restore_keeps_its_download_whatever_interrupts_it():
+    """The file fills four packs, and each interruption comes at the third."""
+    size = 56 << 20
+    Path("large").write_bytes(random.Random(1).randbytes(size))
+    os.environ.update(TMPDIR=str(Path("spools").resolve()))
+    Path("spools").mkdir()
+
+    def is_third_pack(request):
+        return reads_contents(request, pack=2)
+
+    def is_third_pack_or_probe(request):
+        return is_third_pack(request) or request.path.endswith("/probe")
+
+    def never(_):
+        return False
+
+    with garage(), proxy() as between, cluster(TURN_ON.strip() + " --servers 1"):
+        shell(ENV + "jangada put large")
+        restore = ENV + f"jangada archive restore --at {point()} --timeout 3s "
+        shell(ENV + "jangada rm large")
+
+        def resume(flags):
+            between.denies = between.throttles = never
+            between.sizes.clear()
+            shell(restore + flags)
+            assert sum(between.sizes) < size - (20 << 20), (flags, sum(between.sizes))
+            if flags:
+                shell("cmp large out/large; rm -r out")
+            else:
+                shell(ENV + "jangada cat large | cmp large; jangada rm large")
+            assert not os.listdir("spools")
+
+        for flags in "", "--to out":
+            for denies, throttles, name in [
+                (is_third_pack, never, "AccessDenied"),
+                (is_third_pack_or_probe, never, "AccessDenied"),
+                (never, is_third_pack, "SlowDown"),
+            ]:
+                between.denies, between.throttles = denies, throttles
+                refused(restore + flags, name)
+                resume(flags)
+
+        shell(ENV + "jangada limits --file-size 1MiB")
+        refused(restore, "Raise the limit")
+        shell(ENV + "jangada limits --file-size 1GiB")
+        resume("")
+
+
+@test
+def a_restore_ends_soon_if_the_store_refuses_all_reads():
+    Path("files").mkdir()
+    for number in range(60):
+        Path("files", str(number)).write_bytes(random.Random(number).randbytes(20 << 10))
+    with garage(), proxy() as between, cluster(TURN_ON.strip() + " --servers 1"):
+        shell(ENV + "jangada sync files files/")
+        restore = ENV + f"jangada archive restore --at {point()} -o json"
+        shell(ENV + "jangada rm -r files/")
+        between.sizes.clear()
+        between.denies = lambda _: sum(20 << 10 <= it < 21 << 10 for it in between.sizes) > 5
+        report = json.loads(attempt(restore).stdout)
+        assert report["not_tried"] > 0 and "AccessDenied" in json.dumps(report["failed"]), report
+
+
+@test
+def a_restore_goes_on_with_the_hash_of_a_file_that_has_none():
+    """The store hashes no file whose parts have odd sizes, if it is this large."""
+    size = 72 << 20
+    content = random.Random(1).randbytes(size)
+    os.environ.update(TMPDIR=str(Path("spools").resolve()))
+    Path("spools").mkdir()
+    with garage(), proxy() as between, cluster(TURN_ON.strip() + " --servers 1"):
+        location = shell("curl -fsS -X POST -D - http://127.0.0.1:3001/v1/uploads/joined")
+        upload = "http://127.0.0.1:3001" + re.findall(r"(?i)location: (\S+)", location)[0]
+        for number, part in (2, content[1001:]), (1, content[:1001]):
+            Path("part").write_bytes(part)
+            shell(f"curl -fsS -T part '{upload}?part={number}'")
+        shell(f"curl -fsS {upload} | curl -fsS -d @- {upload}")
+        restore = ENV + f"jangada archive restore --at {point()} --timeout 3s"
+        assert json.loads(shell(ENV + "jangada archive ls -o json"))["hash"] is None
+        shell(ENV + "jangada rm joined")
+
+        between.throttles = lambda it: reads_contents(it, pack=3)
+        refused(restore, "SlowDown")
+        between.throttles = lambda _: False
+        between.sizes.clear()
+        shell(restore)
+        assert sum(between.sizes) < 2 * size - (16 << 20) and not os.listdir("spools"), sum(between.sizes)
+        shell(ENV + "jangada cat joined > back")
+        assert Path("back").read_bytes() == content
+
+
+@test
+def the_download_of_a_failed_file_gives_way_if_the_disk_is_full():
+    Path("spools").mkdir()
+    with cluster(IN_FOLDER):
+        for name, size in ("refused", 14), ("taken", 12):
+            shell(ENV + f"head -c {size}M /dev/urandom | jangada put - {name}")
+        restore = ENV + f"TMPDIR=$PWD/spools jangada archive restore --at {point()}"
+        shell(ENV + "jangada rm refused taken; jangada limits --file-size 13MiB")
+        shell("mount -t tmpfs -o size=20m none spools")
+        attempt(restore)
+        shell(ENV + "jangada stat taken; umount spools")
 
 
 @test

@@ -30,6 +30,8 @@ pub(super) struct State {
     pub(super) check_error: Option<String>,
     /// What a read-back has found to be wrong with earlier points.
     pub(super) read_back_warning: Option<String>,
+    /// What is wrong with the place of the archive, although it works.
+    pub(super) location_warning: Option<String>,
     /// Whether the archive was found to be inside this cluster's own file store.
     pub(super) is_own_store: bool,
     /// The objects that an operator has reported as corrupted, until a round deals with them.
@@ -48,9 +50,10 @@ impl Default for Progress {
 
 impl State {
     fn status(&self) -> Option<ArchiveStatus> {
+        let warnings = [&self.status.warning, &self.read_back_warning, &self.location_warning];
         Some(ArchiveStatus {
             lag_seconds: self.leads.and(self.current_at)?.elapsed().as_secs(),
-            warning: self.status.warning.clone().or(self.read_back_warning.clone()),
+            warning: warnings.into_iter().find_map(Option::clone),
             ..self.status.clone()
         })
     }
@@ -71,6 +74,12 @@ impl Progress {
     /// archive, so until then a leader reports this error, and not that the archive is gone.
     pub fn report_check(&self, error: Option<String>) {
         self.0.send_modify(|state| state.check_error = error);
+    }
+
+    /// Logs a warning about the place of the archive, and adds it to the status for good.
+    pub fn warn_of_location(&self, warning: String) {
+        log::warn!("{warning}");
+        self.0.send_modify(|state| state.location_warning = Some(warning));
     }
 
     pub(super) fn report_read_back(&self, warning: Option<String>) {
