@@ -1,4 +1,4 @@
-"""Follows docs/sqlite.md, and upgrades nodes of a `DiskMachine` from the last release."""
+"""Follows docs/sqlite.md, and upgrades nodes of a `DiskMachine` from the releases since 0.1.1."""
 
 import re
 import time
