@@ -6,7 +6,8 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::process::{output_of, request, shell, until};
+use crate::load::{connect, patient, with_runtime};
+use crate::process::{Cluster, ClusterOptions, output_of, request, shell, until};
 use crate::script::free_ports;
 use crate::signer::Key;
 use crate::support::manual::block;
@@ -234,6 +235,52 @@ fn a_standalone_server_starts_over_with_another_prefix() {
     assert_eq!(Standalone::user().ask(&it.s3, "GET", "/media/a", "").status, 404);
     assert_eq!(Standalone::user().ask(&it.s3, "PUT", "/media/a", "new").status, 200);
     assert!(!it.host.finds_missing_data());
+}
+
+#[test]
+fn an_outage_of_the_object_store_does_not_end_the_wait() {
+    let it = Standalone::new();
+    let old = it.start();
+    it.fill();
+    drop(old);
+    it.host.run("rm -r data");
+    drop(it.start());
+
+    it.host.run("mv saved/archive-credentials right; sed s/=offsite-secret/=wrong/ right > saved/archive-credentials");
+    let empty = it.start();
+    empty.wait_for("the archive cannot be read");
+    assert_eq!(Standalone::user().ask(&it.s3, "PUT", "/media/a", "").status, 503);
+
+    it.host.run("mv right saved/archive-credentials");
+    empty.wait_for(MISSING);
+    it.host.run(&it.restore);
+}
+
+#[test]
+fn the_native_port_takes_no_write_before_the_restore() {
+    let options = ClusterOptions { servers: 1, archive: true, ..Default::default() };
+    let mut cluster = Cluster::with_options(options);
+    let host = Host::new(&format!(
+        "export JANGADA_ENDPOINTS={} JANGADA_ARCHIVE=file://{} JANGADA_ARCHIVE_KEY={}",
+        cluster.http(1),
+        cluster.path("archive").display(),
+        cluster.path("s3-secret").display()
+    ));
+    host.run("echo kept | jangada put - media/a; jangada archive now");
+    cluster.kill(1);
+    std::fs::remove_dir_all(cluster.data(1)).unwrap();
+    cluster.make("init", 1, &["--voters", "1"]);
+    cluster.serve(1, &[]);
+    host.expect_missing_data();
+
+    with_runtime(async {
+        let client = connect(&cluster).await.client().with_timeout(Duration::from_secs(2));
+        assert!(client.create_bucket("new").await.is_err());
+    });
+    host.run("jangada archive restore");
+    with_runtime(async {
+        assert_eq!(patient(&cluster).await.read_bytes("media/a").await.unwrap(), "kept\n");
+    });
 }
 
 #[test]
