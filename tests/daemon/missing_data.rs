@@ -14,6 +14,7 @@ use crate::support::manual::block;
 use crate::terminal::Terminal;
 
 const STANDALONE: &str = include_str!("../../docs/standalone.md");
+const S3_ADDRESS: &str = "127.0.0.1:9000";
 const MISSING: &str = "the cluster's data is missing";
 
 /// A folder, and the variables that all commands in it have.
@@ -94,13 +95,13 @@ impl Standalone {
         // The variables of S3 clients name the server itself, and not its object store.
         let for_clients = block(STANDALONE, "export AWS_ENDPOINT_URL=").lines();
         let for_clients = Vec::from_iter(for_clients.filter(|it| it.starts_with("export ")));
-        let own_port = |text: &str| text.replace("127.0.0.1:9000", &s3);
-        host.variables = own_port(&format!(
+        host.variables = format!(
             "{}{}\nexport JANGADA_HTTP={http} JANGADA_ENDPOINTS={http}",
             block(STANDALONE, "export JANGADA_ARCHIVE="),
-            for_clients.join("\n")
-        ));
-        let rebuild = block(STANDALONE, "jangada serve --standalone").lines().map(own_port);
+            for_clients.join("\n").replace(S3_ADDRESS, &s3)
+        );
+        let rebuild = block(STANDALONE, "jangada serve --standalone").replace(S3_ADDRESS, &s3);
+        let rebuild = rebuild.lines().map(str::to_owned);
         let [serve, restore] = Vec::from_iter(rebuild).try_into().expect("two commands");
         Self { host, s3, http, serve, restore, _store }
     }

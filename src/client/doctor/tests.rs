@@ -140,7 +140,8 @@ fn remedy_for_no_leader_depends_on_which_servers_have_data() {
 #[test]
 fn each_alert_has_a_finding_and_each_finding_is_in_the_manual() {
     let alerts = include_str!("../../../packaging/monitoring/alerts.yml");
-    let (rules, manual) = (include_str!("rules.rs"), include_str!("../../../docs/monitoring.md"));
+    let rules = concat!(include_str!("rules.rs"), include_str!("missing_data.rs"));
+    let manual = include_str!("../../../docs/monitoring.md");
     let table = manual.split("| code | finding |").nth(1).unwrap().split("\n\n").next().unwrap();
     let first_cells = table.lines().filter_map(|row| row.split('|').nth(1));
     let codes = Vec::from_iter(first_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)));
