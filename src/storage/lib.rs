@@ -35,7 +35,7 @@
 //! - Durable data is never overwritten while it is needed, and a record in the wrong place is
 //!   invalid.
 //! - A torn end of the log is truncated. If there is corruption before the end, the server does not
-//!   start.
+//!   start, unless it has only hit entries that a snapshot of the file store covers.
 //! - The contents of files are written once: a snapshot refers to slices of the log.
 //! - A snapshot is a tree of chunks, and shares whatever has not changed with the one before it.
 //! - A failed fsync stops the server, but a full disk does not.
@@ -154,8 +154,22 @@ pub trait Storage: ChunkReader {
         self.put_chunk(id, bytes)
     }
 
-    /// Returns a chunk that the storage could not read when it collected garbage. Each such loss is
-    /// reported once.
+    /// Returns the bytes of a corrupted chunk, if the storage can reconstruct them.
+    #[doc(hidden)]
+    fn reconstruct_chunk(&self, _id: &ChunkId) -> Option<Bytes> {
+        None
+    }
+
+    /// Makes a chunk that cannot be [read](ChunkReader::chunk) count as stored, so that snapshots
+    /// can refer to it. Whatever is left of it stays, because a read error may be temporary.
+    /// Returns `None` if the storage cannot do that.
+    #[doc(hidden)]
+    fn keep_lost_chunk(&mut self, _id: ChunkId) -> Option<ChunkWrite> {
+        None
+    }
+
+    /// Returns a chunk that the storage could not read when it was opened, or when it collected
+    /// garbage. Each such loss is reported once.
     fn take_lost_chunk(&mut self) -> Option<ChunkId> {
         None
     }
@@ -402,6 +416,14 @@ impl<S: Storage + 'static> Storage for Rc<RefCell<S>> {
 
     fn replace_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite {
         self.borrow_mut().replace_chunk(id, bytes)
+    }
+
+    fn reconstruct_chunk(&self, id: &ChunkId) -> Option<Bytes> {
+        self.borrow().reconstruct_chunk(id)
+    }
+
+    fn keep_lost_chunk(&mut self, id: ChunkId) -> Option<ChunkWrite> {
+        self.borrow_mut().keep_lost_chunk(id)
     }
 
     fn take_lost_chunk(&mut self) -> Option<ChunkId> {

@@ -92,3 +92,9 @@ impl ChunkWalk {
         }
     }
 }
+
+/// Whether these stored bytes only stand for a chunk that is lost. A placeholder is empty, so it
+/// does not match the ID.
+pub(crate) fn is_placeholder(id: &ChunkId, bytes: &[u8]) -> bool {
+    bytes.is_empty() && !matches_id(id, bytes)
+}

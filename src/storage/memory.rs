@@ -23,6 +23,7 @@ use super::{
     WriteId,
 };
 use crate::disk::DiskUsage;
+use crate::lists::is_placeholder;
 
 /// A server's disk. Clones are handles to the same disk: the supervisor keeps one across restarts
 /// of the server.
@@ -158,7 +159,8 @@ pub impl MemoryDisk {
 
 impl ChunkReader for MemoryDisk {
     fn chunk(&self, id: &ChunkId) -> Option<Bytes> {
-        self.0.borrow().chunks.get(id).map(|chunk| chunk.bytes.clone())
+        let bytes = self.0.borrow().chunks.get(id)?.bytes.clone();
+        (!is_placeholder(id, &bytes)).then_some(bytes)
     }
 
     fn has_chunk(&self, id: &ChunkId) -> bool {
@@ -210,13 +212,19 @@ impl Storage for MemoryDisk {
     fn put_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite {
         let disk = &mut *self.0.borrow_mut();
         let generation = disk.snapshots.generation();
-        if let Some(chunk) = disk.chunks.get_mut(&id) {
+        if let Some(chunk) = disk.chunks.get_mut(&id)
+            && !is_placeholder(&id, &chunk.bytes)
+        {
             chunk.generation = generation;
         } else {
             disk.put = ChunkWrite(disk.put.0 + 1);
             disk.chunks.insert(id, Chunk { bytes, write: disk.put, generation });
         }
         disk.put
+    }
+
+    fn keep_lost_chunk(&mut self, id: ChunkId) -> Option<ChunkWrite> {
+        Some(self.put_chunk(id, Bytes::new()))
     }
 
     fn save_snapshot(&mut self, snapshot: Snapshot, keep_log: bool) -> WriteId {

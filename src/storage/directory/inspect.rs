@@ -5,7 +5,8 @@ use std::cell::RefCell;
 use std::path::Path;
 use std::rc::Rc;
 
-use jangada_raft::ChunkId;
+use jangada_raft::internal::prelude::*;
+use jangada_raft::{ChunkId, MachineName};
 
 use super::disk::ReadOnlyDisk;
 use super::reader::Reader;
@@ -20,7 +21,7 @@ pub struct Inspection {
     pub identity: Identity,
     /// The contents of its log, as far as they can be read.
     pub summary: LogSummary,
-    /// Why a server must not start from it, if that is so.
+    /// What is corrupted, if anything is. A server may be unable to start then.
     pub damage: Option<StorageError>,
     /// Whether a server is using it, and the ID of its process, if that can be read. What the
     /// server is writing may look torn, and files may disappear.
@@ -57,6 +58,14 @@ impl DataPath {
         }
         let (summary, damage) = found;
         Ok(Inspection { identity, summary, damage, in_use })
+    }
+
+    /// Whether a file server starts from this directory, although the log may be corrupted.
+    pub fn starts_despite_corruption(&self, identity: Identity) -> bool {
+        let is_file_store = self.machine().is_ok_and(|name| MachineName::FILES.admits(name));
+        let disk = ReadOnlyDisk(Reader::read_only(&self.join(LOG)));
+        is_file_store
+            && SegmentLog::open_without_corrupted_entries(disk, identity, self.options).is_ok()
     }
 
     /// Opens the directory of this server, only to read it. Returns its storage, and all chunks

@@ -322,7 +322,13 @@ impl DataPath {
         let disk = FileDisk::open(&folder, lock, metrics.clone(), Arc::clone(&wake));
         let disk = disk.map_err(|error| failed(error.into()))?;
         let options = Options { shares_payloads: label.shares_payloads(), ..self.options };
-        let mut log = SegmentLog::open(disk, identity, options).map_err(failed)?;
+        // A custom state machine may need its covered entries, to return to its previous binary.
+        let opened = if options.shares_payloads {
+            SegmentLog::open_without_corrupted_entries(disk, identity, options)
+        } else {
+            SegmentLog::open(disk, identity, options)
+        };
+        let mut log = opened.map_err(failed)?;
         log.label = Some(label);
         let (data, log) = (self.clone(), Rc::new(RefCell::new(log)));
         let presence = RefCell::new(Presence::of(self));

@@ -282,6 +282,26 @@ impl<D: Disk> SegmentLog<D> {
         Self::with_recovered(disk, identity, options, found)
     }
 
+    /// Opens a log like [`open`](Self::open), but accepts corruption of entries that its snapshot
+    /// covers. The log then begins after that snapshot.
+    ///
+    /// # Errors
+    /// If the server must not start from this disk.
+    pub(crate) fn open_without_corrupted_entries(
+        disk: D,
+        identity: Identity,
+        options: Options,
+    ) -> Result<Self, StorageError> {
+        let mut found = recovery::recover_without_corrupted_entries(&disk, &identity, &options)?;
+        let skipped = std::mem::take(&mut found.skipped);
+        let mut log = Self::with_recovered(disk, identity, options, found)?;
+        for (segment, range) in skipped {
+            log.segments.note_damage(segment);
+            log.packs.check_range(&log.disk, segment, &range);
+        }
+        Ok(log)
+    }
+
     /// Opens a log whose records have been read.
     fn with_recovered(
         disk: D,
@@ -564,6 +584,18 @@ impl<D: Disk> Storage for SegmentLog<D> {
         let write = self.packs.replace(id, bytes, self.snapshots.generation());
         self.check_backlog(self.packs.waiting_bytes(), self.options.backlog_bytes);
         write
+    }
+
+    fn reconstruct_chunk(&self, id: &ChunkId) -> Option<Bytes> {
+        self.packs.reconstruct(&self.disk, id)
+    }
+
+    fn keep_lost_chunk(&mut self, id: ChunkId) -> Option<ChunkWrite> {
+        if let Some(segment) = self.packs.segment_of(&id) {
+            self.segments.note_damage(segment);
+        }
+        // This writes an empty placeholder, unless the disk has something in the chunk's place.
+        Some(self.packs.put(id, Bytes::new(), self.snapshots.generation(), None))
     }
 
     fn take_lost_chunk(&mut self) -> Option<ChunkId> {

@@ -204,6 +204,12 @@ pub(super) fn size(length: usize) -> usize {
     (HEAD + length).next_multiple_of(ALIGNMENT)
 }
 
+/// Returns the bits in which the checksum of these bytes of one record differs from the stored one.
+pub(super) fn checksum_difference(record: &[u8], crc_seed: CrcSeed) -> Option<u32> {
+    let (stored, rest) = record.split_first_chunk()?;
+    Some(u32::from_le_bytes(*stored) ^ crc_seed.crc(0, rest))
+}
+
 /// Appends a record to `out`. Its offset in the file will be `at`.
 pub(crate) fn write(
     out: &mut Vec<u8>,

@@ -94,14 +94,7 @@ impl Packs {
             if let Some(list) = self.lists.remove(&id) {
                 self.release(listed(&list));
             }
-            if let Some(bytes) = self.waiting.remove(&id) {
-                self.waiting_bytes -= bytes.len() as u64;
-                // If the chunk is put again, it is written again: a list may state other places by
-                // then.
-                for (in_flight, _) in &mut self.in_flight {
-                    in_flight.take_if(|it| *it == id);
-                }
-            }
+            self.stop_writing(&id);
         }
         self.queue.retain(|(id, _)| self.waiting.contains_key(id));
         self.update_durable();
@@ -199,7 +192,7 @@ impl Packs {
                     found = true;
                     self.enqueue(id, bytes);
                 }
-                None => self.lost_chunk = Some(id),
+                None => _ = self.lost_chunks.insert(id),
             }
         }
         found

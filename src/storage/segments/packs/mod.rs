@@ -15,12 +15,13 @@
 //! everything again when a server starts. Nothing else visits all chunks or all files.
 
 mod chunks;
+mod correction;
 mod files;
 mod garbage;
 mod scan;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -32,7 +33,7 @@ use super::payload_index::LogLocation;
 use super::record::{self, CrcSeed, HEAD, Record, RecordKind};
 use crate::disk::{Buffer, Change, DiskError, DiskFiles};
 use crate::identity::Identity;
-use crate::lists::{is_list, listed, matches_id};
+use crate::lists::{is_list, is_placeholder, listed, matches_id};
 use crate::{ChunkWrite, FileId, Snapshot, StorageError};
 use chunks::Chunks;
 use files::{Files, Pack};
@@ -79,8 +80,8 @@ pub(super) struct Packs {
     unreadable: Option<(FileId, u64)>,
     /// The last chunk that the operating system failed to read, and its error.
     refused: RefCell<Option<(ChunkId, DiskError)>>,
-    /// A chunk that could not be read when it was to be moved.
-    lost_chunk: Option<ChunkId>,
+    /// The chunks that could not be read at the start, or when they were to be moved.
+    lost_chunks: BTreeSet<ChunkId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -141,7 +142,7 @@ impl Packs {
             little_space: None,
             unreadable: None,
             refused: RefCell::default(),
-            lost_chunk: None,
+            lost_chunks: BTreeSet::new(),
         }
     }
 
@@ -213,7 +214,7 @@ impl Packs {
     /// Reads a chunk, if it is stored and matches its hash.
     pub(super) fn read(&self, disk: &impl DiskFiles, id: &ChunkId) -> Option<Bytes> {
         if let Some(bytes) = self.in_memory(id) {
-            return Some(bytes.clone());
+            return (!is_placeholder(id, bytes)).then(|| bytes.clone());
         }
         let place = self.chunks.place(id)?;
         match disk.read_range(place.pack, place.at, place.length) {
@@ -303,6 +304,10 @@ impl Packs {
             // The bytes may be part of a larger message.
             self.add_list(id, Bytes::copy_from_slice(&bytes));
         }
+        if self.waiting.get(&id).is_some_and(|waiting| is_placeholder(&id, waiting)) {
+            self.stop_writing(&id);
+            self.queue.retain(|(queued, _)| *queued != id);
+        }
         if !self.waiting.contains_key(&id) {
             self.put = ChunkWrite(self.put.0 + 1);
             self.enqueue(id, bytes);
@@ -317,10 +322,31 @@ impl Packs {
         }
     }
 
-    /// Returns a chunk that could not be read when it was to be rewritten. Each such loss is
-    /// reported once.
+    /// Forgets the bytes of a chunk that is not on the disk yet. If the chunk is put again, it is
+    /// written again: a list may state other places by then.
+    fn stop_writing(&mut self, id: &ChunkId) {
+        let Some(bytes) = self.waiting.remove(id) else { return };
+        self.waiting_bytes -= bytes.len() as u64;
+        for (in_flight, _) in &mut self.in_flight {
+            in_flight.take_if(|it| it == id);
+        }
+    }
+
+    /// Reads the chunks in this range of a segment, and reports those that are corrupted as lost.
+    pub(super) fn check_range(&mut self, disk: &impl DiskFiles, segment: u64, range: &Range<u64>) {
+        let Some(pack) = self.files.get(FileId::Log(segment)) else { return };
+        let is_lost = |id: &ChunkId| {
+            self.chunks.place(id).is_some_and(|place| range.contains(&place.at))
+                && self.read(disk, id).is_none()
+        };
+        let lost: Vec<_> = pack.chunks.iter().copied().filter(is_lost).collect();
+        self.lost_chunks.extend(lost);
+    }
+
+    /// Returns a chunk that could not be read at the start, or when it was to be rewritten. Each
+    /// such loss is reported once.
     pub(super) fn take_lost_chunk(&mut self) -> Option<ChunkId> {
-        self.lost_chunk.take()
+        self.lost_chunks.pop_first()
     }
 
     /// Returns those chunks of a snapshot that are in the log. All of its chunks must have been

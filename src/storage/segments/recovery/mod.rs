@@ -24,15 +24,17 @@
 //! The first file that is needed may begin with entries that follow others which are gone. All of
 //! them were replaced later, and are skipped until then.
 //!
-//! A server does not start from a corrupted log. For a salvage, `tolerant_reader.rs` reads what the
-//! disk still returns, `holes.rs` walks past the corruption, and `rescue.rs` decides whether enough
-//! is left.
+//! A server does not start from a corrupted log, except as `covered.rs` allows. For a salvage,
+//! `tolerant_reader.rs` reads what the disk still returns, `holes.rs` walks past the corruption, and
+//! `rescue.rs` decides whether enough is left.
 
+mod covered;
 mod holes;
 mod rescue;
 mod tolerant_reader;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use jangada_museum::Bug;
@@ -52,6 +54,8 @@ use crate::disk::is_zeroed;
 use crate::identity::Identity;
 use crate::memory_log::MemoryLog;
 use crate::{DiskError, DiskFiles, FileId, Snapshot, StorageError, TornTail};
+use covered::Corrupted;
+pub(super) use covered::recover_without_corrupted_entries;
 pub(super) use holes::{DamagedLog, Hole, Step};
 
 /// How much is read of a file without a header: a segment of the usual size.
@@ -75,6 +79,8 @@ pub(crate) struct LogFiles {
     /// The files before the beginning.
     obsolete: Vec<u64>,
     salt: u32,
+    /// The records that a walk passes although their checksums are wrong.
+    corrupted: Corrupted,
 }
 
 pub(super) struct LogFile {
@@ -105,6 +111,8 @@ pub(super) struct RecoveredLog {
     pub(super) obsolete: Vec<u64>,
     pub(super) snapshot_file: u64,
     pub(super) torn: Option<TornTail>,
+    /// The corrupted records that were skipped: the segment and the bytes of each.
+    pub(super) skipped: Vec<(u64, Range<u64>)>,
     pub(super) salt: u32,
 }
 
@@ -249,7 +257,8 @@ impl LogFiles {
             Ok(LogFile { number, bytes, crc_seed })
         };
         if needed.first().is_some_and(|first| *first == beginning.file || !needs_first) {
-            let empty = Self { files: Vec::new(), beginning, obsolete: numbers, salt };
+            let corrupted = Corrupted::new();
+            let empty = Self { files: Vec::new(), beginning, obsolete: numbers, salt, corrupted };
             return Ok((empty, needed.into_iter().map(load)));
         }
         // The file is missing, or a header that states a later beginning is.
@@ -304,7 +313,8 @@ impl LogFiles {
         let LogFile { bytes, crc_seed, .. } = &self.files[end.place];
         let next = end.next + 1;
         if end.opened
-            && let Some(record) = Record::read(bytes, end.at, *crc_seed)
+            && let Some(record) =
+                Record::read(bytes, end.at, *crc_seed).or_else(|| self.corrupted_entries(end))
             && (record.sequence, record.kind == RecordKind::Header) == (end.next, false)
         {
             return Some((record, LogEnd { at: record.end, next, ..end }));
@@ -426,6 +436,11 @@ struct Replay {
     /// Whether entries were skipped that follow others which are gone.
     gap: bool,
     written: u64,
+    /// The last index of the last record of entries; an upper bound if that record was skipped.
+    last_written: Option<Index>,
+    /// The corrupted records that were skipped, and whether no entries have followed the last.
+    skipped: Vec<(u64, Range<u64>)>,
+    is_after_skipped: bool,
 }
 
 impl Replay {
@@ -446,6 +461,10 @@ impl Replay {
     }
 
     fn append(&mut self, file: u64, record: &Record, first: Index, entries: &Entries) {
+        self.last_written = Some(Index(first.previous().0 + entries.len() as u64));
+        if self.is_after_skipped {
+            self.restart(MemoryLog::starting_after(Position::new(Term(0), first.previous())));
+        }
         self.gap = first > self.log.last.index.next();
         if self.gap {
             return;
@@ -468,10 +487,8 @@ impl Replay {
     ) {
         (self.vote, self.in_log) = (vote, in_log);
         if !keep_log {
-            self.log = MemoryLog::starting_after(snapshot.meta.last_included);
-            self.payloads = PayloadIndex::default();
-            self.extents = Extents::default();
-            self.gap = false;
+            self.restart(MemoryLog::starting_after(snapshot.meta.last_included));
+            self.last_written = None;
         }
         self.snapshot = Some((snapshot, file));
     }
@@ -487,7 +504,17 @@ pub(super) fn recover(
     identity: &Identity,
     options: &Options,
 ) -> Result<RecoveredLog, StorageError> {
+    recover_skipping(disk, identity, options, Corrupted::new())
+}
+
+fn recover_skipping(
+    disk: &impl DiskFiles,
+    identity: &Identity,
+    options: &Options,
+    corrupted: Corrupted,
+) -> Result<RecoveredLog, StorageError> {
     let (mut files, unread) = LogFiles::list(disk, identity, true)?;
+    files.corrupted = corrupted;
     let mut state = Replay {
         vote: Vote { term: Term(0), voted_for: None, recovering: false },
         snapshot: None,
@@ -497,6 +524,9 @@ pub(super) fn recover(
         log: MemoryLog::starting_after(files.beginning.base),
         gap: false,
         written: 0,
+        last_written: None,
+        skipped: Vec::new(),
+        is_after_skipped: false,
     };
     let (mut segments, mut place, mut end) = (Vec::new(), 0, files.start());
     for file in unread {
@@ -511,6 +541,9 @@ pub(super) fn recover(
             }
             // A segment that an older version filled to its end has no space for a link.
             segments[place].wants_link &= record.end + LINK_BYTES <= segments[place].bytes as usize;
+            if files.corrupted.contains(&(number, record.at as u64)) {
+                return record.kind == RecordKind::Entries && state.skip(number, bytes, record);
+            }
             state.visit(number, bytes, record)
         })?;
         // Nothing looks at the files before the end again.
@@ -521,7 +554,12 @@ pub(super) fn recover(
         }
     }
     let torn = files.check_tail(end)?;
-    let Replay { vote, snapshot, in_log, log, extents, mut payloads, gap, written } = state;
+    if !state.drop_covered_entries() {
+        return Err(files.damaged(end));
+    }
+    let Replay {
+        vote, snapshot, in_log, log, extents, mut payloads, gap, written, skipped, ..
+    } = state;
     // Without a snapshot, the disk was never completely formatted, and nothing was written to it.
     let (snapshot, snapshot_file) = snapshot.ok_or(StorageError::NotFormatted)?;
     if gap || log.base.index > snapshot.meta.last_included.index {
@@ -532,7 +570,7 @@ pub(super) fn recover(
         // What a crash has left stays as it is: new records go to a new segment.
         end.at = end.bytes as usize;
     }
-    let LogFiles { files, beginning, mut obsolete, salt } = files;
+    let LogFiles { files, beginning, mut obsolete, salt, .. } = files;
     let last_segment = segments.last().map_or(1, |segment| segment.number);
     // Later files with a header are kept: one of them may be the only one that states where the log
     // begins.
@@ -555,6 +593,7 @@ pub(super) fn recover(
         obsolete,
         snapshot_file,
         torn,
+        skipped,
         salt,
     })
 }

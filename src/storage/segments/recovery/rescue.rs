@@ -230,6 +230,7 @@ fn rescue(
         obsolete: Vec::new(),
         snapshot_file: beginning.file,
         torn,
+        skipped: Vec::new(),
         salt,
     })
 }

@@ -1,6 +1,7 @@
 //! These tests run the segment log on a disk that does exactly what the test says, and check what
 //! is recovered after crashes, torn writes and damage.
 
+mod corruption;
 mod crashes;
 mod disk_full;
 mod extents;
