@@ -85,7 +85,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} has lost data."
-          description: The data was repaired from other servers. Replace the disk.
+          description: The data was repaired. Replace the disk.
+
+      - alert: JangadaCorruptedFiles
+        # doctor: corrupted_files
+        expr: jangada_corrupted_files > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read {{ $value }} files."
+          description: Run `jangada doctor` for their names. Upload, restore or delete them, and replace the disk.
 
       - alert: JangadaStoreNearlyFull
         # doctor: store_fills

@@ -23,6 +23,7 @@ mod format;
 pub mod internal;
 mod predecessors;
 mod read;
+mod repair;
 #[cfg(test)]
 mod round_trips;
 mod store;

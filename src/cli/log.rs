@@ -60,11 +60,15 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     if let (Arguments::Verify { .. }, Some(last)) = (arguments, summary.last_entry()) {
         let _ = writeln!(out, "last entry  term {}, index {}", last.term, last.index);
     }
+    let can_start = match damage {
+        None | Some(StorageError::ChunkLost { .. }) => true,
+        Some(_) => DataPath::real(directory).starts_despite_corruption(*identity),
+    };
     let (verdict, next) = match damage {
         None => ("sound".to_owned(), None),
-        Some(error @ StorageError::ChunkLost { .. }) => {
-            let next = "start the server: it fetches the chunk from another server, or logs what \
-                 to do if no server has it";
+        Some(error) if can_start => {
+            let next = "start the server: it repairs the data from another server or from the \
+                 archive. `jangada doctor` lists the files that it cannot repair";
             (error.to_string(), Some(next.to_owned()))
         }
         Some(error) => {
@@ -80,7 +84,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         let _ = writeln!(out, "next        {next}");
     }
     if damage.as_ref().is_some_and(StorageError::must_join_again) {
-        for line in without_other_servers(directory, &inspection) {
+        for line in without_other_servers(directory, &inspection, can_start) {
             let _ = writeln!(out, "{line}");
         }
     }
@@ -99,7 +103,11 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
 }
 
 /// Says what is damaged in a directory that has lost data, and what to do if nobody has a copy.
-fn without_other_servers(directory: &Path, inspection: &Inspection) -> Vec<String> {
+fn without_other_servers(
+    directory: &Path,
+    inspection: &Inspection,
+    can_start: bool,
+) -> Vec<String> {
     let damage = match inspect_damage(&DataPath::real(directory), inspection) {
         Ok(damage) => damage,
         Err(error) => {
@@ -112,9 +120,7 @@ fn without_other_servers(directory: &Path, inspection: &Inspection) -> Vec<Strin
     let lacks_more =
         damage.missing_files + damage.missing_uploads + damage.missing_parts + damage.staged > 0
             || damage.may_lack_keys;
-    let can_start =
-        matches!(inspection.damage, Some(StorageError::ChunkLost { .. })) && !lacks_more;
-    let remedy = match damage_remedy(&damage).filter(|_| can_start) {
+    let remedy = match damage_remedy(&damage).filter(|_| can_start && !lacks_more) {
         Some(remedy) => format!("{remedy}. If it does not start, use `jangada salvage`"),
         None => salvage.to_owned(),
     };

@@ -45,6 +45,10 @@ pub impl Client {
                 self.call_recent_route(Request::idempotent(ARCHIVE).json(&request)).await?;
             let PointProgress { ticket, status } = answer.json()?;
             if ticket.is_none() {
+                for name in &status.corrupted_files {
+                    let name = name.escape_debug();
+                    log::warn!("the restore point lacks `{name}`, because that file is corrupted");
+                }
                 return status
                     .error
                     .map_or(Ok(status.last_point), |why| Err(Error::Unavailable(why)));

@@ -38,6 +38,7 @@ pub mod prelude {
     pub use crate::backup::tar::BackupSourceArchiveExt as _;
     pub use crate::call::ClientTuningExt as _;
     pub use crate::cluster::ClientHealthExt as _;
+    pub use crate::corruption::ClientCorruptionExt as _;
     pub use crate::error::RefusalExt as _;
     pub use crate::forward::ClientForwardExt as _;
     pub use crate::guard::LockExt as _;

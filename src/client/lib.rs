@@ -59,6 +59,7 @@ mod call;
 mod cluster;
 mod concurrent;
 mod content;
+mod corruption;
 mod doctor;
 mod download;
 mod endpoint;

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use jangada_archive::internal::Archive;
+use jangada_client::internal::api::CorruptedFiles;
 use jangada_engine::ReplicaHandle;
 use jangada_files::{FileStore, HistoryLimits};
 use jangada_host::internal::prelude::*;
@@ -13,6 +14,7 @@ use jangada_host::internal::{
     Admin, ChangeFeed, Config, Environment, Hosted, LocalFuture, Port, Responder, Services, Worker,
 };
 use jangada_host::{ConfigError, ServerError, Tokens};
+use jangada_net::BoxFuture;
 use jangada_net::internal::Https;
 use jangada_raft::MachineName;
 use prometheus_client::registry::Registry;
@@ -20,6 +22,7 @@ use prometheus_client::registry::Registry;
 use crate::api::FileApi;
 use crate::change_feed::FileChanges;
 use crate::clients::StoreClients;
+use crate::corrupted_files::CorruptionMonitor;
 use crate::idle_uploads;
 use crate::missing_data::{Identity, MissingData};
 use crate::replicated_tokens::ReplicatedTokens;
@@ -31,6 +34,7 @@ const HISTORY: HistoryLimits =
     HistoryLimits { changes: 16_384, bytes: 256 << 20, tail_bytes: 8 << 20 };
 
 struct FileServices {
+    corruption: CorruptionMonitor,
     s3: Option<Arc<S3Port>>,
     tokens: Option<ReplicatedTokens>,
     /// Whether authentication is off, although the cluster has tokens.
@@ -74,7 +78,8 @@ fn load_services(
                    authentication off: set `tokens` again, or delete this file to turn it off";
         return Err(ConfigError::in_file(&ReplicatedTokens::path_in(data), why).into());
     }
-    Ok(Arc::new(FileServices { s3, tokens, ignores_tokens, missing_data }))
+    let corruption = CorruptionMonitor::new(environment, data);
+    Ok(Arc::new(FileServices { corruption, s3, tokens, ignores_tokens, missing_data }))
 }
 
 impl Services for FileServices {
@@ -125,6 +130,10 @@ impl Services for FileServices {
         self.missing_data.problem().or_else(|| self.tokens.as_ref()?.error())
     }
 
+    fn corrupted_files<'a>(&'a self, server: &'a ReplicaHandle) -> BoxFuture<'a, CorruptedFiles> {
+        Box::pin(self.corruption.report(server))
+    }
+
     fn shared_settings(&self) -> Vec<(&'static str, String)> {
         let Some(s3) = &self.s3 else { return Vec::new() };
         let previous = s3.previous_secret.iter().map(|it| ("s3-previous-secret", it.fingerprint()));
@@ -141,6 +150,7 @@ impl Services for FileServices {
     }
 
     fn register_metrics(&self, registry: &mut Registry) {
+        self.corruption.register(registry);
         self.missing_data.register_metrics(registry);
         if let Some(s3) = &self.s3 {
             s3.metrics.register(registry);
@@ -182,6 +192,7 @@ impl Services for FileServices {
             tokio::select! {
                 biased;
                 () = create_buckets => {}
+                () = self.corruption.run(server.clone()) => {}
                 () = idle_uploads::drop_abandoned(server.clone()) => {}
                 () = foreign_keys::report(self.s3.as_deref(), server.clone()) => {}
             }

@@ -15,6 +15,7 @@ mod api;
 mod change_feed;
 mod clients;
 pub mod config;
+mod corrupted_files;
 mod durable;
 mod hosting;
 mod idle_uploads;

@@ -118,8 +118,8 @@ pub fn damage_report(damage: &Damage) -> Vec<String> {
 /// Returns what an operator must do about damaged files and uploads, if there are any.
 pub fn damage_remedy(damage: &Damage) -> Option<&'static str> {
     (!damage.files.is_empty() || !damage.uploads.is_empty()).then_some(
-        "start the server, delete each corrupted file (marked `damaged`) with `jangada rm`, abort \
-         each corrupted upload, for example with `jangada uploads --abort NAME`, and run `jangada \
-         snapshot`. No other server can join until then",
+        "start the server. It serves all other files. Upload each corrupted file (marked \
+         `damaged`) again, restore it or delete it, and abort each corrupted upload, for example \
+         with `jangada uploads --abort NAME`",
     )
 }

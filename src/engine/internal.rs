@@ -23,6 +23,8 @@ pub use crate::seam::disk::{
     Checkpoint, DetachedQuery, EXPORT_PAUSE, ExportedChunks, MachineOpener, OpenMachine, Rebuild,
     Spawner, TemporaryFile, spawn_thread,
 };
+#[cfg(feature = "tcp")]
+pub use crate::server::lend::OUTDATED_SNAPSHOT;
 pub use crate::server::student::{
     StudentCore, StudentInput, StudentState, StudentStep, check_kind_of_servers,
     has_student_servers, use_student_servers,
@@ -41,6 +43,7 @@ pub mod prelude {
     pub use crate::files::client::acquire::ClientAcquireExt as _;
     pub use crate::files::client::answers::ClientAnswersExt as _;
     pub use crate::files::client::buckets::ClientBucketsExt as _;
+    pub use crate::files::client::corruption::ClientCorruptionExt as _;
     pub use crate::files::client::guard::ClientGuardExt as _;
     pub use crate::files::client::locks::ClientLocksExt as _;
     pub use crate::files::client::read::ClientReadExt as _;

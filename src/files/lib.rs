@@ -79,6 +79,7 @@ pub use protocol::capacity::{Capacity, Usage};
 pub use protocol::change::{Change, ChangeKind};
 pub use protocol::command::{BatchPart, Command, IdempotencyKey, Request};
 pub use protocol::condition::{Condition, Deletion, Removal, Test};
+pub use protocol::corruption::CorruptedFile;
 pub use protocol::cors::CorsRule;
 pub use protocol::escape::escape_control;
 pub use protocol::expiry::ExpiryRule;

@@ -7,7 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use jangada_archive::internal::Archive;
+use jangada_client::internal::api::CorruptedFiles;
 use jangada_engine::{ReplicaHandle, StateMachine, StateMachineFactory};
+use jangada_net::BoxFuture;
 use jangada_net::internal::Https;
 use jangada_raft::MachineName;
 use prometheus_client::registry::Registry;
@@ -76,6 +78,11 @@ pub trait Services: Send + Sync {
     /// Returns what keeps these services from working at the moment, for `jangada doctor`.
     fn error(&self) -> Option<String> {
         None
+    }
+
+    /// Returns the files that the server cannot read, for `jangada doctor`.
+    fn corrupted_files<'a>(&'a self, _server: &'a ReplicaHandle) -> BoxFuture<'a, CorruptedFiles> {
+        Box::pin(async { CorruptedFiles::default() })
     }
 
     /// Returns those of their settings that must be the same on all servers, each with a short

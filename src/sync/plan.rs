@@ -20,7 +20,7 @@ pub enum Compare {
 /// How an entry of the source differs from that of the destination.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Difference {
-    /// The destination lacks the entry, or has one of another kind or size.
+    /// The destination lacks the entry, or has one of another kind or size, or a corrupted one.
     Content,
     /// Only the hashes can tell whether the contents differ.
     Unknown,
@@ -43,7 +43,7 @@ impl Compare {
             return Some(Difference::Content);
         };
         let has_other_time = source.time_and_mode.modified != dest.time_and_mode.modified;
-        if (source.kind, source.size) != (dest.kind, dest.size) {
+        if (source.kind, source.size) != (dest.kind, dest.size) || dest.is_corrupted() {
             Some(Difference::Content)
         } else if source.size > 0
             && (self == Self::Hashes || has_other_time || source.kind == Kind::Link)

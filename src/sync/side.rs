@@ -88,6 +88,11 @@ impl Side {
 }
 
 impl Entry {
+    /// Whether the server knows that it cannot read this stored file.
+    pub(crate) fn is_corrupted(&self) -> bool {
+        self.stored().is_some_and(|stored| stored.corrupted)
+    }
+
     pub(crate) const IMPLIED: Self = Self {
         kind: Kind::Folder,
         size: 0,

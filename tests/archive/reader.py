@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 T = TypeVar("T")
-FILE, PIECES, ATTRIBUTES, AUTHOR = 1, 8, 12, 20
+FILE, PIECES, ATTRIBUTES, AUTHOR, LOST_TAIL = 1, 8, 12, 20, 22
 TAG, RUN = 16, 1024
 
 
@@ -142,6 +142,8 @@ def files_in(block: Postcard) -> list[File]:
             time, others, _parts = block.optional(block.number), Postcard(block.sized()), block.sized()
             files[-1].modified = time and (time >> 1) ^ -(time & 1)
             files[-1].mode = others.optional(others.number) if others.read(1) else None
+        elif kind[0] == LOST_TAIL:
+            raise ValueError(f"{files[-1].name} was corrupted on the server: read an earlier point")
         elif kind[0] == PIECES:
             _lengths, _hash = block.sized(), block.sized()
         else:

@@ -10,6 +10,7 @@ use jangada_raft::ChunkId;
 use jangada_storage::internal::is_list;
 use tokio::sync::OnceCell;
 
+use super::Point;
 use crate::Result;
 use crate::format::hint::{Hint, Mark};
 use crate::format::key::{SALT_BYTES, TAG_BYTES};
@@ -83,6 +84,14 @@ impl Archive {
             Err(Error::Damaged(_)) => Ok(None),
             copy => copy,
         }
+    }
+}
+
+impl Point {
+    /// Reads the indexes of all packs that its series keeps.
+    pub(crate) async fn chunks_of_series(&self) -> Result<Chunks> {
+        let (archive, series, catalogue) = &*self.series;
+        Chunks::open(archive, series, &catalogue.kept_packs()).await
     }
 }
 

@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use jangada_engine::internal::prelude::*;
 use jangada_files::internal::{
     DescribedPieces, checksum, files_of_block, pieces_of_large_contents,
 };
@@ -17,6 +18,7 @@ use jangada_raft::ChunkId;
 use jangada_storage::internal::is_list;
 
 use super::packer::Packer;
+use super::unavailable;
 use crate::Result;
 
 /// A lost chunk is taken for a piece of a large content if so many of its size would make one.
@@ -77,7 +79,11 @@ impl Packer<'_, '_> {
             self.series.archiver.progress.report(|it| {
                 (it.sent_chunks, it.total_chunks) = (sent as u64, wanted.len() as u64);
             });
-            for chunk in self.series.archiver.read_chunks(&wanted[sent..]).await? {
+            let Some(chunks) = self.read_intact(&wanted[sent..]).await? else {
+                sent += 1;
+                continue;
+            };
+            for chunk in chunks {
                 let (id, place) = (wanted[sent], visited.missing[sent]);
                 if let Some(next) = next.take_if(|next| *next != place) {
                     self.end_before(&visited.ids[next..]).await?;
@@ -121,13 +127,28 @@ impl Packer<'_, '_> {
         self.add_cuts(true).await
     }
 
-    /// Reads chunks until they have so many bytes, or up to a list.
-    async fn read(&self, ids: impl Iterator<Item = &ChunkId>, wanted: usize) -> Result<Vec<Bytes>> {
+    /// Reads the first of these chunks, and perhaps some that follow. Returns `None` if the first is
+    /// a corrupted content, which the restore point then does without.
+    pub(super) async fn read_intact(&mut self, ids: &[ChunkId]) -> Result<Option<Vec<Bytes>>> {
+        let server = &self.series.archiver.server;
+        let chunks = server.read_intact_chunks(ids).await.map_err(unavailable)?;
+        if chunks.is_none() {
+            self.corrupted.insert(ids[0]);
+        }
+        Ok(chunks)
+    }
+
+    /// Reads chunks until they have so many bytes, or up to a list or a corrupted chunk.
+    async fn read(
+        &mut self,
+        ids: impl Iterator<Item = &ChunkId>,
+        wanted: usize,
+    ) -> Result<Vec<Bytes>> {
         let (mut ids, mut chunks, mut bytes) = (ids.take_while(|id| !is_list(id)), Vec::new(), 0);
         while bytes < wanted
             && let Some(id) = ids.next()
+            && let Some(chunk) = self.read_intact(&[*id]).await?.and_then(|mut it| it.pop())
         {
-            let chunk = self.series.archiver.read_chunks(&[*id]).await?.remove(0);
             bytes += chunk.len();
             chunks.push(chunk);
         }

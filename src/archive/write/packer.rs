@@ -33,13 +33,15 @@ pub(super) struct Packer<'a, 'b> {
     /// The blobs in the open pack and in the uploads.
     under_way: BTreeSet<ChunkId>,
     stored: usize,
+    /// The contents that the server cannot read.
+    pub(super) corrupted: BTreeSet<ChunkId>,
 }
 
 impl<'a, 'b> Packer<'a, 'b> {
     pub(super) fn new(series: &'a mut Series<'b>) -> Self {
         let splicer = Splicer::new(series.archiver.archive.key.clone(), series.archiver.blob_bytes);
         let (open, uploads, under_way) = Default::default();
-        Self { series, splicer, open, uploads, under_way, stored: 0 }
+        Self { series, splicer, open, uploads, under_way, stored: 0, corrupted: BTreeSet::new() }
     }
 
     /// Returns the size of a full pack.

@@ -1,12 +1,17 @@
 //! Creates a restore point: finds the chunks of the current state that no usable pack has, and
 //! uploads them.
+//!
+//! If the server cannot read a file's content, and no pack has it, the point is *incomplete*: it has
+//! that file without the content, and all other files. The catalogue then has no checksum, so that
+//! no leader prunes the earlier points, which may have the last intact version of the file.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use jangada_client::Error;
 use jangada_client::internal::FrameReader;
-use jangada_engine::internal::StateSummary;
 use jangada_engine::internal::prelude::*;
+use jangada_engine::internal::{OUTDATED_SNAPSHOT, StateSummary};
 use jangada_files::internal::checksum;
 use jangada_raft::{ChunkId, Configuration, Index};
 use jangada_storage::internal::{is_list, list_id, listed};
@@ -20,6 +25,11 @@ use crate::format::catalogue::PointRecord;
 use crate::format::splice::is_blob;
 use crate::read::Chunks;
 
+/// The most corrupted files that the status of the archive names.
+const MAX_NAMED: usize = 1000;
+/// How often a point is begun, if the server has to replace the snapshot because it is corrupted.
+const MAX_ATTEMPTS: usize = 4;
+
 impl Series<'_> {
     /// Adds a point to the next catalogue, if the state has changed. After a failure, the packs
     /// that were stored serve the next attempt.
@@ -27,6 +37,16 @@ impl Series<'_> {
     /// A cluster that has always been empty gets no point. It may be waiting for a restore, and
     /// must not offer its emptiness as the latest state.
     pub(super) async fn add_point(&mut self) -> Result {
+        for _ in 1..MAX_ATTEMPTS {
+            match self.try_to_add_point().await {
+                Err(Error::Unavailable(why)) if why == OUTDATED_SNAPSHOT => {}
+                outcome => return outcome,
+            }
+        }
+        self.try_to_add_point().await
+    }
+
+    async fn try_to_add_point(&mut self) -> Result {
         let archiver = self.archiver;
         let index = archiver.confirm(self.version.term).await?;
         let members =
@@ -55,6 +75,10 @@ impl Packer<'_, '_> {
         {
             return Ok(());
         }
+        if self.would_lack_the_same(state.index).await {
+            return Ok(());
+        }
+
         let snapshot = archiver.server.borrow_snapshot(state.index).await.map_err(unavailable)?;
         let point = self.begin(members);
         let (root, visited) = self.walk(&snapshot.chunks).await?;
@@ -64,7 +88,11 @@ impl Packer<'_, '_> {
         last.sort_by_key(|id| !is_list(id));
         let mut sent = 0;
         while sent < last.len() {
-            for chunk in archiver.read_chunks(&last[sent..]).await? {
+            let Some(chunks) = self.read_intact(&last[sent..]).await? else {
+                sent += 1;
+                continue;
+            };
+            for chunk in chunks {
                 self.add(last[sent], chunk).await?;
                 sent += 1;
             }
@@ -72,6 +100,23 @@ impl Packer<'_, '_> {
         let summary = snapshot.summary;
         drop(snapshot);
         self.finish(PointRecord { root: root.0, ..point }, &visited, summary).await
+    }
+
+    /// Whether the last point is incomplete and has this index, and no file was repaired since.
+    async fn would_lack_the_same(&self, index: Index) -> bool {
+        let Series { archiver, catalogue, .. } = &*self.series;
+        let lacking = archiver.progress.status().map(|it| it.corrupted_files).unwrap_or_default();
+        !lacking.is_empty()
+            && catalogue.points.last().is_some_and(|point| point.index == index.0)
+            && self.corrupted_files().await.is_ok_and(|names| names == lacking)
+    }
+
+    /// Returns the names of the files that the server cannot read.
+    async fn corrupted_files(&self) -> Result<Vec<String>> {
+        let client = self.series.archiver.server.client();
+        let files = client.corrupted_files("", None, MAX_NAMED).await;
+        let files = files.map_err(|error| unavailable(error.to_string()))?;
+        Ok(files.into_iter().map(|file| file.name.to_string()).collect())
     }
 
     /// Takes a point of a program's own machine. Its chunks are the frames of a backup.
@@ -204,16 +249,29 @@ impl Packer<'_, '_> {
         state: StateSummary,
     ) -> Result {
         self.flush().await?;
-        if !visited.ids.iter().all(|id| self.series.inventory.has(id)) {
+        self.corrupted.retain(|id| !self.series.inventory.has(id));
+        let is_handled = |id| self.series.inventory.has(id) || self.corrupted.contains(id);
+        if !visited.ids.iter().all(is_handled) {
             return Err(unavailable(
                 "a new restore point is missing a chunk. This is a bug in jangada: please report \
                  it",
             ));
         }
-        let (StateSummary { index, items, bytes, checksum }, series) = (state, &mut *self.series);
+        let is_complete = self.corrupted.is_empty();
+        let lacking = if is_complete { Vec::new() } else { self.corrupted_files().await? };
+
+        let StateSummary { index, items, bytes, checksum } = state;
+        let series = &mut *self.series;
         series.inventory.unused_packs().into_iter().for_each(|pack| series.close(pack));
         series.catalogue.points.push(PointRecord { index: index.0, files: items, bytes, ..point });
-        (series.catalogue.checksum, series.is_dirty) = (Some(checksum), true);
+        series.catalogue.checksum = is_complete.then_some(checksum);
+        series.is_dirty = true;
+
+        if !is_complete {
+            // The next point must look for the missing chunks, even below lists that it knows.
+            series.inventory.forget_references();
+        }
+        series.archiver.progress.report(|status| status.corrupted_files = lacking);
         Ok(())
     }
 }

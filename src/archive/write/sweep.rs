@@ -138,9 +138,10 @@ impl Series<'_> {
         let members = self.archiver.members().await;
         self.is_retention_agreed = members.is_some_and(|it| self.archiver.is_retention_agreed(&it));
         let (now, rule) = (self.elapsed(), &self.archiver.plan.retention);
-        let Catalogue { points, elapsed: recorded, .. } = &mut self.catalogue;
+        let Catalogue { points, elapsed: recorded, checksum, .. } = &mut self.catalogue;
         let before = points.len();
-        if self.is_retention_agreed {
+        // Without a checksum, the last point lacks something that an earlier one may have.
+        if self.is_retention_agreed && checksum.is_some() {
             rule.prune(points, now);
         }
         let retired = before - points.len();

@@ -41,6 +41,9 @@ pub struct ArchiveStatus {
     pub sent_chunks: u64,
     /// The number of chunks that it has to send.
     pub total_chunks: u64,
+    /// The files whose contents the last point lacks, because they are corrupted; at most 1,000.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub corrupted_files: Vec<String>,
 }
 
 /// Asks for a point, or goes on waiting for one.

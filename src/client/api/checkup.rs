@@ -51,6 +51,19 @@ pub struct Checkup {
     /// Whether it trusts several authorities that jangada has made for its cluster.
     #[serde(default)]
     pub is_rotating: bool,
+    /// The files that it cannot read.
+    #[serde(default)]
+    pub corrupted_files: CorruptedFiles,
+}
+
+/// The files that are corrupted on a server's disk, and of which it has found no intact copy.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct CorruptedFiles {
+    /// How many there are; at most 100,000 are counted.
+    pub count: u64,
+    /// The names of the first 100.
+    pub names: Vec<String>,
 }
 
 /// The recent incidents of a server. It forgets them when it restarts.

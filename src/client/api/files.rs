@@ -56,7 +56,13 @@ pub struct Stat {
     /// Who has made its last change, if that was asked for and is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<Box<super::Author>>,
+    /// Whether the server knows that it cannot read all of its content. Only a list says so.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub corrupted: bool,
 }
+
+/// How many bytes one request with the parameter `verify` has the server read.
+pub const VERIFIED_BYTES: u64 = 64 << 20;
 
 /// One of the parts that a file was joined from.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -178,6 +184,7 @@ pub impl Stat {
             attributes,
             parts: 0,
             author: None,
+            corrupted: false,
         }
     }
 }

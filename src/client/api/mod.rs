@@ -22,14 +22,15 @@ pub(crate) mod uploads;
 pub use archive::{ARCHIVE, ArchivePoint, ArchiveStatus, PointProgress, PointRequest};
 pub use author::Author;
 pub use buckets::{BucketPage, NewTags};
-pub use checkup::{CHECKUP, Checkup, DiskHealth, RecentIncidents, SERVERS};
+pub use checkup::{CHECKUP, Checkup, CorruptedFiles, DiskHealth, RecentIncidents, SERVERS};
 pub use cluster::{
     ChangeMembers, Member, Membership, NewMember, Overview, Priority, Progress, Status,
 };
 pub(crate) use files::without_verbatim;
 pub use files::{
     ATTRIBUTES, Appended, AttributedChange, COPY, ChangeEvent, DELETE, Deleted, FILES, File,
-    FilePart, Names, Page, Renamed, Stat, Version, encode_path, etag, file_location, file_target,
+    FilePart, Names, Page, Renamed, Stat, VERIFIED_BYTES, Version, encode_path, etag,
+    file_location, file_target,
 };
 pub use jangada_files::internal::is_bucket_name;
 pub use keys::{

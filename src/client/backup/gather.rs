@@ -117,14 +117,19 @@ impl Client {
             }
             files.append(&mut found);
         };
-        let (mut saved, mut locks) = (Vec::new(), Vec::new());
+        let mut saved = Vec::new();
+        let mut locks = Vec::new();
+        let mut corrupted = Vec::new();
         for (name, Version { uuid, revision, known, .. }) in files {
             match mem::replace(&mut *locked(&known), Known::Nothing) {
                 Known::Saved(file) => saved.push((name.to_string(), (uuid, revision), *file)),
                 Known::Lock => locks.push(name.to_string()),
+                Known::Corrupted => corrupted.push(name),
                 _ => unreachable!("invariant: a pass succeeds only if it has done all files"),
             }
         }
+        let reasons = Vec::from_iter(incomplete.into_iter().chain(describe_corrupted(&corrupted)));
+        let incomplete = (!reasons.is_empty()).then(|| reasons.join("; "));
         let left_out = client.left_out(locks, consistency).await;
         let buckets = client.configured_buckets(consistency).await?.into_iter();
         let buckets = buckets.map(|bucket| (bucket.name, bucket.settings)).collect();
@@ -314,7 +319,13 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             {
                 (size, hash)
             }
-            _ => self.fetch(name, version, parts).await?,
+            _ => match self.fetch(name, version, parts).await {
+                Err(error) if error.is_corrupted_file() => {
+                    log::warn!("{error}");
+                    return Ok(Known::Corrupted);
+                }
+                fetched => fetched?,
+            },
         };
         Ok(Known::Saved(Box::new(Saved { size, hash, attributes, layout })))
     }
@@ -400,6 +411,22 @@ struct Described {
     details: FileDetails,
     #[serde(default)]
     layout: Vec<FilePart>,
+}
+
+/// Says which files a backup lacks because they are corrupted, if there are any.
+fn describe_corrupted(names: &[Arc<str>]) -> Option<String> {
+    /// The log output has all names.
+    const MAX_NAMED: usize = 1000;
+    if names.is_empty() {
+        return None;
+    }
+
+    let named = names.iter().take(MAX_NAMED).map(|name| format!("`{}`", name.escape_debug()));
+    let mut list = Vec::from_iter(named).join(", ");
+    if names.len() > MAX_NAMED {
+        list += &format!(", and {} more", names.len() - MAX_NAMED);
+    }
+    Some(format!("the server could not read these corrupted files, so they are missing: {list}"))
 }
 
 /// The log index of the latest page of a list.

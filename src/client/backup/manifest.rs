@@ -36,8 +36,8 @@ pub struct Backup {
     pub index: u64,
     /// The files, by name.
     pub files: Vec<BackupEntry>,
-    /// Set if acknowledged changes may be missing, because the only server read from was not ready.
-    /// Says why it was not.
+    /// Set if acknowledged changes may be missing, and says why: the only server read from was not
+    /// ready, or some files are corrupted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incomplete: Option<String>,
 }

@@ -35,6 +35,8 @@ pub(super) enum Known {
     Saved(Box<Saved>),
     /// It has a time to live, and is left out.
     Lock,
+    /// The server cannot read it, so it is left out.
+    Corrupted,
 }
 
 /// What has become of a name since the index of the mirror.
@@ -62,7 +64,7 @@ pub(super) struct Mirror {
 
 impl Version {
     fn is_done(&self) -> bool {
-        matches!(*locked(&self.known), Known::Saved(_) | Known::Lock)
+        matches!(*locked(&self.known), Known::Saved(_) | Known::Lock | Known::Corrupted)
     }
 
     /// What is known of this version, if it is that revision of that file.

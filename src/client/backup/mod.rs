@@ -14,6 +14,7 @@
 
 mod buckets;
 mod capacity;
+mod corrupted;
 mod credentials;
 mod directory;
 pub(crate) mod folder;

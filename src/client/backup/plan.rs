@@ -10,14 +10,14 @@ use jangada_engine::Consistency;
 use jangada_files::{Attributes, BucketSettings, FeatureLevel, Timestamp};
 
 use super::buckets::BucketPlan;
+use super::corrupted::{PresentFile, is_chosen};
 use super::credentials::CredentialPlan;
 use super::restore::{differences, with_name_and_advice};
 use super::source::Place;
-use super::{
-    BackupEntry, BackupSource, FailedFile, Loss, RestoreReport, RestoredCredentials, one_piece,
-};
+use super::{BackupEntry, BackupSource, FailedFile, RestoreReport, RestoredCredentials, one_piece};
 use crate::bucket_rules::RuleEffects;
 use crate::call::Client;
+use crate::corruption::ClientCorruptionExt;
 use crate::error::Error;
 use crate::files::Precondition;
 use crate::{FileDetails, FileInfo, ReadOptions};
@@ -216,8 +216,12 @@ impl Client {
         let keeps_all = is_undo && self.level().await?.level >= FeatureLevel::BUCKET_SETTINGS.get();
         let (mut has_originals, mut survivors) = (false, BTreeSet::new());
         while let Some(page) = list.next_page().await? {
-            for FileDetails { file, attributes, parts, ttl_ms, .. } in page.files {
-                if lost.get(file.name.as_str()) == Some(&(file.uuid, file.revision)) {
+            let mut present = Vec::new();
+            for listed in page.files {
+                let FileDetails { file, attributes, parts, ttl_ms, .. } = listed.clone();
+                if lost.get(file.name.as_str()) == Some(&(file.uuid, file.revision))
+                    && !self.is_corrupted(&listed).await?
+                {
                     survivors.insert(file.name.clone());
                 }
                 let Some((entry, _)) = missing.remove(file.name.as_str()) else { continue };
@@ -229,7 +233,12 @@ impl Client {
                     continue;
                 }
                 if one_piece::is_unfinished((&file, parts), entry, manifest.layout(&entry.name)) {
-                    steps.push((entry, Step::Finish(Box::new(file))));
+                    let step = if self.is_corrupted(&listed).await? {
+                        Step::Store(Precondition::Version(file.uuid, file.revision))
+                    } else {
+                        Step::Finish(Box::new(file))
+                    };
+                    steps.push((entry, step));
                     continue;
                 }
                 // An older backup knows no layouts, and may know no attributes.
@@ -259,11 +268,9 @@ impl Client {
                     missing.insert(&entry.name, (entry, seen));
                     continue;
                 }
-                report.present += 1;
-                if !lacks.is_empty() {
-                    report.losses.push(Loss { name: file.name, lacks, was_present: true });
-                }
+                present.push(PresentFile { entry, listed, lacks });
             }
+            steps.extend(self.plan_repairs(present, report).await?);
         }
         report.failed.retain(|it| !survivors.contains(&it.name));
         report.present += survivors.len();
@@ -287,21 +294,30 @@ impl Client {
         Ok((steps, has_originals))
     }
 
-    /// Whether a file has the content of an entry. One without a hash has to be read.
+    /// Whether a file has the content of an entry. One without a hash has to be read. If that
+    /// one is corrupted, only the very version that was saved counts.
     async fn has_content(&self, file: &FileInfo, entry: &BackupEntry) -> Result<bool, Error> {
         if file.hash.is_some() || file.size != entry.size {
             return Ok(file.hash.as_ref() == Some(&entry.hash));
         }
-        let mut download = self.read(&file.name, ReadOptions::default()).await?;
+        match self.hash_by_reading(&file.name).await {
+            Err(error) if error.is_corrupted_file() => {
+                Ok(file.uuid == entry.uuid && file.revision == entry.revision)
+            }
+            hash => Ok(hash?.to_string() == entry.hash),
+        }
+    }
+
+    async fn hash_by_reading(&self, name: &str) -> Result<blake3::Hash, Error> {
+        let mut download = self.read(name, ReadOptions::default()).await?;
         while download.next().await?.is_some() {}
-        Ok(download.hash().to_string() == entry.hash)
+        Ok(download.hash())
     }
 }
 
-/// Returns those of the attributes that a file `lacks` which somebody has changed. The others follow
-/// from how and when it was stored. A folder or a bucket that was only made again has no changes.
+/// Returns those of the attributes that a file `lacks` which somebody has changed. A folder
+/// or a bucket that was only made again has no changes.
 fn changed_attributes(name: &str, lacks: &[&'static str], found: &Attributes) -> Vec<&'static str> {
-    let is_chosen = |it: &&str| !["modified", "layout", "s3_etag", "s3_checksum"].contains(it);
-    let is_bare = !differences(&Attributes::default(), found).iter().any(is_chosen);
+    let is_bare = !differences(&Attributes::default(), found).into_iter().any(is_chosen);
     lacks.iter().copied().filter(|it| is_chosen(it) && !(is_bare && name.ends_with('/'))).collect()
 }

@@ -7,7 +7,8 @@ use jangada_files::{Bucket, ByteSize};
 
 use super::{Finding, Report};
 use crate::api::{
-    ArchiveStatus, Checkup, DiskHealth, Member, Membership, RecentIncidents, Status, StoreLimits,
+    ArchiveStatus, Checkup, CorruptedFiles, DiskHealth, Member, Membership, RecentIncidents,
+    Status, StoreLimits,
 };
 use crate::error::Error;
 use crate::members::{Roster, host_of};
@@ -93,6 +94,30 @@ pub(super) fn of_outsiders(roster: &Roster, reports: &[Report]) -> impl Iterator
     })
 }
 
+/// Reports the files that some servers cannot read. Servers that lack the same ones share a finding.
+fn of_corrupted_files(checkups: &[&Checkup]) -> Vec<Finding> {
+    let mut servers: BTreeMap<_, Vec<u64>> = BTreeMap::new();
+    for Checkup { status, corrupted_files: CorruptedFiles { count, names }, .. } in checkups {
+        if *count > 0 {
+            servers.entry((*count, names)).or_default().push(status.id);
+        }
+    }
+
+    let finding = |((count, names), ids): ((u64, &Vec<String>), Vec<u64>)| {
+        let disks = Vec::from_iter(ids.iter().map(|id| format!("S{id}"))).join(", ");
+        let quoted = names.iter().map(|name| format!("`{}`", name.escape_debug()));
+        let mut list = Vec::from_iter(quoted).join(", ");
+        if count > names.len() as u64 {
+            list += &format!(", and {} more", count - names.len() as u64);
+        }
+        let problem = format!("these files are corrupted on {disks}, and cannot be read: {list}");
+        let remedy = "upload them again, run `jangada restore` or `jangada sync` with an intact \
+                      copy, or delete them. Then replace the disk";
+        Finding::new("corrupted_files", &ids, problem, remedy)
+    };
+    servers.into_iter().map(finding).collect()
+}
+
 /// Returns the problems that show in the most recent status and in the reports.
 pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
     let voters = status
@@ -120,6 +145,7 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
         findings.extend(checkup.archive.iter().flat_map(|it| of_archive(checkup, it)));
         findings.extend(of_disk(checkup.status.id, checkup.disk, checkup.status.disk_full));
     }
+    findings.extend(of_corrupted_files(&checkups));
     findings.extend(of_lag(status));
     findings.extend(of_incidents(&checkups));
     findings.extend(of_links(&checkups));
@@ -375,8 +401,7 @@ fn of_incidents(checkups: &[&Checkup]) -> Vec<Finding> {
     }
     for Checkup { status: Status { id, .. }, incidents, .. } in checkups {
         if incidents.hours_since_repair.is_some_and(|hours| hours < REPAIR_HOURS) {
-            let problem =
-                format!("the disk of S{id} has lost data, which was repaired from other servers");
+            let problem = format!("the disk of S{id} has lost data, which was repaired");
             let remedy = format!(
                 "replace the disk, or replace the host with `jangada cluster replace {id} HOST \
                  --dir DIR`"

@@ -78,6 +78,12 @@ pub(crate) const LAYOUT: Parameter = in_query(
     "Whether to list the parts of a file that came from a multipart upload.",
     Kind::Flag,
 );
+pub(crate) const VERIFY: Parameter = in_query(
+    "verify",
+    "An offset from which the server reads 64 MiB of the content. If it finds corruption that it \
+     cannot repair, the response is the error `damaged`.",
+    Kind::Number,
+);
 pub(crate) const BEGINNING: Parameter =
     in_query("prefix", "Return only names that begin with this prefix.", Kind::Text);
 pub(crate) const DELIMITER: Parameter = in_query(

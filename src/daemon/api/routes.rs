@@ -176,7 +176,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             summary: "Returns the metadata of a file",
             parameters: &[
                 NAME, AT, CONSISTENCY, BY, LAYOUT, REDIRECT, IF_MATCH, IF_NONE_MATCH, PREFER,
-                IF_UNMODIFIED, IF_MODIFIED, NOT_VERBATIM, AUTHOR,
+                IF_UNMODIFIED, IF_MODIFIED, NOT_VERBATIM, AUTHOR, VERIFY,
             ],
             answers: &[
                 ("200", "The file exists", Some(Media::Json("FileMetadata"))),

@@ -47,6 +47,17 @@ pub(crate) trait ClientTransport {
         false
     }
 
+    /// Whether a copy has its source verified first. A sandbox does without that query, so that its
+    /// traces and lessons show only the command.
+    fn verifies_copies(&self) -> bool {
+        true
+    }
+
+    /// Whether the client runs beside a server that has found corruption which it cannot repair.
+    fn has_corruption(&self) -> bool {
+        false
+    }
+
     /// Returns who leads, if the client runs beside a server that knows.
     fn leader(&self) -> Option<&watch::Receiver<Option<ServerId>>> {
         None

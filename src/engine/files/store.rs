@@ -80,7 +80,7 @@ impl StateMachine for FileStore {
     }
 
     fn release(&mut self) -> bool {
-        FileStore::evict_next_block(self)
+        self.evict_next_block() || self.verify_next_duplicate()
     }
 
     fn restore(&self) -> Option<Box<dyn StateRestorer>> {

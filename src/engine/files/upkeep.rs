@@ -11,11 +11,11 @@ use jangada_files::internal::prelude::*;
 use jangada_files::internal::{
     LoggedRequest, awaited_turn, expire_multiparts, reports_ages, request_of, timed,
 };
-use jangada_files::{Answer, ChangeKind, Command, FeatureLevel, FileStore};
+use jangada_files::{Answer, ChangeKind, Command, ContentHash, FeatureLevel, FileStore};
 use jangada_invariants::internal::LockFact;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
-use jangada_raft::{Entry, Index, Payload, RoleKind, Term, Time};
+use jangada_raft::{ChunkId, Entry, Index, Payload, RoleKind, Term, Time};
 
 use super::expiry::{Sweeper, date_for_uploads};
 use super::locks::{Countdown, Moment, Waiters, lock_events};
@@ -157,6 +157,22 @@ impl Upkeep for FileUpkeep {
 
     fn would_remove(&self, machine: &dyn StateMachine, command: &Bytes) -> bool {
         machine.file_store().is_some_and(|store| store.would_remove(command))
+    }
+
+    fn note_lost_chunk(&self, machine: &dyn StateMachine, chunk: ChunkId) {
+        if let Some(store) = machine.file_store() {
+            store.mark_chunk_lost(ContentHash(chunk.0));
+        }
+    }
+
+    fn note_repaired_chunk(&self, machine: &dyn StateMachine, chunk: ChunkId) {
+        if let Some(store) = machine.file_store() {
+            store.mark_chunk_repaired(&ContentHash(chunk.0));
+        }
+    }
+
+    fn find_chunk(&self, machine: &dyn StateMachine, chunk: ChunkId) -> Option<Bytes> {
+        machine.file_store()?.find_uploaded_chunk(&ContentHash(chunk.0))
     }
 }
 

@@ -118,6 +118,12 @@ pub(crate) enum SnapshotRequest {
     /// Discard the state: the disk has lost this chunk of it. The answer is the same as if the
     /// state machine had failed to read the chunk.
     Discard(ChunkId),
+    /// The disk has this chunk again, or the server has stopped looking for it.
+    Retry(ChunkId),
+    /// The server has found no copy of this chunk. Go on without it, until a `Retry` names it.
+    GoWithout(ChunkId),
+    /// Go on with the state that was `Suspended`, instead of restoring it.
+    Resume,
 }
 
 /// A state machine's answer to a [`SnapshotRequest`].
@@ -153,6 +159,16 @@ pub(crate) enum SnapshotReply {
     /// A chunk of the state cannot be read any more. Nothing is applied or answered until the state
     /// has been restored.
     Lost(ChunkId),
+    /// Like `Lost`, but the state remains usable if the chunk cannot be repaired.
+    Suspended(ChunkId),
+    /// It goes on with the suspended state. It has dropped the entries that it had not applied.
+    Resumed,
+    /// A query has failed to read this chunk, and waits. The state is intact.
+    Unreadable(ChunkId),
+    /// It has given up the snapshot, because it could not read this chunk. The state is intact.
+    Abandoned(ChunkId),
+    /// The disk has lost the chunk with these bytes, but the state machine had them elsewhere.
+    Found(Bytes),
     /// A machine that keeps its state on disk has failed for this reason, whatever it was doing.
     Failed(String),
 }

@@ -526,6 +526,10 @@ impl Links for Network {
 }
 
 impl ClientTransport for Network {
+    fn verifies_copies(&self) -> bool {
+        false
+    }
+
     fn call(&self, to: ServerId, call: Call) {
         let inner = &mut *self.0.borrow_mut();
         let Some(endpoint) = inner.endpoints.get(&to).filter(|endpoint| endpoint.running.is_some())

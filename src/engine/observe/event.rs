@@ -115,7 +115,8 @@ pub enum EventKind {
         server: ServerId,
         /// The chunk.
         chunk: ChunkId,
-        /// The other server.
+        /// The other server. It is `server` itself if that has found the bytes elsewhere, such as
+        /// in the archive.
         from: ServerId,
     },
     /// A server has replaced its snapshot by that of another one, because its disk had lost a chunk

@@ -11,6 +11,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use jangada_net::{CallError, Response};
 use jangada_raft::{MachineName, ServerId};
@@ -108,6 +109,10 @@ impl ClientTransport for BatchingTransport {
 
     fn is_short_of_room(&self, rest: u64) -> bool {
         self.handle.is_short_of_room(rest)
+    }
+
+    fn has_corruption(&self) -> bool {
+        self.handle.0.has_corruption.load(Ordering::Relaxed)
     }
 
     fn leader(&self) -> Option<&watch::Receiver<Option<ServerId>>> {

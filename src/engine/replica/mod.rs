@@ -15,7 +15,7 @@ pub(crate) mod on_thread;
 use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::thread::ThreadId;
 use std::time::Duration;
@@ -142,6 +142,8 @@ struct Shared {
     machine_thread: Arc<OnceLock<ThreadId>>,
     gate: Option<Arc<dyn Gate>>,
     call_queue: Arc<CallQueue>,
+    /// Whether the server knows of chunks that it cannot repair.
+    has_corruption: Arc<AtomicBool>,
     /// The transport, which the server owns. It holds a handle to deliver to, and a cycle of strong
     /// references would never be freed.
     transport: OnceLock<Weak<dyn PeerTransport>>,
@@ -321,6 +323,7 @@ pub impl Replica {
             machine_thread: Arc::default(),
             gate,
             call_queue: running.call_queue.clone(),
+            has_corruption: running.has_corruption.clone(),
             transport: OnceLock::new(),
             leader: watch::Sender::new(None),
             members: Mutex::default(),

@@ -2,7 +2,7 @@
 //! implements them.
 
 use bytes::Bytes;
-use jangada_raft::{Entry, Index, Time};
+use jangada_raft::{ChunkId, Entry, Index, Time};
 
 use super::machine::StateMachine;
 use crate::messages::call::Reply;
@@ -49,6 +49,15 @@ pub(crate) trait Upkeep {
 
     /// Whether a command would remove anything from the state as it is now.
     fn would_remove(&self, machine: &dyn StateMachine, command: &Bytes) -> bool;
+
+    /// Tells the machine to go on without a chunk. Only a machine with an upkeep can do that.
+    fn note_lost_chunk(&self, machine: &dyn StateMachine, chunk: ChunkId);
+
+    /// Tells the machine to read a chunk again when it needs it.
+    fn note_repaired_chunk(&self, machine: &dyn StateMachine, chunk: ChunkId);
+
+    /// Returns the bytes of a chunk that cannot be read, if the machine has them elsewhere.
+    fn find_chunk(&self, machine: &dyn StateMachine, chunk: ChunkId) -> Option<Bytes>;
 }
 
 /// What the actor does with a committed command.

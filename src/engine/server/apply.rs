@@ -43,7 +43,7 @@ impl Server {
     /// reply channels. The batch that fills the window requests an `Applied` message, which
     /// triggers the next batch.
     pub(super) fn apply_committed(&mut self) {
-        if self.repairs.state_needs_restore {
+        if self.is_state_stopped() {
             // Once the state is restored, the entries are read from the disk again.
             return self.storage.evict_entries(self.node.commit_index());
         }

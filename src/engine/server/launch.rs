@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use actix::prelude::{Actor, Addr, AsyncContext, Context};
@@ -66,6 +67,9 @@ pub(crate) struct RunningServer {
     pub(crate) machine: Addr<StateMachineActor>,
     pub(crate) call_queue: Arc<CallQueue>,
     pub(crate) shared: SharedStatus,
+    /// Whether the server knows of chunks that it cannot repair.
+    #[cfg_attr(not(feature = "tcp"), expect(dead_code, reason = "only a replica reads it"))]
+    pub(crate) has_corruption: Arc<AtomicBool>,
 }
 
 /// Starts a server. It is not attached to the network yet.
@@ -112,6 +116,8 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     };
     let Seam { admission, upkeep, is_foreign } =
         (launch.seam)(&*launch.machine, &owner, &shared, &recorder);
+    let repairs = Repairs::new(upkeep.is_some());
+    let has_corruption = repairs.corruption_flag();
     let machine = StateMachineActor::new(
         launch.machine,
         upkeep,
@@ -145,7 +151,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         applying,
         awaited_index: Index(0),
         durable: Durable::default(),
-        repairs: Repairs::default(),
+        repairs,
         scrub: launch.scrub_period.map(|period| Scrub::new(period, next_ticket.0)),
         disk_space,
         room: OwnRoom::default(),
@@ -163,7 +169,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         scratch: Scratch::default(),
         black_box,
     });
-    RunningServer { address, machine, call_queue, shared }
+    RunningServer { address, machine, call_queue, shared, has_corruption }
 }
 
 /// Returns the ticket of the first read. It is random, so that a late response to a read from

@@ -75,6 +75,8 @@ pub(crate) use launch::{Launch, RunningServer, launch};
 pub(crate) use peers::deliver_rpc;
 use reclaim::Reclaim;
 use repair::Repairs;
+#[cfg(feature = "tcp")]
+pub(crate) use repair::archive::{ArchivedChunk, UseArchive};
 use scrub::Scrub;
 pub use snapshots::SnapshotPolicy;
 use snapshots::Snapshots;

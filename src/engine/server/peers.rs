@@ -167,7 +167,7 @@ impl Server {
                 }
                 Attachment::Entries(entries)
             }
-            Message::InstallSnapshot(install) => self.read_snapshot_part(install),
+            Message::InstallSnapshot(install) => self.read_snapshot_part(to, install),
             _ => Attachment::Empty,
         };
         self.network.send(self.id, to, message, attachment);

@@ -1,5 +1,5 @@
 //! Scrubs the disk: the server slowly reads all chunks of its snapshots, over and over, to find
-//! corruption while other servers still have a copy. `repair.rs` fixes what it finds.
+//! corruption while other servers still have a copy. `repair/` fixes what it finds.
 //!
 //! The scrubber iterates over stored chunks, not over the snapshot's references to them, so a chunk
 //! that a thousand copies share is read once.
@@ -12,6 +12,7 @@ use jangada_storage::internal::is_list;
 use jangada_storage::{MAX_CHUNK_BYTES, Storage};
 
 use super::Server;
+use super::repair::RETRY_AFTER;
 
 /// The shortest time between two steps. Each may take some milliseconds.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
@@ -72,6 +73,12 @@ impl Server {
         if self.next_scrub().is_none_or(|due| now < due) {
             return;
         }
+        // A replacement makes the server ignore a loss, which would then wait for a whole period.
+        if let Some(scrub) = self.scrub.as_mut().filter(|_| self.snapshots.is_being_replaced()) {
+            scrub.due = now + RETRY_AFTER;
+            return;
+        }
+
         let (mut earned, mut bytes) = (Duration::ZERO, 0);
         for _ in 0..MAX_STEP {
             let Some((scrub, snapshot)) = self.scrub.as_mut().zip(self.snapshots.latest_chunks())

@@ -9,7 +9,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use super::lost::LostChunks;
 use super::sectors::Sectors;
+use super::tree_hash::TreeHash;
 use super::{Piece, checksum};
 use crate::protocol::limits::CHUNK_BYTES;
 use crate::protocol::metadata::ContentHash;
@@ -25,9 +27,9 @@ const RECENT_PARTS: usize = 16;
 /// Stores the chunks of the snapshots that a store has handed out: those of the latest durable one
 /// and of the one before.
 pub trait ChunkStore {
-    /// Returns the bytes of a chunk, which match its hash. Chunks of live files are always stored:
-    /// if one cannot be read, the chunk store has to ensure that this store is discarded, and sends
-    /// no more answers.
+    /// Returns the bytes of a chunk, which match its hash. If a chunk cannot be read, a query that
+    /// needs it is refused, and a command goes on without its bytes. The store may then differ from
+    /// other copies of it, so a server that gets the chunk back restores the store.
     fn chunk(&self, id: &ContentHash) -> Option<Bytes>;
 
     /// Reads part of a chunk, if that is cheaper than all of it. The bytes need not be verified
@@ -62,6 +64,7 @@ struct ReadThrough {
     chunks: Box<dyn ChunkStore>,
     recent: RefCell<Recent>,
     sectors: RefCell<Sectors>,
+    lost: LostChunks,
 }
 
 /// Chunks, the most recent last.
@@ -79,8 +82,25 @@ pub(crate) struct LostChunk(pub(crate) ContentHash);
 
 impl ChunkCache {
     pub(crate) fn new(chunks: Box<dyn ChunkStore>) -> Self {
-        let (recent, sectors) = Default::default();
-        Self(Some(Rc::new(ReadThrough { chunks, recent, sectors })))
+        Self(Some(Rc::new(ReadThrough {
+            chunks,
+            recent: RefCell::default(),
+            sectors: RefCell::default(),
+            lost: LostChunks::default(),
+        })))
+    }
+
+    /// Returns the chunks that are known to be lost, if there is a chunk store.
+    pub(crate) fn lost(&self) -> Option<&LostChunks> {
+        self.0.as_ref().map(|inner| &inner.lost)
+    }
+
+    pub(crate) fn is_lost(&self, id: &ContentHash) -> bool {
+        self.lost().is_some_and(|lost| lost.contains(id))
+    }
+
+    pub(crate) fn has_losses(&self) -> bool {
+        self.lost().is_some_and(|lost| !lost.is_empty())
     }
 
     /// Returns whether there is a chunk store; without one, all content is in memory.
@@ -110,7 +130,7 @@ impl ChunkCache {
     /// Returns some of the [bytes](Self::bytes) of a piece.
     pub(crate) fn part(&self, piece: &Piece, wanted: Range<usize>) -> Result<Bytes, LostChunk> {
         let has_sectors = piece.len() > CHUNK_BYTES.max(wanted.len()) && piece.bytes().is_none();
-        let Some(ReadThrough { chunks, recent, sectors }) =
+        let Some(ReadThrough { chunks, recent, sectors, .. }) =
             self.0.as_deref().filter(|_| has_sectors)
         else {
             return Ok(self.bytes(piece)?.slice(wanted));
@@ -127,11 +147,23 @@ impl ChunkCache {
         Ok(whole.slice(wanted))
     }
 
-    /// Returns the bytes of a piece to hash them. If it is missing, the chunk store has declared
-    /// this store unusable, and zeros take its place, so that the hash still covers the right
-    /// number of bytes.
-    pub(crate) fn bytes_to_hash(&self, piece: &Piece) -> Bytes {
-        self.bytes(piece).unwrap_or_else(|_| vec![0; piece.len()].into())
+    /// Adds a piece to a hash. If the piece cannot be read, the hash becomes unknown.
+    pub(crate) fn add_to_hash(&self, hash: &mut TreeHash, piece: &Piece) {
+        if !hash.is_known() {
+            return;
+        }
+        match self.bytes(piece) {
+            Ok(bytes) => hash.update(&bytes),
+            Err(_) => *hash = TreeHash::unknown(),
+        }
+    }
+
+    /// Checks that a piece is in memory, or intact in the chunk store. The cache does not count.
+    pub(crate) fn verify(&self, piece: &Piece) -> Result<(), LostChunk> {
+        if piece.bytes().is_none() {
+            self.read_piece(piece)?;
+        }
+        Ok(())
     }
 
     /// Reads a piece, and verifies it by its checksum, which is four times as fast as its hash. If
@@ -169,20 +201,31 @@ impl ChunkCache {
         read: impl Fn(&[u8]) -> Option<T>,
     ) -> Result<T, LostChunk> {
         let inner = self.0.as_ref().ok_or(LostChunk(id))?;
-        let should_read_whole = inner.recent.borrow_mut().should_read_whole(id);
+        // A part of a corrupted chunk may be intact.
+        let should_read_whole =
+            !inner.lost.contains(&id) && inner.recent.borrow_mut().should_read_whole(id);
         let part =
             if should_read_whole { None } else { inner.chunks.chunk_range(&id, place.clone()) };
         if let Some(part) = part.and_then(|part| read(&part)) {
             return Ok(part);
         }
-        let part = self.cached(id, || self.read_uncached(id))?.get(place).and_then(read);
+        let whole = match self.cached(id, || self.read_uncached(id)) {
+            Ok(whole) => whole,
+            Err(lost) => {
+                let part = inner.chunks.chunk_range(&id, place);
+                return part.and_then(|part| read(&part)).ok_or(lost);
+            }
+        };
+        let part = whole.get(place).and_then(read);
         // Continuing without it would silently truncate the file.
         Ok(part.expect("invariant: a chunk with the right name has what was found in it before"))
     }
 
     /// Reads a chunk that will not be needed again.
     pub(crate) fn read_uncached(&self, id: ContentHash) -> Result<Bytes, LostChunk> {
-        self.0.as_ref().and_then(|inner| inner.chunks.chunk(&id)).ok_or(LostChunk(id))
+        // A failed read starts a repair, which has already failed for a chunk that is lost.
+        let inner = self.0.as_ref().filter(|inner| !inner.lost.contains(&id));
+        inner.and_then(|inner| inner.chunks.chunk(&id)).ok_or(LostChunk(id))
     }
 
     /// Clears the cache, whose contents were read for a snapshot.
@@ -308,7 +351,7 @@ mod tests {
         let (mut harness, chunk_store, _) = harness();
         let chunks = std::mem::take(&mut *chunk_store.chunks.borrow_mut());
         for offset in [99_999, 140_000] {
-            assert!(matches!(read(&harness, offset, 1), Err(Refusal::ContentLost { .. })));
+            assert!(matches!(read(&harness, offset, 1), Err(Refusal::Corrupted { .. })));
         }
         harness.delete("large").unwrap();
         let past = Query::ReadAt { file: "large".into(), index: 5, offset: 0, limit: 9 };
@@ -318,13 +361,12 @@ mod tests {
         assert!(harness.query(&past).is_ok());
     }
 
-    /// The server has yet to notice that it must stop.
     #[test]
-    fn append_to_lost_content_does_not_panic() {
+    fn append_to_lost_content_keeps_its_size() {
         let (mut harness, chunk_store, plain) = harness();
         chunk_store.chunks.borrow_mut().clear();
         harness.append("large", b"!").unwrap();
-        assert_eq!(harness.store.size(), (1, (plain.len() - b"end".len() + 1) as u64));
+        assert_eq!(harness.store.size(), (1, (plain.len() + 1) as u64));
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 pub mod checksum;
 pub(crate) mod chunk_cache;
+pub(crate) mod lost;
 pub(crate) mod pieces;
 mod sectors;
 pub(crate) mod sharing;
@@ -206,10 +207,7 @@ impl Content {
 
     /// Returns the content in a range that this one has, without a hash. It shares all pieces but
     /// those at its ends.
-    ///
-    /// # Errors
-    /// If the chunk store does not have one of those.
-    pub(crate) fn slice(&self, range: Range<u64>, cache: &ChunkCache) -> Result<Self, LostChunk> {
+    pub(crate) fn slice(&self, range: Range<u64>, cache: &ChunkCache) -> Self {
         let (mut slice, mut offset) = (Self::default(), range.start);
         let mut pieces = self.pieces_at(offset);
         while offset < range.end {
@@ -220,15 +218,16 @@ impl Content {
             let length = (end - offset) as usize;
             slice.share_piece(match next {
                 Some(whole) if whole.piece.len() == length => whole.piece,
-                // A copy, or a few bytes would keep the whole piece in memory.
-                _ => {
-                    Rc::new(Piece::new(Bytes::copy_from_slice(&self.read(offset, length, cache)?)))
-                }
+                _ => Rc::new(match self.read(offset, length, cache) {
+                    // A copy, or a few bytes would keep the whole piece in memory.
+                    Ok(bytes) => Piece::new(Bytes::copy_from_slice(&bytes)),
+                    Err(_) => Piece::placeholder([self.checksum(), offset], length),
+                }),
             });
             offset = end;
         }
         slice.set_hash_of_pieces(TreeHash::unknown());
-        Ok(slice)
+        slice
     }
 
     /// Changes what this content will follow to `base` in its current state. Its pieces have to be
@@ -246,7 +245,7 @@ impl Content {
         while bytes < HASH_STEP_BYTES
             && let Some(PlacedPiece { piece, .. }) = frozen.pieces.get(frozen.hashed)
         {
-            frozen.hash.update(&cache.bytes_to_hash(&piece));
+            cache.add_to_hash(&mut frozen.hash, &piece);
             frozen.hashed += 1;
             bytes += piece.len();
         }
@@ -409,19 +408,38 @@ impl Content {
     /// Returns the same content for another file.
     pub(crate) fn for_copy(&self, cache: &ChunkCache) -> Self {
         let mut copy = self.clone();
-        // The block that has the tail does not describe the copy, and is not kept for it.
-        copy.load_tail(cache);
+        // The block that has the tail does not describe the copy, and is not kept for it. If the
+        // tail is lost, both files lack the same block.
+        _ = copy.load_tail(cache);
         copy
     }
 
-    /// Loads the tail into memory, so that something can be appended.
-    pub(crate) fn load_tail(&mut self, cache: &ChunkCache) {
+    /// Returns this content for a file with the `equal` one, whose tail it takes. The result
+    /// shares only the pieces with this content.
+    pub(crate) fn for_duplicate(&self, equal: &Self, cache: &ChunkCache) -> Self {
+        let (_, tail_start, _) = self.frozen();
+        let Ok(bytes) = equal.read(tail_start, self.tail_len(), cache) else {
+            return self.for_copy(cache);
+        };
+        let mut tail = TailBuffer::default();
+        tail.add(&bytes);
+        Self { frozen: self.frozen.clone(), tail: Tail::InMemory(tail) }
+    }
+
+    /// Hashes the pieces and loads the tail, so that something can be appended.
+    pub(crate) fn prepare_to_append(&mut self, cache: &ChunkCache) {
         // A restored file that consists of one piece is hashed only now.
         while self.hash_some(cache) {}
-        if let Tail::OnDisk(tail) = &self.tail {
-            // If it is missing, the chunk store has declared this store unusable.
-            self.tail = Tail::InMemory(self.read_tail(tail, cache).unwrap_or_default());
+        if self.load_tail(cache).is_err() {
+            self.freeze_lost_tail();
         }
+    }
+
+    fn load_tail(&mut self, cache: &ChunkCache) -> Result<(), LostChunk> {
+        if let Tail::OnDisk(tail) = &self.tail {
+            self.tail = Tail::InMemory(self.read_tail(tail, cache)?);
+        }
+        Ok(())
     }
 
     pub(crate) fn checksum(&self) -> u64 {
@@ -541,7 +559,7 @@ impl Content {
     }
 
     /// Returns the pieces from the one on that contains `offset`.
-    fn pieces_at(&self, offset: u64) -> impl Iterator<Item = PlacedPiece> {
+    pub(crate) fn pieces_at(&self, offset: u64) -> impl Iterator<Item = PlacedPiece> {
         self.pieces().from(self.pieces().number_at(offset))
     }
 
@@ -549,10 +567,10 @@ impl Content {
     fn tree_hash(&self, cache: &ChunkCache) -> TreeHash {
         let mut hash = self.hash_of_pieces();
         for piece in self.pieces_from(self.hashed_pieces()) {
-            hash.update(&cache.bytes_to_hash(&piece));
+            cache.add_to_hash(&mut hash, &piece);
         }
-        // If the tail is missing, the chunk store has declared this store unusable.
-        hash.update(&self.tail(cache).unwrap_or_default());
+        let Ok(tail) = self.tail(cache) else { return TreeHash::unknown() };
+        hash.update(&tail);
         hash
     }
 

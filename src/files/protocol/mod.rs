@@ -16,6 +16,7 @@ pub(crate) mod capacity;
 pub(crate) mod change;
 pub(crate) mod command;
 pub(crate) mod condition;
+pub(crate) mod corruption;
 pub(crate) mod cors;
 pub(crate) mod declined;
 pub(crate) mod envelope;

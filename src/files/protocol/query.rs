@@ -1,6 +1,7 @@
 //! The queries that read the store. A query changes nothing, so it does not go through the log: one
 //! server answers it from its own copy, in `store/queries.rs`.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -248,6 +249,23 @@ pub enum Query {
     Tokens {
         /// The checksum of an earlier answer. If it is still right, the tokens are left out.
         known: Option<u64>,
+    },
+    /// The files that the asked server knows to be corrupted, page by page; answered with
+    /// `Corrupted`. Other servers may answer differently.
+    Corrupted {
+        /// The first name to look at: the empty one, and then the last answer's `next`.
+        from: String,
+    },
+    /// Makes the asked server read a part of a file from its disk, and repair it if necessary;
+    /// answered with `Verified`.
+    Verify {
+        /// The file.
+        file: String,
+        /// The bytes that remain to be verified. The range may end beyond the file.
+        range: Range<u64>,
+        /// About how many of those bytes to read; at most 4 MiB are. The query is also refused if
+        /// the server knows that the others are corrupted.
+        limit: u64,
     },
 }
 

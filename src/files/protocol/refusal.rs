@@ -288,8 +288,8 @@ pub enum Refusal {
         /// The lowest serial number that is remembered.
         first: u64,
     },
-    /// Content cannot be read from the disk of the server that was asked, which stops for that
-    /// reason.
+    /// Content cannot be read from the disk of the server that was asked. Only releases up to 0.1.2
+    /// use this in place of [`Corrupted`](Self::Corrupted).
     #[error("chunk {chunk} of the content is lost on this server's disk: ask another server")]
     ContentLost {
         /// The hash of the chunk.
@@ -485,6 +485,16 @@ pub enum Refusal {
         used: u64,
         /// The most bytes that it may have.
         quota: u64,
+    },
+    /// The asked server cannot read the content of a file, and has found no intact copy of it.
+    #[error(
+        "`{}` is corrupted on the server's disk, and the server has found no intact copy: upload \
+         the file again, restore it from a backup, or delete it",
+        printable(name.as_str())
+    )]
+    Corrupted {
+        /// The name of the file.
+        name: FileName,
     },
 }
 

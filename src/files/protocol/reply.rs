@@ -14,6 +14,7 @@ use super::bucket::Bucket;
 use super::capacity::Usage;
 use super::change::Change;
 use super::condition::Removal;
+use super::corruption::CorruptedFile;
 use super::level::FeatureLevel;
 use super::limits::MIN_SHARED_BYTES;
 use super::listing::{Excerpt, FolderSize, Listing};
@@ -250,6 +251,18 @@ pub enum Answer {
         tokens: Vec<BearerToken>,
         /// A number that changes when they do.
         checksum: u64,
+    },
+    /// A page of corrupted files. It may be empty although more follow.
+    Corrupted {
+        /// The files, by name.
+        files: Vec<CorruptedFile>,
+        /// The name at which to continue, unless all files were looked at.
+        next: Option<String>,
+    },
+    /// The beginning of a range of a file is intact.
+    Verified {
+        /// The offset at which to continue, unless the whole range is verified.
+        next: Option<u64>,
     },
 }
 

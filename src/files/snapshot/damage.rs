@@ -57,11 +57,14 @@ pub struct Losses {
 }
 
 impl Damage {
-    /// Adds everything in a store whose content includes one of the `lost` chunks.
-    pub fn add_contents(&mut self, store: &FileStore, lost: &BTreeSet<ContentHash>) {
+    /// Adds everything in a store whose content includes a lost chunk.
+    pub fn add_contents(&mut self, store: &FileStore, is_lost: impl Fn(ContentHash) -> bool) {
         let is_damaged = |content: &Content| {
             let mut pieces = content.pieces_from(0);
-            pieces.any(|piece| piece.bytes().is_none() && lost.contains(&piece.hash()))
+            let has_lost_piece =
+                pieces.any(|piece| piece.bytes().is_none() && is_lost(piece.hash()));
+            let is_in_lost_block = content.block().is_some_and(|block| is_lost(block.id));
+            has_lost_piece || is_in_lost_block && content.tail(&store.files.cache).is_err()
         };
         let files = store.files.catalogue.after(None).map(|(_, file)| file);
         let files = files.filter(|file| is_damaged(file.content()));

@@ -2,6 +2,7 @@
 //! handed out chunk by chunk while the live store continues applying entries.
 
 use std::any::Any;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::rc::{Rc, Weak};
@@ -20,6 +21,7 @@ use super::record::{
 };
 use super::tree::{ListFormat, Tree};
 use crate::content::chunk_cache::{ChunkCache, DurableBlock, DurableBlocks};
+use crate::content::lost::LostChunks;
 use crate::content::pieces::{RUN_PIECES, Run};
 use crate::content::subtree::{PieceHashes, Subtree};
 use crate::content::{Content, Piece, checksum};
@@ -90,6 +92,9 @@ pub struct FrozenStore {
     /// Where the live store finds these blocks when the snapshot is durable.
     durable_blocks: DurableBlocks,
     cache: ChunkCache,
+    /// How often chunks were lost or came back, if that has happened since the previous snapshot.
+    /// No subtree of that snapshot is reused then, because it may hide a corrupted block.
+    unsaved_losses: Option<u64>,
     /// The totals for the last block; `None` once that was handed out.
     totals: Option<Totals>,
 }
@@ -205,12 +210,15 @@ impl FrozenStore {
             uploads = Uploads::default();
         }
         let version = store.level.snapshot_format();
+        let unsaved_losses = cache.lost().and_then(LostChunks::unsaved_changes);
         let (mut lists, mut previous) = (None, None);
         if let Some(format) = format.filter(|it| version >= TREE_VERSION && needs_lists(store, it))
         {
             let (changes, last) = catalogue.layout.begin(version);
             let mut previous_parts = PartBlocks::new();
-            if let Some((Contents { groups, parts, .. }, changes)) = last {
+            if let Some((Contents { groups, parts, .. }, changes)) =
+                last.filter(|_| unsaved_losses.is_none())
+            {
                 (previous, previous_parts) = (Some((groups, changes)), parts);
             }
             let contents = Contents { version, ..Contents::default() };
@@ -259,6 +267,7 @@ impl FrozenStore {
             sent_blocks: Vec::new(),
             durable_blocks: Rc::clone(durable_blocks),
             cache: cache.clone(),
+            unsaved_losses,
         }
     }
 
@@ -354,6 +363,9 @@ impl FrozenStore {
             self.sent_pieces.values().filter_map(Weak::upgrade).for_each(|piece| piece.evict());
             self.durable_blocks.borrow_mut().extend(self.sent_blocks);
             self.cache.clear();
+            if let Some((lost, changes)) = self.cache.lost().zip(self.unsaved_losses) {
+                lost.mark_saved(changes);
+            }
             for (run, subtree) in self.sent_runs.into_values() {
                 let Some(run) = run.upgrade() else { continue };
                 run.shrink();
@@ -374,7 +386,8 @@ impl FrozenStore {
         {
             if let Some(lists) = &mut self.lists {
                 let sent = || self.sent_runs.get(&Rc::as_ptr(run))?.1;
-                if let Some(Subtree { id, pieces }) = run.subtree.get().or_else(sent) {
+                let saved = run.subtree.get().filter(|_| self.unsaved_losses.is_none());
+                if let Some(Subtree { id, pieces }) = saved.or_else(sent) {
                     self.pieces_sent += RUN_PIECES;
                     self.piece_hashes.extend(pieces);
                     return Some((id, None));
@@ -483,6 +496,9 @@ impl FrozenStore {
     fn reuse_block(&mut self) -> Option<ContentHash> {
         let (_, first) = self.files.peek(0)?;
         let block = Rc::clone(first.content().block()?);
+        if self.cache.is_lost(&block.id) {
+            return None;
+        }
         let is_as_described = |file: &File| {
             let described = file.content().block().is_some_and(|it| Rc::ptr_eq(it, &block));
             described && file.index() <= block.last_change
@@ -513,8 +529,10 @@ impl FrozenStore {
     fn write_files(&mut self, block: &mut BlockBuilder) {
         let mut is_last = false;
         while !is_last && let Some((uuid, file)) = self.files.peek(0) {
-            // If it is missing, the chunk store has declared this store unusable.
-            let tail = file.content().tail(&self.cache).unwrap_or_default();
+            let (tail, lost_tail) = match file.content().tail(&self.cache) {
+                Ok(tail) => (tail, None),
+                Err(_) => (Cow::default(), file.content().lost_tail()),
+            };
             let content = ContentSummary::of(file.content(), &tail);
             let (name, revision, index) = (file.name.clone(), file.revision(), file.index());
             let (list, hash) = (last_list(file.content()), file.content().tree_hash_bytes());
@@ -523,6 +541,7 @@ impl FrozenStore {
             let has_pieces = file.content().has_pieces();
             let records = [
                 Some(Record::File { uuid, name, revision, index, content }),
+                lost_tail.map(Record::LostTail),
                 has_pieces.then_some(Record::Pieces { list: &list, hash: &hash }),
                 (!file.attributes.is_empty()).then_some(Record::Attributes {
                     modified,

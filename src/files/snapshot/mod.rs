@@ -87,7 +87,7 @@ impl FileStore {
     pub fn evict_next_block(&mut self) -> bool {
         let Some(block) = self.durable_blocks.borrow_mut().pop_front() else { return false };
         let Files { catalogue, cache, .. } = &mut self.files;
-        // If it is missing, the chunk store has declared this store unusable.
+        // If the block cannot be read, its files keep their tails where they are.
         let (chunk, block) = (cache.read_uncached(block.id).unwrap_or_default(), Rc::new(block));
         for (record, end) in records(&chunk).map_while(Result::ok) {
             if let Record::File { uuid, content, .. } = record {

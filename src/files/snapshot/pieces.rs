@@ -46,7 +46,10 @@ pub fn files_of_block(block: &[u8]) -> Option<(Vec<FileName>, u64)> {
                 names.push(name);
                 chunks = chunks.checked_add(pieces)?.checked_add(pieces / RUN_PIECES as u64)?;
             }
-            Record::Pieces { .. } | Record::Attributes { .. } | Record::Stamp { .. }
+            Record::Pieces { .. }
+            | Record::Attributes { .. }
+            | Record::Stamp { .. }
+            | Record::LostTail(_)
                 if !names.is_empty() => {}
             _ => return None,
         }

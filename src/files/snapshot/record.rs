@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
 use crate::content::chunk_cache::DurableBlock;
+use crate::content::lost::LostTail;
 use crate::content::pieces::RUN_PIECES;
 use crate::content::subtree::PieceHashes;
 use crate::content::{Content, Piece, checksum};
@@ -196,6 +197,9 @@ pub(super) enum Record<'a> {
         place: u64,
         token: Box<BearerToken>,
     },
+    /// The tail of the file right before it is in a corrupted block of an earlier snapshot. This
+    /// record may occur in any version of the format, but releases up to 0.1.2 cannot read it.
+    LostTail(LostTail),
 }
 
 /// Returns the number in [`Record::SettingsCount`].

@@ -191,6 +191,8 @@ impl Position {
             (Record::Reply { .. } | Record::KeyedReply { .. }, _) => {
                 return Err("it has a stored response that belongs to no client");
             }
+            (Record::LostTail(_), Self::File(..)) => return Ok(()),
+            (Record::LostTail(_), _) => return Err(NO_FILE),
             _ if version < record.since() => return Err("it has a record of a later format"),
             (Record::Attributes { .. } | Record::Stamp { .. }, Self::File(..))
             | (Record::Pieces { .. } | Record::UploadHash { .. }, _) => return Ok(()),
@@ -252,7 +254,7 @@ impl PendingContent {
     }
 
     /// Sets the list of the last pieces, and the hash of all pieces.
-    fn announce(&mut self, list: &[u8], hash: &[u8], version: u32) -> Result<(), Fault> {
+    fn announce(&mut self, list: &[u8], hash: &[u8]) -> Result<(), Fault> {
         let (pieces, bytes, _) = self.frozen;
         let last: VecDeque<_> = PieceSummary::read_list(list).ok_or(NO_LIST)?.collect();
         if self.announced.is_some() || pieces == 0 || last.len() as u64 > pieces {
@@ -263,7 +265,7 @@ impl PendingContent {
             ContentOwner::Upload(..) | ContentOwner::Part(..) => false,
         };
         let hash = match needs_hash {
-            true if hash.is_empty() && pieces > 1 && version >= 5 => Some(TreeHash::unknown()),
+            true if hash.is_empty() => Some(TreeHash::unknown()),
             true => Some(TreeHash::from_bytes(bytes, hash).ok_or("it has no hash of its pieces")?),
             false if hash.is_empty() => None,
             false => return Err("it has an unneeded hash"),
@@ -419,7 +421,10 @@ impl Restore {
             let (record, end) = read.map_err(|_| bad("it is not a block of records"))?;
             match record {
                 Record::File { index, .. } => files = (files.0 + 1, index.max(files.1)),
-                Record::Pieces { .. } | Record::Attributes { .. } | Record::Stamp { .. } => {}
+                Record::Pieces { .. }
+                | Record::Attributes { .. }
+                | Record::Stamp { .. }
+                | Record::LostTail(_) => {}
                 Record::Header { magic: MAGIC, version } => {
                     if !(1..=VERSION).contains(&version) {
                         return Err(RestoreError::Version { found: version });
@@ -540,11 +545,9 @@ impl Restore {
             }
             Record::Pieces { list, hash } => {
                 let pending = self.pending.back_mut();
-                pending.ok_or("it refers to pieces that belong to no file")?.announce(
-                    list,
-                    hash,
-                    self.version,
-                )?;
+                pending
+                    .ok_or("it refers to pieces that belong to no file")?
+                    .announce(list, hash)?;
             }
             Record::PieceHashes { checksum }
                 if checksum == self.piece_hashes.checksum || self.has_lost =>
@@ -603,6 +606,14 @@ impl Restore {
                 let Some(ContentOwner::File(_, file, _)) = owner else { return Err(NO_FILE) };
                 file.stamp = Some(self.store.stamps.make(author, time));
             }
+            Record::LostTail(tail) => {
+                let owner = self.pending.back_mut().map(|pending| &mut pending.owner);
+                let Some(ContentOwner::File(_, file, _)) = owner else { return Err(NO_FILE) };
+                if file.size() > 0 || !(1..=TAIL_BYTES).contains(&tail.len()) {
+                    return Err("it has a lost tail that does not fit its file");
+                }
+                file.content_mut().restore_lost_tail(tail);
+            }
             Record::SettingsCount(count) => {
                 self.lacks_settings |= count != settings_count(&self.store);
             }
@@ -653,7 +664,10 @@ impl Restore {
                         return Err("its content does not have the expected hash");
                     }
                     file.content_mut().share_pieces(&mut self.shared);
-                    if let Some(block) = &self.block {
+                    // Only a lost tail has a block already.
+                    if let Some(block) = &self.block
+                        && file.content().block().is_none()
+                    {
                         file.content_mut().evict_tail(block, tail_at);
                     }
                     let catalogue = &mut self.store.files.catalogue;

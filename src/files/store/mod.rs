@@ -12,6 +12,7 @@ mod buckets;
 mod capacity;
 pub(crate) mod cleanup;
 mod condition;
+pub(crate) mod corruption;
 pub(crate) mod execute;
 pub(crate) mod expiry;
 mod listing;
@@ -116,7 +117,10 @@ impl FileStore {
     /// was staged for, such as a file that has changed since, and parts are joined. Returns whether
     /// there is more to do. Whatever is left is done by [`apply`](Self::apply).
     pub fn prepare(&mut self, index: u64, command: &Bytes) -> bool {
-        let Files { uploads, multiparts, joining, cache, .. } = &mut self.files;
+        let Files { uploads, multiparts, joining, cache, duplicates, .. } = &mut self.files;
+        if duplicates.is_overdue() {
+            return duplicates.verify_some(cache);
+        }
         if uploads.bytes() + multiparts.bytes() <= HASH_STEP_BYTES as u64 {
             return false;
         }
@@ -166,6 +170,7 @@ impl FileStore {
         self.last_executed = None;
         self.applied = index;
         self.files.locks.clear_touched();
+        self.files.duplicates.count_entry(command.len());
         let envelope @ Envelope { time, author, scope, .. } = Envelope::of(command);
         if let Some(level) = envelope.level().filter(|level| *level > self.level) {
             self.set_level(level);

@@ -7,14 +7,15 @@ use std::rc::Rc;
 use bytes::Bytes;
 use uuid::Uuid;
 
+use super::corruption::corrupted;
 use super::execute::file_name;
 use super::{FileStore, FileStoreExt};
 use crate::content::Content;
-use crate::content::chunk_cache::LostChunk;
 use crate::protocol::access_keys::{Access, AccessKey};
 use crate::protocol::capacity::Usage;
 use crate::protocol::limits::{MAX_PAGE, MAX_READ, bounded};
 use crate::protocol::listing::{Excerpt, Span};
+use crate::protocol::name::FileName;
 use crate::protocol::page::PageQuery;
 use crate::protocol::query::Query;
 use crate::protocol::refusal::Refusal;
@@ -47,7 +48,8 @@ impl FileStore {
         }
         let best = self.readable(uuid, offset, 1)?.content().page_length(offset);
         let limit = limit.min(best).min(end.checked_sub(offset)?);
-        let bytes = self.read(self.readable(uuid, offset, limit)?.content(), offset, limit).ok()?;
+        let file = self.readable(uuid, offset, limit)?;
+        let bytes = self.read(&file.name, file.content(), offset, limit).ok()?;
         if !is_first {
             self.active_reads.borrow_mut().arrive(uuid, offset);
         }
@@ -85,7 +87,7 @@ impl FileStore {
             }
             Query::Read { uuid, offset, limit } => {
                 let file = self.readable(uuid, offset, limit).ok_or(Refusal::Gone { uuid })?;
-                let bytes = self.read(file.content(), offset, limit)?;
+                let bytes = self.read(&file.name, file.content(), offset, limit)?;
                 let size = file.size();
                 self.active_reads.borrow_mut().arrive(uuid, offset);
                 self.expect_reader(uuid, offset..size, &bytes);
@@ -115,7 +117,7 @@ impl FileStore {
             }
             Query::Fetch { file, offset, limit } => {
                 let (uuid, file) = catalogue.resolve(&file)?;
-                let bytes = self.read(file.content(), offset, limit)?;
+                let bytes = self.read(&file.name, file.content(), offset, limit)?;
                 self.expect_reader(uuid, offset..file.size(), &bytes);
                 Ok(Answer::Fetched { file: file.info(uuid), offset, bytes })
             }
@@ -188,6 +190,8 @@ impl FileStore {
             Query::AccessKeys { id } => {
                 Ok(Answer::AccessKeys(self.files.access_keys.select(id.as_deref())))
             }
+            Query::Corrupted { from } => Ok(self.corrupted_files(visible, &from)),
+            Query::Verify { file, range, limit } => self.verify(&file, range, limit),
             Query::RecallKey(key) => {
                 self.keys.lookup(key).map_or(Ok(Answer::Unanswered), |it| Answer::decode(&it))
             }
@@ -203,7 +207,7 @@ impl FileStore {
         let (uuid, file) = self.files.catalogue.resolve(file)?;
         let span = span.of(file)?;
         let length = span.end - span.start;
-        let bytes = self.read(file.content(), span.start, limit.min(length))?;
+        let bytes = self.read(&file.name, file.content(), span.start, limit.min(length))?;
         self.expect_reader(uuid, span.clone(), &bytes);
         Ok(Answer::Excerpt(Box::new(Excerpt { file: self.files.details(uuid, file), span, bytes })))
     }
@@ -218,7 +222,8 @@ impl FileStore {
         let mut locks = Vec::new();
         for uuid in held.by_ref().take(PAGE).map(|lock| lock.uuid) {
             let file = self.files.catalogue.get(uuid).ok_or(Refusal::Gone { uuid })?;
-            let bytes = self.read(file.content(), 0, VALUE_BYTES)?;
+            // A corrupted value must not hide the other locks.
+            let bytes = self.read(&file.name, file.content(), 0, VALUE_BYTES).unwrap_or_default();
             locks.push(Excerpt {
                 file: self.files.details(uuid, file),
                 span: 0..file.size(),
@@ -256,29 +261,32 @@ impl FileStore {
         self.active_reads.borrow().get(uuid).or_else(|| self.history.last_removed(uuid)).cloned()
     }
 
-    fn read(&self, content: &Content, offset: u64, limit: u64) -> Result<Bytes, Refusal> {
-        Ok(content.read(offset, bounded(limit, MAX_READ), &self.files.cache)?)
+    fn read(
+        &self,
+        name: &FileName,
+        content: &Content,
+        offset: u64,
+        limit: u64,
+    ) -> Result<Bytes, Refusal> {
+        let limit = bounded(limit, MAX_READ);
+        content.read(offset, limit, &self.files.cache).map_err(|_| corrupted(name))
     }
 
     /// Reads part of a version. If its file was removed, the content may no longer be stored.
     fn page(&self, uuid: Uuid, version: &Version<'_>, offset: u64, limit: u64) -> Reply {
-        let Version { content, size, .. } = *version;
+        let Version { name, content, size, .. } = *version;
         let (start, limit) = (offset.min(size), limit.min(size.saturating_sub(offset)));
-        if !content.is_available(start, bounded(limit, MAX_READ), &self.files.cache) {
+        let is_current = self.files.catalogue.get(uuid).is_some();
+        if !is_current && !content.is_available(start, bounded(limit, MAX_READ), &self.files.cache)
+        {
             return Err(Refusal::HistoryGone { first: self.applied });
         }
-        let bytes = self.read(content, start, limit)?;
+        let bytes = self.read(name, content, start, limit)?;
         self.expect_reader(uuid, start..size, &bytes);
         Ok(Answer::Content { offset, size, bytes })
     }
 
     pub(super) fn versions(&self) -> Versions<'_> {
         Versions { catalogue: &self.files.catalogue, history: &self.history }
-    }
-}
-
-impl From<LostChunk> for Refusal {
-    fn from(LostChunk(chunk): LostChunk) -> Self {
-        Self::ContentLost { chunk }
     }
 }

@@ -183,7 +183,6 @@ impl Catalogue {
         file.stamp.clone_from(&self.stamp);
         self.sums.resize(file, bytes);
         self.contents.add_changed(uuid, file);
-        // It is shorter if its tail was lost.
         self.bytes = self.bytes - bytes + file.size();
         self.bucket_sizes.update(&file.name, Some(bytes), Some(file.size()));
         self.checksum = self.checksum.wrapping_sub(checksum).wrapping_add(file.checksum());

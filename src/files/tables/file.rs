@@ -99,7 +99,7 @@ impl File {
         cache: &ChunkCache,
         grow: impl FnOnce(&mut Content),
     ) {
-        self.content.load_tail(cache);
+        self.content.prepare_to_append(cache);
         grow(&mut self.content);
         self.set_attributes(self.attributes.appended(time), index);
     }

@@ -13,6 +13,7 @@ pub(crate) mod bucket_sizes;
 pub(crate) mod buckets;
 pub(crate) mod catalogue;
 mod content_index;
+pub(crate) mod duplicates;
 pub(crate) mod file;
 pub(crate) mod history;
 pub(crate) mod idempotency;

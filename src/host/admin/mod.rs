@@ -246,6 +246,7 @@ impl Admin for AdminService {
                 unready: self.ready().err().unwrap_or_default(),
                 disk: self.health.latest().map(|sample| sample.disk).unwrap_or_default(),
                 incidents: self.incidents.recent(),
+                corrupted_files: self.services.corrupted_files(&self.handle).await,
                 room: self.free_bytes(),
                 level: self.machine.is_none().then(|| peers.levels().current()),
                 understands: NEWEST_LEVEL,

@@ -132,7 +132,7 @@ codes! {
     StoreFull: INSUFFICIENT_STORAGE;
     /// The state of the cluster does not permit it now.
     Refused: CONFLICT;
-    /// The data read back differs from what was stored.
+    /// The file is corrupted on the server's disk, or in transit.
     Damaged: INTERNAL_SERVER_ERROR;
     /// The server is not ready, or not healthy.
     NotReady: SERVICE_UNAVAILABLE;
@@ -493,6 +493,7 @@ fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
         Files::TooManyVersions { .. } => Code::BadHeader,
         Files::HistoryGone { .. } => Code::HistoryGone,
         Files::NotYet { .. } => Code::NotYet,
+        Files::Corrupted { .. } => Code::Damaged,
         Files::KeyReused { .. } => Code::KeyReused,
         Files::KeyForgotten { .. } => Code::KeyForgotten,
         // The session of a client of this process, or data it had staged, was evicted: the request

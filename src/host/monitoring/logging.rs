@@ -200,6 +200,9 @@ fn log_event(Event { kind, .. }: &Event) {
             log::error!(server = server.0; "{kind}");
         }
         EventKind::Violated(_) => log::error!("{kind}"),
+        EventKind::Repaired { server, chunk, from } if from == server => {
+            log::warn!(server = server.0; "{server} repaired chunk {chunk}: its disk had lost it");
+        }
         EventKind::Torn { server, .. }
         | EventKind::HandoverAborted { server, .. }
         | EventKind::Repaired { server, .. }

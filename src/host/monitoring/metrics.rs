@@ -79,7 +79,7 @@ impl Metrics {
         let apply = Histogram::new(exponential_buckets(1e-5, 2.0, 18));
         let help = "Time to apply a batch of log entries to the state machine";
         registry.register("apply_seconds", help, apply.clone());
-        let repaired_help = "Missing or corrupted chunks that were repaired from other servers";
+        let repaired_help = "Missing or corrupted chunks that were repaired";
         let applied =
             register(registry, "applied_entries", "Log entries applied to the state machine");
         let mut of_store = |name: &str, help: &str| match has_files {

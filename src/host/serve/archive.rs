@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use jangada_archive::internal::{Archive, Archiver, Export, Key, Plan, Progress};
 use jangada_client::Error;
-use jangada_engine::Consistency;
+use jangada_engine::internal::prelude::*;
+use jangada_engine::{Consistency, ReplicaHandle};
 use jangada_net::internal::Founding;
-use jangada_raft::MachineName;
+use jangada_raft::{ChunkId, MachineName};
 use jangada_storage::DataDir;
 use jangada_storage::internal::DataPath;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
@@ -49,6 +50,8 @@ pub(super) struct Archiving {
     /// What must be the same on all servers.
     pub(super) shared: String,
     pub(super) progress: Progress,
+    /// The chunks that the server has lost, if it is to get them from the archive.
+    lost_chunks: Option<mpsc::Receiver<ChunkId>>,
 }
 
 impl Archiving {
@@ -73,6 +76,7 @@ impl Archiving {
             unchecked: None,
             shared,
             progress: Progress::default(),
+            lost_chunks: None,
         }))
     }
 
@@ -138,6 +142,12 @@ impl Archiving {
         checked.recv().unwrap_or(Ok(())).map_err(|it| refusal(&it))
     }
 
+    /// Makes a file server ask the archive for the chunks that it has lost. Call it before the
+    /// server's first turn.
+    pub(super) fn offer_repairs(&mut self, server: &ReplicaHandle) {
+        self.lost_chunks = Some(server.requests_for_chunks());
+    }
+
     /// Runs the archiver until the returned receiver is dropped. That completes if it has panicked.
     pub(super) fn start(
         self,
@@ -162,6 +172,13 @@ impl Archiving {
                 write_record(&file, &self.record);
             }
         };
+        let source = self.archive.clone();
+        let server = admin.handle.clone();
+        let repair = async move {
+            if let Some(requests) = self.lost_chunks {
+                source.repair(&server, requests).await;
+            }
+        };
         let archiver = Archiver {
             archive: self.archive,
             plan: self.plan,
@@ -179,7 +196,7 @@ impl Archiving {
             tokio::select! {
                 biased;
                 () = alive.closed() => {}
-                _ = async { tokio::join!(biased; recheck, archiver.run()) } => {}
+                _ = async { tokio::join!(biased; recheck, repair, archiver.run()) } => {}
             }
         })?;
         Ok(ended)

@@ -32,7 +32,7 @@ use listeners::{advertised_http, listen_error, listen_for_http, peers_config, st
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use reload::{Reloader, WatchedFiles};
-use replica::{open_directory, start_server, watch_failures};
+use replica::{cover_log_if_alone, open_directory, start_server, watch_failures};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -174,6 +174,9 @@ impl Process {
         let mut registry = Registry::with_prefix("jangada");
         let server =
             start_server(&environment, &settings, &directory, machine, seed, &mut registry)?;
+        if let Some(archiving) = archiving.as_mut().filter(|_| own_machine.is_none()) {
+            archiving.offer_repairs(&server.handle());
+        }
         observe(server.events());
         let levels = level::track(&server, &directory, own_machine.is_none());
         let incidents = Incidents::watch(server.events());
@@ -451,6 +454,10 @@ impl Process {
             // The next start goes on with the changes that this leaves.
             let changes = self.services.change_feed(&self.server.handle());
             let _ = tokio::time::timeout(DISK_RESERVE / 2, log.catch_up(changes.as_deref())).await;
+        }
+        if self.admin.machine.is_none() {
+            let rest = patience.saturating_sub(began.elapsed() + DISK_RESERVE);
+            _ = tokio::time::timeout(rest, cover_log_if_alone(&self.server.handle())).await;
         }
         self.server.end(DISK_RESERVE).await;
         self.book.save().await;

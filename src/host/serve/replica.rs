@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use jangada_engine::internal::claim_disk;
 use jangada_engine::internal::prelude::*;
-use jangada_engine::{EventKind, Recorder, Replica, ReplicaOptions};
+use jangada_engine::{EventKind, Recorder, Replica, ReplicaHandle, ReplicaOptions};
 use jangada_invariants::blackbox::{self, BlackBox};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -170,5 +170,18 @@ pub(super) async fn watch_directory(directory: &DataDir) -> ServerError {
             return error.into();
         }
         tokio::time::sleep(PRESENCE_INTERVAL).await;
+    }
+}
+
+/// Waits for a snapshot of all that a file server has applied, if that server is the only member.
+/// Its next start then survives the corruption of any entry, which no peer could replace.
+pub(super) async fn cover_log_if_alone(server: &ReplicaHandle) {
+    let Some(seen) = server.observe().await else { return };
+    if seen.raft.configuration.members() != [server.id()] {
+        return;
+    }
+    let Some(summary) = server.summary().await else { return };
+    if let Err(reason) = server.borrow_snapshot(summary.index).await {
+        log::info!("the server stops without a final snapshot: {reason}");
     }
 }

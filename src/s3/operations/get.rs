@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use http02::{HeaderValue, Method, StatusCode};
+use jangada_engine::internal::prelude::*;
 use jangada_files::{Access, Excerpt, FileDetails, JoinedPart, MAX_LISTING, Span};
 
 use super::conditions::{Conditions, unquoted};
@@ -80,6 +81,7 @@ impl Call<'_> {
         } else if bytes.len() as u64 == length {
             Body::Full(bytes)
         } else {
+            self.host.local().check_not_corrupted(file.info.uuid, range.clone()).await.or_s3()?;
             let rest = self.download(file.info.uuid, range, bytes).await?;
             bookmark.hand_over();
             Body::Stream(length, Box::pin(rest))

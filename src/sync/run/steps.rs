@@ -4,6 +4,7 @@
 use std::io;
 
 use jangada_client::Error;
+use jangada_client::internal::prelude::*;
 
 use super::{Route, Run, Step};
 use crate::file_system::Kind;
@@ -145,7 +146,17 @@ impl Run<'_> {
         let (Route::Up(local, ..) | Route::Down(_, local)) = self.route else { return Ok(false) };
         let stored = entry.stored().or_else(|| self.dest.entries[path].stored());
         let Some(hash) = stored.and_then(|it| it.file.hash.as_ref()) else { return Ok(false) };
-        Ok(local.content(path, entry.kind)?.0.hash().await?.to_string() == *hash)
+        if local.content(path, entry.kind)?.0.hash().await?.to_string() != *hash {
+            return Ok(false);
+        }
+
+        // The hash of a stored file says only what was once written.
+        match (self.route, stored) {
+            (Route::Up(_, folder, _), Some(stored)) => {
+                Ok(!folder.client.is_corrupted(stored).await?)
+            }
+            _ => Ok(true),
+        }
     }
 
     /// Copies an entry to the place of what was `there`.

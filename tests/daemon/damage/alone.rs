@@ -11,7 +11,7 @@ const PART: usize = 100;
 const STAGED: usize = 101;
 
 #[test]
-fn all_damage_is_named_and_others_join_when_it_is_removed() {
+fn all_damage_is_named_and_others_can_join() {
     let mut cluster = Cluster::alone(OFTEN);
     load(&cluster, 0..1);
     let upload = with_runtime(async {
@@ -59,9 +59,6 @@ fn all_damage_is_named_and_others_join_when_it_is_removed() {
         let (code, _, error) = run(&[command, &["--endpoints", &endpoint]].concat());
         assert_eq!(code, 0, "{command:?}: {error}");
     };
-    ask(&["rm", "copy", "f0"]);
-    ask(&["uploads", "--abort", "an upload"]);
-    ask(&["snapshot"]);
     assert_eq!(run(&["join", "--id", "2", "--data", second, "--cluster", &uuid]).0, 0);
     cluster.serve(2, &[]);
     ask(&["member", "add", "2"]);
@@ -71,7 +68,7 @@ fn all_damage_is_named_and_others_join_when_it_is_removed() {
     assert!(cluster.get(2, "/v1/files/f1").unwrap() == (200, content(1)));
 }
 
-/// The log still needs the damaged segment, so the server does not start.
+/// The log still needs the corrupted segment.
 #[test]
 fn damaged_log_is_salvaged_only_where_a_snapshot_covers_it() {
     let mut cluster = Cluster::alone(&[]);
@@ -82,37 +79,35 @@ fn damaged_log_is_salvaged_only_where_a_snapshot_covers_it() {
         run(&["snapshot", "--endpoints", &format!("http://{}", cluster.http(1))]);
     assert_eq!(code, 0, "{error}");
     until("the snapshot is saved", || index("snapshot_index").filter(|it| *it >= last));
-    load(&cluster, 3..4);
-    cluster.signal(1, "TERM");
-    assert!(cluster.wait(1).0.success());
+    load(&cluster, 3..5);
+    // An orderly stop would take another snapshot.
+    cluster.kill(1);
     let [covered, uncovered] = [1, 3].map(|file| find(&cluster, 1, "log", file));
     rot(&covered.0, covered.1 + 1000);
+    rot(&uncovered.0, uncovered.1 + 1000);
     cluster.spawn(1, &[]);
     assert_eq!(cluster.wait(1).0.code(), Some(3));
-    assert!(
-        cluster.log(1).contains("unless `jangada log verify` suggests a simpler fix"),
-        "{}",
-        cluster.log(1)
-    );
+    let log = cluster.log(1);
+    assert!(log.contains("unless `jangada log verify` suggests a simpler fix"), "{log}");
 
     let paths = [cluster.data(1), cluster.path("old"), cluster.path("refused")];
     let [data, old, refused] = paths.each_ref().map(|path| path.to_str().unwrap());
-    rot(&uncovered.0, uncovered.1 + 1000);
     for (command, expected) in [(["log", "verify", data], 1), (["salvage", data, refused], 3)] {
         let (code, output, error) = run(&command);
         let said = output + &error;
         assert!(code == expected && said.contains("entries that no snapshot covers"), "{said}");
     }
     assert!(!paths[2].exists());
-    // The same flip again mends it.
+    // The same flip again repairs it.
     rot(&uncovered.0, uncovered.1 + 1000);
 
     fs::rename(data, old).unwrap();
     let (code, output, _) = run(&["log", "verify", old]);
     assert!(code == 1 && output.contains("\nsnapshot    up to "), "{output}");
-    assert!(output.ends_with("`jangada salvage` creates from this one\ndamaged: f1\n"), "{output}");
+    assert!(output.contains("\nnext        start the server: "), "{output}");
+    assert!(output.ends_with("\ndamaged: f1\n"), "{output}");
     let (code, output, error) = run(&["salvage", old, data]);
-    assert!(code == 0 && output.ends_with("until then\ndamaged: f1\n"), "{output}{error}");
+    assert!(code == 0 && output.ends_with("\ndamaged: f1\n"), "{output}{error}");
     cluster.serve(1, &[]);
     assert_eq!(cluster.leader(), 1);
     for file in [0, 2, 3] {

@@ -1,7 +1,8 @@
-//! A server that finds damage on its disk stops and says where it is and what to do. Doing that
-//! repairs it.
+//! A server that finds corruption on its disk repairs it, or does without the files that it has hit.
+//! If it can do neither, it stops, and says where the corruption is and what to do.
 
 mod alone;
+mod files;
 
 use std::fs;
 use std::ops::Range;
@@ -201,43 +202,6 @@ fn server_with_damaged_records_starts() {
     });
     // Another server's snapshot is in use before it is durable, and is counted only then.
     until("the repair is counted", || repaired(&cluster, victim).filter(|count| *count > 0));
-}
-
-/// There is no other copy. The server goes on until a client wants the file. Without that file, a
-/// cluster salvaged from it is sound.
-#[test]
-fn only_server_with_damaged_contents_stops_when_they_are_read() {
-    let mut cluster = Cluster::alone(OFTEN_SCRUBBED);
-    load(&cluster, 0..MANY);
-    until_first_segment_is_retained(&cluster, 1);
-    // The header of a later segment records on the disk that the log does not need the first one.
-    load(&cluster, MANY..MANY + SEGMENT);
-    let (segment, at) = find(&cluster, 1, "log", 0);
-    rot(&segment, at + 1000);
-    until("scrubbing finds the damage", || {
-        cluster.log(1).contains("it cannot be repaired").then_some(())
-    });
-    let (code, body) = cluster.get(1, "/v1/files/f1").expect("an answer");
-    assert!(code == 200 && body == content(1), "{code}");
-    // The client must not receive damaged content.
-    let answer = cluster.get(1, "/v1/files/f0?consistency=stale");
-    assert!(answer.is_none_or(|(code, body)| code != 200 || content(0).starts_with(&body)));
-    let (ended, _) = cluster.wait(1);
-    assert_eq!(ended.code(), Some(3), "{}", cluster.log(1));
-    recommended_command(&cluster, 1, &segment, &format!("cannot be read at byte {at}"));
-
-    let (data, old, saved) = (cluster.data(1), cluster.path("old"), cluster.path("saved"));
-    fs::rename(&data, &old).expect("it can be renamed");
-    let [data, old, saved] = [&data, &old, &saved].map(|path| path.to_str().expect("a path"));
-    let (code, output, error) = run(&["salvage", old, data]);
-    assert!(code == 0 && output.contains("; 1 of the chunks "), "{output}{error}");
-    assert!(output.ends_with("\ndamaged: f0\n"), "{output}");
-    cluster.serve(1, &[]);
-    let endpoint = format!("http://{}", cluster.http(1));
-    for [command, what] in [["rm", "f0"], ["backup", saved]] {
-        let (code, _, error) = run(&[command, what, "--endpoints", &endpoint]);
-        assert_eq!(code, 0, "{error}");
-    }
 }
 
 #[test]

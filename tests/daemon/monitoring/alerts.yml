@@ -83,6 +83,8 @@ tests:
       - {series: 'jangada_disk_free_bytes{job="well"}', values: 536870912x6}
       - {series: 'jangada_chunks_repaired_total{job="ill"}', values: 0 1x5}
       - {series: 'jangada_chunks_repaired_total{job="well"}', values: 3x6}
+      - {series: 'jangada_corrupted_files{job="ill"}', values: 1x6}
+      - {series: 'jangada_corrupted_files{job="well"}', values: 0x6}
       - {series: 'jangada_store_bytes{job="ill"}', values: 81x6}
       - {series: 'jangada_store_max_bytes{job="ill"}', values: 100x6}
       - {series: 'jangada_store_bytes{job="well"}', values: 80x6}
@@ -121,6 +123,7 @@ tests:
           - {labels: '{alertname="JangadaDiskFull", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaDiskNearlyFull", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaDiskLosesData", job="ill"}', value: 1}
+          - {labels: '{alertname="JangadaCorruptedFiles", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaStoreNearlyFull", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaStoreNearlyFull", job="crowded"}', value: 1}
           - {labels: '{alertname="JangadaCertificateExpires", job="ill"}', value: 1}

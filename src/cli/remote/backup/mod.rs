@@ -320,6 +320,13 @@ impl ClientCommand for Backup {
             screen.say("keys and tokens are not saved, because this token lacks the role `admin`");
         }
         let Some(why) = backup.incomplete else { return Ok(()) };
+        if self.reads.consistency() != Consistency::Stale {
+            let reason = format!(
+                "{dir} is incomplete: {why}. Keep your earlier backups, and restore those files \
+                 from one of them"
+            );
+            return Err(Error::Damaged(reason).into());
+        }
         let reason = format!(
             "{dir} may lack acknowledged writes: {why}. Without a leader, a restarted server has \
              only its last snapshot; `jangada salvage` saves everything on its disk"

@@ -4,6 +4,7 @@
 //! A leader that predates file attributes does not support the queries for them, so the handlers
 //! fall back to the older queries.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use actix_web::body::BodySize;
@@ -16,8 +17,9 @@ use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use jangada_client::internal::api::attributes::PARTS;
 use jangada_client::internal::api::blocks::{self, Blocks};
-use jangada_client::internal::api::{File, FilePart, Page, Stat};
+use jangada_client::internal::api::{File, FilePart, Page, Stat, VERIFIED_BYTES};
 use jangada_client::internal::prelude::*;
+use jangada_engine::internal::prelude::*;
 use jangada_engine::internal::{ContentSource, Download};
 use jangada_engine::{Client, ClientError, ClientResponse, Consistency};
 use jangada_files::{
@@ -60,6 +62,8 @@ struct Described {
 
 /// The number of entries in a page, if the request has no `limit`.
 const DEFAULT_PAGE_SIZE: u64 = 100;
+/// The most corrupted files that are looked up for a page, including those in its folders.
+const MAX_MARKED: usize = 100_000;
 /// The blake3 hash of a content.
 const HASH: HeaderName = HeaderName::from_static("x-jangada-hash");
 /// The BLAKE3 hash of the bytes in a response, which may be a range of the content.
@@ -84,6 +88,7 @@ pub(crate) struct Describe {
     by: By,
     layout: bool,
     author: bool,
+    verify: Option<u64>,
     redirect: bool,
 }
 
@@ -197,6 +202,9 @@ impl FileApi {
         let memory =
             is_paged.then(|| self.shared.reserve_for_response(token, memory)).transpose()?;
         let local = client.with(Consistency::Stale).at(self.shared.config.server);
+        if is_paged {
+            local.check_not_corrupted(uuid, range.clone()).await?;
+        }
         let source = ContentSource { local, cluster: client, uuid: version.0 };
         if wants_hash(request) && blocks.is_none() {
             let hash = match hash.filter(|_| length == size) {
@@ -228,7 +236,7 @@ impl FileApi {
         token: Option<&Token>,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Describe { at, consistency, by, layout: wants_layout, author, redirect } =
+        let Describe { at, consistency, by, layout: wants_layout, author, verify, redirect } =
             query::from_request(request)?;
         self.worker.check_redirect(request, redirect)?;
         let mut conditions = Preconditions::from_headers(request.headers())?;
@@ -241,6 +249,10 @@ impl FileApi {
             Some(index) => find_earlier(&client, file.clone(), index).await?,
             None => find(&client, file.clone(), 0, 0).await?,
         };
+        if let Some(offset) = verify {
+            let range = offset..offset.saturating_add(VERIFIED_BYTES);
+            client.verify(&file, range, VERIFIED_BYTES).await?;
+        }
         let layout = match at {
             Some(index) => earlier_layout(&client, file, index).await?,
             None if wants_layout && stat.parts > 0 => current_layout(&client, &stat).await?,
@@ -290,7 +302,7 @@ impl FileApi {
         let is_plain = prefix.is_empty() && selection.delimiter.is_none();
         let (client, limit) =
             (with_wait(self.reader(request, consistency), request), selection.limit);
-        let page = match client.query(Query::Browse(selection)).await {
+        let mut page = match client.query(Query::Browse(selection)).await {
             Ok(ClientResponse { answer: Answer::Listing(listing), index }) => Page {
                 files: listing.files.into_iter().map(Stat::from).collect(),
                 folders: listing.folders.into_iter().map(|folder| folder.prefix).collect(),
@@ -306,6 +318,7 @@ impl FileApi {
             }
             other => return Err(other.map_or_else(Problem::from, |_| unexpected())),
         };
+        mark_corrupted(&client, &mut page.files).await?;
         let mut response = self.large_json(token, &page)?;
         response.headers_mut().insert(INDEX, page.index.into());
         Ok(response)
@@ -323,11 +336,27 @@ impl FileApi {
     }
 }
 
+/// Marks those files of a page that this server knows to be corrupted.
+async fn mark_corrupted(client: &Client, files: &mut [Stat]) -> Result<(), Problem> {
+    let (Some(first), Some(last)) = (files.first(), files.last()) else { return Ok(()) };
+    let corrupted =
+        client.corrupted_files(&first.file.name, Some(&last.file.name), MAX_MARKED).await?;
+    let corrupted = BTreeSet::from_iter(corrupted.iter().map(|file| file.uuid));
+    for stat in files {
+        stat.corrupted = corrupted.contains(&stat.file.uuid);
+    }
+    Ok(())
+}
+
 /// Returns the BLAKE3 hash of a download.
 async fn hash_of(download: Download) -> Result<String, Problem> {
     let mut hasher = blake3::Hasher::new();
     let read = download.for_each(|bytes| _ = hasher.update(bytes)).await;
-    read.map_err(|error| Problem::new(Code::Unavailable, error.to_string()))?;
+    read.map_err(|error| match error.downcast() {
+        Ok(corrupted @ ClientError::Refused(Refusal::Corrupted { .. })) => corrupted.into(),
+        Ok(error) => Problem::new(Code::Unavailable, error.to_string()),
+        Err(error) => Problem::new(Code::Unavailable, error.to_string()),
+    })?;
     Ok(hasher.finalize().to_string())
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod acquire;
 mod aliases;
 pub(crate) mod answers;
 pub(crate) mod buckets;
+pub(crate) mod corruption;
 mod cutter;
 pub(crate) mod download;
 pub(crate) mod guard;
@@ -304,7 +305,12 @@ impl Client {
             Some(token) => command.if_lock(token),
             None => command,
         };
-        match self.request(command, data, self.key).await {
+        let done = if self.must_verify(&command) {
+            Box::pin(self.verify_and_request(command, data)).await
+        } else {
+            self.request(command, data, self.key).await
+        };
+        match done {
             // Boxed, because it is rare, and would enlarge the future of every change.
             Err(error) if self.key.is_some() => Box::pin(self.recall_or(error)).await,
             done => done,

@@ -1,6 +1,6 @@
 //! Finds out which files are corrupted on a disk that has lost chunks, and recovers the rest. This
 //! works on the disk of a server that is not running; a running one gets lost chunks from its peers
-//! (`server/repair.rs`).
+//! (`server/repair/`).
 
 use std::collections::BTreeSet;
 
@@ -64,6 +64,10 @@ pub fn recover_files(storage: &mut dyn Storage, lost: &[ChunkId]) -> Result<Dama
             let size = bytes.len() as u64;
             let write = storage.put_chunk(id, bytes);
             flush(storage, write, size)?;
+        } else if !storage.has_chunk(&id)
+            && let Some(write) = storage.keep_lost_chunk(id)
+        {
+            flush(storage, write, 0)?;
         }
         chunks.push(id);
     }
@@ -109,7 +113,9 @@ fn replay(
             Payload::NoOp => {}
         }
     }
-    damage.add_contents(&store, &lost.iter().map(|id| ContentHash(id.0)).collect());
+    // No chunk has the ID of a placeholder, which an entry makes of lost bytes.
+    let is_lost = |id: ChunkId| lost.contains(&id) || !storage.has_chunk(&id);
+    damage.add_contents(&store, |hash| is_lost(ChunkId(hash.0)));
     Ok((store, meta, damage))
 }
 
@@ -143,7 +149,6 @@ fn note_if_uncertain(
 /// has left out uploads or parts.
 fn cause(refusal: &Refusal, of_uploads: Option<ChunkId>) -> Option<ChunkId> {
     match refusal {
-        Refusal::ContentLost { chunk } => Some(ChunkId(chunk.0)),
         Refusal::InBatch { reason, .. } => cause(reason, of_uploads),
         Refusal::NoSuchUpload { .. }
         | Refusal::UploadIncomplete { .. }

@@ -203,7 +203,11 @@ fn scrubber_keeps_its_period_with_many_small_chunks() {
         let mut host = Host::new(&hub, VOTERS[2], &VOTERS, Some(PERIOD));
         host.server.clock().sleep(A_WHILE / 10).await;
         load(4..200).await;
-        compact(&host.server).await;
+        // With equal snapshots, the others can also repair the records.
+        for server in [&host.server, &others[0].server, &others[1].server] {
+            compact(server).await;
+        }
+        host.server.clock().sleep(A_WHILE / 10).await;
         host.disk.inject_fault(DiskFault::Rot, true).unwrap();
         let storage = host.disk.storage().unwrap();
         let ids = [0, 1, 2, 3].map(|byte| ChunkId(blake3::hash(&[byte; 20_000]).into()));

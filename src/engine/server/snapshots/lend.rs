@@ -18,6 +18,10 @@ const READ_SLICE: Duration = Duration::from_millis(2);
 /// snapshot makes that peer discard the data in transit.
 const MIN_OFFER_TIME: Duration = Duration::from_secs(10);
 
+/// The error if a chunk can neither be read nor repaired in time.
+pub(crate) const LOST_CHUNK: &str = "the leader's disk has lost a chunk of its snapshot: if this \
+                                     error persists, check the leader's log output";
+
 /// A durable snapshot. The disk keeps its chunks until this is dropped, or space gets short.
 pub struct LentSnapshot {
     /// A summary of the state in the snapshot.
@@ -33,8 +37,22 @@ pub(crate) struct BorrowSnapshot(pub(crate) Index);
 
 /// Requests the first of these chunks, and as many more as can be read in one time slice.
 #[derive(Message)]
-#[rtype(result = "Result<Vec<Bytes>, &'static str>")]
+#[rtype(result = "Result<ChunksRead, &'static str>")]
 pub(crate) struct ReadChunks(pub(crate) Vec<ChunkId>);
+
+/// The response to [`ReadChunks`].
+pub(crate) enum ChunksRead {
+    /// The first chunks that were requested, and at least one.
+    Intact(Vec<Bytes>),
+    /// The first chunk cannot be read, and the server is looking for a copy.
+    Repairing,
+    /// The first chunk is a file's content of which the server has found no copy.
+    Corrupted,
+}
+
+/// The error if a chunk is corrupted or gone, and the newest snapshot does not need it.
+pub const OUTDATED_SNAPSHOT: &str =
+    "the leader deleted its snapshot before the archive had finished reading it";
 
 impl Handler<BorrowSnapshot> for Server {
     type Result = Result<Option<LentSnapshot>, &'static str>;
@@ -49,6 +67,7 @@ impl Handler<BorrowSnapshot> for Server {
         }
         if let Some(Snapshot { meta, chunks }) = &self.snapshots.latest
             && meta.last_included.index >= index
+            && (!self.is_snapshot_outdated() || self.is_out_of_space())
             && let Some(summary) = self.shared.summary_of_snapshot(meta.last_included.index)
         {
             // Copy into a new `Arc`, so that the server can tell when the archive drops it.
@@ -69,7 +88,7 @@ impl Handler<BorrowSnapshot> for Server {
 }
 
 impl Handler<ReadChunks> for Server {
-    type Result = Result<Vec<Bytes>, &'static str>;
+    type Result = Result<ChunksRead, &'static str>;
 
     fn handle(&mut self, ReadChunks(ids): ReadChunks, ctx: &mut Context<Self>) -> Self::Result {
         if self.shared.has_ended() {
@@ -78,25 +97,13 @@ impl Handler<ReadChunks> for Server {
         let (began, mut chunks, mut bytes) = (self.clock.now(), Vec::new(), 0);
         for id in ids {
             let Some(chunk) = self.storage.chunk(&id) else {
-                if !self.snapshots.needs(&id, &*self.storage) {
-                    return Err(
-                        "the leader deleted its snapshot before the archive had finished reading \
-                         it",
-                    );
+                if !chunks.is_empty() {
+                    break;
                 }
-                // Mark the chunk as needed only if it is repairable, so that archiving never stops
-                // the server.
-                let can_repair = self.can_repair(&id);
-                self.start_repair(id, can_repair);
-                // Only the leader writes the archive, so one with a failing disk must make way.
-                if !can_repair && self.node.role() == RoleKind::Leader {
-                    self.step_once(began, Input::HandOver { to: None }, InputData::Nothing);
-                }
+                let outcome = self.on_unreadable_lent_chunk(id);
+                self.poll_storage(began);
                 self.finish_turn(ctx);
-                return Err(
-                    "the leader's disk has lost a chunk of its snapshot: if this error persists, \
-                     check the leader's log output",
-                );
+                return outcome;
             };
             bytes += chunk.len();
             chunks.push(chunk);
@@ -104,6 +111,36 @@ impl Handler<ReadChunks> for Server {
                 break;
             }
         }
-        Ok(chunks)
+        Ok(ChunksRead::Intact(chunks))
+    }
+}
+
+impl Server {
+    /// Starts to repair a chunk that the archive needs, and says what the archive is to do.
+    fn on_unreadable_lent_chunk(&mut self, id: ChunkId) -> Result<ChunksRead, &'static str> {
+        // Only a current snapshot shows that a corrupted chunk is a content, and not a block.
+        if self.is_corrupted(&id) && self.is_snapshot_outdated() {
+            return Ok(ChunksRead::Repairing);
+        }
+        if !self.snapshots.needs(&id, &*self.storage) {
+            return Err(OUTDATED_SNAPSHOT);
+        }
+        if self.is_corrupted(&id) {
+            return Ok(ChunksRead::Corrupted);
+        }
+
+        // Mark the chunk as needed only if it is repairable, so that archiving never stops the
+        // server.
+        let can_repair = self.can_repair(&id);
+        self.start_repair(id, can_repair);
+        if can_repair || self.tolerates_loss() && self.peer(0).is_none() {
+            return Ok(ChunksRead::Repairing);
+        }
+
+        // Only the leader writes the archive, so one with a failing disk must make way.
+        if self.node.role() == RoleKind::Leader {
+            self.step_once(self.clock.now(), Input::HandOver { to: None }, InputData::Nothing);
+        }
+        Err(LOST_CHUNK)
     }
 }

@@ -344,7 +344,8 @@ impl Server {
                 let latest = self.snapshots.latest.as_ref().map(|it| it.meta.last_included.index);
                 // The previous snapshot may still contain what was deleted.
                 let frees = !self.snapshots.all_cover(self.disk_space.cleared());
-                let again = index == latest && (frees || self.snapshots.replaces_log);
+                let again = index == latest
+                    && (frees || self.snapshots.replaces_log || self.is_snapshot_outdated());
                 // Nothing was applied since the latest snapshot.
                 if index.unwrap_or_default() <= latest.unwrap_or_default() && !again {
                     self.snapshots.taking = None;
@@ -371,6 +372,11 @@ impl Server {
             SnapshotReply::Invalid(reason) => self.failure = Some(StorageError::Snapshot(reason)),
             SnapshotReply::Failed(reason) => self.failure = Some(StorageError::Machine(reason)),
             SnapshotReply::Lost(chunk) => self.repair_state(chunk),
+            SnapshotReply::Suspended(chunk) => self.repair_suspended_state(chunk),
+            SnapshotReply::Resumed => self.on_resumed(),
+            SnapshotReply::Unreadable(chunk) => self.repair(chunk),
+            SnapshotReply::Abandoned(chunk) => self.abandon_snapshot(chunk),
+            SnapshotReply::Found(bytes) => self.store_found(bytes),
         }
     }
 }

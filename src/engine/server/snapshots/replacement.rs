@@ -16,22 +16,29 @@
 //! chunk. The server keeps using that state until the replacement is ready, because its peers may
 //! be down or have less data. If none of them ever has a snapshot, an operator can delete the data
 //! that needs the chunk, and request a snapshot of the state without it.
+//!
+//! The peers' snapshots may be corrupted, too. A file server then stops the replacement, and turns
+//! to its remaining sources.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_net::Audit;
+use jangada_raft::internal::prelude::*;
 use jangada_raft::{ChunkId, Index, Position, ServerId, SnapshotPart, Time};
+use jangada_storage::internal::is_list;
 
 use super::download::{BUSY_PATIENCE, SnapshotDownload, encode_page};
 use super::{FetchState, Snapshots};
 use crate::messages::SnapshotRequest;
 use crate::server::Server;
-use crate::server::repair::RETRY_AFTER;
+use crate::server::repair::{REQUESTS_BEFORE_ARCHIVE, RETRY_AFTER};
 
 /// How long to wait for the next part of a snapshot before asking another server for its own.
 const PART_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long to wait for the other peers once one has failed to send its snapshot.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 
 /// The search for a snapshot to replace the latest one.
 pub(super) struct Replacement {
@@ -43,6 +50,9 @@ pub(super) struct Replacement {
     requests: usize,
     /// When one was last asked, or last sent a part of its snapshot.
     active_at: Time,
+    /// The peers that could not send a part of their snapshots, and when the first has said so.
+    failed_at: BTreeSet<ServerId>,
+    first_failure: Option<Time>,
 }
 
 impl Snapshots {
@@ -57,8 +67,13 @@ impl Snapshots {
     }
 
     /// Stops fetching the snapshot of a server whose own disk has lost part of it.
-    pub(in super::super) fn abandon_source(&mut self, server: ServerId) {
-        self.fetching.take_if(|it| it.source == Some(server) && !it.fetch.is_complete());
+    fn abandon_source(&mut self, server: ServerId, now: Time) {
+        let abandoned =
+            self.fetching.take_if(|it| it.source == Some(server) && !it.fetch.is_complete());
+        if let Some(replacement) = self.replacement.as_mut().filter(|_| abandoned.is_some()) {
+            replacement.failed_at.insert(server);
+            replacement.first_failure.get_or_insert(now);
+        }
     }
 
     /// Returns the last entry that the latest snapshot covers.
@@ -89,8 +104,14 @@ impl Snapshots {
 impl Server {
     /// Begins to replace the latest snapshot, because no other server has this chunk of it.
     pub(in super::super) fn replace_snapshot(&mut self, chunk: ChunkId) {
-        let (requests, active_at) = (1, self.clock.now());
-        let replacement = Replacement { lost: chunk, discards_state: false, requests, active_at };
+        let replacement = Replacement {
+            lost: chunk,
+            discards_state: false,
+            requests: 1,
+            active_at: self.clock.now(),
+            failed_at: BTreeSet::new(),
+            first_failure: None,
+        };
         // A snapshot of the current state would contain the chunk, too.
         (self.snapshots.taking, self.snapshots.replacement) = (None, Some(replacement));
         // A peer that has no suitable snapshot takes one.
@@ -101,13 +122,73 @@ impl Server {
     /// intact. If the new snapshot also needs the lost chunk, the loss is detected again.
     pub(in super::super) fn stop_waiting_for_replacement(&mut self) {
         if !self.repairs.state_needs_restore && self.snapshots.fetching.is_none() {
+            self.end_replacement();
+        }
+    }
+
+    /// Stops replacing the snapshot, if that was for the sake of this chunk, which is back.
+    pub(in super::super) fn cancel_replacement_for(&mut self, chunk: ChunkId) {
+        if self.snapshots.lost_chunk() == Some(chunk) && self.snapshots.saving.is_none() {
+            self.end_replacement();
+        }
+    }
+
+    /// Ends a replacement without a new snapshot. The queries that have waited for it try again.
+    fn end_replacement(&mut self) {
+        let Some(replacement) = self.snapshots.replacement.take() else { return };
+        self.snapshots.fetching.take_if(|it| it.source.is_some());
+        if !self.is_corrupted(&replacement.lost) {
+            self.machine.do_send(SnapshotRequest::Retry(replacement.lost));
+        }
+    }
+
+    /// Handles a peer's report that it cannot send a chunk of its snapshot.
+    pub(in super::super) fn on_missing_snapshot_part(&mut self, from: ServerId, chunk: ChunkId) {
+        let now = self.clock.now();
+        let is_from_leader = self.node.leader() == Some(from)
+            && self.snapshots.fetching.as_ref().is_some_and(|it| it.source.is_none());
+        if is_from_leader {
+            return self.fetch_without(chunk, now);
+        }
+        // The peer's response to a routine search for a corrupted chunk says nothing new.
+        if self.is_corrupted(&chunk) && self.snapshots.lost_chunk() != Some(chunk) {
+            let is_requested = self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
+            if !is_requested {
+                return;
+            }
+        }
+        self.snapshots.abandon_source(from, now);
+        self.give_up_replacement(now);
+    }
+
+    /// Turns to the remaining sources of the lost chunk, if no peer can send its snapshot.
+    fn give_up_replacement(&mut self, now: Time) {
+        let Some(replacement) = &self.snapshots.replacement else { return };
+        let chunk = replacement.lost;
+        if !self.tolerates_loss() || is_list(&chunk) || self.snapshots.fetching.is_some() {
+            return;
+        }
+
+        // A peer that is down may have the chunk, and a suspended state must not do without it then.
+        let is_late = replacement.first_failure.is_some_and(|at| now.since(at) >= GIVE_UP_AFTER);
+        let may_go_on = is_late && !self.repairs.state_needs_restore;
+
+        // A follower that is waiting for this server's snapshot has none to offer.
+        let mut without_copy = replacement.failed_at.clone();
+        let local = self.local.at(now);
+        let is_waiting = |peer: &ServerId| self.node.sends_snapshot_to(|to| to == *peer, local);
+        without_copy.extend(self.node.configuration().members().into_iter().filter(is_waiting));
+
+        if may_go_on || self.are_all_peers(&without_copy) {
             self.snapshots.replacement = None;
+            self.repair_without_peers(chunk, true);
         }
     }
 
     /// Asks the next server for its snapshot if no peer has responded, or the one that sends its
     /// snapshot is silent.
     pub(in super::super) fn poll_replacement(&mut self, now: Time) {
+        self.give_up_replacement(now);
         let source = self.snapshots.fetching.as_ref().and_then(|fetching| fetching.source);
         let is_busy = source.is_some_and(|source| self.is_receiving(source));
         let Some(replacement) = &mut self.snapshots.replacement else { return };
@@ -124,6 +205,11 @@ impl Server {
         let turn = replacement.requests;
         (replacement.requests, replacement.active_at) = (turn + 1, now);
         self.snapshots.fetching.take_if(|it| it.source.is_some());
+        if turn == REQUESTS_BEFORE_ARCHIVE
+            && let Some(chunk) = self.snapshots.lost_chunk().filter(|chunk| !is_list(chunk))
+        {
+            self.ask_archive(chunk);
+        }
         if let Some(peer) = self.peer(turn) {
             self.request_parts(peer, self.snapshots.end(), &[SnapshotPart::List(0)]);
         }

@@ -14,6 +14,7 @@ use super::{BuildState, FULL_PEER_INTERVAL, IDLE_AFTER, MAX_UNSYNCED, SaveState,
 use crate::messages::SnapshotRequest;
 use crate::observe::event::EventKind;
 use crate::observe::record::RecorderExt;
+use crate::server::repair::RETRY_AFTER;
 use crate::server::{InputData, Server, SnapshotPolicy};
 
 impl Server {
@@ -125,6 +126,7 @@ impl Server {
         if !self.snapshots.is_busy() && self.shared.closed_gate().is_none() {
             (self.snapshots.taking, self.snapshots.state_bytes) = (Some(BuildState::default()), 0);
             self.machine.do_send(SnapshotRequest::Take(self.clock.now()));
+            self.note_snapshot_begun();
         }
     }
 
@@ -168,11 +170,19 @@ impl Server {
                 self.snapshots.state_bytes += size as u64;
                 self.snapshots.unsynced.put(self.storage.put_chunk(id, bytes), size, now);
                 self.needs_sync = true;
+                self.note_rewritten(id);
             } else if !self.storage.has_chunk(&id) {
-                self.snapshots.taking = None;
-                self.repair(id);
+                self.abandon_snapshot(id);
             }
         }
+    }
+
+    /// Gives up the snapshot that is being taken, and repairs the chunk that it lacks.
+    pub(super) fn abandon_snapshot(&mut self, lost: ChunkId) {
+        self.snapshots.taking = None;
+        // Another attempt would fail as long as the repair takes.
+        self.snapshots.paused_until = self.clock.now() + RETRY_AFTER;
+        self.repair(lost);
     }
 
     /// Saves a snapshot that ends with the entry at `index`, and was taken by `source` if not by
@@ -199,6 +209,9 @@ impl Server {
         let meta = snapshot.meta.clone();
         self.snapshots.saved(snapshot);
         self.snapshots.saved_at = now;
+        if source.is_none() {
+            self.note_snapshot_saved();
+        }
         let (server, last_included) = (self.id, meta.last_included);
         self.recorder.record(match source {
             None => EventKind::Snapshotted { server, last_included },

@@ -1,9 +1,10 @@
 //! Fetches a snapshot from the leader, and reads the parts that a follower asks for.
 
 use bytes::Bytes;
-use jangada_net::Attachment;
-use jangada_raft::{Input, InstallSnapshot, SnapshotPart, Time};
+use jangada_net::{Attachment, Audit};
+use jangada_raft::{ChunkId, Input, InstallSnapshot, ServerId, SnapshotPart, Time};
 use jangada_storage::Snapshot;
+use jangada_storage::internal::is_list;
 
 use super::download::encode_page;
 use super::{MAX_UNSYNCED, may_contain};
@@ -66,11 +67,28 @@ impl Server {
         }
     }
 
+    /// Completes the leader's snapshot without a chunk of which the leader has found no copy.
+    pub(super) fn fetch_without(&mut self, chunk: ChunkId, now: Time) {
+        let is_requested = self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
+        if !is_requested || !self.tolerates_loss() || is_list(&chunk) {
+            return;
+        }
+        self.go_without(chunk);
+
+        let Some(fetching) = &mut self.snapshots.fetching else { return };
+        for (write, size) in fetching.fetch.skip(chunk, &mut *self.storage) {
+            self.snapshots.unsynced.put(write, size, now);
+        }
+        self.poll_storage(now);
+    }
+
     /// Returns the requested part of a snapshot, or an empty attachment if it is unreadable. An
     /// unreadable part of the latest snapshot is repaired, and the follower requests it again. If
-    /// the part belongs to the previous snapshot, the server stops offering that snapshot.
+    /// the part belongs to the previous snapshot, the server stops offering that snapshot. If it is
+    /// a file's content that cannot be repaired, the follower is told to do without it.
     pub(in crate::server) fn read_snapshot_part(
         &mut self,
+        to: ServerId,
         install: &InstallSnapshot,
     ) -> Attachment {
         let bytes = match install.part {
@@ -86,8 +104,13 @@ impl Server {
                     bytes.is_none() && self.snapshots.ending_with(install.last_included).is_some();
                 let needs = |it: &Snapshot| is_lost && may_contain(it, &id, &*self.storage);
                 if self.snapshots.latest.as_ref().is_some_and(needs) {
-                    // The follower will ask for the chunk again.
-                    self.repair(id);
+                    // A current snapshot needs no corrupted chunks but the contents of files.
+                    if self.is_corrupted(&id) && !self.is_snapshot_outdated() {
+                        self.network.audit(self.id, to, Audit::NoChunk(id));
+                    } else {
+                        // The follower will ask for the chunk again.
+                        self.repair(id);
+                    }
                 } else if self.snapshots.previous.as_ref().is_some_and(needs) {
                     self.snapshots.retire_previous();
                 }

@@ -61,7 +61,12 @@ impl OnDisk {
                     (Some(Index(last.unwrap_or(0))), false);
             }
             SnapshotRequest::Next => snapshots.wants_chunk = true,
-            SnapshotRequest::Saved { .. } | SnapshotRequest::ChunksInUse(_) => {}
+            // A machine on disk reads chunks only while it is restored.
+            SnapshotRequest::Saved { .. }
+            | SnapshotRequest::ChunksInUse(_)
+            | SnapshotRequest::Retry(_)
+            | SnapshotRequest::GoWithout(_)
+            | SnapshotRequest::Resume => {}
             SnapshotRequest::Restore(index, chunks) => {
                 self.stop_for(Restore::Requested(index, chunks));
             }

@@ -10,6 +10,7 @@ use jangada_museum::internal::is_on;
 use jangada_net::Response;
 use jangada_raft::{Entry, Index, Payload, RoleKind};
 
+use super::lost_chunks::Suspension;
 use super::{Context, InMemory, TIME_SLICE, YIELD_DELAY};
 use crate::messages::call::answer;
 use crate::messages::{Applied, Apply};
@@ -66,7 +67,7 @@ impl InMemory {
         }
         let began = self.work_time();
         while self.base.machine.prepare(index, command) {
-            if self.work_time() - began >= TIME_SLICE {
+            if self.lost.get().is_some() || self.work_time() - began >= TIME_SLICE {
                 return false;
             }
         }
@@ -87,24 +88,19 @@ impl InMemory {
             if let Payload::Command(command) = &entry.payload
                 && !self.prepare(index, command)
             {
+                if let Some(chunk) = self.lost.take() {
+                    return self.suspend(chunk, Suspension::Idle);
+                }
                 break;
             }
             let reply = replies.next_if(|(awaited, _)| *awaited == index);
             let needs_answer = reply.is_some() || monitored || record_event;
             let output = self.apply_entry(index, &entry.payload, record_event, needs_answer);
-            if self.report_lost_chunk() {
-                return;
+            if let Some(chunk) = self.lost.take() {
+                let entry = entry.clone();
+                return self.suspend(chunk, Suspension::After { index, entry, answer: output });
             }
-            if let Some(upkeep) = &mut self.upkeep {
-                upkeep.note_applied(&*self.base.machine, index, entry, &output);
-            }
-            if monitored {
-                self.report_applied(index, entry, &output);
-            }
-            self.base.shared.set_applied(index);
-            if let Some(hash) = self.base.machine.state_hash() {
-                self.base.shared.record_state_hash(index, hash);
-            }
+            self.complete_entry(index, entry, &output);
             if let Some((_, reply)) = reply {
                 self.base.recorder.report(&Fact::Answered { server: self.base.server.id, index });
                 answer(reply, Ok(Response { index, answer: output }));
@@ -148,6 +144,21 @@ impl InMemory {
                 this.base.busy = false;
                 this.apply_queued(ctx);
             });
+        }
+    }
+
+    /// Makes an entry that the state machine has executed count as applied.
+    #[inline]
+    pub(super) fn complete_entry(&mut self, index: Index, entry: &Entry, answer: &Bytes) {
+        if let Some(upkeep) = &mut self.upkeep {
+            upkeep.note_applied(&*self.base.machine, index, entry, answer);
+        }
+        if self.base.recorder.has_monitor() {
+            self.report_applied(index, entry, answer);
+        }
+        self.base.shared.set_applied(index);
+        if let Some(hash) = self.base.machine.state_hash() {
+            self.base.shared.record_state_hash(index, hash);
         }
     }
 

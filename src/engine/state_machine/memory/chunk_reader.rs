@@ -1,6 +1,6 @@
 //! Detects when a state machine cannot read a chunk of its state. A state machine may leave large
-//! data in its snapshot and read it on demand; if that fails, the actor must stop applying until
-//! the chunk is repaired.
+//! data in its snapshot and read it on demand; `lost_chunks.rs` says what happens if that
+//! fails.
 
 use std::cell::Cell;
 use std::ops::Range;

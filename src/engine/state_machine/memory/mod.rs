@@ -5,6 +5,7 @@
 
 mod apply;
 mod chunk_reader;
+mod lost_chunks;
 mod queries;
 mod snapshots;
 
@@ -19,10 +20,11 @@ use jangada_storage::{ChunkReader, Storage};
 use tokio::time::Instant;
 
 use super::{Base, Context, Driver};
-use crate::messages::SnapshotReply;
+use crate::messages::Query;
 use crate::seam::Upkeep;
 use crate::seam::machine::{StateRestorer, StateSnapshot};
 use chunk_reader::TrackingChunkReader;
+use lost_chunks::Suspension;
 
 /// The longest that the state machine works on entries, queries or snapshots before it yields to
 /// other tasks. This is far less than the shortest election timeout.
@@ -56,6 +58,10 @@ pub(super) struct InMemory {
     lost: Rc<Cell<Option<ChunkId>>>,
     /// The applied index when a chunk was last lost. Later queries never see an older state.
     lost_at: Index,
+    /// Queries that wait for the repair of a chunk.
+    awaiting_repair: Vec<Query>,
+    /// Set if the state waits for a restore, but could also go on without a lost chunk.
+    suspension: Option<Suspension>,
     /// The snapshot that is replacing the state, and its last entry. Nothing is applied until it is
     /// restored.
     restoring: Option<(Index, Option<Box<dyn StateRestorer>>)>,
@@ -96,6 +102,8 @@ impl InMemory {
             snapshot_requested: None,
             lost,
             lost_at: Index(0),
+            awaiting_repair: Vec::new(),
+            suspension: None,
             restoring: None,
             next_chunk: None,
             later_chunks: ChunkWalk::default(),
@@ -159,23 +167,5 @@ impl InMemory {
 
     fn is_slowed_down(&self) -> bool {
         self.base.apply_delay.is_some_and(|delay| !delay.is_zero())
-    }
-
-    /// Returns whether a chunk of the state could not be read. The entry that needed it may be half
-    /// applied, so the state is of no use until the server has got the chunk from a peer and
-    /// restored the state.
-    fn report_lost_chunk(&mut self) -> bool {
-        let Some(chunk) = self.lost.get() else { return false };
-        self.discard_state(chunk);
-        true
-    }
-
-    #[cold]
-    fn discard_state(&mut self, lost: ChunkId) {
-        self.lost.set(None);
-        self.lost_at = self.lost_at.max(self.base.shared.applied());
-        self.restoring = Some((Index(0), None));
-        self.base.queue.clear();
-        self.base.server.snapshots.do_send(SnapshotReply::Lost(lost));
     }
 }

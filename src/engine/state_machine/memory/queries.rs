@@ -11,7 +11,7 @@ use jangada_raft::{Index, Refusal};
 
 use super::{Context, InMemory, TIME_SLICE, YIELD_DELAY};
 use crate::messages::call::answer;
-use crate::messages::{Inspection, Query};
+use crate::messages::{Inspection, Query, SnapshotReply};
 use crate::state_machine::MAX_ANSWER;
 
 impl InMemory {
@@ -26,7 +26,6 @@ impl InMemory {
             self.restoring.is_some() || self.queries_paused || self.base.shared.is_paused();
         if applied && !blocked {
             self.answer_query(query, ctx);
-            self.report_lost_chunk();
         } else {
             self.base.enqueue_query(query);
         }
@@ -34,7 +33,10 @@ impl InMemory {
 
     /// Runs a query immediately, bypassing the queue. Returns the applied index and the response.
     pub(crate) fn peek(&self, query: &Bytes) -> (Index, Bytes) {
-        (self.base.shared.applied(), self.base.machine.query(query))
+        let output = self.base.machine.query(query);
+        // An observer starts no repair. A flag that stayed set would be blamed on the next entry.
+        self.lost.take();
+        (self.base.shared.applied(), output)
     }
 
     pub(crate) fn inspect(&self) -> Inspection {
@@ -55,28 +57,30 @@ impl InMemory {
         for query in ready {
             self.answer_query(query, ctx);
         }
-        self.report_lost_chunk();
     }
 
-    /// Runs a query and responds. If the query needs a lost chunk, it and all later queries wait
-    /// until the state is restored. Queries also wait while they are yielding to other work.
+    /// Runs a query and responds, unless the query needs a chunk that must be repaired first.
+    /// Queries also wait while they are yielding to other work.
     fn answer_query(&mut self, query: Query, ctx: &mut Context) {
-        if self.lost.get().is_none() && !self.queries_paused {
-            let began = self.work_time();
-            let output = self.base.machine.query(&query.query);
-            let took = self.work_time() - began;
-            self.query_time += took;
-            if self.query_time >= TIME_SLICE {
-                self.pause_queries(ctx);
-            }
-            if self.lost.get().is_none() {
-                return match output.len() > MAX_ANSWER {
-                    true => answer(query.reply, Err(CallError::Refused(Refusal::TooLarge))),
-                    false => self.answer_or_hold(query, output, ctx),
-                };
-            }
+        if self.restoring.is_some() || self.queries_paused {
+            return self.base.waiting.push(Query { index: self.base.shared.applied(), ..query });
         }
-        self.base.waiting.push(Query { index: self.base.shared.applied(), ..query });
+
+        let began = self.work_time();
+        let output = self.base.machine.query(&query.query);
+        let took = self.work_time() - began;
+        self.query_time += took;
+        if self.query_time >= TIME_SLICE {
+            self.pause_queries(ctx);
+        }
+
+        if self.report_failed_read(SnapshotReply::Unreadable) {
+            self.await_repair(query);
+        } else if output.len() > MAX_ANSWER {
+            answer(query.reply, Err(CallError::Refused(Refusal::TooLarge)));
+        } else {
+            self.answer_or_hold(query, output, ctx);
+        }
     }
 
     /// Sends a query's response, unless `Upkeep` holds it, as it does for a client awaiting a lock.

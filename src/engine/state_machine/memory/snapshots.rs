@@ -49,6 +49,9 @@ impl InMemory {
             SnapshotRequest::Restore(index, chunks) => self.begin_restore(index, chunks, ctx),
             SnapshotRequest::Feed(chunk) => self.feed(chunk, ctx),
             SnapshotRequest::Discard(chunk) => self.discard_state(chunk),
+            SnapshotRequest::Retry(chunk) => self.retry_chunk(chunk, ctx),
+            SnapshotRequest::GoWithout(chunk) => self.go_without_chunk(chunk, ctx),
+            SnapshotRequest::Resume => self.resume_suspended(ctx),
         }
     }
 
@@ -73,7 +76,8 @@ impl InMemory {
         }
         let took = self.work_time() - began;
         self.snapshot_time += took;
-        if self.report_lost_chunk() {
+        if self.report_failed_read(SnapshotReply::Abandoned) {
+            self.snapshot = None;
             return;
         }
         debug_assert!(
@@ -90,6 +94,7 @@ impl InMemory {
 
     fn begin_restore(&mut self, index: Index, chunks: Arc<[ChunkId]>, ctx: &mut Context) {
         (self.snapshot, self.snapshot_requested) = (None, None);
+        self.suspension = None;
         // The snapshot covers everything that is still in the queue.
         self.base.queue.clear();
         self.restoring = Some((index, self.base.machine.restore()));
@@ -152,7 +157,7 @@ impl InMemory {
             };
             self.advance_restore();
             match fed {
-                _ if self.report_lost_chunk() => {}
+                _ if self.discard_if_chunk_lost() => {}
                 Ok(()) => self.request_next_chunk(ctx),
                 Err(reason) => self.fail_restore(reason),
             }
@@ -161,7 +166,7 @@ impl InMemory {
         let index = *index;
         let Some((_, Some(restoring))) = self.restoring.take() else { return };
         match restoring.finish(index) {
-            _ if self.report_lost_chunk() => return,
+            _ if self.discard_if_chunk_lost() => return,
             Ok(machine) => {
                 let replaced = std::mem::replace(&mut self.base.machine, machine);
                 Self::dismantle(replaced, ctx);
@@ -185,6 +190,7 @@ impl InMemory {
             self.base.recorder.report(&Fact::Restored { server, index, digest });
         }
         self.base.server.snapshots.do_send(SnapshotReply::Restored(index));
+        self.base.waiting.append(&mut self.awaiting_repair);
         self.answer_waiting(ctx);
         self.apply_queued(ctx);
     }
@@ -198,9 +204,10 @@ impl InMemory {
 
     /// Frees the memory of data that a durable snapshot now holds, in time slices. Then begins the
     /// next snapshot, if one was requested.
-    fn release(&mut self, ctx: &mut Context) {
+    pub(super) fn release(&mut self, ctx: &mut Context) {
         let began = self.work_time();
         while !self.releasing && self.restoring.is_none() && self.base.machine.release() {
+            self.report_failed_read(SnapshotReply::Unreadable);
             if self.work_time() - began >= TIME_SLICE {
                 self.releasing = true;
                 Self::run_later(ctx, YIELD_DELAY, |this, ctx| {
@@ -209,7 +216,8 @@ impl InMemory {
                 });
             }
         }
-        if self.report_lost_chunk() || self.releasing || self.restoring.is_some() {
+        self.report_failed_read(SnapshotReply::Unreadable);
+        if self.releasing || self.restoring.is_some() {
             return;
         }
         if let Some(now) = self.snapshot_requested.take() {

@@ -3,6 +3,7 @@
 
 pub(super) mod put;
 
+use std::mem;
 use std::ops::Bound;
 use std::rc::Rc;
 
@@ -30,6 +31,7 @@ use crate::tables::access_keys::AccessKeys;
 use crate::tables::attributes::PackedAttributes;
 use crate::tables::buckets::Buckets;
 use crate::tables::catalogue::Catalogue;
+use crate::tables::duplicates::Duplicates;
 use crate::tables::file::File;
 use crate::tables::history::{Before, ChangeRecord};
 use crate::tables::locks::Locks;
@@ -50,6 +52,7 @@ pub(crate) struct Files {
     pub(crate) buckets: Buckets,
     pub(crate) tokens: Tokens,
     pub(crate) cache: ChunkCache,
+    pub(crate) duplicates: Duplicates,
     /// What the entry that is being applied has changed so far.
     pub(crate) changes: Vec<ChangeRecord>,
     /// The upload that is being hashed for the next entry.
@@ -329,7 +332,11 @@ impl Files {
             if equal.content().frozen() != file.content().frozen() {
                 self.uploads.add_freed(file.size());
             }
-            *file.content_mut() = equal.content().for_copy(&self.cache);
+            let shared = equal.content().for_duplicate(file.content(), &self.cache);
+            let uploaded = mem::replace(file.content_mut(), shared.clone());
+            if self.cache.has_store() {
+                self.duplicates.add(shared, uploaded, &self.cache);
+            }
         }
         file
     }

@@ -62,7 +62,7 @@ impl Joining {
                 continue;
             };
             if !fits && self.hash.is_known() {
-                self.hash.update(&cache.bytes_to_hash(&piece));
+                cache.add_to_hash(&mut self.hash, &piece);
                 work += piece.len();
             }
             self.content.share_piece(piece);

@@ -94,7 +94,7 @@ impl Files {
         // The limit of the store counts bytes, and memory is taken by pieces.
         let most = 64 + (size >> 12) as usize;
         check_count("pieces of so small a copy", file.content().count_pieces(&range), most)?;
-        let content = file.content().slice(range, &self.cache)?;
+        let content = file.content().slice(range, &self.cache);
         Ok(self.add_part(entry, upload.id, label, content))
     }
 

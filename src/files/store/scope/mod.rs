@@ -165,9 +165,10 @@ impl FileStore {
         let gone_unless =
             |is_inside: bool, uuid| is_inside.then_some(()).ok_or(Refusal::Gone { uuid });
         match query {
-            Query::Stat { file } | Query::Fetch { file, .. } | Query::Get { file, .. } => {
-                self.files.make_exact(scope, file)
-            }
+            Query::Stat { file }
+            | Query::Fetch { file, .. }
+            | Query::Get { file, .. }
+            | Query::Verify { file, .. } => self.files.make_exact(scope, file),
             Query::StatAt { file, index }
             | Query::ReadAt { file, index, .. }
             | Query::AttributesAt { file, index }
@@ -223,6 +224,7 @@ impl FileStore {
             | Query::Locks { .. }
             | Query::Changes { .. }
             | Query::AttributedChanges { .. }
+            | Query::Corrupted { .. }
             | Query::Level
             | Query::WithLocks { .. } => Ok(()),
             Query::Checksum

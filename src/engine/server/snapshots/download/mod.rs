@@ -202,13 +202,7 @@ impl SnapshotDownload {
             }
             SnapshotPart::List(_) | SnapshotPart::Chunk(_) => return writes,
         }
-        if self.missing.has_all_lists() {
-            self.discard_others(storage);
-        }
-        // This looks at every list that is open.
-        if self.missing.is_empty() || self.sent.is_multiple_of(WINDOW as u64) {
-            writes.extend(self.missing.store_lists(storage));
-        }
+        writes.extend(self.store_complete_lists(storage));
         self.requested.remove(&part);
         self.progress_at = Some(now);
         // This may be the answer to an earlier request, and have taken longer (Karn's algorithm).
@@ -221,6 +215,31 @@ impl SnapshotDownload {
         };
         self.retry_after = shortest.max(took * 4).clamp(RETRY_AFTER.0, RETRY_AFTER.1);
         writes
+    }
+
+    /// Stops waiting for a chunk that the storage now keeps as lost. Returns the writes of the lists
+    /// that this completes, and their sizes.
+    pub(crate) fn skip(
+        &mut self,
+        id: ChunkId,
+        storage: &mut dyn Storage,
+    ) -> Vec<(ChunkWrite, usize)> {
+        self.requested.remove(&SnapshotPart::Chunk(id));
+        self.missing.arrived(id, &Bytes::new(), storage);
+        self.store_complete_lists(storage)
+    }
+
+    /// Stores the lists whose chunks are all here. Returns their writes and sizes.
+    fn store_complete_lists(&mut self, storage: &mut dyn Storage) -> Vec<(ChunkWrite, usize)> {
+        if self.missing.has_all_lists() {
+            self.discard_others(storage);
+        }
+        // This looks at every list that is open, so it is not done for every chunk.
+        if self.missing.is_empty() || self.sent.is_multiple_of(WINDOW as u64) {
+            self.missing.store_lists(storage)
+        } else {
+            Vec::new()
+        }
     }
 
     /// Handles a page of the list; returns whether it is one of the offered snapshot.

@@ -2,22 +2,31 @@
 //!
 //! A disk can lose or change a block without reporting an error. A chunk's ID is the hash of its
 //! bytes, so the server detects corruption on every read, and can use any peer's copy. The server
-//! asks its peers in turn, and writes the chunk to a new location. A follower that needed the chunk
-//! requests it again. A state machine that needed it is restored from the snapshot, and replays the
-//! log from there.
+//! tries these sources in order, and writes the chunk to a new location:
 //!
-//! If no peer has a needed chunk, the server replaces its whole snapshot
-//! (`snapshots/replacement.rs`). The server exits if it has no peers, or if the disk loses the same
-//! chunk again. A chunk outside the newest snapshot never counts as needed, even if a client is
-//! reading it: it holds deleted data, which a restored state no longer refers to.
+//! 1. Its peers, in turn.
+//! 2. A whole snapshot of a peer, because the blocks of snapshots differ between servers
+//!    (`snapshots/replacement.rs`). A lost chunk list is always repaired in this way, because it
+//!    also recorded where its chunks are in the local log.
+//! 3. For the file store, the rest of the corrupted copy, and then the archive (`archive.rs`).
 //!
-//! The corrupted copy may be inside a log entry, which would prevent a restart. After a repair, the
-//! server therefore replaces the log with a snapshot if the storage requests that.
+//! A follower that needed the chunk requests it again. If an entry needed it, the state is restored
+//! from the snapshot, and replays the log from there.
 //!
-//! A lost chunk list cannot be repaired, because it also recorded where its chunks are in the local
-//! log. In that case, the server replaces the snapshot immediately.
+//! If all sources fail, the file store goes on without the chunk (`corrupted.rs`). The server exits
+//! if it cannot restore its state without the chunk, or if it has peers and its disk loses the same
+//! chunk again. A chunk outside the newest snapshot never makes it exit, even if a client is
+//! reading that chunk: it holds deleted data, which a restored state no longer refers to.
+//!
+//! The corrupted copy may be inside a log entry, which a restart reads. The server therefore
+//! replaces the log with a snapshot if the storage requests that.
+
+pub(crate) mod archive;
+mod corrupted;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,8 +36,11 @@ use jangada_storage::internal::{is_list, list_id};
 
 use super::snapshots::download::BUSY_PATIENCE;
 use super::{InputData, Server};
+use crate::messages::SnapshotRequest;
 use crate::observe::event::EventKind;
 use crate::observe::record::RecorderExt;
+use archive::ArchiveSearches;
+use corrupted::CorruptedChunks;
 
 /// How long to wait for a response before asking the next server.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -40,11 +52,12 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
 /// server started. A disk that loses more should be replaced.
 const MAX_LOST_CHUNKS: usize = 64;
 const MAX_REPAIRED_CHUNKS: usize = 1024;
+/// After this many requests to peers, a chunk is also looked for in the archive.
+pub(super) const REQUESTS_BEFORE_ARCHIVE: usize = 8;
 /// How many times to try to discard a corrupted log. A leader keeps it while a follower needs it.
 const LOG_ATTEMPTS: u32 = 30;
 
 /// The state of repairs.
-#[derive(Default)]
 pub(super) struct Repairs {
     lost: BTreeMap<ChunkId, LostChunk>,
     /// The chunks that were repaired since the server started.
@@ -52,6 +65,11 @@ pub(super) struct Repairs {
     /// Whether the state machine has stopped because it could not read a chunk. It is restored when
     /// all chunks that something needs are repaired.
     pub(super) state_needs_restore: bool,
+    /// Whether the state machine could also go on with the state that it has.
+    is_state_suspended: bool,
+    /// The chunks that nobody had; `None` if the state machine cannot do without any.
+    corrupted: Option<CorruptedChunks>,
+    archive: ArchiveSearches,
     /// When to try next to discard a corrupted log, and how many attempts are left.
     pub(super) log_cleanup: Option<(Time, u32)>,
 }
@@ -67,13 +85,47 @@ struct LostChunk {
     requests: usize,
     /// The peers that reported that they do not have the chunk.
     missing_at: BTreeSet<ServerId>,
+    /// Whether only the archive has yet to respond.
+    awaits_archive: bool,
+}
+
+impl LostChunk {
+    fn new(needed: bool, now: Time) -> Self {
+        Self {
+            needed,
+            since: now,
+            requested_at: now,
+            requests: 0,
+            missing_at: BTreeSet::new(),
+            awaits_archive: false,
+        }
+    }
 }
 
 impl Repairs {
+    /// Creates the state of a server whose state machine may be able to go on without a chunk.
+    pub(super) fn new(tolerates_loss: bool) -> Self {
+        Self {
+            lost: BTreeMap::new(),
+            repaired: BTreeSet::new(),
+            state_needs_restore: false,
+            is_state_suspended: false,
+            corrupted: tolerates_loss.then(CorruptedChunks::default),
+            archive: ArchiveSearches::default(),
+            log_cleanup: None,
+        }
+    }
+
+    /// Returns a flag that tells other threads whether there are corrupted chunks.
+    pub(super) fn corruption_flag(&self) -> Arc<AtomicBool> {
+        self.corrupted.as_ref().map(|corrupted| corrupted.flag.clone()).unwrap_or_default()
+    }
+
     /// Forgets the needed chunks before a restore, which will detect any that are still missing.
     pub(super) fn start_over(&mut self) {
         self.lost.retain(|_, lost| !lost.needed);
         self.state_needs_restore = false;
+        self.is_state_suspended = false;
     }
 }
 
@@ -88,10 +140,26 @@ impl Server {
     pub(super) fn repair_state(&mut self, chunk: ChunkId) {
         self.snapshots.suspend();
         self.repairs.state_needs_restore = true;
-        match self.snapshots.needs(&chunk, &*self.storage) {
-            true => self.repair(chunk),
-            false => self.give_up(chunk, false),
+        self.repairs.is_state_suspended = false;
+        if self.snapshots.needs(&chunk, &*self.storage) {
+            self.repair(chunk);
+        } else {
+            self.give_up(chunk, false);
         }
+        self.restore_if_repaired();
+    }
+
+    /// Starts to repair a chunk that an entry has needed. Afterwards, the state is restored. If the
+    /// repair fails, the state machine goes on with the result that it has.
+    pub(super) fn repair_suspended_state(&mut self, chunk: ChunkId) {
+        // A restore that has begun meanwhile replaces that state.
+        if self.snapshots.is_restoring() {
+            return self.repair(chunk);
+        }
+        self.snapshots.suspend();
+        self.repairs.state_needs_restore = true;
+        self.repairs.is_state_suspended = true;
+        self.repair(chunk);
         self.restore_if_repaired();
     }
 
@@ -106,61 +174,91 @@ impl Server {
         }
         // The chunk may have been repaired since the read failed.
         if self.storage.chunk(&chunk).is_some() {
+            return self.note_readable(chunk);
+        }
+        // A search has failed before, and is repeated from time to time. Only a restore cannot
+        // wait for that.
+        if self.is_corrupted(&chunk) && !self.needs_bytes_to_restore() {
+            return self.go_without(chunk);
+        }
+        if self.repairs.corrupted.is_some()
+            && self.repairs.lost.len() >= MAX_LOST_CHUNKS
+            && !self.repairs.state_needs_restore
+        {
+            // Whatever needs the chunk tries again when another search has ended.
             return;
         }
         if is_list(&chunk) || !self.can_repair(&chunk) {
             return self.give_up(chunk, needed);
         }
-        let now = self.clock.now();
-        let lost = LostChunk {
-            needed,
-            since: now,
-            requested_at: now,
-            requests: 0,
-            missing_at: BTreeSet::new(),
-        };
-        self.repairs.lost.insert(chunk, lost);
+
+        self.repairs.lost.insert(chunk, LostChunk::new(needed, self.clock.now()));
         self.request_chunk(chunk);
     }
 
-    /// Whether a repair is possible: there is a peer, and the disk is not failing repeatedly.
+    /// Whether the state machine has no state to go on with.
+    fn needs_bytes_to_restore(&self) -> bool {
+        self.repairs.state_needs_restore && !self.repairs.is_state_suspended
+    }
+
+    /// Whether a peer may repair a chunk: there is one, and the disk is not failing repeatedly.
     pub(super) fn can_repair(&self, chunk: &ChunkId) -> bool {
-        let Repairs { lost, repaired, .. } = &self.repairs;
-        let is_disk_failing = lost.len() == MAX_LOST_CHUNKS
-            || repaired.len() == MAX_REPAIRED_CHUNKS
+        let Repairs { lost, repaired, corrupted, .. } = &self.repairs;
+        let is_disk_failing = corrupted.is_none() && lost.len() == MAX_LOST_CHUNKS
+            || repaired.len() >= MAX_REPAIRED_CHUNKS
             || repaired.contains(chunk);
         !is_disk_failing && self.peer(0).is_some()
     }
 
-    /// Stops trying to repair a chunk. If it is needed, the whole snapshot is replaced, or the
-    /// server exits.
+    /// Stops asking the peers for a chunk, and turns to the next source.
     fn give_up(&mut self, chunk: ChunkId, needed: bool) {
-        self.repairs.lost.remove(&chunk);
-        let error = self.storage.chunk_error(chunk);
+        let lost = self.repairs.lost.remove(&chunk);
+        let tolerates_loss = self.repairs.corrupted.is_some();
+        let is_alone = self.peer(0).is_none();
         // A newer snapshot may no longer contain the chunk.
-        if !needed || !self.snapshots.needs(&chunk, &*self.storage) {
+        let is_in_snapshot = self.snapshots.needs(&chunk, &*self.storage);
+
+        // The file store has small files in its blocks, so a block that nothing reads matters, too.
+        let is_denied_by_all = lost.is_some_and(|lost| self.are_all_peers(&lost.missing_at));
+        let is_wanted = is_in_snapshot && (needed || tolerates_loss && is_denied_by_all);
+
+        if is_wanted && self.can_repair(&chunk) {
+            self.repair_from_snapshot(chunk);
+        } else if tolerates_loss && !is_list(&chunk) && (is_alone || needed && !is_in_snapshot) {
+            self.repair_without_peers(chunk, needed);
+        } else if is_wanted {
+            self.failure = Some(self.storage.chunk_error(chunk));
+        } else {
             log::info!(
-                "{}: {error}. Nothing needs the chunk now, but it cannot be repaired. \
+                "{}: {}. Nothing needs the chunk now, but it cannot be repaired. \
                  `jangada log verify` lists the corrupted data",
-                self.id
+                self.id,
+                self.storage.chunk_error(chunk)
             );
             self.restore_if_repaired();
-        } else if self.can_repair(&chunk) {
-            let id = self.id;
-            let why = if is_list(&chunk) {
-                "The chunk is an index of other chunks"
-            } else {
-                "No other server has this chunk"
-            };
-            log::warn!(
-                "{id}: {error}. {why}, so {id} is fetching a replacement snapshot from another \
-                 server"
-            );
-            self.repairs.lost.clear();
-            self.replace_snapshot(chunk);
-        } else {
-            self.failure = Some(error);
         }
+    }
+
+    /// Fetches a whole snapshot from a peer, because no peer has this chunk.
+    fn repair_from_snapshot(&mut self, chunk: ChunkId) {
+        let id = self.id;
+        let error = self.storage.chunk_error(chunk);
+        let why = if is_list(&chunk) {
+            "The chunk is an index of other chunks"
+        } else {
+            "No other server has this chunk"
+        };
+        log::warn!(
+            "{id}: {error}. {why}, so {id} is fetching a replacement snapshot from another server"
+        );
+        self.repairs.lost.clear();
+        self.replace_snapshot(chunk);
+    }
+
+    /// Whether these servers include all other members.
+    pub(super) fn are_all_peers(&self, servers: &BTreeSet<ServerId>) -> bool {
+        let members = self.node.configuration().members();
+        members.iter().all(|member| *member == self.id || servers.contains(member))
     }
 
     /// Restores the state if it was waiting for repairs, and all of them are complete.
@@ -184,7 +282,12 @@ impl Server {
         let now = self.clock.now();
         let Some(lost) = self.repairs.lost.get_mut(&chunk) else { return };
         let turn = lost.requests;
-        (lost.requested_at, lost.requests) = (now, turn + 1);
+        lost.requested_at = now;
+        lost.requests += 1;
+        // The other servers may all be down.
+        if turn == REQUESTS_BEFORE_ARCHIVE && lost.needed {
+            self.ask_archive(chunk);
+        }
         if let Some(peer) = self.peer(turn) {
             self.network.audit(self.id, peer, Audit::ChunkWanted(chunk));
         }
@@ -192,10 +295,18 @@ impl Server {
 
     /// Requests chunks again that have not arrived, and gives up after a while.
     pub(super) fn poll_repairs(&mut self, now: Time) {
-        if let Some(chunk) = self.storage.take_lost_chunk() {
+        // A replacement would make the server ignore the loss.
+        if !self.snapshots.is_being_replaced()
+            && let Some(chunk) = self.storage.take_lost_chunk()
+        {
             self.start_repair(chunk, false);
         }
+        self.poll_archive(now);
+        self.poll_corrupted(now);
         let is_due = |lost: &LostChunk| {
+            if lost.awaits_archive {
+                return false;
+            }
             let asked = self.peer(lost.requests.saturating_sub(1));
             let is_on_its_way = asked.is_some_and(|peer| self.is_receiving(peer));
             now.since(lost.requested_at) >= if is_on_its_way { BUSY_PATIENCE } else { RETRY_AFTER }
@@ -258,14 +369,16 @@ impl Server {
     /// Handles the response of a server that does not have a chunk: asks the next one, if any.
     pub(super) fn on_missing_chunk(&mut self, from: ServerId, chunk: ChunkId) {
         let Some(lost) = self.repairs.lost.get_mut(&chunk) else {
-            return self.snapshots.abandon_source(from);
+            return self.on_missing_snapshot_part(from, chunk);
         };
+        if lost.awaits_archive {
+            return;
+        }
         if lost.missing_at.insert(from) {
             lost.since = self.clock.now();
         }
-        let members = self.node.configuration().members();
-        if members.iter().all(|peer| *peer == self.id || lost.missing_at.contains(peer)) {
-            let needed = lost.needed;
+        let needed = lost.needed;
+        if self.are_all_peers(&self.repairs.lost[&chunk].missing_at) {
             self.give_up(chunk, needed);
         } else {
             self.request_chunk(chunk);
@@ -282,17 +395,59 @@ impl Server {
             return self.receive_replacement_part(list, &bytes);
         }
         let chunk = ChunkId(blake3::hash(&bytes).into());
-        if self.repairs.lost.remove(&chunk).is_none() {
-            return self.receive_replacement_part(SnapshotPart::Chunk(chunk), &bytes);
+        let part = SnapshotPart::Chunk(chunk);
+        let is_retry = self.is_corrupted(&chunk) && !self.snapshots.has_requested(&part);
+        if !self.repairs.lost.contains_key(&chunk) && !is_retry {
+            return self.receive_replacement_part(part, &bytes);
         }
         self.repairs.repaired.insert(chunk);
-        let (size, now) = (bytes.len(), self.clock.now());
-        self.repairs.log_cleanup = Some((now + RETRY_AFTER, LOG_ATTEMPTS));
+        self.store_repaired(chunk, bytes, from);
+        self.poll_storage(self.clock.now());
+    }
+
+    /// Writes the bytes of a lost chunk that this server has found by itself.
+    pub(super) fn store_found(&mut self, bytes: Bytes) {
+        let chunk = ChunkId(blake3::hash(&bytes).into());
+        if self.storage.chunk(&chunk).is_none() {
+            self.cancel_replacement_for(chunk);
+            self.store_repaired(chunk, bytes, self.id);
+        } else {
+            self.note_readable(chunk);
+        }
+    }
+
+    /// Writes a chunk to a new location, and continues whatever has waited for it.
+    fn store_repaired(&mut self, chunk: ChunkId, bytes: Bytes, from: ServerId) {
+        let now = self.clock.now();
+        let size = bytes.len();
         let write = self.storage.replace_chunk(chunk, bytes);
         self.snapshots.add_unsynced(write, size, now);
         self.needs_sync = true;
+        self.schedule_log_cleanup(now);
         self.recorder.record(EventKind::Repaired { server: self.id, chunk, from });
+
+        self.note_readable(chunk);
+    }
+
+    /// Ends the search for a chunk that was just written from the state machine's memory.
+    pub(super) fn note_rewritten(&mut self, chunk: ChunkId) {
+        if self.is_corrupted(&chunk) || self.repairs.lost.contains_key(&chunk) {
+            self.schedule_log_cleanup(self.clock.now());
+            self.note_readable(chunk);
+        }
+    }
+
+    /// Ends the search for a chunk that can be read, and continues whatever has waited for it.
+    fn note_readable(&mut self, chunk: ChunkId) {
+        self.repairs.lost.remove(&chunk);
+        if let Some(corrupted) = &mut self.repairs.corrupted {
+            corrupted.remove(&chunk);
+            self.machine.do_send(SnapshotRequest::Retry(chunk));
+        }
         self.restore_if_repaired();
-        self.poll_storage(now);
+    }
+
+    fn schedule_log_cleanup(&mut self, now: Time) {
+        self.repairs.log_cleanup = Some((now + RETRY_AFTER, LOG_ATTEMPTS));
     }
 }

@@ -1,0 +1,78 @@
+//! Gives a server the chunks back that its disk has lost, and that no peer has.
+//!
+//! A restore point consists of the very chunks of a snapshot, and a chunk's ID is its hash. So the
+//! archive can serve as one more peer, whichever of its series has the chunk.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::future::pending;
+use std::time::Duration;
+
+use jangada_engine::ReplicaHandle;
+use jangada_engine::internal::prelude::*;
+use jangada_raft::ChunkId;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+use crate::Result;
+use crate::format::Archive;
+
+/// How many chunks are fetched at a time, each of at most 1 MiB.
+const FETCHED_AT_ONCE: usize = 4;
+/// The pause after the object store has failed. It doubles up to the second value.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+impl Archive {
+    /// Responds to a server's requests for lost chunks. Runs until it is dropped.
+    pub async fn repair(
+        &self,
+        server: &ReplicaHandle,
+        mut requests: mpsc::Receiver<ChunkId>,
+    ) -> Infallible {
+        while let Some(first) = requests.recv().await {
+            let mut wanted = BTreeSet::from([first]);
+            let mut pause = FIRST_PAUSE;
+            loop {
+                wanted.extend(std::iter::from_fn(|| requests.try_recv().ok()));
+                let Err(error) = self.return_chunks(server, &mut wanted).await else { break };
+                log::warn!(
+                    "cannot look for corrupted data in the archive, and will retry: {error}"
+                );
+                sleep(pause).await;
+                pause = (pause * 2).min(MAX_PAUSE);
+            }
+
+            for id in wanted {
+                server.return_chunk(id, None);
+            }
+        }
+        pending().await
+    }
+
+    /// Gives the server those of the `wanted` chunks that the archive has, and removes them from
+    /// that set.
+    async fn return_chunks(
+        &self,
+        server: &ReplicaHandle,
+        wanted: &mut BTreeSet<ChunkId>,
+    ) -> Result {
+        let points = self.points().await?;
+        for latest in points.series.iter().rev().filter_map(|series| series.last()) {
+            if wanted.is_empty() {
+                break;
+            }
+            let chunks = latest.chunks_of_series().await?;
+            for batch in Vec::from_iter(wanted.iter().copied()).chunks(FETCHED_AT_ONCE) {
+                let mut found = chunks.fetch(batch.to_vec()).await?.found;
+                for id in batch {
+                    if let Some(bytes) = found.remove(id) {
+                        server.return_chunk(*id, Some(bytes));
+                        wanted.remove(id);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}

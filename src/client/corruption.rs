@@ -1,0 +1,43 @@
+//! Has a server check that it can still read a file. A hash in a list says only what was written.
+
+use easy_ext::ext;
+
+use crate::FileDetails;
+use crate::api::VERIFIED_BYTES;
+use crate::call::Client;
+use crate::call::request::{Request, with_query};
+use crate::error::Error;
+use crate::files::target;
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientCorruptionExt)]
+pub impl Client {
+    /// Has a server read a listed file from its disk, and returns whether the file is corrupted
+    /// beyond repair. A server of release 0.1.2 or earlier cannot tell.
+    ///
+    /// # Errors
+    /// If no server responds.
+    async fn is_corrupted(&self, listed: &FileDetails) -> Result<bool, Error> {
+        if listed.corrupted {
+            return Ok(true);
+        }
+        let path = target(&listed.file.name, "/stat")?;
+        for offset in (0..listed.file.size).step_by(VERIFIED_BYTES as usize) {
+            let path = with_query(&path, &[("verify", Some(offset.to_string()))]);
+            match self.call_recent_route(Request::get(&path)).await {
+                Ok(_) => {}
+                Err(error) if error.is_corrupted_file() => return Ok(true),
+                Err(error) if matches!(error.code(), "needs_upgrade" | "no_such_file") => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl Error {
+    /// Whether a server cannot read a file from its own disk.
+    pub(crate) fn is_corrupted_file(&self) -> bool {
+        matches!(self, Self::Refused(refusal) if refusal.code == "damaged")
+    }
+}

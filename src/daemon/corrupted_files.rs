@@ -1,0 +1,195 @@
+//! Keeps the list of the files that this server cannot read, for `jangada doctor` and for a metric.
+//!
+//! A server learns of corruption only when it reads, and its scrub takes a week. So the list is
+//! saved in the data directory, and those files are read again after a restart.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use jangada_client::internal::api::CorruptedFiles;
+use jangada_engine::internal::prelude::*;
+use jangada_engine::{Client, ClientError, Consistency, ReplicaHandle};
+use jangada_files::{Answer, CorruptedFile, Query, Refusal};
+use jangada_host::internal::Environment;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+const FILE: &str = "corrupted";
+const FORMAT: u32 = 1;
+/// The most files that are counted and saved.
+const MAX_FILES: usize = 100_000;
+const MAX_FILE_BYTES: u64 = 16 << 20;
+/// The most files that a checkup names.
+const MAX_NAMED: usize = 100;
+/// The shortest pause between two searches.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A search visits all files, so the pause is this many times as long as the search, within limits.
+const PAUSE_FACTOR: u32 = 50;
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a checkup waits for the saved list to be read again, and how often it looks.
+const START_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) struct CorruptionMonitor {
+    environment: Environment,
+    path: PathBuf,
+    /// Whether the files of the saved list have been read again since the start.
+    is_up_to_date: AtomicBool,
+    count: Gauge,
+}
+
+/// The file, as JSON.
+#[derive(Serialize, Deserialize)]
+struct Saved {
+    format: u32,
+    files: Vec<Place>,
+}
+
+/// Where a file is corrupted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+struct Place {
+    uuid: Uuid,
+    offset: u64,
+}
+
+impl CorruptionMonitor {
+    pub(crate) fn new(environment: &Environment, data: &Path) -> Self {
+        Self {
+            environment: environment.clone(),
+            path: data.join(FILE),
+            is_up_to_date: AtomicBool::new(false),
+            count: Gauge::default(),
+        }
+    }
+
+    pub(crate) fn register(&self, registry: &mut Registry) {
+        let help = "Files that this server cannot read, and has found no intact copy of";
+        registry.register("corrupted_files", help, self.count.clone());
+    }
+
+    /// Returns the files that are corrupted now.
+    pub(crate) async fn report(&self, server: &ReplicaHandle) -> CorruptedFiles {
+        let began = Instant::now();
+        while !self.is_up_to_date.load(Ordering::Relaxed) && began.elapsed() < START_TIMEOUT {
+            sleep(POLL_INTERVAL).await;
+        }
+
+        let mut report = CorruptedFiles::default();
+        let mut following = Some(String::new());
+        while let Some(from) = following.take()
+            && report.count < MAX_FILES as u64
+            && let Some(page) = server.peek(Query::Corrupted { from }.encode()).await
+            && let Ok(Answer::Corrupted { files, next }) = Answer::decode(&page)
+        {
+            report.count += files.len() as u64;
+            report.names.extend(files.iter().map(|file| file.name.to_string()));
+            report.names.truncate(MAX_NAMED);
+            following = next;
+        }
+        report
+    }
+
+    /// Keeps the metric and the saved list up to date. Runs until it is dropped.
+    pub(crate) async fn run(&self, server: ReplicaHandle) {
+        let client = local_client(&server);
+        let mut saved = self.load();
+        for place in &saved {
+            read_again(&server, *place).await;
+        }
+        self.is_up_to_date.store(true, Ordering::Relaxed);
+
+        loop {
+            let began = Instant::now();
+            if let Ok(files) = client.corrupted_files("", None, MAX_FILES).await {
+                self.count.set(files.len() as i64);
+
+                let place = |file: &CorruptedFile| Place { uuid: file.uuid, offset: file.offset };
+                let places: Vec<_> = files.iter().map(place).collect();
+                if places != saved && self.save(&places).await {
+                    saved = places;
+                }
+            }
+            sleep((began.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, MAX_INTERVAL)).await;
+        }
+    }
+
+    fn load(&self) -> Vec<Place> {
+        let files = &self.environment.files;
+        if files.status(&self.path).is_none() {
+            return Vec::new();
+        }
+        let places = files.read_text(&self.path, MAX_FILE_BYTES).and_then(|text| decode(&text));
+        places.unwrap_or_else(|why| {
+            log::warn!("ignoring the list of corrupted files in {}: {why}", self.path.display());
+            Vec::new()
+        })
+    }
+
+    /// Replaces the saved list, and returns whether that has worked.
+    async fn save(&self, places: &[Place]) -> bool {
+        let text = encode(places);
+        let file = self.environment.files.locate(&self.path);
+        let (done, written) = oneshot::channel();
+        let write = move || _ = done.send(file.replace(&text));
+        self.environment.threads.run_blocking(Box::new(write)).await;
+
+        // The disk may be full. The next search tries again.
+        matches!(written.await, Ok(Ok(())))
+    }
+}
+
+fn local_client(server: &ReplicaHandle) -> Client {
+    server.client().with(Consistency::Stale).waiting_at(server.id())
+}
+
+/// Has the server read a place that was corrupted before the restart, and repair it if it can.
+async fn read_again(server: &ReplicaHandle, Place { uuid, offset }: Place) {
+    let client = local_client(server);
+    let file = uuid.to_string();
+    loop {
+        match client.verify(&file, offset..offset + 1, 1).await {
+            // The entry that has created the file may not be applied yet.
+            Err(ClientError::Refused(Refusal::NoSuchFile { .. })) if !is_current(server).await => {}
+            Ok(()) | Err(ClientError::Refused(_)) => return,
+            Err(_) => {}
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Whether a server has applied all entries of its log.
+async fn is_current(server: &ReplicaHandle) -> bool {
+    server.observe().await.is_some_and(|seen| seen.applied >= seen.raft.last_log.index)
+}
+
+fn encode(places: &[Place]) -> String {
+    let saved = Saved { format: FORMAT, files: places.to_vec() };
+    serde_json::to_string(&saved).expect("invariant: numbers and uuids serialize") + "\n"
+}
+
+fn decode(text: &str) -> Result<Vec<Place>, String> {
+    let saved: Saved = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    if saved.format != FORMAT {
+        return Err(format!("it has format {}, and this version reads {FORMAT}", saved.format));
+    }
+    Ok(saved.files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_read_and_written() {
+        let golden = include_str!("../../tests/golden/corrupted-1.json");
+        let places = [Place { uuid: Uuid::from_u128(7), offset: 262_144 }];
+        assert_eq!(decode(golden).unwrap(), places);
+        assert_eq!(encode(&places), golden);
+        assert!(decode(&golden.replace(":1,", ":2,")).unwrap_err().contains("format 2"));
+    }
+}

@@ -1,0 +1,96 @@
+//! Looks for lost chunks in the archive, which runs on another thread. The server sends it the IDs
+//! through a channel, and gets a message back for each.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use actix::prelude::{Context, Handler, Message};
+use bytes::Bytes;
+use jangada_raft::{ChunkId, Time};
+use tokio::sync::mpsc;
+
+use crate::server::Server;
+
+/// How long a read waits for the archive. The search goes on afterwards, and may still succeed.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Connects the server to an archive, which is to look for the chunks that the channel names.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct UseArchive(pub(crate) mpsc::Sender<ChunkId>);
+
+/// The result of a search in the archive: the bytes of the chunk, or none if it is not there.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct ArchivedChunk(pub(crate) ChunkId, pub(crate) Option<Bytes>);
+
+/// The searches that the archive has not finished.
+#[derive(Default)]
+pub(super) struct ArchiveSearches {
+    requests: Option<mpsc::Sender<ChunkId>>,
+    /// When each search began. The capacity of the channel limits their number.
+    began: BTreeMap<ChunkId, Time>,
+}
+
+impl Server {
+    /// Has the archive look for a chunk. Returns whether a response is to be expected.
+    pub(in crate::server) fn ask_archive(&mut self, chunk: ChunkId) -> bool {
+        let tolerates_loss = self.tolerates_loss();
+        let ArchiveSearches { requests, began } = &mut self.repairs.archive;
+        let Some(requests) = requests.as_ref().filter(|_| tolerates_loss) else { return false };
+        if began.contains_key(&chunk) {
+            return true;
+        }
+
+        let is_sent = began.len() < requests.max_capacity() && requests.try_send(chunk).is_ok();
+        if is_sent {
+            began.insert(chunk, self.clock.now());
+        }
+        is_sent
+    }
+
+    /// Stops waiting for an archive that is slow or down, unless there is no state to go on with.
+    pub(super) fn poll_archive(&mut self, now: Time) {
+        let is_overdue = |(chunk, began): &(&ChunkId, &Time)| {
+            let is_awaited = self.repairs.lost.get(chunk).is_some_and(|lost| lost.awaits_archive);
+            let is_last_hope = self.is_corrupted(chunk) && self.needs_bytes_to_restore();
+            is_awaited && now.since(**began) >= TIMEOUT && !is_last_hope
+        };
+        let overdue = self.repairs.archive.began.iter().filter(is_overdue);
+        for chunk in Vec::from_iter(overdue.map(|(chunk, _)| *chunk)) {
+            self.end_search(chunk);
+        }
+    }
+}
+
+impl Handler<UseArchive> for Server {
+    type Result = ();
+
+    fn handle(&mut self, UseArchive(requests): UseArchive, _: &mut Context<Self>) {
+        self.repairs.archive.requests = Some(requests);
+    }
+}
+
+impl Handler<ArchivedChunk> for Server {
+    type Result = ();
+
+    fn handle(&mut self, ArchivedChunk(chunk, bytes): ArchivedChunk, ctx: &mut Context<Self>) {
+        if self.shared.has_ended() {
+            return;
+        }
+        self.repairs.archive.began.remove(&chunk);
+
+        if let Some(bytes) = bytes {
+            self.store_found(bytes);
+        }
+        // An upload may have repaired the chunk meanwhile.
+        if self.repairs.lost.get(&chunk).is_some_and(|lost| lost.awaits_archive) {
+            self.end_search(chunk);
+        }
+
+        if !self.shared.is_paused() {
+            self.poll_storage(self.clock.now());
+        }
+        self.finish_turn(ctx);
+    }
+}

@@ -1,0 +1,229 @@
+//! Keeps a file server running when it has found no copy of a lost chunk.
+//!
+//! The chunk then counts as *corrupted*. The file store refuses to read the files that need it, and
+//! serves all others. The server takes a snapshot that can be restored without the chunk, and keeps
+//! looking for it: a peer may come back, or a read error may pass. An upload of the same bytes
+//! repairs the chunk, too.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use jangada_net::Audit;
+use jangada_raft::{ChunkId, Time};
+
+use super::{LostChunk, RETRY_AFTER};
+use crate::messages::SnapshotRequest;
+use crate::server::Server;
+
+/// The most corrupted chunks, which take 4 MiB of memory. A server with more exits.
+const MAX_CORRUPTED: usize = 65_536;
+/// How often the server looks for corrupted chunks again, and for how many at a time.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_COUNT: usize = 4;
+
+/// The chunks of which the server has found no copy.
+#[derive(Default)]
+pub(super) struct CorruptedChunks {
+    ids: BTreeSet<ChunkId>,
+    /// Whether there are any, for other threads.
+    pub(super) flag: Arc<AtomicBool>,
+    snapshot: SnapshotState,
+    /// No snapshot for the sake of these chunks begins before this time.
+    next_snapshot: Time,
+    next_retry: Time,
+    /// The chunk that was last looked for again.
+    last_retried: Option<ChunkId>,
+}
+
+/// Whether the latest snapshot reflects which chunks are corrupted.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum SnapshotState {
+    #[default]
+    Current,
+    /// It may need a corrupted block, or lack a block that has come back.
+    Outdated,
+    /// A snapshot that will be current has begun.
+    Begun,
+}
+
+impl CorruptedChunks {
+    fn insert(&mut self, chunk: ChunkId) {
+        self.ids.insert(chunk);
+        self.note_change();
+    }
+
+    pub(super) fn remove(&mut self, chunk: &ChunkId) {
+        if self.ids.remove(chunk) {
+            self.note_change();
+        }
+    }
+
+    fn note_change(&mut self) {
+        self.snapshot = SnapshotState::Outdated;
+        self.flag.store(!self.ids.is_empty(), Ordering::Relaxed);
+    }
+
+    /// Returns the next few chunks to look for again.
+    fn next_to_retry(&mut self) -> Vec<ChunkId> {
+        let start = self.last_retried.map_or(Bound::Unbounded, Bound::Excluded);
+        let following = self.ids.range((start, Bound::Unbounded));
+        let next: Vec<_> = following.take(RETRY_COUNT).copied().collect();
+        self.last_retried = next.get(RETRY_COUNT - 1).copied();
+        next
+    }
+}
+
+impl Server {
+    /// Whether the server has found no copy of this chunk.
+    pub(in crate::server) fn is_corrupted(&self, chunk: &ChunkId) -> bool {
+        self.repairs.corrupted.as_ref().is_some_and(|corrupted| corrupted.ids.contains(chunk))
+    }
+
+    /// Whether the state machine can go on without a chunk.
+    pub(in crate::server) fn tolerates_loss(&self) -> bool {
+        self.repairs.corrupted.is_some()
+    }
+
+    /// Tries the sources that remain when no peer can help, and else goes on without the chunk.
+    pub(in crate::server) fn repair_without_peers(&mut self, chunk: ChunkId, needed: bool) {
+        if let Some(bytes) = self.storage.reconstruct_chunk(&chunk) {
+            return self.store_repaired(chunk, bytes, self.id);
+        }
+        if self.ask_archive(chunk) {
+            let lost = LostChunk::new(needed, self.clock.now());
+            self.repairs.lost.insert(chunk, LostChunk { awaits_archive: true, ..lost });
+        } else {
+            self.end_search(chunk);
+        }
+    }
+
+    /// Ends the search for a chunk that no source had.
+    pub(super) fn end_search(&mut self, chunk: ChunkId) {
+        self.repairs.lost.remove(&chunk);
+        if !self.is_corrupted(&chunk) || !self.needs_bytes_to_restore() {
+            return self.go_without(chunk);
+        }
+
+        // A restore has failed although it knew of the loss, so the chunk is no file's content.
+        if self.can_repair(&chunk) {
+            self.repair_from_snapshot(chunk);
+        } else {
+            self.failure = Some(self.storage.chunk_error(chunk));
+        }
+    }
+
+    /// Records that a chunk is corrupted, and continues whatever has waited for it.
+    pub(in crate::server) fn go_without(&mut self, chunk: ChunkId) {
+        if !self.is_corrupted(&chunk) && !self.add_corrupted(chunk) {
+            self.failure = Some(self.storage.chunk_error(chunk));
+            return;
+        }
+        self.keep_lost_chunk(chunk);
+        self.machine.do_send(SnapshotRequest::GoWithout(chunk));
+
+        let is_searching = self.repairs.lost.values().any(|lost| lost.needed);
+        if !self.repairs.is_state_suspended {
+            self.restore_if_repaired();
+        } else if !is_searching && !self.snapshots.is_being_replaced() {
+            self.machine.do_send(SnapshotRequest::Resume);
+            // The state machine is no longer stopped, but takes no entries until it has responded.
+            self.repairs.state_needs_restore = false;
+        }
+    }
+
+    /// Adds a corrupted chunk, unless there are too many, or the storage cannot do without it.
+    fn add_corrupted(&mut self, chunk: ChunkId) -> bool {
+        let error = self.storage.chunk_error(chunk);
+        let is_kept = self.keep_lost_chunk(chunk);
+        let Some(corrupted) = &mut self.repairs.corrupted else { return false };
+        if !is_kept || corrupted.ids.len() >= MAX_CORRUPTED {
+            return false;
+        }
+
+        corrupted.insert(chunk);
+        self.schedule_log_cleanup(self.clock.now());
+        log::warn!(
+            "{}: {error}. No intact copy was found, so the files that need this chunk cannot be \
+             read. `jangada doctor` lists them",
+            self.id
+        );
+        true
+    }
+
+    /// Makes a chunk count as stored, and returns whether the storage can do that.
+    fn keep_lost_chunk(&mut self, chunk: ChunkId) -> bool {
+        let Some(write) = self.storage.keep_lost_chunk(chunk) else { return false };
+        self.snapshots.add_unsynced(write, 0, self.clock.now());
+        self.needs_sync = true;
+        true
+    }
+
+    /// Sends the entries again that the state machine has dropped while it was suspended.
+    pub(in crate::server) fn on_resumed(&mut self) {
+        // A restore may have begun meanwhile.
+        if !std::mem::take(&mut self.repairs.is_state_suspended) {
+            return;
+        }
+        self.applying = self.shared.applied();
+        self.snapshots.suspend();
+        self.apply_committed();
+    }
+
+    /// Whether the state machine takes no entries, because it has failed to read a chunk.
+    pub(in crate::server) fn is_state_stopped(&self) -> bool {
+        self.repairs.state_needs_restore || self.repairs.is_state_suspended
+    }
+
+    /// Whether the latest snapshot may need a corrupted block, or lack one that has come back.
+    pub(in crate::server) fn is_snapshot_outdated(&self) -> bool {
+        self.repairs.corrupted.as_ref().is_some_and(|it| it.snapshot != SnapshotState::Current)
+    }
+
+    /// Records that the state machine is asked for a snapshot. It knows of all corrupted chunks.
+    pub(in crate::server) fn note_snapshot_begun(&mut self) {
+        if let Some(corrupted) = &mut self.repairs.corrupted
+            && corrupted.snapshot == SnapshotState::Outdated
+        {
+            corrupted.snapshot = SnapshotState::Begun;
+        }
+    }
+
+    /// Records that the snapshot which began last is durable.
+    pub(in crate::server) fn note_snapshot_saved(&mut self) {
+        if let Some(corrupted) = &mut self.repairs.corrupted
+            && corrupted.snapshot == SnapshotState::Begun
+        {
+            corrupted.snapshot = SnapshotState::Current;
+        }
+    }
+
+    /// Renews an outdated snapshot, and looks for some corrupted chunks again.
+    pub(super) fn poll_corrupted(&mut self, now: Time) {
+        let may_take_snapshot = self.is_snapshot_outdated()
+            && !self.is_state_stopped()
+            && !self.is_out_of_space()
+            && self.node.snapshot_at(self.shared.applied()).is_some();
+        let Some(corrupted) = &mut self.repairs.corrupted else { return };
+
+        let mut retried = Vec::new();
+        if now >= corrupted.next_retry {
+            corrupted.next_retry = now + RETRY_INTERVAL;
+            retried = corrupted.next_to_retry();
+        }
+        if may_take_snapshot && now >= corrupted.next_snapshot {
+            corrupted.next_snapshot = now + RETRY_AFTER;
+            self.take_snapshot_now();
+        }
+
+        for chunk in retried {
+            if self.storage.chunk(&chunk).is_some() {
+                self.note_readable(chunk);
+            } else if !self.snapshots.is_busy() {
+                self.broadcast_audit(&Audit::ChunkWanted(chunk));
+            }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Decides what happens to the state when the state machine has failed to read a chunk. The server
+//! then looks for a copy of that chunk (`server/repair/`).
+//!
+//! A custom state machine may be in any state after a failed read, so it is discarded, and restored
+//! once the chunk is back. The file store can do without a chunk:
+//!
+//! | what needed the chunk | until the search ends | if a copy is found | if not |
+//! |---|---|---|---|
+//! | a query | only that query waits | it is answered | it is refused |
+//! | a snapshot | the snapshot is given up | the next one has it | the next one does without |
+//! | an entry | the state is suspended | the state is restored | the state is resumed |
+//!
+//! The entry was applied without the lost bytes, so its result may differ from that on a server
+//! which had them. That result therefore counts only if no server has them.
+
+use std::mem;
+
+use bytes::Bytes;
+use jangada_net::CallError;
+use jangada_raft::{ChunkId, Entry, Index, Refusal};
+
+use super::{Context, InMemory};
+use crate::messages::call::answer;
+use crate::messages::{Query, SnapshotReply};
+
+/// The most queries that wait for a repair. Further ones are refused.
+const MAX_AWAITING_REPAIR: usize = 4096;
+
+/// The point at which the state was suspended.
+pub(super) enum Suspension {
+    /// Between two entries.
+    Idle,
+    /// After this entry, which does not count as applied yet.
+    After { index: Index, entry: Entry, answer: Bytes },
+}
+
+impl InMemory {
+    /// Discards the state if a chunk could not be read, and returns whether that was so.
+    pub(super) fn discard_if_chunk_lost(&mut self) -> bool {
+        let Some(chunk) = self.lost.take() else { return false };
+        self.discard_state(chunk);
+        true
+    }
+
+    pub(super) fn discard_state(&mut self, lost: ChunkId) {
+        self.stop_applying();
+        self.suspension = None;
+        self.base.server.snapshots.do_send(SnapshotReply::Lost(lost));
+    }
+
+    /// Stops applying entries, because one of them has needed a chunk that could not be read.
+    #[cold]
+    pub(super) fn suspend(&mut self, lost: ChunkId, suspension: Suspension) {
+        if self.upkeep.is_none() {
+            return self.discard_state(lost);
+        }
+        self.stop_applying();
+        self.suspension = Some(suspension);
+        self.report_lost(lost, SnapshotReply::Suspended);
+    }
+
+    fn stop_applying(&mut self) {
+        self.lost_at = self.lost_at.max(self.base.shared.applied());
+        self.restoring = Some((Index(0), None));
+        self.base.queue.clear();
+    }
+
+    /// Goes on with a suspended state.
+    pub(super) fn resume_suspended(&mut self, ctx: &mut Context) {
+        let Some(suspension) = self.suspension.take() else { return };
+        self.restoring = None;
+        self.base.queue.clear();
+        if let Suspension::After { index, entry, answer } = suspension {
+            self.complete_entry(index, &entry, &answer);
+        }
+        self.base.server.snapshots.do_send(SnapshotReply::Resumed);
+
+        self.report_size();
+        self.release(ctx);
+        self.run_upkeep(ctx);
+        self.retry_queries(ctx);
+    }
+
+    /// Tells the server if something that changes nothing has failed to read a chunk. `report`
+    /// makes the message. Returns whether there was such a failure.
+    pub(super) fn report_failed_read(&mut self, report: fn(ChunkId) -> SnapshotReply) -> bool {
+        let Some(chunk) = self.lost.take() else { return false };
+        if self.upkeep.is_some() {
+            self.report_lost(chunk, report);
+        } else {
+            self.discard_state(chunk);
+        }
+        true
+    }
+
+    /// Sends the report of a lost chunk, after its bytes if the state machine has them elsewhere.
+    fn report_lost(&mut self, chunk: ChunkId, report: fn(ChunkId) -> SnapshotReply) {
+        let found = self.upkeep.as_ref().and_then(|it| it.find_chunk(&*self.base.machine, chunk));
+        // The search may have failed to read further chunks, which nothing needs.
+        self.lost.take();
+
+        let server = &self.base.server.snapshots;
+        if let Some(bytes) = found {
+            server.do_send(SnapshotReply::Found(bytes));
+        }
+        server.do_send(report(chunk));
+    }
+
+    /// Keeps a query until the search for a chunk has ended, or the state is restored.
+    pub(super) fn await_repair(&mut self, query: Query) {
+        if self.awaiting_repair.len() >= MAX_AWAITING_REPAIR {
+            return answer(query.reply, Err(CallError::Refused(Refusal::Busy)));
+        }
+        self.awaiting_repair.push(Query { index: self.base.shared.applied(), ..query });
+    }
+
+    /// Lets the state machine read a chunk again.
+    pub(super) fn retry_chunk(&mut self, chunk: ChunkId, ctx: &mut Context) {
+        if let Some(upkeep) = &self.upkeep {
+            upkeep.note_repaired_chunk(&*self.base.machine, chunk);
+        }
+        self.retry_queries(ctx);
+    }
+
+    /// Lets the state machine go on without a chunk.
+    pub(super) fn go_without_chunk(&mut self, chunk: ChunkId, ctx: &mut Context) {
+        if let Some(upkeep) = &self.upkeep {
+            upkeep.note_lost_chunk(&*self.base.machine, chunk);
+        }
+        self.retry_queries(ctx);
+    }
+
+    /// Runs the queries again that have waited for a repair. Some may have to wait once more.
+    pub(super) fn retry_queries(&mut self, ctx: &mut Context) {
+        self.base.waiting.extend(mem::take(&mut self.awaiting_repair));
+        if !self.base.shared.is_paused() {
+            self.answer_waiting(ctx);
+        }
+    }
+}

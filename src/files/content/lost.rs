@@ -1,0 +1,157 @@
+//! Keeps contents usable whose chunks are corrupted beyond repair.
+//!
+//! A content keeps referring to a lost chunk by its ID, so it is whole again as soon as the chunk
+//! store has that chunk. Only reads of the lost bytes fail meanwhile.
+//!
+//! A command cannot fail in this way, because it may have been acknowledged before the bytes were
+//! lost, and is only being replayed. It has its usual effect on names and sizes. A hash that
+//! depends on the lost bytes becomes unknown, and a *placeholder* stands for each piece that the
+//! command would have made of them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::rc::Rc;
+
+use serde::{Deserialize, Serialize};
+
+use super::chunk_cache::{ChunkCache, DurableBlock};
+use super::tree_hash::TreeHash;
+use super::{Content, Piece, StoredTail, Tail};
+use crate::protocol::metadata::ContentHash;
+
+/// The chunks that the server has failed to repair. The server limits their number.
+#[derive(Default)]
+pub(crate) struct LostChunks {
+    ids: RefCell<BTreeSet<ContentHash>>,
+    /// How often a chunk was lost or came back.
+    changes: Cell<u64>,
+    /// How many of those changes the latest durable snapshot reflects.
+    saved_changes: Cell<u64>,
+}
+
+/// Describes the end of a file that a snapshot cannot contain, because its block is corrupted.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct LostTail {
+    block: ContentHash,
+    start: u32,
+    length: u32,
+    /// The checksum and the hash of the whole content.
+    checksum: u64,
+    hash: ContentHash,
+}
+
+impl LostChunks {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.ids.borrow().is_empty()
+    }
+
+    pub(crate) fn contains(&self, id: &ContentHash) -> bool {
+        self.ids.borrow().contains(id)
+    }
+
+    pub(crate) fn insert(&self, id: ContentHash) {
+        if self.ids.borrow_mut().insert(id) {
+            self.changes.update(|changes| changes + 1);
+        }
+    }
+
+    pub(crate) fn remove(&self, id: &ContentHash) {
+        if self.ids.borrow_mut().remove(id) {
+            self.changes.update(|changes| changes + 1);
+        }
+    }
+
+    /// Returns the number of changes so far, unless the latest durable snapshot reflects them all.
+    pub(crate) fn unsaved_changes(&self) -> Option<u64> {
+        Some(self.changes.get()).filter(|changes| *changes != self.saved_changes.get())
+    }
+
+    pub(crate) fn mark_saved(&self, changes: u64) {
+        self.saved_changes.set(changes);
+    }
+}
+
+impl Piece {
+    /// Returns a piece for lost bytes whose hash is unknown. No chunk has its ID, which depends
+    /// only on `origin`, so that all servers choose the same one.
+    pub(super) fn placeholder(origin: [u64; 2], length: usize) -> Self {
+        let origin = origin.map(u64::to_le_bytes);
+        let id = blake3::derive_key("jangada placeholder", origin.as_flattened());
+        Self::stored(ContentHash(id), length, 0)
+    }
+}
+
+impl Content {
+    /// Returns the first offset in a range at which bytes are known to be lost.
+    pub(crate) fn first_lost(&self, range: Range<u64>, cache: &ChunkCache) -> Option<u64> {
+        if range.is_empty() || !cache.has_losses() {
+            return None;
+        }
+
+        let mut pieces = self.pieces_at(range.start).take_while(|placed| placed.start < range.end);
+        let lost = pieces
+            .find(|placed| placed.piece.bytes().is_none() && cache.is_lost(&placed.piece.hash()));
+        if let Some(placed) = lost {
+            return Some(placed.start.max(range.start));
+        }
+
+        let (_, tail_start, _) = self.frozen();
+        let is_in_lost_block = self.block().is_some_and(|block| cache.is_lost(&block.id));
+        let is_tail_lost = range.end > tail_start && is_in_lost_block && self.tail(cache).is_err();
+        is_tail_lost.then_some(tail_start.max(range.start))
+    }
+
+    /// Describes the tail for a snapshot, if it is not in memory.
+    pub(crate) fn lost_tail(&self) -> Option<LostTail> {
+        let Tail::OnDisk(tail) = &self.tail else { return None };
+        Some(LostTail {
+            block: tail.block.id,
+            start: tail.start,
+            length: tail.length,
+            checksum: tail.checksum,
+            hash: tail.hash,
+        })
+    }
+
+    /// Sets the tail of a restored content to one that its snapshot does not contain.
+    pub(crate) fn restore_lost_tail(&mut self, tail: LostTail) {
+        // No file is as old as this block claims to be, so no snapshot reuses the block.
+        let block = DurableBlock {
+            id: tail.block,
+            files: 1,
+            last_change: 0,
+            version: 0,
+            is_complete: false,
+        };
+        self.tail = Tail::OnDisk(StoredTail {
+            block: Rc::new(block),
+            start: tail.start,
+            length: tail.length,
+            checksum: tail.checksum,
+            hash: tail.hash,
+        });
+    }
+
+    /// Turns a tail that cannot be read into a piece, so that something can follow it.
+    pub(super) fn freeze_lost_tail(&mut self) {
+        let Some(tail) = self.lost_tail() else { return };
+        let length = tail.length as usize;
+        let piece = if self.has_pieces() {
+            Piece::placeholder([tail.checksum, 0], length)
+        } else {
+            // The tail was the whole content, so its hash is known.
+            Piece::stored(tail.hash, length, 0)
+        };
+
+        self.tail = Tail::default();
+        self.share_piece(Rc::new(piece));
+        self.set_hash_of_pieces(TreeHash::unknown());
+    }
+}
+
+impl LostTail {
+    pub(crate) fn len(&self) -> usize {
+        self.length as usize
+    }
+}

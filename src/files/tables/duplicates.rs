@@ -1,0 +1,93 @@
+//! Keeps the bytes of a deduplicated upload until the chunks that it shares are verified.
+//!
+//! All servers must deduplicate alike, whatever their disks hold, so a new file shares the pieces
+//! of an equal one at once. Each server then reads those pieces, and repairs a corrupted one from
+//! the uploaded bytes. It finishes before it takes its next snapshot. Until then, its log or its
+//! latest snapshot has the uploaded bytes, so a crash loses nothing.
+//!
+//! No snapshot has this table, and it affects no response.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::content::chunk_cache::ChunkCache;
+use crate::content::{Content, HASH_STEP_BYTES};
+use crate::protocol::metadata::ContentHash;
+
+/// The most bytes of entries that are applied while a duplicate waits. They stay in memory until
+/// the next snapshot, so further entries wait for the verification.
+const MAX_APPLIED_BYTES: u64 = 256 << 20;
+
+/// The uploads whose shared pieces are not verified yet, by their hashes.
+#[derive(Debug, Default)]
+pub(crate) struct Duplicates {
+    waiting: BTreeMap<ContentHash, Duplicate>,
+    /// The size of the entries that were applied since no duplicate waited.
+    applied_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Duplicate {
+    /// The content that the file has.
+    shared: Content,
+    /// The same bytes, as they were uploaded.
+    uploaded: Content,
+    /// How many of the shared pieces were read.
+    verified: usize,
+}
+
+impl Duplicates {
+    pub(crate) fn add(&mut self, shared: Content, uploaded: Content, cache: &ChunkCache) {
+        // The next read of a lost piece starts a repair, which now has a source.
+        if let Some(lost) = cache.lost().filter(|lost| !lost.is_empty()) {
+            for piece in shared.pieces_from(0).filter(|piece| piece.bytes().is_none()) {
+                lost.remove(&piece.hash());
+            }
+        }
+
+        if self.waiting.is_empty() {
+            self.applied_bytes = 0;
+        }
+        self.waiting.insert(shared.hash(), Duplicate { shared, uploaded, verified: 0 });
+    }
+
+    pub(crate) fn count_entry(&mut self, bytes: usize) {
+        self.applied_bytes += bytes as u64;
+    }
+
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.applied_bytes > MAX_APPLIED_BYTES && !self.waiting.is_empty()
+    }
+
+    /// Reads some shared pieces, and returns whether there was any work. It stops after a piece
+    /// that cannot be read, and [has its bytes](Self::find_chunk) until the next call.
+    pub(crate) fn verify_some(&mut self, cache: &ChunkCache) -> bool {
+        let Some(mut first) = self.waiting.first_entry() else { return false };
+        let duplicate = first.get_mut();
+        if duplicate.shared.piece(duplicate.verified).is_none() {
+            first.remove();
+            return true;
+        }
+
+        let mut bytes = 0;
+        for piece in duplicate.shared.pieces_from(duplicate.verified) {
+            duplicate.verified += 1;
+            bytes += piece.len();
+            if cache.verify(&piece).is_err() || bytes >= HASH_STEP_BYTES {
+                break;
+            }
+        }
+        true
+    }
+
+    /// Returns the bytes of a shared piece from an upload, if one has them intact.
+    pub(crate) fn find_chunk(&self, id: &ContentHash, cache: &ChunkCache) -> Option<Bytes> {
+        self.waiting.values().find_map(|duplicate| {
+            let mut pieces = duplicate.shared.pieces_at(0);
+            let placed = pieces.find(|it| it.piece.bytes().is_none() && it.piece.hash() == *id)?;
+            let bytes = duplicate.uploaded.read(placed.start, placed.piece.len(), cache).ok()?;
+            (*id == blake3::hash(&bytes).into()).then_some(bytes)
+        })
+    }
+}
