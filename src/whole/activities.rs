@@ -8,7 +8,7 @@ use crate::cluster::Cluster;
 use crate::operator::{certificates, chores, disasters, members, oversight, salvage};
 use crate::random::Rng;
 use crate::violation::Check;
-use crate::{archive, faults, nodes, tools, users};
+use crate::{archive, corruption, faults, nodes, tools, users};
 
 pub(crate) struct Activity<T = ()> {
     pub(crate) name: &'static str,
@@ -50,6 +50,7 @@ pub(crate) const USES: &[Activity] = table! {
 /// and the other plans stay as they are.
 pub(crate) const EXTRA_USES: &[Activity] = table! {
     "tenant", 15, users::tenant::tenant;
+    "corrupt-all-copies", 12, corruption::any_case;
     "slow-uploads", 4, users::s3::crowd::slow_uploads;
 };
 

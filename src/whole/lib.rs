@@ -12,6 +12,7 @@
 //! | `activities` | the table of all activities |
 //! | `users`, `tools` | activities of HTTP, S3, locks and watches, and of `backup`, `restore` and `sync` |
 //! | `faults`, `operator` | fault injection and administration |
+//! | `corruption` | a cluster of its own, in which all copies of some data are corrupted |
 //! | `nodes` | a second cluster, whose nodes replicate a custom state machine |
 //! | `history`, `idle`, `heap` | the checks of every response, and of an idle cluster |
 //! | `cluster`, `setup` | the servers of an era with their processes, and their settings |
@@ -24,6 +25,7 @@
 mod activities;
 mod archive;
 mod cluster;
+mod corruption;
 mod drive;
 mod environment;
 mod faults;

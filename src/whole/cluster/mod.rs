@@ -85,6 +85,11 @@ impl Cluster {
         )
     }
 
+    /// Begins the first era of another cluster, which shares only the journal with this one.
+    pub(crate) fn unrelated(&self, setup: Setup, open_archive: OpenArchive, rng: &mut Rng) -> Self {
+        Self::new(setup, Network::new(rng.fork()), self.journal.clone(), open_archive)
+    }
+
     /// Begins an era with the same past on another network, without machines.
     pub(crate) fn copy(&self, rng: &mut Rng) -> Self {
         let (setup, network) = (self.setup.clone(), Network::new(rng.fork()));

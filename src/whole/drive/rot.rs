@@ -70,6 +70,33 @@ impl Drive {
         })
     }
 
+    /// Changes every copy of a sample in the log of a data directory, and returns their number.
+    pub(crate) fn change_copies(&self, data: &Path, sample: &[u8], changed: &[u8]) -> usize {
+        let mut count = 0;
+        for (_, file) in self.log_files(data).unwrap_or_default() {
+            let mut file = lock(&file);
+            let end = file.written_sectors().last().map_or(0, |sector| sector.end);
+            let mut bytes = Vec::new();
+            file.read(0, end, &mut bytes);
+
+            for (offset, _) in bytes.windows(sample.len()).enumerate().filter(|it| it.1 == sample) {
+                file.write(offset, changed);
+                file.sync();
+                count += 1;
+            }
+        }
+        count
+    }
+
+    fn log_files(&self, data: &Path) -> Option<Vec<(String, Arc<Mutex<File>>)>> {
+        let log = self.state().root.find(&data.join("log")).ok()?;
+        let mut files = Vec::new();
+        for (name, node) in lock(log.folder().ok()?).names() {
+            files.push((name.to_str()?.to_owned(), node.file().ok()?.clone()));
+        }
+        Some(files)
+    }
+
     fn exposed(&self, data: &Path) -> Option<Vec<Exposed>> {
         let mut mark = (String::new(), 0);
         let inspected = self.locate(data).inspect(|line| {
@@ -78,10 +105,8 @@ impl Drive {
             }
         });
         inspected.ok()?;
-        let log = self.state().root.find(&data.join("log")).ok()?;
         let mut exposed = Vec::new();
-        for (name, node) in lock(log.folder().ok()?).names() {
-            let (name, file) = (name.to_str()?.to_owned(), node.file().ok()?.clone());
+        for (name, file) in self.log_files(data)? {
             // A killed process may have left a mark that is not durable.
             if !lock(&file).is_synced() {
                 return None;

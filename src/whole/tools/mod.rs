@@ -12,9 +12,9 @@ use jangada_client::internal::prelude::*;
 use jangada_client::{Client, Error};
 use tokio::time::{sleep, timeout};
 
-pub(crate) use self::backup::{backup, take_backup};
+pub(crate) use self::backup::{Folder, backup, take_backup};
 pub(crate) use self::restore::{restore, restore_credentials, restore_into};
-pub(crate) use self::sync::sync;
+pub(crate) use self::sync::{sync, sync_up};
 use crate::cluster::Cluster;
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};

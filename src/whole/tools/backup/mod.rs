@@ -17,7 +17,7 @@ use jangada_files::BucketSettings;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use self::folder::Folder;
+pub(crate) use self::folder::Folder;
 use super::{Run, wait_for_files};
 use crate::cluster::Cluster;
 use crate::history::{File, State};

@@ -6,14 +6,16 @@ mod report;
 mod rules;
 mod tree;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use jangada_client::Error;
 use jangada_files::Timestamp;
-use jangada_sync::internal::{FileSystem, Reporter};
+use jangada_sync::internal::{FileSystem, Reporter, Synchronization};
 use tokio::time::sleep;
 
 use self::disk::Disk;
@@ -60,6 +62,35 @@ pub(crate) async fn sync(cluster: &Cluster, rng: &mut Rng) -> Check {
         sleep(rng.millis(0..1000)).await;
     }
     Ok(())
+}
+
+/// Runs `jangada sync --checksum` from a local folder with these files to the stored `prefix`.
+pub(crate) async fn sync_up(
+    cluster: &Cluster,
+    rng: &mut Rng,
+    prefix: &str,
+    files: &BTreeMap<String, Bytes>,
+) -> Check {
+    let run = Run::new(cluster, rng, format!("sync --checksum {DIR} {prefix}"), false);
+    let disk = Disk::new(Timestamp::from_nanos(cluster.wall_clock().as_nanos() as i64));
+    disk.create_dir_all(DIR.as_ref()).map_err(|error| run.unexplained(error))?;
+    for (name, content) in files {
+        let path = Path::new(DIR).join(&name[prefix.len()..]);
+        disk.write(&path, content.clone()).map_err(|error| run.unexplained(error))?;
+    }
+
+    let job = Synchronization {
+        dir: DIR.into(),
+        prefix: prefix.to_owned(),
+        checksum: true,
+        files_only: true,
+        ..Synchronization::default()
+    };
+    let walked = job.list_local(&disk).map_err(|error| run.unexplained(error))?;
+    let listed = job.list_stored(&run.client).await.map_err(|error| run.unexplained(error))?;
+    let report = Report::new(&run);
+    job.run((&disk, &walked), (&run.client, listed), &report).await;
+    if report.has_failures() { Err(run.unexplained(report.conflicts)) } else { Ok(()) }
 }
 
 impl User<'_> {

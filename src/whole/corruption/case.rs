@@ -1,0 +1,120 @@
+//! A [`Case`] says what is corrupted, in which kind of cluster, and how it is repaired.
+
+use crate::random::Rng;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Case {
+    pub(super) block: Block,
+    pub(super) damage: Damage,
+    pub(super) servers: u64,
+    /// Whether the servers are stopped when it happens, so that they start from the corrupted disks.
+    pub(super) is_stopped: bool,
+    pub(super) archive: Archive,
+    /// Whether later writes have retired the log segment in which the block was written.
+    pub(super) is_old: bool,
+    pub(super) cure: Cure,
+}
+
+/// The kind of stored data that is hit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Block {
+    /// One of the chunks of a large file.
+    Piece,
+    /// The only chunk of a file.
+    OnlyPiece,
+    /// A part of a file that was uploaded in parts.
+    Part,
+    /// A file so small that its content is inside a block of the snapshot.
+    SmallFile,
+    /// The bytes that were appended to a large file, which are in such a block, too.
+    Tail,
+    /// The name of a file.
+    Metadata,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Damage {
+    FlippedBit,
+    /// Several bytes are zeroed, which no checksum can correct.
+    ZeroedBytes,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Archive {
+    Off,
+    /// It has all files before they are corrupted.
+    On,
+    /// It is switched on afterwards.
+    Late,
+}
+
+/// What the operator does about the corrupted files in the end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Cure {
+    Upload,
+    Restore,
+    Sync,
+    Delete,
+}
+
+const BLOCKS: [Block; 6] =
+    [Block::Piece, Block::OnlyPiece, Block::Part, Block::SmallFile, Block::Tail, Block::Metadata];
+
+impl Case {
+    /// Returns a case for each kind of block, damage, cluster and archive. The rest is drawn.
+    pub(super) fn all(rng: &mut Rng) -> Vec<Self> {
+        let mut cases = Vec::new();
+        for block in BLOCKS {
+            for damage in [Damage::FlippedBit, Damage::ZeroedBytes] {
+                for (servers, is_stopped) in [(1, false), (1, true), (3, false), (3, true)] {
+                    for archive in [Archive::Off, Archive::On, Archive::Late] {
+                        let is_old = rng.chance(0.3);
+                        let cure =
+                            *rng.pick(&[Cure::Upload, Cure::Restore, Cure::Sync, Cure::Delete]);
+                        cases.push(Self {
+                            block,
+                            damage,
+                            servers,
+                            is_stopped,
+                            archive,
+                            is_old,
+                            cure,
+                        });
+                    }
+                }
+            }
+        }
+        cases.retain(|case| !case.needs_salvage());
+        cases
+    }
+
+    /// Whether a start cannot tell which files exist, because it finds a block of the snapshot
+    /// that nothing can repair. `operator/salvage.rs` covers that.
+    fn needs_salvage(&self) -> bool {
+        self.is_stopped && self.is_in_snapshot_block() && self.is_beyond_repair()
+    }
+
+    pub(super) fn is_in_snapshot_block(&self) -> bool {
+        matches!(self.block, Block::SmallFile | Block::Tail | Block::Metadata)
+    }
+
+    /// Whether the servers have no way to get the bytes back by themselves.
+    pub(super) fn is_beyond_repair(&self) -> bool {
+        let is_correctable = self.is_in_snapshot_block() && self.damage == Damage::FlippedBit;
+        self.archive != Archive::On && !is_correctable
+    }
+}
+
+impl Damage {
+    /// Returns what becomes of some bytes.
+    pub(super) fn apply(self, intact: &[u8], rng: &mut Rng) -> Vec<u8> {
+        let mut changed = intact.to_vec();
+        match self {
+            Self::FlippedBit => {
+                changed[rng.below(intact.len() as u64) as usize] ^= 1 << rng.below(8);
+            }
+            Self::ZeroedBytes => changed.fill(0),
+        }
+        changed
+    }
+}

@@ -1,0 +1,272 @@
+//! Runs the commands that read, copy, append, back up or restore on a corrupted cluster, and
+//! compares each outcome with the model.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use jangada_client::internal::prelude::*;
+use jangada_client::{Backup, BackupSource, Client, Content, Precondition};
+use jangada_engine::Consistency;
+use tokio::time::sleep;
+
+use super::case::{Archive, Case, Cure};
+use super::model::{FOLDER, Model, TWIN, VICTIM, succeeds};
+use super::open_archive;
+use crate::archive::points_in;
+use crate::cluster::Cluster;
+use crate::cluster::machine::Signal;
+use crate::cluster::waiting::{eventually, heal};
+use crate::random::Rng;
+use crate::tools::{Folder, sync_up};
+use crate::violation::{Check, ensure};
+
+const CONTAINED: &str = "corruption_is_contained";
+const REPORTED: &str = "corruption_is_reported";
+/// A server that has noticed corruption has saved a snapshot without it after this time.
+const SETTLING_TIME: Duration = Duration::from_secs(5);
+
+/// Any of these may be the first to meet the corruption.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Command {
+    Read,
+    ReadRanges,
+    Copy,
+    Append,
+    UploadDuplicate,
+    Backup,
+    ArchiveNow,
+    Restart,
+}
+
+impl Command {
+    pub(super) const ALL: [Self; 8] = [
+        Self::Read,
+        Self::ReadRanges,
+        Self::Copy,
+        Self::Append,
+        Self::UploadDuplicate,
+        Self::Backup,
+        Self::ArchiveNow,
+        Self::Restart,
+    ];
+}
+
+pub(super) struct Trial<'a> {
+    cluster: &'a Cluster,
+    case: Case,
+    pub(super) model: Model,
+    /// A backup from before the corruption, and its files.
+    backup: Arc<Folder>,
+    saved: BTreeMap<String, Bytes>,
+    /// Whether the servers run with an archive.
+    has_archive: bool,
+}
+
+impl<'a> Trial<'a> {
+    pub(super) fn new(cluster: &'a Cluster, case: Case, model: Model) -> Self {
+        let saved = model.files.clone();
+        let has_archive = case.archive == Archive::On;
+        Self { cluster, case, model, backup: Arc::default(), saved, has_archive }
+    }
+
+    /// Saves the intact files in a backup, and in the archive.
+    pub(super) async fn prepare(&mut self, rng: &mut Rng) -> Check {
+        let client = self.cluster.client(rng);
+        back_up(&client, &self.backup).await?;
+        self.archive_now(&client).await?;
+        self.has_archive |= self.case.archive == Archive::Late && self.case.is_stopped;
+        Ok(())
+    }
+
+    pub(super) async fn run(&mut self, command: Command, rng: &mut Rng) -> Check {
+        self.cluster.note(format_args!("{command:?} meets the corruption"));
+        let client = self.cluster.client(rng);
+        match command {
+            Command::Read => self.read_all(rng).await,
+            Command::ReadRanges => self.read_ranges(&client, rng).await,
+            Command::Copy => self.copy(&client).await,
+            Command::Append => self.append(&client, rng).await,
+            // It repairs most kinds of block, so it would leave little to do for the others.
+            Command::UploadDuplicate if rng.chance(0.7) => Ok(()),
+            Command::UploadDuplicate => {
+                self.model.put(&client, "kept/duplicate", self.saved[VICTIM].clone()).await
+            }
+            Command::Backup => self.back_up(&client).await,
+            Command::ArchiveNow => self.archive_now(&client).await,
+            Command::Restart => self.restart(rng).await,
+        }
+    }
+
+    /// Repairs the files as the case says. All must then be readable, also after a restart.
+    pub(super) async fn cure(&mut self, rng: &mut Rng) -> Check {
+        self.read_all(rng).await?;
+        self.cluster.note(format_args!("the cure is {:?}", self.case.cure));
+        let client = self.cluster.client(rng);
+
+        // No saved copy has what was appended to this file.
+        self.model.put(&client, TWIN, rng.bytes(10)).await?;
+        match self.case.cure {
+            Cure::Upload => self.model.put(&client, VICTIM, self.saved[VICTIM].clone()).await?,
+            Cure::Restore => self.restore(&client).await?,
+            Cure::Sync => sync_up(self.cluster, rng, FOLDER, &self.model.files).await?,
+            Cure::Delete => {
+                succeeds(client.delete(VICTIM, Precondition::Always).await)?;
+                self.model.files.remove(VICTIM);
+            }
+        }
+        self.model.at_risk.clear();
+
+        self.read_all(rng).await?;
+        self.archive_now(&client).await?;
+        self.restart(rng).await?;
+        self.read_all(rng).await
+    }
+
+    /// Reads all files at each server. `doctor` must then list exactly those that have failed.
+    async fn read_all(&self, rng: &mut Rng) -> Check {
+        let mut failed = BTreeSet::new();
+        for machine in self.cluster.machines() {
+            let client = self.cluster.client_of(&[machine], rng);
+            for (name, content) in &self.model.files {
+                if !self.model.read(&client, name, 0..content.len()).await? {
+                    self.cluster.count("corrupted files refused");
+                    failed.insert(name.as_str());
+                }
+            }
+        }
+
+        let client = self.cluster.client(rng);
+        eventually(REPORTED, async || {
+            let findings = client.diagnose().await.map_err(|error| error.to_string())?;
+            let findings =
+                Vec::from_iter(findings.iter().filter(|it| it.code == "corrupted_files"));
+            for (name, content) in &self.model.files {
+                let is_listed = findings.iter().any(|it| it.problem.contains(&format!("`{name}`")));
+                // An upload of the same bytes may have repaired the file since.
+                let is_missing = failed.contains(name.as_str())
+                    && !is_listed
+                    && self.model.read(&client, name, 0..content.len()).await != Ok(true);
+                if is_missing || is_listed && !self.model.at_risk.contains(name) {
+                    return Err(format!(
+                        "the reads of {failed:?} fail, but doctor finds {findings:?}"
+                    ));
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn read_ranges(&self, client: &Client, rng: &mut Rng) -> Check {
+        for (name, content) in &self.model.files {
+            let start = rng.below(content.len() as u64);
+            let end = rng.range(start + 1..content.len() as u64 + 1);
+            self.model.read(client, name, start as usize..end as usize).await?;
+        }
+        Ok(())
+    }
+
+    /// A copy is a new write, so it must be readable if it is acknowledged.
+    async fn copy(&mut self, client: &Client) -> Check {
+        let copied = client.copy(VICTIM, "kept/copy", None, Precondition::Absent).await;
+        if self.model.excuse(VICTIM, copied)?.is_some() {
+            self.model.files.insert("kept/copy".to_owned(), self.saved[VICTIM].clone());
+        }
+        Ok(())
+    }
+
+    /// The bytes of an acknowledged append must be readable, whatever became of those before them.
+    async fn append(&mut self, client: &Client, rng: &mut Rng) -> Check {
+        let size = *rng.pick(&[10, 100_000]);
+        let added = rng.bytes(size);
+        let content = Content::from_bytes(added.clone());
+        let appended = client.append(TWIN, &content, Precondition::Always, |_| {}).await;
+        if self.model.excuse(TWIN, appended)?.is_none() {
+            return Ok(());
+        }
+
+        let before = &self.saved[TWIN];
+        let range = before.len()..before.len() + size;
+        self.model.files.insert(TWIN.to_owned(), [before.clone(), added].concat().into());
+        let is_readable = self.model.read(client, TWIN, range).await?;
+        ensure!(is_readable, CONTAINED, "the bytes that were just appended are corrupted");
+        Ok(())
+    }
+
+    /// A new backup must have every file, or say that it is corrupted.
+    async fn back_up(&self, client: &Client) -> Check {
+        let backup = back_up(client, &Folder::default()).await?;
+        let incomplete = backup.incomplete.unwrap_or_default();
+        for (name, content) in &self.model.files {
+            if let Some(entry) = backup.files.iter().find(|entry| entry.name == *name) {
+                let is_right = entry.hash == blake3::hash(content).to_string();
+                ensure!(is_right, "corruption_is_never_served", "the backup has another `{name}`");
+                continue;
+            }
+            ensure!(self.model.at_risk.contains(name), CONTAINED, "the backup lacks `{name}`");
+            let is_named = incomplete.contains(&format!("`{name}`"));
+            ensure!(is_named, REPORTED, "the backup lacks `{name}`, but says {incomplete:?}");
+        }
+        Ok(())
+    }
+
+    /// The new restore point must have every file that is not corrupted.
+    async fn archive_now(&self, client: &Client) -> Check {
+        if !self.has_archive {
+            return Ok(());
+        }
+        let attempt = async || client.archive_now(|_, _| {}).await.map_err(|it| it.to_string());
+        eventually("archive_catches_up", attempt).await?;
+
+        let points = points_in(open_archive(self.cluster, &mut Rng::new(0))).await?;
+        let latest = succeeds(points.iter().max_by_key(|it| it.summary.index).ok_or("no point"))?;
+        let found = succeeds(latest.files("", &|_| {}).await)?;
+        for (name, content) in &self.model.files {
+            let file = found.files.iter().find(|it| it.details.info.name.as_str() == name);
+            let mut restored = None;
+            if let Some(file) = file {
+                restored = found.chunks.stream(&file.extents).try_concat().await.ok();
+            }
+            let is_right = match restored {
+                Some(parts) => parts.concat() == *content,
+                None => self.model.at_risk.contains(name),
+            };
+            ensure!(is_right, CONTAINED, "{:?} does not restore `{name}`", latest.summary);
+        }
+        Ok(())
+    }
+
+    /// Restores the backup without `--replace`.
+    async fn restore(&mut self, client: &Client) -> Check {
+        succeeds(client.delete(TWIN, Precondition::Always).await)?;
+        let source = succeeds(BackupSource::read(self.backup.clone()).await)?;
+        let report = succeeds(client.restore_from(&source, false, |_, _| {}).await)?;
+        ensure!(report.failed.is_empty(), CONTAINED, "the restore fails: {report:?}");
+        self.model.files.extend(self.saved.clone());
+        Ok(())
+    }
+
+    async fn restart(&mut self, rng: &mut Rng) -> Check {
+        // A start needs all blocks of its snapshot, so the servers must first notice a lost one.
+        if self.case.is_in_snapshot_block() && self.case.is_beyond_repair() {
+            self.read_all(rng).await?;
+            sleep(SETTLING_TIME).await;
+        }
+
+        let signal = *rng.pick(&[Signal::Terminate, Signal::Kill, Signal::PowerOff]);
+        let mut downtimes = Vec::new();
+        for machine in self.cluster.machines() {
+            downtimes.push(machine.stop(signal).await);
+        }
+        drop(downtimes);
+        self.has_archive |= self.case.archive == Archive::Late;
+        heal(self.cluster, rng).await
+    }
+}
+
+async fn back_up(client: &Client, folder: &Folder) -> Check<Backup> {
+    succeeds(client.backup_to(folder, Consistency::Linearizable, |_, _| {}).await)
+}

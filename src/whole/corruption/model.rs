@@ -1,0 +1,179 @@
+//! The [`Model`] knows what each file must contain, and which files the corruption has hit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::ops::Range;
+
+use bytes::Bytes;
+use jangada_client::{Client, Content, Error, Precondition, ReadOptions};
+use jangada_files::Attributes;
+
+use super::case::{Block, Case};
+use crate::cluster::Cluster;
+use crate::random::Rng;
+use crate::violation::{Check, Violation, ensure};
+
+pub(super) const FOLDER: &str = "kept/";
+/// The file that is copied and repaired, and the one that is appended to. They share their pieces,
+/// so both are hit, but each has its own bytes in a block of the snapshot.
+pub(super) const VICTIM: &str = "kept/victim";
+pub(super) const TWIN: &str = "kept/twin";
+/// The file whose name is hit.
+const NAMED: &str = "kept/a-name-that-only-this-file-has";
+
+const SAMPLE_BYTES: usize = 16;
+const PART_BYTES: usize = 70_000;
+const TAIL_BYTES: usize = 500;
+/// This much fills more than two of the largest segments.
+const FILLER_BYTES: usize = 3 << 20;
+
+pub(super) struct Model {
+    pub(super) files: BTreeMap<String, Bytes>,
+    /// The files that may be unreadable.
+    pub(super) at_risk: BTreeSet<String>,
+    /// The stored bytes that are to be corrupted.
+    sample: Bytes,
+}
+
+impl Model {
+    /// Stores the victim of a case between other files of all sizes.
+    pub(super) async fn store(cluster: &Cluster, case: Case, rng: &mut Rng) -> Check<Self> {
+        let client = cluster.client(rng);
+        let mut model =
+            Self { files: BTreeMap::new(), at_risk: BTreeSet::new(), sample: Bytes::new() };
+        model.put(&client, "kept/small", rng.bytes(300)).await?;
+        model.put(&client, "kept/medium", rng.bytes(20_000)).await?;
+        model.put(&client, NAMED, rng.bytes(100)).await?;
+
+        model.store_victims(&client, case.block, rng).await?;
+
+        model.put(&client, "kept/large", rng.bytes(300_000)).await?;
+        model.put(&client, "kept/tiny", rng.bytes(20)).await?;
+        if case.is_old {
+            model.put(&client, "kept/filler", rng.bytes(FILLER_BYTES)).await?;
+        }
+
+        model.choose_sample(case, rng);
+        Ok(model)
+    }
+
+    /// Stores the files that have this kind of block.
+    async fn store_victims(&mut self, client: &Client, block: Block, rng: &mut Rng) -> Check {
+        let content = rng.bytes(match block {
+            Block::Piece => 1_200_000,
+            Block::OnlyPiece | Block::Metadata => 30_000,
+            Block::Part => 2 * PART_BYTES,
+            Block::SmallFile => 0,
+            Block::Tail => 100_000,
+        });
+        if block == Block::Part {
+            succeeds(upload_in_parts(client, &content).await)?;
+        } else {
+            succeeds(client.put_bytes(VICTIM, content.clone(), Attributes::default()).await)?;
+        }
+        succeeds(client.copy(VICTIM, TWIN, None, Precondition::Absent).await)?;
+
+        for name in [VICTIM, TWIN] {
+            let mut whole = content.to_vec();
+            if matches!(block, Block::SmallFile | Block::Tail) {
+                let tail = rng.bytes(TAIL_BYTES);
+                whole.extend_from_slice(&tail);
+                let tail = Content::from_bytes(tail);
+                succeeds(client.append(name, &tail, Precondition::Always, |_| {}).await)?;
+            }
+            self.files.insert(name.to_owned(), whole.into());
+        }
+        Ok(())
+    }
+
+    /// Decides which bytes are corrupted, and which files that may cost.
+    fn choose_sample(&mut self, case: Case, rng: &mut Rng) {
+        let (hit, around) = match case.block {
+            Block::Metadata => (Vec::new(), Bytes::from_static(NAMED.as_bytes())),
+            Block::SmallFile | Block::Tail => {
+                let name = *rng.pick(&[VICTIM, TWIN]);
+                let content = &self.files[name];
+                (vec![name], content.slice(content.len() - TAIL_BYTES..))
+            }
+            Block::Piece | Block::OnlyPiece | Block::Part => {
+                (vec![VICTIM, TWIN], self.files[VICTIM].clone())
+            }
+        };
+
+        let offset = around.len() / 3;
+        self.sample = around.slice(offset..offset + SAMPLE_BYTES);
+        if case.is_beyond_repair() {
+            self.at_risk.extend(hit.into_iter().map(str::to_owned));
+        }
+    }
+
+    pub(super) fn sample(&self) -> &[u8] {
+        &self.sample
+    }
+
+    pub(super) async fn put(&mut self, client: &Client, name: &str, content: Bytes) -> Check {
+        succeeds(client.put_bytes(name, content.clone(), Attributes::default()).await)?;
+        self.files.insert(name.to_owned(), content);
+        self.at_risk.remove(name);
+        Ok(())
+    }
+
+    /// Reads a range of a file, and returns whether that has worked. It must not return other bytes.
+    pub(super) async fn read(
+        &self,
+        client: &Client,
+        name: &str,
+        range: Range<usize>,
+    ) -> Check<bool> {
+        let expected = &self.files[name];
+        let mut options = ReadOptions::default();
+        if range.len() < expected.len() {
+            options.range = Some(range.start as u64..range.end as u64);
+        }
+
+        let Some(found) = self.excuse(name, download(client, name, options).await)? else {
+            return Ok(false);
+        };
+        ensure!(found == expected[range], "corruption_is_never_served", "`{name}` has other bytes");
+        Ok(true)
+    }
+
+    /// Accepts the failure of a command if it says that a file is corrupted which was indeed hit.
+    pub(super) fn excuse<T>(&self, name: &str, result: Result<T, Error>) -> Check<Option<T>> {
+        let error = match result {
+            Ok(done) => return Ok(Some(done)),
+            Err(error) => error,
+        };
+        let is_explained = self.at_risk.contains(name)
+            && error.code() == "damaged"
+            && error.to_string().contains(&format!("`{name}` is corrupted"));
+        ensure!(is_explained, "corruption_is_contained", "a command on `{name}` fails: {error}");
+        Ok(None)
+    }
+}
+
+async fn upload_in_parts(client: &Client, content: &[u8]) -> Result<(), Error> {
+    let upload = client.begin_upload(VICTIM, None, &Attributes::default()).await?;
+    let mut parts = Vec::new();
+    for (number, bytes) in (1..).zip(content.chunks(PART_BYTES)) {
+        let part = Content::from_bytes(Bytes::copy_from_slice(bytes));
+        // A wrong offset leaves the file without a hash, as an S3 client's upload may.
+        parts.push(client.put_part(&upload, number, 0, &part, |_| {}).await?);
+    }
+    client.complete_upload(&upload, parts, Precondition::Always).await.map(drop)
+}
+
+async fn download(client: &Client, name: &str, options: ReadOptions) -> Result<Vec<u8>, Error> {
+    let mut download = client.read(name, options).await?;
+    let mut content = Vec::new();
+    while let Some(bytes) = download.next().await? {
+        content.extend_from_slice(&bytes);
+    }
+    Ok(content)
+}
+
+pub(super) fn succeeds<T>(result: Result<T, impl Display>) -> Check<T> {
+    let failed =
+        |error| Violation::new("corruption_is_contained", format!("a command fails: {error}"));
+    result.map_err(failed)
+}
