@@ -414,6 +414,35 @@ def another_jangada_can_hold_the_archive_but_no_member_of_the_own_cluster():
 
 
 @test
+def a_new_archive_inside_the_data_directory_is_refused_and_an_old_one_is_reported():
+    shell("umask 077; echo the-key-of-this-test-which-is-long-enough > key; mkdir archive; ln -s archive link")
+    flags = f"--archive-key key --archive file://{Path.cwd()}/"
+    serve = f"JANGADA_S3_ACCESS_KEY={KEY} JANGADA_S3_SECRET_KEY={SECRET} jangada serve --standalone --data data "
+    refused(serve + flags + "data/archive", "inside the data directory")
+    assert not Path("data").exists()
+
+    with standalone("data", flags + "link") as client:
+        shell(client + "archive now")
+    shell("mv archive data; ln -sfn data/archive link")
+    refused(serve + flags + "link/other", "inside the data directory")
+    with standalone("data", flags + "link") as client:
+        shell(client + "archive now")
+        assert "inside the data directory" in attempt(client + "doctor").stdout
+
+
+@test
+def a_store_that_has_never_taken_an_object_is_not_said_to_have_lost_the_archive():
+    shell("umask 077; echo the-key-of-this-test-which-is-long-enough > key")
+    with garage(), proxy() as between:
+        with standalone("data", "") as client:
+            shell(client + "put - offsite/note", "text")
+        between.throttles = lambda it: it.command == "PUT"
+        with standalone("data", "--archive-key key --archive s3://offsite/jangada") as client:
+            eventually(f"({client} doctor || true) | grep 'the archive fails'")
+            assert "SlowDown" in attempt(client + "doctor").stdout
+
+
+@test
 def a_store_that_returns_no_packs_is_reported_under_the_name_of_its_error():
     with garage(), proxy() as between, cluster(TURN_ON.strip() + " --servers 1"):
         write("one")

@@ -1,11 +1,12 @@
 //! Checks the settings of the archive, and runs the archiver on a thread of its own, so that no
 //! request waits for its encryption.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use jangada_archive::internal::{Archive, Archiver, Export, Key, Plan, Progress};
+use jangada_archive::internal::{Archive, Archiver, Export, Key, Location, Plan, Progress};
 use jangada_client::Error;
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{Consistency, ReplicaHandle};
@@ -15,7 +16,7 @@ use jangada_storage::DataDir;
 use jangada_storage::internal::DataPath;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::credentials::Credentials;
@@ -67,6 +68,10 @@ impl Archiving {
             settings.open(environment, machine.own_name().is_none())?;
         let (url, keep) = (&settings.url, &settings.keep);
         let record = format!("{CHECKED_PREFIX}{}", key.mark(url));
+        let progress = Progress::default();
+        if let Some(warning) = check_location(environment, url, &config.settings.data, &record)? {
+            progress.warn_of_location(warning);
+        }
         let shared = format!("{url} (key {:.4}, {keep})", key.mark("key"));
         Ok(Some(Self {
             archive,
@@ -75,7 +80,7 @@ impl Archiving {
             record,
             unchecked: None,
             shared,
-            progress: Progress::default(),
+            progress,
             lost_chunks: None,
         }))
     }
@@ -104,13 +109,8 @@ impl Archiving {
         }
         let pending = format!("{} pending", self.record);
         let has_run = record.is_some_and(|it| it == pending || !it.starts_with(CHECKED_PREFIX));
-        let late = || {
-            Err(Error::Unavailable(format!(
-                "the object store did not respond within {CHECK_TIMEOUT:?}"
-            )))
-        };
-        let checked = timeout(CHECK_TIMEOUT, self.archive.check(environment.new_uuid())).await;
-        let Err(error) = checked.unwrap_or_else(|_| late()) else {
+        let checked = self.archive.check_within(CHECK_TIMEOUT, environment.new_uuid()).await;
+        let Err(error) = checked else {
             write_record(&file, &self.record);
             return Ok(());
         };
@@ -126,6 +126,7 @@ impl Archiving {
         }
         log::warn!("the archive check failed, but this server starts anyway: {error}");
         write_record(&file, &pending);
+        self.progress.report_check(Some(error.to_string()));
         self.unchecked = Some(file);
         Ok(())
     }
@@ -163,12 +164,15 @@ impl Archiving {
             (name.to_string(), export)
         });
         let (archive, random) = (self.archive.clone(), environment.random.clone());
-        // The check creates the archive. Until then, a leader would report it as gone.
+        let progress = self.progress.clone();
+        // The check creates the archive. Until then, a leader reports the error of the check.
         let recheck = async move {
             if let Some(file) = self.unchecked {
-                while archive.check(random()).await.is_err() {
+                while let Err(error) = archive.check(random()).await {
+                    progress.report_check(Some(error.to_string()));
                     sleep(RECHECK_PAUSE).await;
                 }
+                progress.report_check(None);
                 write_record(&file, &self.record);
             }
         };
@@ -209,6 +213,28 @@ pub(super) fn identity(
     founding: Arc<Founding>,
 ) -> Box<dyn Fn() -> String + Send + Sync> {
     Box::new(move || format!("{cluster} {}", founding.id().unwrap_or_default()))
+}
+
+/// Refuses an archive inside the data directory. A server that has run with this URL and key before
+/// must still start after an upgrade, so it gets a warning instead.
+fn check_location(
+    environment: &Environment,
+    url: &str,
+    data: &Path,
+    record: &str,
+) -> Result<Option<String>, ConfigError> {
+    if !url.parse::<Location>().is_ok_and(|it| it.is_inside(data)) {
+        return Ok(None);
+    }
+
+    let why = format!(
+        "the archive {url} is inside the data directory {}, and would be lost together with it: \
+         set `archive` to an object store, or to a directory on another disk",
+        data.display()
+    );
+    let checked = environment.files.locate(data).join(CHECKED).read_to_string();
+    let has_run = checked.is_ok_and(|it| it.starts_with(record) || !it.starts_with(CHECKED_PREFIX));
+    if has_run { Ok(Some(why)) } else { Err(ConfigError(why)) }
 }
 
 fn write_record(file: &DataPath, record: &str) {
