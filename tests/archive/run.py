@@ -723,6 +723,24 @@ def a_lost_pack_is_sent_again_as_blobs():
 
 
 @test
+def a_lost_pack_is_sent_again_although_the_last_point_lacks_a_corrupted_file():
+    with cluster(IN_FOLDER):
+        shell(ENV + "head -c 100000 /dev/urandom | tee intact | jangada put - intact")
+        point()
+        pack = packs()[-1]
+        shell(ENV + "jangada put - corrupted; jangada snapshot", "0123456789" * 10_000)
+    for path in Path("cluster/1").glob("**/*"):
+        if path.is_file() and b"0123456789" * 100 in (content := path.read_bytes()):
+            path.write_bytes(content.replace(b"0123456789" * 100, b"x123456789" * 100))
+
+    with cluster("jangada cluster up", asks_for_point=False):
+        eventually(ENV + "(jangada archive now 2>&1 || true) | grep '`corrupted`'")
+        pack.unlink()
+        attempt(ENV + "jangada archive now")
+        shell(ENV + "jangada archive restore intact --to out; cmp intact out/intact")
+
+
+@test
 def a_pack_that_is_moved_back_serves_the_earlier_points_again():
     with cluster(IN_FOLDER):
         first, pack = write("one"), packs()[-1]

@@ -307,7 +307,10 @@ impl<'a> Series<'a> {
             "{name} is missing, corrupted or unreadable; uploading again the chunks that the \
              cluster still has"
         );
-        (self.catalogue.checksum, self.exported) = (None, None);
+        self.catalogue.checksum = None;
+        self.exported = None;
+        // An incomplete point is taken again only if it would lack other files than these.
+        self.archiver.progress.report(|status| status.corrupted_files.clear());
         self.close(pack);
     }
 }
