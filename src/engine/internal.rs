@@ -12,6 +12,7 @@ pub use crate::messages::order::{
 };
 pub use crate::observe::chronicle::Chronicle;
 pub use crate::runtime::background::Background;
+pub use crate::runtime::clock_history::ClockHistory;
 pub use crate::runtime::current_thread::{check_outside_runtime, is_in_runtime};
 pub use crate::runtime::offload::{OffloadedHasher, RunBlocking};
 pub use crate::runtime::panic::{Panic, catch_panics, panic_text};

@@ -51,6 +51,9 @@ pub struct Checkup {
     /// Whether it trusts several authorities that jangada has made for its cluster.
     #[serde(default)]
     pub is_rotating: bool,
+    /// What it keeps because of a jump of the clock, if it leads.
+    #[serde(default)]
+    pub postponed_expiry: PostponedExpiry,
     /// The files that it cannot read.
     #[serde(default)]
     pub corrupted_files: CorruptedFiles,
@@ -64,6 +67,18 @@ pub struct CorruptedFiles {
     pub count: u64,
     /// The names of the first 100.
     pub names: Vec<String>,
+}
+
+/// The files and uploads that have expired by the leader's present clock, but not by a former one.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct PostponedExpiry {
+    /// Their number.
+    pub count: u64,
+    /// How far the clock has jumped forward, or for how long the server was off.
+    pub jump_seconds: u64,
+    /// For how long the server must run until all of them have expired.
+    pub wait_seconds: u64,
 }
 
 /// The recent incidents of a server. It forgets them when it restarts.

@@ -22,7 +22,9 @@ pub(crate) mod uploads;
 pub use archive::{ARCHIVE, ArchivePoint, ArchiveStatus, PointProgress, PointRequest};
 pub use author::Author;
 pub use buckets::{BucketPage, NewTags};
-pub use checkup::{CHECKUP, Checkup, CorruptedFiles, DiskHealth, RecentIncidents, SERVERS};
+pub use checkup::{
+    CHECKUP, Checkup, CorruptedFiles, DiskHealth, PostponedExpiry, RecentIncidents, SERVERS,
+};
 pub use cluster::{
     ChangeMembers, Member, Membership, NewMember, Overview, Priority, Progress, Status,
 };

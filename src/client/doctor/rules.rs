@@ -306,12 +306,32 @@ fn of_server(checkup: &Checkup, is_led: bool) -> Vec<Finding> {
             remedy,
         ));
     }
+    findings.extend(of_postponed_expiry(checkup));
     // The finding above stands for the server's own warnings of an expiry.
     for warning in checkup.warnings.iter().filter(|it| !it.ends_with(": renew it")) {
         let remedy = "fix this on the server's host; `jangada serve --check` tests the settings";
         findings.push(Finding::new("setup", &[id], format!("S{id} warns: {warning}"), remedy));
     }
     findings
+}
+
+/// Reports that expiry waits. A restart delays it, too, so a difference below a day is no finding.
+fn of_postponed_expiry(checkup: &Checkup) -> Option<Finding> {
+    let id = checkup.status.id;
+    let count = checkup.postponed_expiry.count;
+    let days = checkup.postponed_expiry.jump_seconds / (24 * 3600);
+    let hours = checkup.postponed_expiry.wait_seconds.div_ceil(3600);
+    if days == 0 {
+        return None;
+    }
+
+    let problem = format!(
+        "expiry waits for up to {hours} h, because the clock of S{id} has jumped forward by {days} \
+         d, or the server was off for that long (files and uploads kept: {count})"
+    );
+    let remedy = "correct the clock if it is wrong. Otherwise expiry resumes by itself, or sooner if \
+                  you follow docs/buckets.md#wrong-clocks-and-downtime";
+    Some(Finding::new("expiry_waits", &[id], problem, remedy))
 }
 
 fn of_archive(leader: &Checkup, archive: &ArchiveStatus) -> impl Iterator<Item = Finding> {

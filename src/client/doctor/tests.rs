@@ -61,7 +61,7 @@ fn archive(reports: &mut [Report]) -> &mut ArchiveStatus {
 #[test]
 fn each_problem_is_named_alone() {
     type Plant = fn(&mut [Report; 3]);
-    let cases: [(&str, Plant); 27] = [
+    let cases: [(&str, Plant); 29] = [
         ("", |_| {}),
         ("", |it| it[2].clock = (0, 60_000)),
         ("two_voters [1, 2]", |it| {
@@ -75,6 +75,8 @@ fn each_problem_is_named_alone() {
         ("not_ready [2]", |it| it[1].checkup.unready.push("it lags".into())),
         ("clock_apart [3]", |it| it[2].clock = (6001, 6001)),
         ("clock_apart [1]", |it| it[0].clock = (0, 1999)),
+        ("", |it| it[0].checkup.postponed_expiry.jump_seconds = 86_399),
+        ("expiry_waits [1]", |it| it[0].checkup.postponed_expiry.jump_seconds = 86_400),
         ("certificate_ends [2]", |it| it[1].checkup.clock_ms = 1000),
         ("disk_fills [2]", |it| it[1].checkup.disk.free_bytes = Some(511 << 20)),
         ("disk_fills [2]", |it| it[1].checkup.disk.full_in_hours = Some(95)),

@@ -58,6 +58,8 @@ struct History {
     running: Duration,
     /// The running time at which this process started, in seconds.
     started: i64,
+    /// Whether this process continues the history of an earlier one.
+    is_continued: bool,
     last_tick: Option<Time>,
     /// The clocks, ordered by their offsets.
     clocks: Vec<SeenClock>,
@@ -69,14 +71,16 @@ struct History {
     postponed: [Postponed; 2],
 }
 
-/// A clock whose date is the running time plus an offset. All numbers are seconds.
+/// A clock whose date is the running time plus an offset. Times are in seconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct SeenClock {
     offset: i64,
     /// The highest offset among the clocks that were merged into this one.
     highest_offset: i64,
-    /// The running times of its first and its last reading.
-    first_seen: i64,
+    /// Its place in the order in which the clocks were first seen. The running time cannot tell that,
+    /// because a crash sets it back to when it was last saved.
+    rank: i64,
+    /// The running time of its last reading.
     last_seen: i64,
 }
 
@@ -95,6 +99,7 @@ impl ClockHistory {
         let history = History {
             running: Duration::from_secs(running.into()),
             started: running.into(),
+            is_continued: true,
             clocks,
             covered,
             ..History::default()
@@ -106,8 +111,8 @@ impl ClockHistory {
     pub fn encode(&self) -> String {
         let history = lock(&self.0);
         let mut body = format!("{FORMAT}\nrunning {}\nindex {}", history.now(), history.covered.0);
-        for SeenClock { offset, highest_offset, first_seen, last_seen } in &history.clocks {
-            _ = write!(body, "\nclock {offset} {highest_offset} {first_seen} {last_seen}");
+        for SeenClock { offset, highest_offset, rank, last_seen } in &history.clocks {
+            _ = write!(body, "\nclock {offset} {highest_offset} {rank} {last_seen}");
         }
         format!("{body}\n{}\n", blake3::hash(body.as_bytes()).to_hex())
     }
@@ -144,7 +149,11 @@ impl ClockHistory {
     pub(crate) fn observe_logged(&self, date: Timestamp) {
         let mut history = lock(&self.0);
         let started = history.started;
-        history.observe(started, date);
+        let is_first = !history.is_continued;
+        let clock = history.observe(started, date);
+        if is_first {
+            clock.rank = -1;
+        }
     }
 
     /// Returns the last entry whose clock the history knows.
@@ -173,7 +182,7 @@ impl ClockHistory {
         // Another one counts only if it can have given the date. So a host that boots in 1970
         // delays only the files from 1970.
         let recent = history.clocks.iter().filter(|clock| now - clock.last_seen <= length);
-        let oldest = recent.clone().min_by_key(|clock| clock.first_seen)?;
+        let oldest = recent.clone().min_by_key(|clock| clock.rank)?;
         let counting =
             recent.filter(|clock| *clock == oldest || start <= now + clock.highest_offset + DAY);
 
@@ -213,25 +222,25 @@ impl History {
         self.running.as_secs().cast_signed()
     }
 
-    fn observe(&mut self, running: i64, date: Timestamp) {
+    /// Records a reading, and returns its clock.
+    fn observe(&mut self, running: i64, date: Timestamp) -> &mut SeenClock {
         let offset = date.seconds() - running;
         let place = self.clocks.partition_point(|clock| clock.offset < offset - TOLERANCE);
-        if let Some(clock) = self.clocks.get_mut(place)
-            && clock.offset <= offset + TOLERANCE
-        {
-            clock.first_seen = clock.first_seen.min(running);
+        if self.clocks.get(place).is_some_and(|clock| clock.offset <= offset + TOLERANCE) {
+            let clock = &mut self.clocks[place];
             clock.last_seen = clock.last_seen.max(running);
-            return;
+            return clock;
         }
 
-        let clock =
-            SeenClock { offset, highest_offset: offset, first_seen: running, last_seen: running };
+        let rank = self.clocks.iter().map(|clock| clock.rank + 1).max().unwrap_or(0);
+        let clock = SeenClock { offset, highest_offset: offset, rank, last_seen: running };
         if self.clocks.len() >= MAX_CLOCKS {
             self.merge_closest();
         }
         let place = self.clocks.partition_point(|clock| clock.offset < offset);
         self.clocks.insert(place, clock);
         self.revision += 1;
+        &mut self.clocks[place]
     }
 
     fn merge_closest(&mut self) {
@@ -250,12 +259,7 @@ impl SeenClock {
     fn decode(line: &str) -> Option<Self> {
         let mut words = line.strip_prefix("clock ")?.split(' ');
         let mut next = || words.next()?.parse().ok();
-        Some(Self {
-            offset: next()?,
-            highest_offset: next()?,
-            first_seen: next()?,
-            last_seen: next()?,
-        })
+        Some(Self { offset: next()?, highest_offset: next()?, rank: next()?, last_seen: next()? })
     }
 
     /// Returns a clock that postpones whatever one of the two does.
@@ -263,7 +267,7 @@ impl SeenClock {
         Self {
             offset: self.offset.min(other.offset),
             highest_offset: self.highest_offset.max(other.highest_offset),
-            first_seen: self.first_seen.min(other.first_seen),
+            rank: self.rank.min(other.rank),
             last_seen: self.last_seen.max(other.last_seen),
         }
     }
@@ -347,6 +351,20 @@ mod tests {
         host.run(DAY);
         assert!(!host.expires(fresh));
         assert!(host.expires(Timestamp::from_seconds(50 * YEAR)));
+    }
+
+    #[test]
+    fn the_log_stands_in_for_a_lost_history() {
+        for error in [8 * YEAR, -8 * YEAR] {
+            let file = Host::new(0).date();
+            let mut host = Host::new(error);
+            host.history.observe_logged(file);
+            host.run(HOUR);
+            assert!(!host.expires(file));
+
+            host.set_error(0);
+            assert!(host.expires(Timestamp::from_seconds(file.seconds() - LIFETIME)));
+        }
     }
 
     #[test]

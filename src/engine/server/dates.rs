@@ -30,10 +30,10 @@ impl Server {
             return;
         }
 
-        // The servers of earlier feature levels may not tell their dates.
+        // The servers of earlier feature levels may not tell their dates. The broadcast stays due,
+        // so that it happens as soon as the level is raised.
         if !self.admission.needs_dates() {
-            if is_due && self.shared.clock_history().is_some() {
-                self.next_date = now + INTERVAL;
+            if self.shared.clock_history().is_some() {
                 self.record_date(now, Some(self.local.date(now)));
             }
             return;

@@ -5,6 +5,7 @@
 mod addresses;
 mod archive;
 pub(crate) mod check;
+mod clocks;
 pub(crate) mod credentials;
 mod listeners;
 mod native_clients;
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use addresses::to_listen_at;
 use archive::Archiving;
+use clocks::ClockFile;
 use credentials::Credentials;
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{Recorder, Replica};
@@ -75,6 +77,8 @@ pub(crate) struct Process {
     reloader: Reloader,
     book: AddressBook,
     removed: RemovedServers,
+    /// The history of the clock, if this is a file server.
+    clocks: Option<ClockFile>,
     health: HealthMonitor,
     stopping: watch::Sender<bool>,
 }
@@ -179,6 +183,9 @@ impl Process {
         }
         observe(server.events());
         let levels = level::track(&server, &directory, own_machine.is_none());
+        let clocks = own_machine
+            .is_none()
+            .then(|| ClockFile::open(&environment, directory.path(), &server, &mut registry));
         let incidents = Incidents::watch(server.events());
         let removed = RemovedServers::open(environment.clone(), directory.path(), server.events());
         let failed = watch_failures(server.events(), &directory);
@@ -293,6 +300,7 @@ impl Process {
                 credentials.clone(),
                 shared_settings,
                 reloader.warnings.clone(),
+                clocks.clone(),
             ),
             links,
             health: health.clone(),
@@ -328,6 +336,7 @@ impl Process {
             config,
             book,
             removed,
+            clocks,
             reloader,
             health,
             stopping,
@@ -414,6 +423,7 @@ impl Process {
             () = self.services.run(&*self.admin, handle.clone()) => None,
             () = replicas::follow(files, replicas_file, handle.clone(), peers) => None,
             () = self.removed.follow(handle.id(), peers, members) => None,
+            () = if_any(self.clocks.as_ref().map(ClockFile::keep_saving)) => None,
             () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,
         };
         failure.unwrap_or_else(unexpected_end)
@@ -461,6 +471,9 @@ impl Process {
         }
         self.server.end(DISK_RESERVE).await;
         self.book.save().await;
+        if let Some(clocks) = &self.clocks {
+            clocks.save().await;
+        }
         drop(self.server);
         self.directory.close()?;
         Ok(())

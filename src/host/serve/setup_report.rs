@@ -8,6 +8,7 @@ use jangada_client::internal::api::Checkup;
 use jangada_net::internal::lock;
 use jangada_net::internal::prelude::*;
 
+use super::clocks::ClockFile;
 use super::credentials::Credentials;
 use crate::config::Settings;
 use crate::environment::Environment;
@@ -20,6 +21,7 @@ pub(super) fn examiner(
     credentials: Credentials,
     shared: Vec<(&'static str, String)>,
     warnings: Arc<Mutex<Vec<String>>>,
+    clocks: Option<ClockFile>,
 ) -> Box<dyn Fn() -> Checkup + Send + Sync> {
     let (shortest, longest) =
         (settings.timing.election_timeout_min, settings.timing.election_timeout_max);
@@ -42,6 +44,7 @@ pub(super) fn examiner(
             is_rotating: credentials.tls.as_ref().is_some_and(|it| it.is_rotating()),
             warnings: lock(&warnings).clone(),
             clock_ms: environment.now().as_millis() as i64,
+            postponed_expiry: clocks.as_ref().map(ClockFile::postponed).unwrap_or_default(),
             certificate_valid_until: credentials.valid_until(),
             election_timeout_ms: shortest.as_millis() as u64,
             shared_settings: fixed

@@ -1,0 +1,108 @@
+//! Keeps a file server's [`ClockHistory`] in its data directory, and reports what it postpones.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use jangada_client::internal::api::PostponedExpiry;
+use jangada_engine::Replica;
+use jangada_engine::internal::ClockHistory;
+use jangada_engine::internal::prelude::*;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+use tokio::time::{Instant, sleep};
+
+use crate::environment::Environment;
+
+const FILE: &str = "clocks";
+const MAX_FILE_BYTES: u64 = 64 << 10;
+/// How soon a new clock is saved.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the running time is saved. What a crash loses of it counts as downtime.
+const SAVE_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The file with the history. Clones share the history.
+#[derive(Clone)]
+pub(super) struct ClockFile {
+    environment: Environment,
+    path: PathBuf,
+    history: ClockHistory,
+}
+
+#[derive(Debug)]
+struct PostponedCollector(ClockHistory);
+
+impl ClockFile {
+    /// Reads the file, and gives the history to a server that has not had a turn yet.
+    pub(super) fn open(
+        environment: &Environment,
+        data: &Path,
+        server: &Replica,
+        registry: &mut Registry,
+    ) -> Self {
+        let path = data.join(FILE);
+        let history = read(environment, &path).unwrap_or_else(|why| {
+            log::warn!("ignoring the history of the clock in {}: {why}", path.display());
+            ClockHistory::default()
+        });
+        server.keep_clock_history(history.clone());
+        registry.register_collector(Box::new(PostponedCollector(history.clone())));
+        Self { environment: environment.clone(), path, history }
+    }
+
+    /// Saves the history after each jump of the clock, and from time to time. Runs until it is
+    /// dropped.
+    pub(super) async fn keep_saving(&self) {
+        let mut saved_revision = 0;
+        let mut saved_at = Instant::now();
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let revision = self.history.revision();
+            let is_due = revision != saved_revision || saved_at.elapsed() >= SAVE_INTERVAL;
+            if is_due && self.save().await {
+                saved_revision = revision;
+                saved_at = Instant::now();
+            }
+        }
+    }
+
+    /// Returns whether the file was written. The server reports a full or failing disk elsewhere.
+    pub(super) async fn save(&self) -> bool {
+        let file = self.environment.files.locate(&self.path);
+        let text = self.history.encode();
+        let (sender, written) = tokio::sync::oneshot::channel();
+        let write = move || _ = sender.send(file.replace(&text));
+        self.environment.threads.run_blocking(Box::new(write)).await;
+        matches!(written.await, Ok(Ok(())))
+    }
+
+    /// Returns what this server has postponed, for its checkup.
+    pub(super) fn postponed(&self) -> PostponedExpiry {
+        let postponed = self.history.postponed();
+        PostponedExpiry {
+            count: postponed.count,
+            jump_seconds: postponed.jump_seconds,
+            wait_seconds: postponed.wait_seconds,
+        }
+    }
+}
+
+fn read(environment: &Environment, path: &Path) -> Result<ClockHistory, String> {
+    if environment.files.status(path).is_none() {
+        return Ok(ClockHistory::default());
+    }
+    let text = environment.files.read_text(path, MAX_FILE_BYTES)?;
+    ClockHistory::decode(&text).ok_or_else(|| "it is corrupted, or of a later version".to_owned())
+}
+
+impl Collector for PostponedCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "Files and uploads that have expired by the clock, but are kept because it has \
+                    jumped or the server was off. Only the leader counts them";
+        let mut gauge =
+            encoder.encode_descriptor("expiry_postponed", help, None, MetricType::Gauge)?;
+        gauge.encode_gauge(&self.0.postponed().count.cast_signed())
+    }
+}
