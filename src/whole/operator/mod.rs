@@ -3,6 +3,7 @@
 
 pub(crate) mod certificates;
 pub(crate) mod chores;
+pub(crate) mod clock_jumps;
 pub(crate) mod disasters;
 mod empty_volumes;
 pub(crate) mod members;

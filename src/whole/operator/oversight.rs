@@ -73,7 +73,7 @@ pub(crate) async fn inspect(cluster: &Cluster, rng: &mut Rng) -> Check {
                 ["shift-clock", "misdate-point"].iter().any(|it| cluster.has_happened(it))
             }
             "settings_differ" => cluster.has_happened("retention mistyped"),
-            "versions_differ" | "token_refused" | "shared_host" => false,
+            "expiry_waits" | "versions_differ" | "token_refused" | "shared_host" => false,
             _ => true,
         };
         ensure!(has_cause, "commands_work", "the doctor imagines {finding:?}");

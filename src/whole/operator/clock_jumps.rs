@@ -1,0 +1,306 @@
+//! Sets the clocks of a small cluster wrong by days or decades, and checks what expires.
+//!
+//! The activity has a cluster of its own, usually one server, because such clocks fail all S3
+//! signatures. It runs in phases. Each phase sets one clock or all, while the servers run or across a
+//! restart, and writes a file and an upload. None of these may be deleted before its true time. One
+//! more file, the *witness*, is truly due a minute after the start, and must be deleted in the end.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use jangada_archive::internal::{Bucket, MemoryBucket};
+use jangada_client::Client;
+use jangada_files::{Attributes, BucketChange, ExpiryRule, MULTIPART_LIFETIME, Timestamp};
+use jangada_raft::ServerId;
+use tokio::time::sleep;
+
+use super::disasters::switch_off;
+use super::found;
+use crate::cluster::Cluster;
+use crate::cluster::machine::Signal;
+use crate::cluster::waiting::{eventually, heal};
+use crate::random::Rng;
+use crate::setup::Setup;
+use crate::violation::{Check, Violation, ensure};
+
+const DAY: i64 = 24 * 60 * 60;
+const BUCKET: &str = "dumps";
+const WITNESS: &str = "dumps/witness";
+/// The days after which the bucket's rule deletes files, and the uploads under `ruled/`.
+const RULE_DAYS: u32 = 2;
+/// By how many days a clock can be wrong, in either direction.
+const ERRORS: [i64; 4] = [10, 45, 3000, 20_000];
+/// For how many days the servers can really be off.
+const DAYS_OFF: i64 = 30;
+/// Longer than an idle leader waits before it notices that a sweep is due.
+const SWEEP_TIME: Duration = Duration::from_secs(7);
+/// How far the date for expiry is behind the clocks.
+const EXPIRY_MARGIN: i64 = 120;
+
+struct Trial {
+    cluster: Cluster,
+    client: Client,
+    /// By how many seconds the true time of this cluster is ahead of that of the run.
+    shift: i64,
+    /// The true midnight at which the witness expires.
+    midnight: i64,
+    /// By how many days the first clock was wrong. The servers have no evidence against that one.
+    first_error: i64,
+    /// The names of files and uploads, each with the true time before which it must exist.
+    written: Vec<(String, i64)>,
+}
+
+pub(crate) async fn jump_clocks(main: &Cluster, rng: &mut Rng) -> Check {
+    let mut trial = Trial::found(main, rng)?;
+    trial.first_error = if rng.chance(0.3) { random_error(rng) } else { 0 };
+    trial.set_clocks(trial.first_error, rng);
+    trial.work(0, rng).await?;
+    if trial.first_error <= 0 {
+        trial.write_witness().await?;
+    }
+
+    let mut error = trial.first_error;
+    for phase in 1..=rng.range(2..6) {
+        // An error may also last for several restarts.
+        if rng.chance(0.75) {
+            error = if error != 0 && rng.chance(0.6) { 0 } else { random_error(rng) };
+        }
+        if rng.chance(0.5) {
+            let loses_history = phase == 1 && rng.chance(0.4);
+            trial.restart(error, loses_history, rng).await;
+        } else {
+            trial.set_clocks(error, rng);
+        }
+        trial.work(phase, rng).await?;
+    }
+
+    trial.set_clocks(0, rng);
+    trial.check_witness_expires().await?;
+    trial.check_nothing_is_early()?;
+    switch_off(&trial.cluster).await;
+    Ok(())
+}
+
+fn random_error(rng: &mut Rng) -> i64 {
+    rng.pick(&ERRORS) * rng.pick(&[1, -1])
+}
+
+/// Returns an object store that nobody uses, because this cluster has no archive.
+fn no_archive(_: &Cluster, _: &mut Rng) -> Arc<dyn Bucket> {
+    Arc::new(MemoryBucket::default())
+}
+
+impl Trial {
+    fn found(main: &Cluster, rng: &mut Rng) -> Check<Self> {
+        let mut setup = Setup::draw(rng);
+        setup.founders = (1..=*rng.pick(&[1, 1, 1, 2, 3])).map(ServerId).collect();
+        setup.init_level = None;
+        setup.has_archive = false;
+        let cluster = main.unrelated(setup, no_archive, rng);
+        found(&cluster, rng)?;
+
+        let now = cluster.wall_clock().as_secs().cast_signed();
+        let midnight = (now / DAY + 2) * DAY;
+        let shift = midnight - 60 - now;
+        let client = cluster.client(rng);
+        Ok(Self { cluster, client, shift, midnight, first_error: 0, written: Vec::new() })
+    }
+
+    fn true_time(&self) -> i64 {
+        self.cluster.wall_clock().as_secs().cast_signed() + self.shift
+    }
+
+    /// Makes one clock wrong by so many days, or all of them, as on one host. The others are right.
+    fn set_clocks(&self, error: i64, rng: &mut Rng) {
+        let only = Some(self.cluster.any_machine(rng).id).filter(|_| rng.chance(0.5));
+        for machine in self.cluster.machines() {
+            let days = if only.is_none_or(|id| id == machine.id) { error } else { 0 };
+            self.cluster.note(format_args!("the clock of {machine} is off by {days} days"));
+            machine.skew.store((self.shift + days * DAY) * 1000, Relaxed);
+        }
+    }
+
+    /// Restarts all servers with other clocks. Without its history, a server is like one that was
+    /// just upgraded from a release that kept none.
+    async fn restart(&mut self, error: i64, loses_history: bool, rng: &mut Rng) {
+        let signal = *rng.pick(&[Signal::Terminate, Signal::Kill, Signal::PowerOff]);
+        let mut downtimes = Vec::new();
+        for machine in self.cluster.machines() {
+            downtimes.push(machine.stop(signal).await);
+            if loses_history {
+                machine.drive.wipe(&machine.data.join("clocks"));
+            }
+        }
+
+        if rng.chance(0.25) {
+            self.cluster.count("months off");
+            self.shift += DAYS_OFF * DAY;
+        }
+        self.set_clocks(error, rng);
+    }
+
+    /// Writes, unless the cluster is idle in this phase, and lets the leader sweep.
+    async fn work(&mut self, phase: u64, rng: &mut Rng) -> Check {
+        heal(&self.cluster, rng).await?;
+        if phase == 0 {
+            self.set_rule().await?;
+        }
+
+        if phase == 0 || rng.chance(0.7) {
+            let lifetime = i64::from(RULE_DAYS) * DAY;
+            self.put(&format!("{BUCKET}/file-{phase}"), None, lifetime).await?;
+            if self.first_error <= 0 {
+                let modified = Some(self.true_time());
+                self.put(&format!("{BUCKET}/synced-{phase}"), modified, lifetime).await?;
+            }
+
+            let idle_lifetime = MULTIPART_LIFETIME.as_secs().cast_signed();
+            self.begin_upload(&format!("{BUCKET}/ruled/upload-{phase}"), lifetime).await?;
+            self.begin_upload(&format!("{BUCKET}/upload-{phase}"), idle_lifetime).await?;
+        }
+
+        sleep(SWEEP_TIME).await;
+        self.check_nothing_is_early()
+    }
+
+    /// Sets the rules under a new name, which also makes the leader sweep.
+    async fn set_rule(&self) -> Check {
+        let mut of_files = ExpiryRule::default();
+        of_files.id = self.true_time().to_string();
+        of_files.days = Some(RULE_DAYS);
+        let mut of_uploads = ExpiryRule::default();
+        of_uploads.prefix = "ruled/".to_owned();
+        of_uploads.upload_days = Some(RULE_DAYS);
+        let mut change = BucketChange::default();
+        change.expiry = Some(vec![of_files, of_uploads]);
+
+        eventually("heals", async || {
+            self.client.create_bucket_with(BUCKET, &change).await.map_err(|it| it.to_string())
+        })
+        .await
+    }
+
+    /// Writes a file that must stay for `lifetime` seconds. A client may give its modification time.
+    async fn put(&mut self, name: &str, modified: Option<i64>, lifetime: i64) -> Check {
+        let until = self.true_time() + lifetime;
+        let mut attributes = Attributes::default();
+        attributes.modified = modified.map(Timestamp::from_seconds);
+        eventually("heals", async || {
+            self.client.put_bytes(name, "", attributes.clone()).await.map_err(|it| it.to_string())
+        })
+        .await?;
+        self.written.push((name.to_owned(), until));
+        Ok(())
+    }
+
+    async fn begin_upload(&mut self, name: &str, lifetime: i64) -> Check {
+        let until = self.true_time() + lifetime;
+        eventually("heals", async || {
+            let begun = self.client.begin_upload(name, None, &Attributes::default()).await;
+            begun.map_err(|it| it.to_string())
+        })
+        .await?;
+        self.written.push((name.to_owned(), until));
+        Ok(())
+    }
+
+    async fn write_witness(&mut self) -> Check {
+        let modified = self.midnight - i64::from(RULE_DAYS) * DAY - DAY / 2;
+        self.put(WITNESS, Some(modified), self.midnight - self.true_time()).await
+    }
+
+    fn check_nothing_is_early(&self) -> Check {
+        let state = self.cluster.history.latest();
+        for (name, until) in &self.written {
+            let is_upload = state.uploads.values().any(|it| it.upload.upload.name == *name);
+            let exists = is_upload || state.file(name).is_some();
+            let early = until - self.true_time();
+            ensure!(
+                exists || early <= 0,
+                "nothing_expires_early",
+                "`{name}` is gone {early} s early"
+            );
+        }
+        Ok(())
+    }
+
+    /// Checks that the witness expires without an operator. After a first start with a clock that
+    /// was behind, that takes days, and so it is enough that `doctor` says why.
+    async fn check_witness_expires(&mut self) -> Check {
+        if self.first_error > 0 {
+            sleep(SWEEP_TIME).await;
+            self.write_witness().await?;
+        }
+        while self.true_time() < self.midnight + EXPIRY_MARGIN {
+            sleep(SWEEP_TIME).await;
+            self.check_nothing_is_early()?;
+        }
+
+        // The time that the servers were off does not count, so they may have to run for longer.
+        for _ in 0..50 {
+            self.set_rule().await?;
+            sleep(SWEEP_TIME).await;
+            if self.cluster.history.latest().file(WITNESS).is_none() {
+                self.cluster.count("expired after clock jumps");
+                return Ok(());
+            }
+            if self.first_error < 0 && self.is_waiting_reported().await {
+                self.cluster.count("expiry waits");
+                return Ok(());
+            }
+        }
+
+        let machine = &self.cluster.machines()[0];
+        let history = machine.drive.locate(&machine.data.join("clocks")).read_to_string();
+        let text = format!("`{WITNESS}` has not expired, and {machine} has the clocks {history:?}");
+        Err(Violation::new("expires_by_a_rule", text))
+    }
+
+    async fn is_waiting_reported(&self) -> bool {
+        let findings = self.client.diagnose().await.unwrap_or_default();
+        findings.iter().any(|it| it.code == "expiry_waits")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::rc::Rc;
+
+    use jangada_engine::{ClockKind, run};
+
+    use super::*;
+    use crate::journal::{Journal, Outcome};
+    use crate::network::Network;
+
+    /// Runs the activity alone, beside a cluster without machines.
+    fn outcome_of(seed: u64) -> Outcome {
+        let main = async {
+            let journal = Rc::new(Journal::new(None));
+            let rng = &mut Rng::new(seed);
+            let setup = Setup::draw(rng);
+            let network = Network::new(rng.fork());
+            let cluster = Cluster::new(setup, network, journal.clone(), no_archive);
+            journal.outcome_of(Box::pin(jump_clocks(&cluster, rng))).await
+        };
+        run(ClockKind::Virtual, main).unwrap()
+    }
+
+    #[test]
+    #[ignore = "slow: scripts/check slow_tests"]
+    fn wrong_clocks_delete_nothing_early_and_stop_no_expiry() {
+        let mut seen = BTreeSet::new();
+        let mut violations = Vec::new();
+        for seed in 0..40 {
+            let outcome = outcome_of(seed);
+            violations.extend(outcome.violation.map(|it| format!("seed {seed}: {it}")));
+            seen.extend(outcome.counts.into_keys());
+        }
+
+        assert!(violations.is_empty(), "{violations:#?}");
+        for event in ["months off", "expired after clock jumps", "expiry waits"] {
+            assert!(seen.contains(event), "{event}");
+        }
+    }
+}
