@@ -4,6 +4,7 @@
 mod archive;
 mod batches;
 mod costs;
+mod dates;
 mod replacement;
 mod vanished;
 
