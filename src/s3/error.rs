@@ -67,6 +67,7 @@ fn of_refusal(refusal: &Refusal) -> S3Error {
         Refusal::TooManyUploads { .. } | Refusal::TooManyUnacknowledged { .. } => {
             S3ErrorCode::SlowDown
         }
+        Refusal::Corrupted { .. } => S3ErrorCode::InternalError,
         // A session or an upload has expired, a file has changed while it was read, or the cluster
         // is being upgraded: the same request may succeed next time.
         _ => S3ErrorCode::ServiceUnavailable,

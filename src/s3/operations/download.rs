@@ -8,14 +8,15 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_core::Stream;
-use jangada_engine::Client;
 use jangada_engine::internal::{ContentSource, Download};
-use jangada_files::Excerpt;
+use jangada_engine::{Client, ClientError};
+use jangada_files::{Excerpt, Refusal};
 use uuid::Uuid;
 
 use super::Call;
 use crate::checksum::{Digests, Hasher};
 use crate::codes::{S3Result, s3_error};
+use crate::error::failed;
 use crate::host::{Body, Direction, Reservation};
 use crate::response::Response;
 
@@ -89,7 +90,10 @@ impl Drop for Bookmark {
 impl Paged {
     pub(super) async fn hash(self, mut hasher: Hasher) -> S3Result<Digests> {
         let read = self.pages.for_each(|bytes| hasher.update(bytes)).await;
-        read.map_err(|error| s3_error!(ServiceUnavailable, "{error}"))?;
+        read.map_err(|error| match error.get_ref().and_then(|it| it.downcast_ref()) {
+            Some(ClientError::Refused(Refusal::Corrupted { .. })) => failed(&error),
+            _ => s3_error!(ServiceUnavailable, "{error}"),
+        })?;
         Ok(hasher.finish())
     }
 }
