@@ -30,6 +30,7 @@ pub mod prelude {
     pub use crate::api::machine::{MachineVersionsExt as _, RestoredExt as _};
     pub use crate::api::uploads::UploadExt as _;
     pub use crate::archive::ClientArchiveExt as _;
+    pub use crate::backup::corrupted::BackupCorruptionExt as _;
     pub use crate::backup::folder::{
         BackupSourceFolderExt as _, ClientFolderExt as _, VerificationExt as _,
     };

@@ -427,6 +427,9 @@ fn stale_backup_saves_the_last_server() {
     assert!(manifest.contains("the server knows no leader"), "{manifest}");
     let contents = folder.path().join("saved/contents");
     assert_eq!(std::fs::read(contents.join(blake3::hash(b"x").to_string())).unwrap(), b"x");
+
+    let verified = run(&left, &["backup", "--verify", "saved"]);
+    assert!(verified.code == 0 && verified.error.contains("may lack"), "{}", verified.error);
 }
 
 /// A proxy that answers only every second request.

@@ -1,16 +1,57 @@
-//! Finds the files that a restore must store again although the cluster lists them with the saved
-//! content, because no server can read that content.
+//! Handles the files whose content no server can read. A backup says that it lacks them, and a
+//! restore stores them again although the cluster lists them with the saved content.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
+
+use easy_ext::ext;
 
 use super::plan::Step;
-use super::{BackupEntry, FailedFile, Loss, RestoreReport};
+use super::{Backup, BackupEntry, FailedFile, Loss, RestoreReport};
 use crate::FileDetails;
 use crate::call::Client;
 use crate::concurrent::{for_each_index, locked};
 use crate::corruption::ClientCorruptionExt;
 use crate::error::Error;
 use crate::files::Precondition;
+
+/// Precedes the names of the corrupted files, at the end of [`Backup::incomplete`]. Manifests store
+/// this text, so it must not change.
+const LACKS_FILES: &str = "it lacks the files that were corrupted on the server: ";
+/// The most corrupted files that a manifest names. The log output has all names.
+const MAX_NAMED: usize = 1000;
+
+/// Says which files a backup lacks because they are corrupted, if there are any.
+pub(super) fn describe_corrupted(names: &[Arc<str>]) -> Option<String> {
+    if names.is_empty() {
+        return None;
+    }
+
+    let named = names.iter().take(MAX_NAMED).map(|name| format!("`{}`", name.escape_debug()));
+    let mut list = Vec::from_iter(named).join(", ");
+    if names.len() > MAX_NAMED {
+        list += &format!(", and {} more", names.len() - MAX_NAMED);
+    }
+    Some(format!("{LACKS_FILES}{list}"))
+}
+
+/// The methods of [`Backup`] that are for the other crates, and not for programs.
+#[ext(BackupCorruptionExt)]
+pub impl Backup {
+    /// Returns the part of [`Backup::incomplete`] that names the corrupted files, if there were any.
+    fn corruption(&self) -> Option<&str> {
+        let why = self.incomplete.as_deref()?;
+        Some(&why[why.find(LACKS_FILES)?..])
+    }
+
+    /// Returns the other part, which says why the server of a stale backup may have been behind.
+    fn staleness(&self) -> Option<&str> {
+        let why = self.incomplete.as_deref()?;
+        match why.split_once(LACKS_FILES) {
+            Some((before, _)) => before.strip_suffix("; "),
+            None => Some(why),
+        }
+    }
+}
 
 /// A file that was written with the content of a backup's entry.
 pub(super) struct PresentFile<'a> {
@@ -63,4 +104,24 @@ impl Client {
 /// Whether somebody sets this attribute. The others follow from how and when a file was stored.
 pub(super) fn is_chosen(attribute: &str) -> bool {
     !["modified", "layout", "s3_etag", "s3_checksum"].contains(&attribute)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_two_reasons_of_an_incomplete_backup_are_told_apart() {
+        let corrupted = "it lacks the files that were corrupted on the server: `a`";
+        assert_eq!(describe_corrupted(&["a".into()]).unwrap(), corrupted);
+
+        for staleness in [None, Some("no leader; it lags")] {
+            for corruption in [None, Some(corrupted)] {
+                let reasons = Vec::from_iter(staleness.into_iter().chain(corruption));
+                let incomplete = (!reasons.is_empty()).then(|| reasons.join("; "));
+                let backup = Backup { format: String::new(), index: 0, files: vec![], incomplete };
+                assert_eq!((backup.staleness(), backup.corruption()), (staleness, corruption));
+            }
+        }
+    }
 }

@@ -20,6 +20,7 @@ use serde::Deserialize;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::corrupted::describe_corrupted;
 use super::manifest::Saved;
 use super::mirror::{Files, Known, Mirror, Version};
 use super::{Manifest, PASSES, Target};
@@ -321,7 +322,8 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             }
             _ => match self.fetch(name, version, parts).await {
                 Err(error) if error.is_corrupted_file() => {
-                    log::warn!("{error}");
+                    let name = name.escape_debug();
+                    log::warn!("`{name}` is corrupted on the server, so the backup lacks it");
                     return Ok(Known::Corrupted);
                 }
                 fetched => fetched?,
@@ -411,22 +413,6 @@ struct Described {
     details: FileDetails,
     #[serde(default)]
     layout: Vec<FilePart>,
-}
-
-/// Says which files a backup lacks because they are corrupted, if there are any.
-fn describe_corrupted(names: &[Arc<str>]) -> Option<String> {
-    /// The log output has all names.
-    const MAX_NAMED: usize = 1000;
-    if names.is_empty() {
-        return None;
-    }
-
-    let named = names.iter().take(MAX_NAMED).map(|name| format!("`{}`", name.escape_debug()));
-    let mut list = Vec::from_iter(named).join(", ");
-    if names.len() > MAX_NAMED {
-        list += &format!(", and {} more", names.len() - MAX_NAMED);
-    }
-    Some(format!("the server could not read these corrupted files, so they are missing: {list}"))
 }
 
 /// The log index of the latest page of a list.

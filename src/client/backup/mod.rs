@@ -14,7 +14,7 @@
 
 mod buckets;
 mod capacity;
-mod corrupted;
+pub(crate) mod corrupted;
 mod credentials;
 mod directory;
 pub(crate) mod folder;

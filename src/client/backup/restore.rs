@@ -14,6 +14,7 @@ use jangada_museum::internal::is_on;
 use serde::Serialize;
 use tokio::sync::Mutex as AsyncMutex;
 
+use super::corrupted::BackupCorruptionExt;
 use super::plan::{ClientRestoreExt, RestoreOptions, Step};
 use super::{Archive, BackupEntry, BackupSource, FailedFile, LeftOut, Manifest, one_piece};
 use crate::api::FilePart;
@@ -434,14 +435,17 @@ impl Shape {
 impl RestoreReport {
     /// What can be told of a backup before anything is restored.
     pub(super) fn about(manifest: &Manifest) -> Self {
-        let incomplete = manifest.backup.incomplete.iter();
-        let incomplete =
-            incomplete.map(|why| format!("the backup may lack acknowledged writes: {why}"));
+        let Manifest { backup, doubt, .. } = manifest;
+        let doubts = [
+            backup.staleness().map(|why| format!("the backup may lack acknowledged writes: {why}")),
+            backup.corruption().map(|why| format!("the backup is incomplete: {why}")),
+            doubt.clone(),
+        ];
         Self {
             failed: manifest.damaged(),
             left_out: manifest.left_out().clone(),
-            doubts: incomplete.chain(manifest.doubt.clone()).collect(),
-            is_altered: manifest.doubt.is_some(),
+            doubts: doubts.into_iter().flatten().collect(),
+            is_altered: doubt.is_some(),
             ..Self::default()
         }
     }

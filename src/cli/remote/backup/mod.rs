@@ -152,7 +152,7 @@ impl RestoreRules {
         plan.obstacles.iter().for_each(|it| print_error(&format!("jangada: warning: {it}")));
         if self.dry_run {
             plan.probe_contents().await?;
-            return report::plan(screen, &plan);
+            return report::plan(screen, &plan).and(report::require_complete(source.backup()));
         }
         let bar = match fetched {
             Some(bytes) => {
@@ -177,7 +177,9 @@ impl RestoreRules {
             done.left_out.keys = Some(Vec::new());
         }
         let credentials = credentials.map_or(Ok(()), |it| report::credentials(&it));
-        report::restore(screen, &done).and(credentials)
+        report::restore(screen, &done)
+            .and(credentials)
+            .and(report::require_complete(source.backup()))
     }
 }
 
@@ -319,19 +321,28 @@ impl ClientCommand for Backup {
         {
             screen.say("keys and tokens are not saved, because this token lacks the role `admin`");
         }
-        let Some(why) = backup.incomplete else { return Ok(()) };
-        if self.reads.consistency() != Consistency::Stale {
-            let reason = format!(
-                "{dir} is incomplete: {why}. Keep your earlier backups, and restore those files \
-                 from one of them"
-            );
-            return Err(Error::Damaged(reason).into());
+
+        let stale = backup.staleness().map(|why| {
+            format!(
+                "{dir} may lack acknowledged writes: {why}. Without a leader, a restarted server \
+                 has only its last snapshot; `jangada salvage` saves everything on its disk"
+            )
+        });
+        // A warning has named each file.
+        let corrupted = backup.corruption().map(|_| {
+            format!(
+                "{dir} is incomplete, because files are corrupted on the server. Keep your \
+                 earlier backups, and run `jangada doctor`"
+            )
+        });
+        let reason = Vec::from_iter(stale.into_iter().chain(corrupted)).join(". ");
+        if reason.is_empty() {
+            Ok(())
+        } else if self.reads.consistency() == Consistency::Stale {
+            Err(Error::Unavailable(reason).into())
+        } else {
+            Err(Error::Damaged(reason).into())
         }
-        let reason = format!(
-            "{dir} may lack acknowledged writes: {why}. Without a leader, a restarted server has \
-             only its last snapshot; `jangada salvage` saves everything on its disk"
-        );
-        Err(Error::Unavailable(reason).into())
     }
 }
 

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use jangada::client::{
-    Error, FailedFile, LeftOut, NewLimits, RestoreReport, RestoredCredentials, Verification,
+    Backup, Error, FailedFile, LeftOut, NewLimits, RestoreReport, RestoredCredentials, Verification,
 };
 use jangada::files::escape_control;
 use jangada_client::internal::RestorePlan;
+use jangada_client::internal::prelude::*;
 use serde_json::{Value, json};
 
 use super::super::buckets::describe_settings;
@@ -27,28 +28,47 @@ pub(super) fn verification(
     let Verification { backup, damaged, doubt, .. } = found;
     print_failures(damaged);
     doubt.iter().for_each(|doubt| warn(format!("{what}: {doubt}")));
-    if let Some(why) = &backup.incomplete {
+    if let Some(why) = backup.staleness() {
         warn(format!("{what} may lack acknowledged writes: {why}"));
     }
+    if let Some(why) = backup.corruption() {
+        warn(format!("{what} is incomplete: {why}"));
+    }
+
+    let is_sound = found.is_sound() && backup.corruption().is_none();
     let (count, index) = (backup.files.len(), backup.index);
     let bytes = backup.files.iter().fold(0_u64, |sum, file| sum.saturating_add(file.size));
     let summary = json!({
-        "sound": found.is_sound(), "index": index, "files": count, "bytes": bytes,
+        "sound": is_sound, "index": index, "files": count, "bytes": bytes,
         "damaged": damaged, "doubt": doubt, "incomplete": backup.incomplete,
     });
-    let message = match found.is_sound() {
-        true => format!("{what} is intact: {} as of index {index}, {bytes} bytes", files(count)),
-        false => {
-            format!(
-                "{what} failed verification: {} of {} corrupted. Take a new backup; restoring \
-                 this one recovers only its intact files",
-                damaged.len(),
-                files(count)
-            )
-        }
+    let message = if is_sound {
+        format!("{what} is intact: {} as of index {index}, {bytes} bytes", files(count))
+    } else if found.is_sound() {
+        format!(
+            "{what} failed verification: it has {} intact, but lacks others. Keep your earlier \
+             backups",
+            files(count)
+        )
+    } else {
+        format!(
+            "{what} failed verification: {} of {} corrupted. Take a new backup; restoring this \
+             one recovers only its intact files",
+            damaged.len(),
+            files(count)
+        )
     };
     screen.show(&summary, message)?;
-    if found.is_sound() { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
+    if is_sound { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
+}
+
+/// Fails the restore of a backup that lacks corrupted files. Its report has named them.
+pub(super) fn require_complete(backup: &Backup) -> Result<(), Failure> {
+    if backup.corruption().is_none() {
+        return Ok(());
+    }
+    warn("restore the files that this backup lacks from an earlier one");
+    Err(Failure::AlreadyReported(FAILED))
 }
 
 /// Reports what a restore has done to keys, tokens and limits, and returns the failure with which
@@ -225,7 +245,7 @@ fn warn(message: impl std::fmt::Display) {
     print_error(&format!("jangada: {message}"));
 }
 
-pub(super) fn some_of(names: &[impl AsRef<str>]) -> String {
+pub(in crate::cli) fn some_of(names: &[impl AsRef<str>]) -> String {
     let first: Vec<_> =
         names.iter().take(EXAMPLES).map(|it| format!("`{}`", it.as_ref())).collect();
     match names.len() - first.len() {
