@@ -5,7 +5,7 @@ use std::time::Duration;
 use easy_ext::ext;
 use tokio::time::sleep;
 
-use crate::api::{ARCHIVE, ArchivePoint, PointProgress, PointRequest};
+use crate::api::{ARCHIVE, ArchivePoint, ArchiveStatus, PointProgress, PointRequest};
 use crate::call::Client;
 use crate::call::request::Request;
 use crate::error::Error;
@@ -25,7 +25,12 @@ impl Client {
         &self,
         progress: impl Fn(u64, u64),
     ) -> Result<Option<ArchivePoint>, Error> {
-        self.archive_now_without(Vec::new(), progress).await
+        let status = self.archive_now_without(Vec::new(), progress).await?;
+        for name in &status.corrupted_files {
+            let name = name.escape_debug();
+            log::warn!("the restore point lacks `{name}`, because that file is corrupted");
+        }
+        Ok(status.last_point)
     }
 }
 
@@ -33,25 +38,22 @@ impl Client {
 #[ext(ClientArchiveExt)]
 pub impl Client {
     /// Does what [`archive_now`](Client::archive_now) does, but the point does not use these
-    /// corrupted objects.
+    /// corrupted objects. Returns the status that has the point.
     async fn archive_now_without(
         &self,
         resend: Vec<String>,
         progress: impl Fn(u64, u64),
-    ) -> Result<Option<ArchivePoint>, Error> {
+    ) -> Result<ArchiveStatus, Error> {
         let mut request = PointRequest { ticket: None, resend };
         loop {
             let answer =
                 self.call_recent_route(Request::idempotent(ARCHIVE).json(&request)).await?;
             let PointProgress { ticket, status } = answer.json()?;
             if ticket.is_none() {
-                for name in &status.corrupted_files {
-                    let name = name.escape_debug();
-                    log::warn!("the restore point lacks `{name}`, because that file is corrupted");
-                }
-                return status
-                    .error
-                    .map_or(Ok(status.last_point), |why| Err(Error::Unavailable(why)));
+                return match status.error {
+                    Some(why) => Err(Error::Unavailable(why)),
+                    None => Ok(status),
+                };
             }
             progress(status.sent_chunks, status.total_chunks);
             request.ticket = ticket;

@@ -29,6 +29,10 @@ const MAX_GAP: u32 = 128 << 10;
 /// How many batches of one content are fetched at a time.
 const BATCHES_AHEAD: usize = 4;
 
+/// Why a restore point lacks the content of a file, although none of its packs is lost.
+pub(super) const CORRUPTED_ON_SERVER: &str =
+    "the file was corrupted on the server when the restore point was written";
+
 /// The intact ones of some chunks that were asked for.
 pub struct Fetched<'a> {
     chunks: &'a Chunks,
@@ -69,6 +73,24 @@ impl Chunks {
             found.extend(later.fetch_from_own_packs(&ids).await?);
         }
         Ok(Fetched { chunks: self, found })
+    }
+
+    /// Whether the indexes of all packs are known, and none has this chunk. A leader leaves out
+    /// only the contents that it cannot read.
+    fn was_left_out(&self, id: &ChunkId) -> bool {
+        self.unknown_packs.is_empty() && self.length(id).is_none()
+    }
+
+    /// Whether a part of a content was left out, and has not been stored for another point either.
+    pub(super) async fn lacks(&self, extents: &[(ContentHash, Range<usize>)]) -> Result<bool> {
+        let mut ids = Vec::from_iter(extents.iter().map(|(id, _)| ChunkId(id.0)));
+        ids.retain(|id| self.was_left_out(id));
+        if let Some(later) = self.later.as_ref().filter(|_| !ids.is_empty())
+            && let Some(later) = later.get_or_try_init(|| self.open_later_packs()).await?
+        {
+            ids.retain(|id| later.length(id).is_none());
+        }
+        Ok(!ids.is_empty())
     }
 
     async fn open_later_packs(&self) -> Result<Option<Box<Self>>> {
@@ -220,9 +242,13 @@ impl Fetched<'_> {
 
     /// Returns the bytes of these extents, or why one is lost.
     pub fn pieces(&self, extents: &[(ContentHash, Range<usize>)]) -> Result<Vec<Bytes>> {
-        extents
-            .iter()
-            .map(|(id, range)| Ok(self.chunk(&ChunkId(id.0))?.slice(range.clone())))
-            .collect()
+        let piece = |(id, range): &(ContentHash, Range<usize>)| match self.chunk(&ChunkId(id.0)) {
+            Ok(chunk) => Ok(chunk.slice(range.clone())),
+            Err(_) if self.chunks.was_left_out(&ChunkId(id.0)) => {
+                Err(Error::Damaged(CORRUPTED_ON_SERVER.to_owned()))
+            }
+            Err(error) => Err(error),
+        };
+        extents.iter().map(piece).collect()
     }
 }

@@ -18,6 +18,7 @@ use jangada_raft::ChunkId;
 use jangada_storage::internal::is_list;
 use uuid::Uuid;
 
+use super::fetch::CORRUPTED_ON_SERVER;
 use super::prefetch::Guess;
 use super::{Chunks, Point, batches};
 use crate::Result;
@@ -131,6 +132,30 @@ impl Point {
             lost_versions,
             index: self.record.index,
         })
+    }
+
+    /// Finds the point before those that lack a file because it was corrupted on the server, as
+    /// this one does. Returns its name, if it has a version of that file.
+    pub async fn with_earlier_version(&self, name: &str) -> Result<Option<String>> {
+        let (_, series, catalogue) = &*self.series;
+        let earlier = catalogue.points.partition_point(|it| it.number < self.record.number);
+
+        // No point expires while a file is corrupted, so thousands may lack it.
+        let mut candidates = &catalogue.points[..earlier];
+        let mut found = None;
+        while !candidates.is_empty() {
+            let middle = candidates.len() / 2;
+            let record = candidates[middle];
+            let point = Self { summary: record.describe(series), record, ..self.clone() };
+            let files = point.files(name, &|_| {}).await?;
+            if files.corrupted_on_server().await?.contains_key(name) {
+                candidates = &candidates[..middle];
+            } else {
+                found = files.named(name).map(|_| point.summary.id);
+                candidates = &candidates[middle + 1..];
+            }
+        }
+        Ok(found)
     }
 
     /// Reads the valid and the revoked tokens, and as few blocks of files as it can.
@@ -318,6 +343,18 @@ impl Files {
             lost_versions: self.lost_versions.clone(),
             index: self.index,
         }
+    }
+
+    /// Returns the files whose contents the point lacks because they were corrupted on the server,
+    /// by name, each with the reason. Reads no contents.
+    pub async fn corrupted_on_server(&self) -> Result<BTreeMap<String, String>> {
+        let mut corrupted = BTreeMap::new();
+        for file in &self.files {
+            if self.chunks.lacks(&file.extents).await? {
+                corrupted.insert(file.details.info.name.to_string(), CORRUPTED_ON_SERVER.into());
+            }
+        }
+        Ok(corrupted)
     }
 
     /// Reads only what a file has in packs with a known fault, and fails if that is lost.

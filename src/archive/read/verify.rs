@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use jangada_client::Error;
 use jangada_raft::ChunkId;
@@ -36,6 +37,10 @@ pub struct Verdict {
     pub damaged_points: Vec<String>,
     /// The files that the last point of a series cannot restore.
     pub damaged_files: Vec<String>,
+    /// The other points that lack contents, which were corrupted on the server.
+    pub incomplete_points: Vec<String>,
+    /// The files that the very last point lacks for that reason.
+    pub corrupted_on_server: Vec<String>,
 }
 
 /// What a read of a whole pack and its metadata copy has found.
@@ -47,6 +52,13 @@ struct PackReport {
     faults: Vec<(String, String)>,
     /// The chunks and blobs that the pack fails to deliver.
     bad: Vec<ChunkId>,
+}
+
+/// The chunks of which no copy is intact, and all lists above them.
+struct Lost {
+    all: BTreeSet<ChunkId>,
+    /// The same, without the plain chunks that no pack has in its index.
+    once_stored: BTreeSet<ChunkId>,
 }
 
 impl Verdict {
@@ -162,9 +174,26 @@ impl Archive {
         let (_, series, catalogue) = &*last.series;
         let chunks = Chunks::open(self, series, &catalogue.kept_packs()).await?;
         let suspects = BTreeSet::from_iter(reports.values().flat_map(|it| it.bad.iter().copied()));
-        let lost = chunks.lost_below(points, &suspects).await?;
-        let damaged = points.iter().filter(|it| lost.contains(&ChunkId(it.record.root)));
-        let damaged = Vec::from_iter(damaged.map(|it| it.summary.id.clone()));
+        let Lost { all: lost, once_stored } = chunks.lost_below(points, &suspects).await?;
+
+        // A point of the file store may have been written without some contents. That does not
+        // explain a loss if one of its packs is unknown, or if the catalogue says that it is complete.
+        let known = BTreeSet::from_iter(chunks.packs.iter().map(|it| it.id));
+        let is_only_incomplete = |point: &Point| {
+            let is_latest = catalogue.points.last() == Some(&point.record);
+            point.machine().is_none()
+                && !(is_latest && catalogue.checksum.is_some())
+                && !once_stored.contains(&ChunkId(point.record.root))
+                && point.pack_ids().iter().all(|id| known.contains(id))
+        };
+        let mut damaged = Vec::new();
+        for point in points.iter().filter(|it| lost.contains(&ChunkId(it.record.root))) {
+            if is_only_incomplete(point) {
+                verdict.incomplete_points.push(point.summary.id.clone());
+            } else {
+                damaged.push(point.summary.id.clone());
+            }
+        }
         if reports.values().all(|it| it.faults.is_empty()) {
             let unexplained = |id| {
                 format!(
@@ -199,29 +228,37 @@ impl Archive {
         }
         verdict.damaged_points.extend(damaged);
         drop(chunks);
+
+        verdict.corrupted_on_server.clear();
         if last.machine().is_some() {
             verdict.note(last.write_backup(&mut |_| Ok(())).await)?;
         } else if let Some(files) = verdict.note(last.files("", &|_| {}).await)? {
+            let corrupted = files.corrupted_on_server().await?;
             verdict.faults.extend(files.loss);
             let needs_lost = files
                 .files
                 .iter()
                 .filter(|file| file.extents.iter().any(|(id, _)| lost.contains(&ChunkId(id.0))));
             let names = needs_lost.map(|it| it.details.info.name.to_string());
+            let names = names.filter(|name| !corrupted.contains_key(name));
             verdict.damaged_files.extend(BTreeSet::from_iter(names.chain(files.lost.into_keys())));
+
+            // The block with a corrupted small file is not below the root, so only the files tell.
+            let id = &last.summary.id;
+            let mut named = verdict.incomplete_points.iter().chain(&verdict.damaged_points);
+            if !corrupted.is_empty() && !named.any(|it| it == id) {
+                verdict.incomplete_points.push(id.clone());
+            }
+            verdict.corrupted_on_server.extend(corrupted.into_keys());
         }
         Ok(())
     }
 }
 
 impl Chunks {
-    /// Returns the chunks of some points of which no copy is intact, and all lists above them. Only
-    /// the `suspects`, and chunks that are joined from them, are fetched to find that out.
-    async fn lost_below(
-        &self,
-        points: &[&Point],
-        suspects: &BTreeSet<ChunkId>,
-    ) -> Result<BTreeSet<ChunkId>> {
+    /// Returns the lost chunks of some points. Only the `suspects`, and chunks that are joined from
+    /// them, are fetched to find that out.
+    async fn lost_below(&self, points: &[&Point], suspects: &BTreeSet<ChunkId>) -> Result<Lost> {
         let roots = Vec::from_iter(points.iter().map(|it| ChunkId(it.record.root)));
         let lists = self.lists(roots.clone()).await?;
         let is_doubtful = |id: &ChunkId| match is_list(id) {
@@ -237,15 +274,28 @@ impl Chunks {
             let found = self.fetch(batch.to_vec()).await?.found;
             lost.extend(batch.iter().filter(|id| !found.contains_key(id)));
         }
-        loop {
-            let above = lists.iter().filter(|(id, list)| {
-                !lost.contains(*id) && listed(list).any(|it| lost.contains(&it))
-            });
-            let above = Vec::from_iter(above.map(|(id, _)| *id));
-            if above.is_empty() {
-                return Ok(lost);
-            }
-            lost.extend(above);
+
+        let was_stored = |id: &ChunkId| is_list(id) || self.length(id).is_some();
+        let once_stored = lost.iter().copied().filter(was_stored).collect();
+        Ok(Lost {
+            all: with_lists_above(lost, &lists),
+            once_stored: with_lists_above(once_stored, &lists),
+        })
+    }
+}
+
+fn with_lists_above(
+    mut ids: BTreeSet<ChunkId>,
+    lists: &BTreeMap<ChunkId, Bytes>,
+) -> BTreeSet<ChunkId> {
+    loop {
+        let above = lists
+            .iter()
+            .filter(|(id, list)| !ids.contains(*id) && listed(list).any(|it| ids.contains(&it)));
+        let above = Vec::from_iter(above.map(|(id, _)| *id));
+        if above.is_empty() {
+            return ids;
         }
+        ids.extend(above);
     }
 }

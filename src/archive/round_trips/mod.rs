@@ -154,7 +154,9 @@ impl Cluster {
 
     async fn verify(&self) -> Verdict {
         let points = self.points().await;
-        self.archive.verify(&Vec::from_iter(&points), &|_, _| {}).await.unwrap()
+        let verdict = self.archive.verify(&Vec::from_iter(&points), &|_, _| {}).await.unwrap();
+        assert!(verdict.incomplete_points.is_empty(), "the server's disk is intact: {verdict:?}");
+        verdict
     }
 
     fn objects(&self) -> BTreeMap<String, Bytes> {

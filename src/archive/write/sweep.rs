@@ -176,15 +176,20 @@ impl Series<'_> {
     fn report_trouble(&self, failure: Option<String>) {
         let Catalogue { points, packs, .. } = &self.catalogue;
         let is_needed = |pack: &&PackId| packs.get(pack).is_some_and(|it| it.serves_any(points));
-        let lost = self.missing.iter().find(is_needed).map(|it| it.name_in(&self.name));
+        let missing = Vec::from_iter(self.missing.iter().filter(is_needed));
+        let lost = missing.first().map(|first| match missing.len() {
+            1 => format!("{} is missing from the archive", first.name_in(&self.name)),
+            count => format!(
+                "{count} packs are missing from the archive, such as {}",
+                first.name_in(&self.name)
+            ),
+        });
         let is_disputed = !self.is_retention_agreed && self.time_open() >= SETTLING_TIME;
         let obstacle = self.compaction.obstacle.as_ref();
         let warning = failure
             .or(is_disputed.then(|| DISAGREEMENT.to_owned()))
             .or(lost.map(|it| {
-                format!(
-                    "{it} is missing from the archive, so earlier restore points may lack files"
-                )
+                format!("{it}, so earlier restore points may lack files until they expire")
             }))
             .or(obstacle.map(|it| format!("deleted data may stay in the archive, because {it}")))
             .or(self.obsolete_series.as_ref().map(|it| {

@@ -22,9 +22,14 @@ use tokio::time::timeout;
 
 use self::choice::{Choice, Source};
 use super::backup::progress_on;
+use super::backup::report::some_of;
 use super::failure::{FAILED, NOT_FOUND};
 use super::screen::files;
 use super::{ClientCommand, Failure, Fenced, Screen, WithOptions, print_error};
+use crate::cli::variables::quote;
+
+/// For how many corrupted files an earlier version is looked for. Each search opens several points.
+const MAX_SEARCHES: usize = 3;
 
 #[derive(Subcommand)]
 pub(crate) enum ArchiveCommand {
@@ -126,22 +131,31 @@ impl ClientCommand for Now {
             progress_on(&bar)(now as usize, all as usize);
         });
         let stalled = async { while timeout(screen.timeout, changes.changed()).await.is_ok() {} };
-        let point = tokio::select! {
+        let status = tokio::select! {
             biased;
             // The leader tells a slow store from a silent one better, but takes that long for it.
             () = stalled, if screen.timeout < SILENCE => {
                 Err(Error::Unavailable("the upload of the restore point made no progress within \
                      --timeout; see `jangada status`".into()))
             }
-            point = asked => point,
+            status = asked => status,
         };
         bar.finish_and_clear();
-        let point = point?;
-        let message =
-            point.as_ref().map_or("the file store has no file to archive yet".to_owned(), |it| {
-                format!("point {} of {} has all changes", it.id, moment::format(it.time_ms))
-            });
-        Ok(screen.show(&point, message)?)
+
+        let ArchiveStatus { last_point, corrupted_files, .. } = status?;
+        let Some(point) = &last_point else {
+            return Ok(screen.show(&last_point, "the file store has no file to archive yet")?);
+        };
+        let name = format!("point {} of {}", point.id, moment::format(point.time_ms));
+        if corrupted_files.is_empty() {
+            return Ok(screen.show(point, format!("{name} has all changes"))?);
+        }
+
+        let mut summary = json!(point);
+        summary["corrupted_on_server"] = json!(corrupted_files);
+        screen.show(&summary, format!("{name} is incomplete"))?;
+        let lacks = describe_corrupted(&corrupted_files);
+        Err(Error::Damaged(format!("the restore point {lacks}; run `jangada doctor`")).into())
     }
 }
 
@@ -178,11 +192,14 @@ impl ClientCommand for Ls {
             }
         }
         out.flush()?;
-        for (name, why) in &found.lost {
+
+        let mut lost = found.corrupted_on_server().await?;
+        lost.extend(found.lost);
+        for (name, why) in &lost {
             print_error(&format!("jangada: `{name}` cannot be restored: {why}"));
         }
         fail_for(found.loss)?;
-        if found.lost.is_empty() { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
+        if lost.is_empty() { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
     }
 }
 
@@ -214,13 +231,25 @@ impl ClientCommand for Verify {
         for name in &verdict.damaged_files {
             print_error(&format!("jangada: `{name}` cannot be restored"));
         }
-        let (is_sound, count) =
-            (verdict.faults.is_empty(), jangada_script::internal::pluralize(points.len(), "point"));
-        let last = &points.last().expect("invariant: there is a point").summary;
+        let last_point = points.last().expect("invariant: there is a point");
+        print_earlier_versions(last_point, &verdict.corrupted_on_server).await;
+        if !verdict.incomplete_points.is_empty() {
+            screen.say(format_args!(
+                "jangada: warning: these points lack files that were corrupted on the server: {}",
+                some_of(&verdict.incomplete_points)
+            ));
+        }
+
+        let is_sound = verdict.faults.is_empty() && verdict.corrupted_on_server.is_empty();
+        let count = jangada_script::internal::pluralize(points.len(), "point");
+        let last = &last_point.summary;
         let message = if is_sound {
             let (time, bytes, objects) =
                 (moment::format(last.time_ms), ByteSize(verdict.bytes), verdict.objects);
             format!("the archive is intact: {count} up to {time}, {bytes} in {objects} objects")
+        } else if verdict.faults.is_empty() {
+            let lacks = describe_corrupted(&verdict.corrupted_on_server);
+            format!("the archive is intact, but point {} {lacks}", last.id)
         } else {
             let affected = verdict.damaged_points.len();
             let mut message = if verdict.has_only_store_errors() {
@@ -233,8 +262,15 @@ impl ClientCommand for Verify {
             };
             // The latest point of a rebuilt cluster may lack just what the corruption has hit.
             let has_one_series = points.iter().all(|it| last.id.starts_with(it.series()));
-            if has_one_series && !verdict.damaged_points.contains(&last.id) {
+            if !verdict.corrupted_on_server.is_empty() {
+                let lacks = describe_corrupted(&verdict.corrupted_on_server);
+                message += &format!(". Point {} {lacks}", last.id);
+            } else if has_one_series && !verdict.damaged_points.contains(&last.id) {
                 message += &format!(". The latest, {}, is intact", last.id);
+            }
+            if affected > 0 {
+                message +=
+                    &format!(". The affected points are {}", some_of(&verdict.damaged_points));
             }
             if !verdict.objects_to_resend.is_empty() {
                 let objects = verdict.objects_to_resend.join(" ");
@@ -243,6 +279,10 @@ impl ClientCommand for Verify {
                      again, as far as the cluster still has it:\n  jangada archive now --resend \
                      {objects}"
                 );
+            } else if affected > 0 && !verdict.has_only_store_errors() {
+                message += ". Only the objects' earlier versions or copies can repair them. \
+                            Otherwise their other files can still be restored, and this check \
+                            fails until those points expire";
             }
             message
         };
@@ -250,6 +290,34 @@ impl ClientCommand for Verify {
         (summary["sound"], summary["points"]) = (is_sound.into(), points.len().into());
         screen.show(&summary, message)?;
         if is_sound { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
+    }
+}
+
+/// Says that a point lacks these files.
+fn describe_corrupted(names: &[String]) -> String {
+    format!("lacks {}, because of corruption on the server: {}", files(names.len()), some_of(names))
+}
+
+/// Says how to get earlier versions of the files that a point lacks because they were corrupted on
+/// the server.
+async fn print_earlier_versions(point: &Point, names: &[String]) {
+    for name in names.iter().take(MAX_SEARCHES) {
+        let advice = match point.with_earlier_version(name).await {
+            Ok(Some(id)) => format!(
+                "point {id} has an earlier version of `{name}`: jangada archive restore --at {id} \
+                 --replace {}",
+                quote(name)
+            ),
+            Ok(None) => format!("found no earlier version of `{name}` in the archive"),
+            Err(error) => format!("cannot look for an earlier version of `{name}`: {error}"),
+        };
+        print_error(&format!("jangada: {advice}"));
+    }
+    if names.len() > MAX_SEARCHES {
+        print_error(
+            &"jangada: to find an earlier version of another file, run `jangada archive restore \
+              --dry-run NAME`",
+        );
     }
 }
 

@@ -18,7 +18,8 @@ use super::super::backup::report::dry_run;
 use super::super::failure::code_of;
 use super::choice::Own;
 use super::{
-    Choice, ClientCommand, FAILED, Failure, Screen, fail_for, files, files_of, print_error,
+    Choice, ClientCommand, FAILED, Failure, Screen, fail_for, files, files_of,
+    print_earlier_versions, print_error,
 };
 use crate::cli::bootstrap::directory;
 
@@ -68,6 +69,8 @@ impl ClientCommand for Restore {
         }
         let mut found = files_of(&point, self.prefix.as_deref(), screen).await?;
         let loss = found.loss.take();
+        let corrupted = found.corrupted_on_server().await;
+        let corrupted = corrupted.map_err(|error| self.with_resumption(error))?;
         let restored = match &self.to {
             Some(dir) => self.extract(&found, dir, screen).await,
             None => {
@@ -95,6 +98,10 @@ impl ClientCommand for Restore {
                 self.rules.restore_files((client, screen), source, Some(&bar), is_origin).await
             }
         };
+
+        if matches!(restored, Err(Failure::AlreadyReported(_))) {
+            print_earlier_versions(&point, &Vec::from_iter(corrupted.into_keys())).await;
+        }
         match restored {
             Ok(()) | Err(Failure::AlreadyReported(_)) => fail_for(loss).and(restored),
             Err(Failure::Client(error)) => Err(self.with_resumption(error).into()),
