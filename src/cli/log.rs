@@ -10,6 +10,7 @@ use jangada::daemon::rejoin_instructions;
 use jangada::raft::Index;
 use jangada::storage::{DataDir, Inspection, LogDumpLine, StorageError, inspect};
 use jangada_daemon::internal::{damage_remedy, damage_report, inspect_damage};
+use jangada_host::internal::STANDALONE_SETTINGS;
 use jangada_storage::internal::DataPath;
 
 use super::bootstrap::directory;
@@ -69,7 +70,10 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         Some(error) if can_start => {
             let next = "start the server: it repairs the data from another server or from the \
                  archive. `jangada doctor` lists the files that it cannot repair";
-            (error.to_string(), Some(next.to_owned()))
+            (diagnosis(error), Some(next.to_owned()))
+        }
+        Some(error) if directory.join(STANDALONE_SETTINGS).exists() => {
+            (format!("a server must not start from it: {}", diagnosis(error)), None)
         }
         Some(error) => {
             let next = error.must_join_again().then(|| {
@@ -102,17 +106,35 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     })
 }
 
+/// Returns the message of an error without the advice to join the cluster again.
+pub(super) fn diagnosis(error: &StorageError) -> String {
+    let message = error.to_string();
+    let Some((before, _)) = message.split_once("must join") else { return message };
+    before.rsplit_once(". ").map_or(before, |(sentences, _)| sentences).to_owned()
+}
+
 /// Says what is damaged in a directory that has lost data, and what to do if nobody has a copy.
 fn without_other_servers(
     directory: &Path,
     inspection: &Inspection,
     can_start: bool,
 ) -> Vec<String> {
+    // Only a start tells whether the archive has what is lost.
+    let unless_archived = |remedy: &str| {
+        if can_start {
+            format!("start the server if it has an archive. If it has none, or exits: {remedy}")
+        } else {
+            remedy.to_owned()
+        }
+    };
     let damage = match inspect_damage(&DataPath::real(directory), inspection) {
         Ok(damage) => damage,
         Err(error) => {
-            let remedy = "create a new cluster and restore a backup";
-            return vec![format!("if alone    {remedy}, because this cannot be salvaged: {error}")];
+            let remedy = unless_archived(
+                "create a new cluster, and run `jangada archive restore` or restore a backup",
+            );
+            let why = diagnosis(&error);
+            return vec![format!("if alone    {remedy}, because this cannot be salvaged: {why}")];
         }
     };
     let salvage = "stop the server, and continue with the new directory that `jangada salvage` \
@@ -122,7 +144,7 @@ fn without_other_servers(
             || damage.may_lack_keys;
     let remedy = match damage_remedy(&damage).filter(|_| can_start && !lacks_more) {
         Some(remedy) => format!("{remedy}. If it does not start, use `jangada salvage`"),
-        None => salvage.to_owned(),
+        None => unless_archived(salvage),
     };
     [format!("if alone    {remedy}")].into_iter().chain(damage_report(&damage)).collect()
 }

@@ -10,9 +10,12 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use jangada::daemon::config::{self, ConfigError, KEYS, Layers};
 use jangada::daemon::{ServerError, start_logging};
 use jangada::files::escape_control;
-use jangada_daemon::internal::setting_warnings;
+use jangada::storage::{DataDirError, StorageError};
+use jangada_daemon::internal::{is_standalone, setting_warnings};
 use jangada_host::internal::{is_stream, print_after_log, print_panics_after_log};
 
+use super::cluster::quote_path;
+use super::log::diagnosis;
 use super::{Failure, Outcome};
 
 #[derive(Args)]
@@ -114,6 +117,8 @@ impl SettingsArguments {
 pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
     let layers = if check { given.print() } else { given.layers() };
     let config = layers.and_then(|layers| Ok((layers.config()?, setting_warnings(&layers))));
+    let standalone = config.as_ref().ok().filter(|(config, _)| is_standalone(config));
+    let standalone_has_archive = standalone.map(|(config, _)| config.archive.is_some());
     let served = config.map_err(ServerError::Config).and_then(|(config, warnings)| {
         start_logging(&config.settings.log, config.settings.log_format);
         print_panics_after_log();
@@ -136,8 +141,48 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
     });
     log::logger().flush();
     let Err(error) = served else { return Ok(ExitCode::SUCCESS) };
-    print_after_log(&escape_control(&format!("jangada serve: {error}")));
+    let message = standalone_has_archive
+        .and_then(|has_archive| describe_standalone_loss(&error, has_archive))
+        .unwrap_or_else(|| error.to_string());
+    print_after_log(&escape_control(&format!("jangada serve: {message}")));
     Ok(ExitCode::from(error.exit_code()))
+}
+
+/// Replaces the message of an error that advises a server to join its cluster again, which a
+/// standalone server cannot do.
+fn describe_standalone_loss(error: &ServerError, has_archive: bool) -> Option<String> {
+    let (data, error) = match error {
+        ServerError::Directory(DataDirError::Storage { path, error, .. }) => {
+            (path.parent()?, error)
+        }
+        ServerError::Storage { data, error, .. } => (data.as_path(), error),
+        _ => return None,
+    };
+    if !error.must_join_again() {
+        return None;
+    }
+
+    let log = data.join("log");
+    let data = quote_path(data);
+    let first_step = match **error {
+        StorageError::NotFormatted => "If the log is on another volume, mount it".to_owned(),
+        StorageError::ChunkLost { .. } if has_archive => format!(
+            "If the archive could not be reached, start the server when it can. Otherwise run \
+             `jangada log verify {data}`, which says what can be salvaged"
+        ),
+        _ => format!("Run `jangada log verify {data}`, which says what can be salvaged"),
+    };
+    let restore = if has_archive {
+        "`jangada archive restore --credentials`, which brings back the last restore point"
+    } else {
+        "`jangada restore --credentials BACKUP`"
+    };
+    Some(format!(
+        "{}: {}. {first_step}. To rebuild the server instead, move {data} aside, start the server \
+         again, and run {restore}",
+        log.display(),
+        diagnosis(error)
+    ))
 }
 
 /// Other commands and Kubernetes set variables with the same prefix, so only near misses count.

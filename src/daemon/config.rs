@@ -41,7 +41,7 @@ pub struct Config {
     /// on.
     pub archive: Option<ArchiveSettings>,
     /// Only [`Layers`] can make a server standalone, because that changes other defaults.
-    standalone: Option<jangada_host::internal::Standalone>,
+    pub(crate) standalone: Option<jangada_host::internal::Standalone>,
 }
 
 /// The effective value of every setting that has one, with its origin.

@@ -13,3 +13,8 @@ pub use crate::server::ServerExt;
 pub fn setting_warnings(layers: &crate::config::Layers) -> Vec<String> {
     layers.0.warnings()
 }
+
+/// Whether these are the settings of a standalone server.
+pub fn is_standalone(config: &crate::config::Config) -> bool {
+    config.standalone.is_some()
+}

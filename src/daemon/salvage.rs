@@ -72,7 +72,7 @@ pub fn inspect_damage(data: &DataPath, inspection: &Inspection) -> Result<Damage
 pub fn damage_report(damage: &Damage) -> Vec<String> {
     let nameless = damage.missing_files.saturating_sub(damage.missing_names.len() as u64);
     let counts = [
-        ("files lost with their names", nameless, "restore them from a backup"),
+        ("files lost with their names", nameless, "restore them from the archive or a backup"),
         ("unfinished uploads lost", damage.missing_uploads, "their clients must start them again"),
         (
             "parts of unfinished uploads lost",
@@ -118,8 +118,8 @@ pub fn damage_report(damage: &Damage) -> Vec<String> {
 /// Returns what an operator must do about damaged files and uploads, if there are any.
 pub fn damage_remedy(damage: &Damage) -> Option<&'static str> {
     (!damage.files.is_empty() || !damage.uploads.is_empty()).then_some(
-        "start the server. It serves all other files. Upload each corrupted file (marked \
-         `damaged`) again, restore it or delete it, and abort each corrupted upload, for example \
-         with `jangada uploads --abort NAME`",
+        "start the server. It repairs what its archive has, and serves all other files. Upload \
+         each file that stays corrupted (marked `damaged`) again, restore it or delete it, and \
+         abort each corrupted upload, for example with `jangada uploads --abort NAME`",
     )
 }

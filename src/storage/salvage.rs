@@ -55,13 +55,14 @@ pub enum SalvageError {
     /// The disk has lost a chunk that a server needs to start.
     #[error(
         "{0}. A server needs it to restore its state, and could not start without it. If another \
-         server is left, salvage that one; otherwise create a new cluster and restore a backup"
+         server is left, salvage that one; otherwise create a new cluster and restore a backup, or \
+         run `jangada archive restore`"
     )]
     NeedsChunk(StorageError),
     /// The log is damaged in more than what its snapshot covers.
     #[error(
         "{0}. If another server is left, salvage that one; otherwise create a new cluster and \
-         restore a backup"
+         restore a backup, or run `jangada archive restore`"
     )]
     NeedsRecord(StorageError),
     /// There is no space for the data on the new disk.

@@ -303,3 +303,68 @@ fn cluster_create_follows_an_edited_record_of_the_settings() {
     assert!(!said.contains("S3 moves"), "{said}");
     run("grep -F -f moved prod/1/tokens; ! grep '^s3 = .*:9100' prod/1/1.toml");
 }
+
+/// Flips a bit of each copy of the text `MARK` in the log.
+fn corrupt_marks(folder: &TempDir) {
+    let segment = folder.path().join("data/log/00000001.log");
+    let mut bytes = fs::read(&segment).unwrap();
+    for at in 0..bytes.len() {
+        if bytes[at..].starts_with(b"MARK") {
+            bytes[at] ^= 1;
+        }
+    }
+    fs::write(segment, bytes).unwrap();
+}
+
+#[test]
+fn a_corrupted_object_is_an_internal_error() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut first = Server::start(&folder, &credentials(SECRET), "--buckets media:public");
+    first.run(&folder, "(echo MARK; seq 100000) | jangada put - media/a");
+    assert_eq!(first.terminal.end("TERM"), Some(0));
+    corrupt_marks(&folder);
+
+    let second = Server::start(&folder, &credentials(SECRET), "");
+    second.run(&folder, "jangada ready");
+    assert_eq!(second.anonymous("/media/a"), 500);
+}
+
+#[test]
+fn a_failed_start_names_only_the_cures_for_a_single_server() {
+    let folder = tempfile::tempdir().unwrap();
+    let variables = credentials(SECRET);
+    let failure = |command: &str| {
+        output_of(shell(&format!("exec 2>&1; {variables}; ! {command}"), folder.path()))
+    };
+    let mut first = Server::start(&folder, &variables, "");
+    first.run(
+        &folder,
+        "echo MARK | jangada put - a; for n in b c d; do echo | jangada put - $n; done",
+    );
+    first.terminal.end("KILL");
+    corrupt_marks(&folder);
+    fs::write(folder.path().join("key"), "the-key-of-this-test-which-is-long-enough").unwrap();
+    let with_archive = format!("{SERVE} --archive file://$PWD/archive --archive-key key");
+
+    let check = |command: &str, cure: &str| {
+        let said = failure(command);
+        assert!(said.contains(cure) && !said.contains("join"), "{said}");
+    };
+    check(SERVE, "`jangada log verify data`");
+    check(&with_archive, "`jangada archive restore --credentials`");
+    check("jangada log verify data", "`jangada archive restore`");
+
+    // The error about a corrupted UUID leads to the right one.
+    let cluster = first.announced["cluster"].as_str().unwrap();
+    let identity = folder.path().join("data/identity");
+    let intact = fs::read_to_string(&identity).unwrap();
+    fs::write(&identity, intact.replace(cluster, "?")).unwrap();
+    check(SERVE, "enter any UUID");
+    fs::write(&identity, intact.replace(cluster, &uuid::Uuid::max().to_string())).unwrap();
+    check(SERVE, cluster);
+    fs::write(&identity, intact).unwrap();
+
+    fs::remove_dir_all(folder.path().join("data/log")).unwrap();
+    check(SERVE, "`jangada restore");
+    check(&with_archive, "`jangada archive restore --credentials`");
+}

@@ -23,11 +23,18 @@ impl ClientCommand for Doctor {
         } else if findings.is_empty() {
             screen.say("all is well");
         } else {
-            let lines = findings
-                .iter()
-                .map(|Finding { problem, remedy, .. }| format!("{problem}\n  to fix: {remedy}\n"));
+            let lines = findings.iter().map(describe);
             print_result(escape_control(&String::from_iter(lines)).as_bytes())?;
         }
         if findings.is_empty() { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
     }
+}
+
+/// Returns the lines of a finding. Each corrupted file gets a line of its own.
+fn describe(Finding { code, problem, remedy, .. }: &Finding) -> String {
+    let problem = match *code {
+        "corrupted_files" => problem.replacen(": `", ":\n    `", 1).replace("`, ", "`\n    "),
+        _ => problem.clone(),
+    };
+    format!("{problem}\n  to fix: {remedy}\n")
 }

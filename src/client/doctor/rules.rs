@@ -103,6 +103,15 @@ fn of_corrupted_files(checkups: &[&Checkup]) -> Vec<Finding> {
         }
     }
 
+    let remedy = if checkups.iter().any(|it| it.archive.is_some()) {
+        "if the archive cannot be reached, wait: the servers keep trying to repair them from it. \
+         Otherwise upload them again, run `jangada restore` or `jangada sync` with an intact copy, \
+         go back to an earlier version with `jangada archive restore --at TIME --replace NAME`, or \
+         delete them. Then replace the disk"
+    } else {
+        "upload them again, run `jangada restore` or `jangada sync` with an intact copy, or delete \
+         them. Then replace the disk"
+    };
     let finding = |((count, names), ids): ((u64, &Vec<String>), Vec<u64>)| {
         let disks = Vec::from_iter(ids.iter().map(|id| format!("S{id}"))).join(", ");
         let quoted = names.iter().map(|name| format!("`{}`", name.escape_debug()));
@@ -111,8 +120,6 @@ fn of_corrupted_files(checkups: &[&Checkup]) -> Vec<Finding> {
             list += &format!(", and {} more", count - names.len() as u64);
         }
         let problem = format!("these files are corrupted on {disks}, and cannot be read: {list}");
-        let remedy = "upload them again, run `jangada restore` or `jangada sync` with an intact \
-                      copy, or delete them. Then replace the disk";
         Finding::new("corrupted_files", &ids, problem, remedy)
     };
     servers.into_iter().map(finding).collect()
@@ -419,13 +426,18 @@ fn of_incidents(checkups: &[&Checkup]) -> Vec<Finding> {
             format!("{errors} of {requests} S3 requests have failed in the last five minutes");
         findings.push(Finding::new("s3_errors", &[], problem, "read the logs of the servers"));
     }
-    for Checkup { status: Status { id, .. }, incidents, .. } in checkups {
+    for Checkup { status: Status { id, members, .. }, incidents, .. } in checkups {
         if incidents.hours_since_repair.is_some_and(|hours| hours < REPAIR_HOURS) {
             let problem = format!("the disk of S{id} has lost data, which was repaired");
-            let remedy = format!(
-                "replace the disk, or replace the host with `jangada cluster replace {id} HOST \
-                 --dir DIR`"
-            );
+            let remedy = if members.len() == 1 {
+                "stop the server, copy its data directory to a new disk, and start it there"
+                    .to_owned()
+            } else {
+                format!(
+                    "replace the disk, or replace the host with `jangada cluster replace {id} \
+                     HOST --dir DIR`"
+                )
+            };
             findings.push(Finding::new("disk_loses_data", &[*id], problem, remedy));
         }
     }

@@ -77,7 +77,14 @@ pub enum DataDirError {
     #[error(
         "{path} has no valid {what}: the file is corrupted, or was not written by jangada. Its \
          lines must be `format NUMBER`, `cluster UUID` and `server NUMBER`{}",
-        if *what == "machine" { ", and `machine NAME`" } else { "" }
+        match *what {
+            "machine" => ", and `machine NAME`",
+            "cluster" => {
+                ". Correct that line. If you do not know the UUID, enter any UUID: the next error \
+                 then names the one that the log belongs to"
+            }
+            _ => "",
+        }
     )]
     Unreadable {
         /// The file.

@@ -51,6 +51,8 @@ fn all_damage_is_named_and_others_can_join() {
         let (code, output, error) = run(command);
         assert!(code == expected && output.ends_with(&damage), "{output}{error}");
         assert!(output.contains("\nstaged contents lost: 1\n"), "{output}");
+        let advice = "\nif alone    start the server if it has an archive";
+        assert_eq!(output.contains(advice), command[0] == "log", "{output}");
     }
 
     cluster.serve(1, &[]);
