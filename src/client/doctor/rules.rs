@@ -103,7 +103,9 @@ fn of_corrupted_files(checkups: &[&Checkup]) -> Vec<Finding> {
         }
     }
 
-    let remedy = if checkups.iter().any(|it| it.archive.is_some()) {
+    // Only a leader reports the archive's status, and there may be none.
+    let mut archives = checkups.iter().filter_map(|it| it.shared_settings.get("archive"));
+    let remedy = if archives.any(|it| it != "off") {
         "if the archive cannot be reached, wait: the servers keep trying to repair them from it. \
          Otherwise upload them again, run `jangada restore` or `jangada sync` with an intact copy, \
          go back to an earlier version with `jangada archive restore --at TIME --replace NAME`, or \
