@@ -8,7 +8,7 @@ use clap::Args;
 use jangada::actors::Consistency;
 use jangada::client::{ChangeMembers, Client, Error, Member, Membership, NewMember};
 use jangada::files::{ByteSize, FeatureLevel, escape_control};
-use jangada_client::internal::api::Checkup;
+use jangada_client::internal::api::{Checkup, DATA_MISSING};
 use jangada_client::internal::prelude::*;
 use jangada_client::internal::record_exposure;
 use serde_json::json;
@@ -83,6 +83,8 @@ impl ClientCommand for Status {
         let (all, levels, checkups) =
             tokio::join!(client.statuses(), client.levels(), client.checkups());
         let checkups = checkups.iter().filter_map(|(_, checkup)| checkup.as_ref().ok());
+        let mut warnings = checkups.clone().flat_map(|it| &it.warnings);
+        let missing_data = warnings.find(|it| it.starts_with(DATA_MISSING));
         let has_archive =
             |it: &Checkup| it.shared_settings.get("archive").is_some_and(|it| it != "off");
         let has_archive = checkups.clone().any(has_archive);
@@ -101,6 +103,13 @@ impl ClientCommand for Status {
         let known = |address: &str| {
             answers.iter().flat_map(|it| &it.members).any(|member| is_at(member, address))
         };
+        // Nothing need run at a default endpoint, or another program may.
+        let is_worth_reporting = |address: &str, error: &Error| {
+            let refuses_token = matches!(error.code(), "unauthorized" | "forbidden");
+            !screen.uses_default_endpoints()
+                || known(address)
+                || refuses_token && answers.is_empty()
+        };
         // A server that was removed while it was down still believes it is a member, and knows no
         // leader. So prefer the configuration of the latest term, with a leader, from the leader
         // itself.
@@ -117,7 +126,7 @@ impl ClientCommand for Status {
             .any(|it| it.machine.is_none() && it.level >= FeatureLevel::BUCKET_SETTINGS.get());
         let is_led = answers.iter().any(|it| it.leader.is_some());
         let consistency = if is_led { Consistency::Linearizable } else { Consistency::Stale };
-        let public = match has_settings {
+        let public = match has_settings && missing_data.is_none() {
             true => buckets::public_buckets(client, consistency).await,
             false => Ok(BTreeMap::new()),
         };
@@ -147,7 +156,7 @@ impl ClientCommand for Status {
                     rows.push(status_row(status, current, runs, free, address));
                     entries.push(entry);
                 }
-                Err(error) if !screen.uses_default_endpoints() || known(&address) => {
+                Err(error) if is_worth_reporting(&address, error) => {
                     let id = current.iter().find(|it| is_at(it, &address)).map(|it| it.id);
                     let refuses = matches!(error, Error::Refused(_));
                     silent.extend(id.filter(|_| !refuses));
@@ -196,7 +205,8 @@ impl ClientCommand for Status {
             }
         }
         if !answers.is_empty() {
-            let troubles = troubles(&answers, current, &silent);
+            let mut troubles = troubles(&answers, current, &silent);
+            troubles.extend(missing_data.cloned());
             troubles.iter().for_each(|trouble| screen.say(trouble));
             return if troubles.is_empty() {
                 Ok(())
@@ -204,7 +214,7 @@ impl ClientCommand for Status {
                 Err(Failure::AlreadyReported(UNAVAILABLE))
             };
         }
-        if screen.uses_default_endpoints() {
+        if screen.uses_default_endpoints() && failed.is_none() {
             screen.say(
                 "jangada: no server responds at http://127.0.0.1:3001 to 3005, the default \
                  endpoints: start a cluster with `jangada cluster up`, or set --endpoints or \
