@@ -2,7 +2,7 @@
 //! stable API, and may change in any release.
 
 pub use crate::format::{Archive, Key};
-pub use crate::predecessors::Predecessors;
+pub use crate::predecessors::{Predecessors, is_most_of};
 pub use crate::read::{Chunks, Files, Point, Points, batches, intact_extents};
 pub use crate::store::{
     Bucket, Credentials, Listing, Location, MemoryBucket, Patience, Pending, Retrying, SILENCE,

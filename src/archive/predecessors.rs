@@ -1,9 +1,17 @@
 //! Tells an empty cluster whether other clusters have written to its archive. If they have, the
 //! cluster has probably taken their place, and their data is missing.
 
+use std::time::Duration;
+
+use jangada_client::ArchivePoint;
+
 use crate::Result;
 use crate::format::Archive;
 use crate::read::Point;
+
+/// A cluster that has been in use for this long is taken to be as small as it should be. Its larger
+/// restore points may have expired, too.
+const SETTLING_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// What other clusters of file servers have left in an archive.
 #[derive(Default)]
@@ -38,4 +46,47 @@ impl Archive {
             may_be_incomplete: points.faults.iter().any(|(name, _)| !own.contains(name)),
         })
     }
+
+    /// Returns the last restore point of an earlier cluster whose files, by the sizes of all later
+    /// points, have not reached the cluster with this `identity`.
+    pub async fn unrestored_point(&self, identity: &str) -> Result<Option<ArchivePoint>> {
+        let mut others = Vec::from_iter(self.all_series().await?.into_keys());
+        others.retain(|name| !self.is_series_of(name, identity));
+        if others.is_empty() {
+            return Ok(None);
+        }
+
+        let points = self.points().await?;
+        let is_other = |point: &Point| others.iter().any(|name| name.starts_with(point.series()));
+        let own = Vec::from_iter(points.iter().filter(|point| !is_other(point)));
+        let began = own.iter().map(|point| point.summary.time_ms).min().unwrap_or(i64::MAX);
+
+        // A cluster that never got its predecessor's files does not take that one's place. One that
+        // has run at the same time as this cluster is no predecessor.
+        let mut wanted = None;
+        for series in &points.series {
+            let Some(last) = series.last() else { continue };
+            let is_earlier =
+                is_other(last) && last.machine().is_none() && last.summary.time_ms < began;
+            if is_earlier && wanted.is_none_or(|it| series.iter().any(|point| succeeds(point, it)))
+            {
+                wanted = Some(last);
+            }
+        }
+        wanted.take_if(|it| own.iter().any(|point| succeeds(point, it)));
+        Ok(wanted.map(|point| point.summary.clone()))
+    }
+}
+
+/// Returns whether so many files and bytes are more than half of a restore point. A complete restore
+/// may be smaller than its point, because it leaves out locks and expired files.
+pub fn is_most_of(point: &ArchivePoint, files: u64, bytes: u64) -> bool {
+    let is_most = |part: u64, all: u64| all == 0 || part > all / 2;
+    is_most(files, point.files) && is_most(bytes, point.bytes)
+}
+
+/// Returns whether a point shows that its cluster has taken the place of an `earlier` one.
+fn succeeds(point: &Point, earlier: &Point) -> bool {
+    point.age_of_series() >= SETTLING_TIME
+        || is_most_of(&earlier.summary, point.summary.files, point.summary.bytes)
 }

@@ -127,7 +127,8 @@ impl Services for FileServices {
     }
 
     fn error(&self) -> Option<String> {
-        self.missing_data.problem().or_else(|| self.tokens.as_ref()?.error())
+        let error = self.missing_data.problem().or_else(|| self.tokens.as_ref()?.error());
+        error.or_else(|| self.missing_data.warning())
     }
 
     fn corrupted_files<'a>(&'a self, server: &'a ReplicaHandle) -> BoxFuture<'a, CorruptedFiles> {
@@ -185,8 +186,9 @@ impl Services for FileServices {
                     self.missing_data.wait_for_restore(&client).await;
                 }
                 if let Some(s3) = &self.s3 {
-                    s3.buckets.create(client).await;
+                    s3.buckets.create(client.clone()).await;
                 }
+                self.missing_data.compare_with_predecessor(admin, &client).await;
                 std::future::pending::<()>().await;
             };
             tokio::select! {

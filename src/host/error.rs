@@ -79,13 +79,10 @@ pub enum ServerError {
         error: io::Error,
     },
     /// The store of its archive does not answer, and never has with these settings.
-    #[error(
-        "the archive cannot be used: {reason}. Correct the setting `archive`, or set it to `off` \
-         until the object store is available again"
-    )]
+    #[error("the archive cannot be used: {reason}")]
     #[non_exhaustive]
     Archive {
-        /// What has failed.
+        /// What has failed, and what to do about it.
         reason: String,
     },
 }

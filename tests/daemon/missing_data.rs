@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use crate::load::{connect, patient, with_runtime};
 use crate::process::{Cluster, ClusterOptions, output_of, request, shell, until};
+use crate::released::Release;
 use crate::script::free_ports;
 use crate::signer::Key;
 use crate::support::manual::block;
@@ -49,6 +50,14 @@ impl Host {
 
     fn finds_missing_data(&self) -> bool {
         self.run("jangada doctor -o json || true").contains(r#""code":"data_missing""#)
+    }
+
+    /// Waits until `doctor` warns of files that were never restored, or no longer does.
+    fn wait_for_warning(&self, is_expected: bool) {
+        until("`doctor` has compared the cluster with the earlier one", || {
+            let findings = self.run("jangada doctor -o json || true");
+            (findings.contains(r#""code":"not_restored""#) == is_expected).then_some(())
+        });
     }
 
     /// Checks what the operator and the clients of the HTTP API are told.
@@ -132,6 +141,15 @@ impl Standalone {
         key
     }
 
+    /// Fills and archives the server, and moves its data directory to `volume`.
+    fn unmount_after_use(&self) -> Key {
+        let old = self.start();
+        let key = self.fill();
+        drop(old);
+        self.host.run("mv data volume");
+        key
+    }
+
     fn bucket_settings(&self) -> [Value; 2] {
         ["media", "assets"].map(|bucket| {
             let shown = self.host.run(&format!("jangada bucket show {bucket} -o json"));
@@ -209,7 +227,7 @@ fn a_standalone_server_serves_nothing_until_its_volume_is_mounted() {
         assert_eq!(["/readyz", "/livez"].map(|path| Standalone::get(&it.s3, path).0), [503, 200]);
         assert_eq!(Standalone::get(&it.http, "/readyz").0, 200, "a restore must get through");
         assert!(Standalone::get(&it.http, "/metrics").1.contains("\njangada_data_missing 1\n"));
-        it.host.run("jangada archive now; jangada archive restore --dry-run");
+        it.host.run("jangada archive restore --dry-run");
         assert_eq!(it.host.run("jangada archive list -o json"), points);
     }
 
@@ -255,6 +273,124 @@ fn an_outage_of_the_object_store_does_not_end_the_wait() {
     it.host.run("mv right saved/archive-credentials");
     empty.wait_for(MISSING);
     it.host.run(&it.restore);
+}
+
+#[test]
+fn an_empty_server_that_cannot_reach_its_archive_asks_for_its_volume() {
+    let it = Standalone::new();
+    let closed = format!("127.0.0.1:{}", free_ports());
+    it.host.run(&format!("sed -i 's,http://.*,http://{closed},' saved/archive-credentials"));
+
+    let said = it.host.run(&format!("{} || echo status $?", it.serve));
+    assert!(said.contains("status 4") && said.contains("a volume is not mounted"), "{said}");
+    assert!(!said.contains("`off`"), "{said}");
+}
+
+#[test]
+fn switching_the_archive_off_does_not_end_the_wait() {
+    let it = Standalone::new();
+    it.unmount_after_use();
+    drop(it.start());
+
+    let without_archive = format!("env JANGADA_ARCHIVE=off {}", it.serve);
+    let empty = it.host.spawn(&without_archive, "]}");
+    it.host.expect_refusal("jangada ls", MISSING);
+    it.host.expect_refusal("jangada doctor", "delete the file `started-empty`");
+    drop(empty);
+
+    let empty = it.start();
+    it.host.expect_missing_data();
+    drop(empty);
+
+    it.host.run("rm data/started-empty");
+    let _new = it.host.spawn(&without_archive, "]}");
+    assert_eq!(Standalone::user().ask(&it.s3, "PUT", "/media/a", "new").status, 200);
+}
+
+#[test]
+fn doctor_warns_of_a_cluster_that_started_empty_without_its_archive() {
+    let it = Standalone::new();
+    it.unmount_after_use();
+    let unaware = it.host.spawn(&format!("env JANGADA_ARCHIVE=off {}", it.serve), "]}");
+    it.host.run("jangada ready --wait 60s");
+    drop(unaware);
+
+    // The cluster's own restore points do not end the warning.
+    for _start in 0..2 {
+        let _empty = it.start();
+        it.host.wait_for_warning(true);
+        it.host.run("jangada archive now");
+    }
+
+    it.host.run("rm -r data; mv volume data");
+    let _mounted = it.start();
+    it.host.run("jangada archive now");
+    it.host.wait_for_warning(false);
+}
+
+#[test]
+fn doctor_warns_after_the_restore_of_one_file_and_names_the_command_for_the_rest() {
+    let it = Standalone::new();
+    let key = it.unmount_after_use();
+    let _new = it.start();
+    it.host.run("jangada archive restore media/a; jangada archive now");
+    it.host.wait_for_warning(true);
+
+    let said = it.host.run("jangada doctor || true");
+    let command = said.split('`').find(|part| part.starts_with("jangada archive restore"));
+    let command = command.expect(&said);
+
+    // The server has meanwhile made its public bucket, with other settings than the saved ones.
+    it.host.expect_refusal(command, "use --replace to restore the saved settings");
+    it.host.wait_for_warning(false);
+    it.expect_files(&key);
+}
+
+#[test]
+fn scheduled_commands_fail_while_the_data_is_missing() {
+    let it = Standalone::new();
+    it.unmount_after_use();
+    let _empty = it.start();
+    it.host.expect_missing_data();
+
+    let commands = ["archive now", "status", "key create new --read media"];
+    let script = commands.map(|command| format!("jangada {command} 2>&1 >/dev/null || echo $?"));
+    let said = script.map(|line| it.host.run(&line));
+    assert!(said.iter().all(|it| it.contains(MISSING) && it.ends_with("\n4\n")), "{said:#?}");
+}
+
+#[test]
+#[ignore = "needs the released program: scripts/check upgrade"]
+fn a_released_client_restores_the_missing_data_but_makes_no_empty_backup() {
+    let it = Standalone::new();
+    let key = it.unmount_after_use();
+    let _empty = it.start();
+    it.host.expect_missing_data();
+
+    let released = Release::Fourth.program();
+    let released = released.display();
+    it.host.expect_refusal(&format!("{released} backup empty"), "different bootstrap ID");
+    it.host.run(&format!("{released} archive restore --credentials; {released} backup full"));
+    it.expect_files(&key);
+}
+
+#[test]
+fn status_reports_the_refusal_of_a_server_at_a_default_endpoint() {
+    // The default ports are certain to be free only in a network of the test's own.
+    let unshare = "unshare --map-root-user --net --pid --fork --kill-child";
+    if !shell(&format!("{unshare} ip link set lo up"), ".".as_ref()).status().unwrap().success() {
+        return;
+    }
+    let host = Host::new("export JANGADA_S3_ACCESS_KEY=devuser JANGADA_S3_SECRET_KEY=devpassword");
+    let script = "ip link set lo up
+        jangada token root read,write,admin --file tokens > root.token
+        jangada token other read --file other-tokens > other.token
+        jangada serve --standalone --data data --tokens tokens 2> server.log &
+        jangada ready --wait 60s --token-file root.token --endpoints 127.0.0.1:3001
+        jangada status --token-file other.token || echo status $?";
+    let said = host.run(&format!("{unshare} bash -ec '{script}'"));
+    assert!(said.contains("does not know the token") && said.contains("status 1"), "{said}");
+    assert!(!said.contains("no server responds"), "{said}");
 }
 
 #[test]

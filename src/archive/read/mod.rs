@@ -15,6 +15,7 @@ pub(crate) mod verify;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use chunks::Chunks;
 pub use fetch::batches;
@@ -109,6 +110,11 @@ impl Point {
     /// Returns the name of its state machine, unless that is the file store.
     pub fn machine(&self) -> Option<&str> {
         self.series.2.machine.as_deref()
+    }
+
+    /// Returns for how long leaders had kept its series when it was taken.
+    pub(crate) fn age_of_series(&self) -> Duration {
+        Duration::from_millis(self.record.elapsed)
     }
 
     /// Returns the names of the packs that it needs.

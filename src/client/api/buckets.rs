@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use jangada_files::Bucket;
 use serde::{Deserialize, Serialize};
 
-pub(crate) const BUCKETS: &str = "/v1/buckets";
+/// The path that lists the buckets.
+pub const BUCKETS: &str = "/v1/buckets";
 pub(crate) const TAGS: &str = "/v1/tags/";
 
 /// A page of the buckets that have settings.

@@ -14,3 +14,7 @@ pub const DATA_MISSING: &str = "the cluster's data is missing";
 pub const DATA_MISSING_REMEDY: &str = "if a volume is not mounted, stop all servers, mount it, \
     and start them again. If the data is lost, run `jangada archive restore --credentials`. To \
     start over with no files, restart the servers with another prefix in the `archive` URL";
+
+/// The warning of a cluster that is in use, but much smaller than its predecessor, begins with this.
+/// Its remedy follows the first semicolon.
+pub const NOT_RESTORED: &str = "the cluster may lack most of its files";

@@ -21,7 +21,7 @@ pub(crate) mod uploads;
 
 pub use archive::{ARCHIVE, ArchivePoint, ArchiveStatus, PointProgress, PointRequest};
 pub use author::Author;
-pub use buckets::{BucketPage, NewTags};
+pub use buckets::{BUCKETS, BucketPage, NewTags};
 pub use checkup::{
     CHECKUP, Checkup, CorruptedFiles, DiskHealth, PostponedExpiry, RecentIncidents, SERVERS,
 };
@@ -44,7 +44,7 @@ pub(crate) use locks::RELEASE;
 pub use locks::{Holder, HolderPage, IF_LOCK, LOCKS, MAX_VALUE_BYTES, RENEW};
 pub use machine::{MACHINE, MachineVersions, MemberVersion, NewVersion, Restored};
 pub(crate) use machine::{MACHINE_BACKUP, MACHINE_RESTORE, MACHINE_UPGRADE};
-pub use missing_data::{DATA_MISSING, DATA_MISSING_REMEDY, RESTORE, RESTORE_MARKER};
+pub use missing_data::{DATA_MISSING, DATA_MISSING_REMEDY, NOT_RESTORED, RESTORE, RESTORE_MARKER};
 pub use percent_encoding::encode;
 pub use tokens::{
     CREDENTIALS, Credentials, NewToken, PREFIX_ROLE, TOKENS, TokenInfo, TokenList, prefix_role,

@@ -1,16 +1,27 @@
 //! Reports a cluster that has started without its data, and waits for a restore.
 
 use super::{Finding, Report};
-use crate::api::{DATA_MISSING, DATA_MISSING_REMEDY};
+use crate::api::{DATA_MISSING, DATA_MISSING_REMEDY, NOT_RESTORED};
 
 /// Takes the servers' warnings of missing data out of their reports, and returns one finding for all.
 pub(super) fn take_finding(reports: &mut [Report]) -> Option<Finding> {
-    let mut warning = None;
-    for report in reports {
-        let taken = report.checkup.warnings.extract_if(.., |it| it.starts_with(DATA_MISSING));
-        warning = taken.last().or(warning);
-    }
-    let warning = warning?;
+    let warning = take_warning(reports, DATA_MISSING)?;
     let problem = warning.trim_end_matches(DATA_MISSING_REMEDY).trim_end_matches([';', ' ']);
     Some(Finding::new("data_missing", &[], problem, DATA_MISSING_REMEDY))
+}
+
+/// Does the same for the warnings that an earlier cluster's files were never restored.
+pub(super) fn take_not_restored(reports: &mut [Report]) -> Option<Finding> {
+    let warning = take_warning(reports, NOT_RESTORED)?;
+    let (problem, remedy) = warning.split_once("; ").unwrap_or((&warning, ""));
+    Some(Finding::new("not_restored", &[], problem, remedy))
+}
+
+fn take_warning(reports: &mut [Report], beginning: &str) -> Option<String> {
+    let mut warning = None;
+    for report in reports {
+        let taken = report.checkup.warnings.extract_if(.., |it| it.starts_with(beginning));
+        warning = taken.last().or(warning);
+    }
+    warning
 }

@@ -98,6 +98,7 @@ impl Client {
         let missing_data = missing_data::take_finding(&mut reports);
         let has_data = missing_data.is_none();
         findings.splice(..0, missing_data);
+        findings.extend(missing_data::take_not_restored(&mut reports));
         findings.extend(rules::of_cluster(&roster.status, &reports));
         findings.extend(rules::of_outsiders(&roster, &reports));
         let leader = roster.endpoints.iter().find(|(id, _)| Some(*id) == roster.status.leader);

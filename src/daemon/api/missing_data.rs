@@ -8,7 +8,7 @@ use actix_web::dev::Payload;
 use actix_web::http::header::USER_AGENT;
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
-use jangada_client::internal::api::{RESTORE, RESTORE_MARKER, UPLOADS};
+use jangada_client::internal::api::{ARCHIVE, BUCKETS, RESTORE, RESTORE_MARKER, UPLOADS};
 use jangada_engine::Consistency;
 use jangada_host::internal::{Code, Operation, Problem, preferred_wait};
 
@@ -16,13 +16,13 @@ use super::FileApi;
 use super::router::ROUTER;
 use crate::missing_data::{MissingData, Verdict};
 
-/// The operations of the file API that neither show nor change files.
-const ADMINISTRATION: [&str; 12] = [
+/// The operations of the file API that neither show nor change files, and that a restore may need. A
+/// new access key is not among them: it would be gone once the volumes are mounted.
+const ADMINISTRATION: [&str; 11] = [
     "limits",
     "set_limits",
     "upgrade",
     "keys",
-    "create_key",
     "revoke_key",
     "tokens",
     "create_token",
@@ -36,6 +36,8 @@ const ADMINISTRATION: [&str; 12] = [
 /// and then leave their marker, which ends the wait.
 const RELEASED_CLIENTS: [&str; 3] = ["jangada/0.1.0", "jangada/0.1.1", "jangada/0.1.2"];
 const PLANNING: [&str; 3] = ["list", "buckets", "bucket"];
+/// The header of a response that has the bootstrap ID.
+const BOOTSTRAP_ID: &str = "x-jangada-founding";
 
 impl FileApi {
     /// Answers a request at a server that may not serve files yet.
@@ -53,7 +55,15 @@ impl FileApi {
         }
 
         let has_body = request.method() != Method::HEAD;
-        let response = Self::answer(self, request, payload).await;
+        let may_be_backup = is_released(&request) && request.path() == BUCKETS;
+        let mut response = Self::answer(self, request, payload).await;
+
+        // A released client's backup sends the same requests as its restore, and must not save the
+        // empty store. Only the backup insists that the buckets are of the same cluster as the files.
+        if may_be_backup && !missing_data.may_serve() {
+            response.headers_mut().remove(BOOTSTRAP_ID);
+        }
+
         match missing_data.problem() {
             Some(problem) if has_body && response.status() == StatusCode::UNAUTHORIZED => {
                 let detail = format!(
@@ -72,11 +82,15 @@ impl FileApi {
         let found = ROUTER.find(request.method().as_str(), request.path(), request.query_string());
         let operation = found.and_then(Result::ok).map(|(route, _)| &route.operation);
 
+        // A job that asks for restore points must not be told that all is archived.
+        let asks_for_point = request.method() == Method::POST && request.path() == ARCHIVE;
+
         // The cluster's own routes must work without a leader, which is when they are needed most.
         // With a leader, they wait only so that no revoked token can change anything.
         let is_harmless = match operation {
             // A cluster at a low feature level cannot revoke tokens.
             Some(operation) => operation.name == "upgrade",
+            None if asks_for_point => false,
             None => {
                 request.method().is_safe()
                     || self.shared.config.tokens.is_none()
@@ -89,12 +103,11 @@ impl FileApi {
 
         let client = self.store.reader(Consistency::Linearizable);
         let verdict = missing_data.verdict(&client, preferred_wait(request)).await;
+        let is_allowed = operation.map_or(!asks_for_point, |it| helps_restore(request, it));
         let code = match verdict {
             Verdict::Serve => return None,
             Verdict::Undecided | Verdict::Stuck(_) => Code::Unavailable,
-            Verdict::Missing(_) if operation.is_none_or(|it| helps_restore(request, it)) => {
-                return None;
-            }
+            Verdict::Missing(_) if is_allowed => return None,
             // Clients do not retry after this code.
             Verdict::Missing(_) => Code::NotReady,
         };
@@ -102,13 +115,16 @@ impl FileApi {
     }
 }
 
-fn helps_restore(request: &HttpRequest, operation: &Operation) -> bool {
+fn is_released(request: &HttpRequest) -> bool {
     let agent = request.headers().get(USER_AGENT);
-    let is_released = agent.is_some_and(|agent| RELEASED_CLIENTS.iter().any(|it| agent == it));
+    agent.is_some_and(|agent| RELEASED_CLIENTS.iter().any(|it| agent == it))
+}
+
+fn helps_restore(request: &HttpRequest, operation: &Operation) -> bool {
     let leaves_marker = request.path().starts_with(&format!("{UPLOADS}/{RESTORE_MARKER}"));
 
     request.headers().contains_key(RESTORE)
         || ADMINISTRATION.contains(&operation.name)
         || leaves_marker
-        || is_released && PLANNING.contains(&operation.name)
+        || is_released(request) && PLANNING.contains(&operation.name)
 }

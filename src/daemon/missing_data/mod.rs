@@ -7,8 +7,9 @@
 //!
 //! One empty server may only have a new disk, so the replicated state decides: a cluster that has a
 //! file, an upload or restore points of its own is in use. The server keeps a file in its data
-//! directory until it knows that, so a restart changes nothing.
+//! directory until it knows that, so a restart changes nothing, even one without the archive.
 
+mod not_restored;
 mod revocations;
 
 use std::io;
@@ -29,6 +30,8 @@ use jangada_storage::internal::DataPath;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::time::{sleep, timeout};
+
+use self::not_restored::NotRestored;
 
 /// The data directory has this file until the server knows that its cluster lacks no data.
 const FILE: &str = "started-empty";
@@ -66,12 +69,15 @@ pub(crate) struct MissingData {
     environment: Environment,
     directory: DataPath,
     tokens: Option<Arc<Tokens>>,
-    /// The archive, if the server has started with a reason to examine it.
+    /// The archive, if the server has one.
     archive: OnceLock<(Archive, Identity)>,
+    /// Whether the server has started with [`FILE`].
+    has_started_in_doubt: AtomicBool,
     verdict: Mutex<Verdict>,
     /// Whether the verdict is [`Verdict::Serve`], so that requests need no lock.
     may_serve: AtomicBool,
     gauge: Gauge,
+    not_restored: NotRestored,
 }
 
 impl Verdict {
@@ -86,14 +92,18 @@ impl Verdict {
 
 impl MissingData {
     pub(crate) fn new(environment: &Environment, data: &Path, tokens: Option<Arc<Tokens>>) -> Self {
+        let directory = environment.files.locate(data);
+        let is_in_doubt = environment.files.status(directory.join(FILE).path()).is_some();
         Self {
             environment: environment.clone(),
-            directory: environment.files.locate(data),
+            directory,
             tokens,
             archive: OnceLock::new(),
-            verdict: Mutex::new(Verdict::Serve),
-            may_serve: AtomicBool::new(true),
+            has_started_in_doubt: AtomicBool::new(is_in_doubt),
+            verdict: Mutex::new(if is_in_doubt { Verdict::Undecided } else { Verdict::Serve }),
+            may_serve: AtomicBool::new(!is_in_doubt),
             gauge: Gauge::default(),
+            not_restored: NotRestored::default(),
         }
     }
 
@@ -110,8 +120,8 @@ impl MissingData {
         identity: Identity,
         is_log_empty: bool,
     ) -> Result<(), ServerError> {
-        let file = self.directory.join(FILE);
-        let was_in_doubt = self.environment.files.status(file.path()).is_some();
+        let (archive, _) = self.archive.get_or_init(|| (archive, identity));
+        let was_in_doubt = self.has_started_in_doubt.load(Relaxed);
         if !is_log_empty && !was_in_doubt {
             return Ok(());
         }
@@ -120,6 +130,7 @@ impl MissingData {
         if let Ok(Ok(false)) = timeout(LISTING_TIMEOUT, archive.has_series()).await {
             if was_in_doubt {
                 self.remove_file().await;
+                self.set(Verdict::Serve);
             }
             return Ok(());
         }
@@ -127,9 +138,9 @@ impl MissingData {
         // The file must be durable before the first entry is, which makes the directory look used.
         if !was_in_doubt {
             let failed = |error| ServerError::System { what: "to store `started-empty`", error };
-            file.replace(FILE_TEXT).map_err(failed)?;
+            self.directory.join(FILE).replace(FILE_TEXT).map_err(failed)?;
         }
-        self.archive.get_or_init(|| (archive, identity));
+        self.has_started_in_doubt.store(true, Relaxed);
         *lock(&self.verdict) = Verdict::Undecided;
         self.may_serve.store(false, Relaxed);
         Ok(())
@@ -145,6 +156,11 @@ impl MissingData {
             Verdict::Serve | Verdict::Undecided => None,
             Verdict::Stuck(text) | Verdict::Missing(text) => Some(text),
         }
+    }
+
+    /// Returns what the operator should know about a cluster that serves files.
+    pub(crate) fn warning(&self) -> Option<String> {
+        self.not_restored.warning()
     }
 
     /// Returns the verdict for a request, whose client is willing to `wait` so long. It asks the
@@ -166,12 +182,18 @@ impl MissingData {
 
     /// Finds out whether the cluster's data is missing, and returns that.
     pub(crate) async fn decide(&self, admin: &dyn Admin, client: &Client) -> bool {
-        let Some((archive, identity)) = self.archive.get() else { return false };
+        if !self.has_started_in_doubt.load(Relaxed) {
+            return false;
+        }
+
         let examine = async {
             // A server learns the bootstrap ID, which is part of the identity, from its first leader.
             while !has_joined(admin).await || self.check_store(client).await != Some(false) {
                 sleep(INTERVAL).await;
             }
+            let Some((archive, identity)) = self.archive.get() else {
+                return self.set(verdict_without_archive());
+            };
             loop {
                 match self.examine_archive(archive, &identity(), client).await {
                     Ok(verdict) => return self.set(verdict),
@@ -202,6 +224,15 @@ impl MissingData {
         while !matches!(has_upload(client, RESTORE_MARKER).await, Ok(false)) {
             sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// Keeps the [`warning`](Self::warning) up to date, as long as there may be a reason for one.
+    pub(crate) async fn compare_with_predecessor(&self, admin: &dyn Admin, client: &Client) {
+        let Some((archive, identity)) = self.archive.get() else { return };
+        while !has_joined(admin).await {
+            sleep(INTERVAL).await;
+        }
+        self.not_restored.watch(archive, &identity(), client).await;
     }
 
     async fn wait_for_use(&self, client: &Client) {
@@ -277,6 +308,15 @@ fn verdict_on(predecessors: &Predecessors) -> Verdict {
     Verdict::Missing(format!(
         "{DATA_MISSING}: it started empty, but its archive has restore points of an earlier \
          cluster{example}, so it serves no files; {DATA_MISSING_REMEDY}"
+    ))
+}
+
+fn verdict_without_archive() -> Verdict {
+    Verdict::Missing(format!(
+        "{DATA_MISSING}: it started empty beside an archive that may have restore points of an \
+         earlier cluster, so it serves no files, although `archive` is off now (to start over \
+         without an archive, delete the file `{FILE}` in each data directory, and restart the \
+         servers); {DATA_MISSING_REMEDY}"
     ))
 }
 

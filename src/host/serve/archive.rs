@@ -39,6 +39,16 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before the store is checked again, if it has failed at the start.
 const RECHECK_PAUSE: Duration = Duration::from_secs(10);
 
+/// What to do if the store fails.
+const ADVICE: &str =
+    "Correct the setting `archive`, or set it to `off` until the object store is available again";
+/// A server that starts empty and without its archive would not notice that data is missing.
+const ADVICE_IF_EMPTY: &str = "The data directory is empty, and only the archive can tell whether \
+    this is a new cluster. If a volume is not mounted, mount it: a server that has its data starts \
+    during an outage too. Otherwise, correct the setting `archive`, or wait for the object store";
+/// `serve --check` does not know whether the server will have its data.
+const ADVICE_AFTER_CHECK: &str = "Correct the setting `archive`, or wait for the object store";
+
 /// The archive of a server that is starting.
 pub(super) struct Archiving {
     pub(super) archive: Archive,
@@ -122,7 +132,8 @@ impl Archiving {
                     || directory.founders().is_empty()
                     || is_called(environment, config, credentials, machine, cluster).await?);
         if !may_start {
-            return Err(refusal(&error));
+            let advice = if bootstrap::is_empty(directory) { ADVICE_IF_EMPTY } else { ADVICE };
+            return Err(refusal(&error, advice));
         }
         log::warn!("the archive check failed, but this server starts anyway: {error}");
         write_record(&file, &pending);
@@ -140,7 +151,7 @@ impl Archiving {
         run_beside(environment, move || async move {
             drop(done.send(self.archive.check(unique).await));
         })?;
-        checked.recv().unwrap_or(Ok(())).map_err(|it| refusal(&it))
+        checked.recv().unwrap_or(Ok(())).map_err(|it| refusal(&it, ADVICE_AFTER_CHECK))
     }
 
     /// Makes a file server ask the archive for the chunks that it has lost. Call it before the
@@ -245,12 +256,12 @@ fn write_record(file: &DataPath, record: &str) {
     }
 }
 
-fn refusal(error: &Error) -> ServerError {
+fn refusal(error: &Error, advice: &str) -> ServerError {
     match error {
         Error::InvalidRequest(why) => {
             ConfigError(format!("the archive cannot be used: {why}")).into()
         }
-        _ => ServerError::Archive { reason: error.to_string() },
+        _ => ServerError::Archive { reason: format!("{error}. {advice}") },
     }
 }
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Request;
-use jangada_client::ArchivePoint;
 use jangada_files::FeatureLevel;
 use jangada_host::hash_token;
 use tokio::time::sleep;
@@ -70,21 +69,21 @@ pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check
     }
     sleep(duration(rng)).await;
     expect_finding(&empty, rng).await?;
-    let point = archive_now(&empty, rng).await?;
-    ensure!(point.is_none(), PROPERTY, "the empty cluster has written {point:?}");
+    let point = empty.client(rng).archive_now(|_, _| {}).await;
+    ensure!(point.is_err(), PROPERTY, "the empty cluster answers `archive now` with {point:?}");
 
     // The operator mounts the volumes.
     switch_off(&empty).await;
     drop(downtimes);
     heal(old, rng).await?;
     write_a_file(old, rng).await?;
-    archive_now(old, rng).await.map(drop)
+    archive_now(old, rng).await
 }
 
-async fn archive_now(cluster: &Cluster, rng: &mut Rng) -> Check<Option<ArchivePoint>> {
+async fn archive_now(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = cluster.client(rng);
     eventually("archive_catches_up", async || {
-        client.archive_now(|_, _| {}).await.map_err(|error| error.to_string())
+        client.archive_now(|_, _| {}).await.map(drop).map_err(|error| error.to_string())
     })
     .await
 }

@@ -1,0 +1,87 @@
+//! Warns of a cluster that is in use, but has never got the files of its predecessor: it has started
+//! without its archive too, or only a few files were restored. That may be intended, so the cluster
+//! serves files meanwhile.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use jangada_archive::internal::{Archive, is_most_of};
+use jangada_client::ArchivePoint;
+use jangada_client::internal::api::{NOT_RESTORED, RESTORE_MARKER};
+use jangada_engine::Client;
+use jangada_files::{Answer, Query};
+use jangada_net::internal::lock;
+use tokio::time::{sleep, timeout};
+
+use super::has_upload;
+
+/// The time between two checks of the file store, while there is reason to warn.
+const STORE_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two checks of the archive, while there is reason to warn.
+const ARCHIVE_INTERVAL: Duration = Duration::from_secs(3600);
+/// The pause after the archive could not be read. The archiver reports that.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// The warning of one server.
+#[derive(Default)]
+pub(super) struct NotRestored {
+    warning: Mutex<Option<String>>,
+}
+
+impl NotRestored {
+    pub(super) fn warning(&self) -> Option<String> {
+        lock(&self.warning).clone()
+    }
+
+    /// Keeps the warning up to date, and returns when there is no more reason for it.
+    pub(super) async fn watch(&self, archive: &Archive, identity: &str, client: &Client) {
+        loop {
+            match archive.unrestored_point(identity).await {
+                Ok(None) => break,
+                Ok(Some(point)) => {
+                    let restored = self.warn_until_restored(&point, client);
+                    if timeout(ARCHIVE_INTERVAL, restored).await.is_ok() {
+                        break;
+                    }
+                }
+                Err(_) => sleep(RETRY_PAUSE).await,
+            }
+        }
+        self.set(None);
+    }
+
+    async fn warn_until_restored(&self, point: &ArchivePoint, client: &Client) {
+        loop {
+            if let Ok(Answer::Usage(usage)) = client.query(Query::Usage).await.map(|it| it.answer) {
+                if is_most_of(point, usage.files, usage.bytes) {
+                    return;
+                }
+
+                // `doctor` has another finding for a restore that is not finished.
+                if let Ok(is_restoring) = has_upload(client, RESTORE_MARKER).await {
+                    self.set((!is_restoring).then(|| warning_about(point)));
+                }
+            }
+            sleep(STORE_INTERVAL).await;
+        }
+    }
+
+    fn set(&self, new: Option<String>) {
+        let mut warning = lock(&self.warning);
+        if let Some(text) = new.as_ref().filter(|_| *warning != new) {
+            log::warn!("{text}");
+        }
+        *warning = new;
+    }
+}
+
+fn warning_about(point: &ArchivePoint) -> String {
+    let id = &point.id;
+    format!(
+        "{NOT_RESTORED}: it has never been more than half as large as the restore point {id} of an \
+         earlier cluster; if a volume is not mounted, save any new files, stop all servers, mount \
+         it, and start them again. If the data is lost, run `jangada archive restore --credentials \
+         --at {id}`. If you do not need it, restart the servers with another prefix in the \
+         `archive` URL"
+    )
+}
