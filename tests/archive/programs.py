@@ -39,13 +39,14 @@ def cluster(command: str, asks_for_point: bool = True) -> Iterator[None]:
     """Runs a `jangada cluster up`.
 
     A new leader takes a point on its own, soon after its election. That could catch the first changes of a test at any
-    stage, so this asks for a point and waits for it.
+    stage, so this asks for a point and waits for it. A cluster that waits for a restore refuses that.
     """
     with running(command, signal.SIGTERM) as process:
         until(command, lambda: process.poll() is not None or "up; " in Path("jangada.log").read_text())
         assert process.poll() is None, command
         if asks_for_point:
-            shell(ENV + "jangada archive now")
+            asked = attempt(ENV + "jangada archive now")
+            assert asked.returncode == 0 or "the cluster's data is missing" in asked.stderr, asked
         yield
 
 
