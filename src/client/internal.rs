@@ -13,7 +13,7 @@ pub use crate::environment::{Environment, Socket};
 pub use crate::error::FailureKind;
 pub use crate::forward::Forwarded;
 pub use crate::members::host_of;
-pub use crate::procedure::Procedure;
+pub use crate::procedure::{AT_POINT, Procedure};
 pub use crate::transport::connection::{Connection as HttpConnection, ResponseBody};
 pub use crate::transport::exchange::OtherServer;
 

@@ -12,6 +12,8 @@ use crate::call::Client;
 
 /// The name of each marker begins with this.
 pub(crate) const PREFIX: &str = ".jangada-unfinished-";
+/// In the name of a restore, this precedes the ID of its restore point.
+pub const AT_POINT: &str = "-at-point-";
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A command that may take several runs.

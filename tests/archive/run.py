@@ -214,7 +214,8 @@ def a_cluster_is_rebuilt_from_minio_on_a_bad_day():
             for end in signal.SIGINT, signal.SIGKILL:
                 interrupt(restore, between, end)
             between.passes = lambda _: True
-            assert "files is not finished" in attempt(ENV + "jangada doctor").stdout
+            findings = attempt(ENV + "jangada doctor").stdout
+            assert "files is not finished" in findings and f"again with `--at {restore.split()[-1]}`" in findings, findings
             restored = attempt(ENV + restore + " -o json")
             report = json.loads(restored.stdout)
             # One file has the flipped bit, and at most four had bytes in what was cut off.

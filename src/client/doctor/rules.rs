@@ -595,10 +595,15 @@ pub(super) fn unfinished(marker: &str) -> Finding {
     if let Some(removed) = server_of(marker) {
         return secrets_exposed(removed, marker);
     }
-    let what = marker.trim_start_matches(crate::procedure::PREFIX).replace('-', " ");
+    let name = marker.trim_start_matches(crate::procedure::PREFIX);
+    let (name, flag) = match name.split_once(crate::procedure::AT_POINT) {
+        Some((name, point)) => (name, format!(" with `--at {}`", point.escape_debug())),
+        None => (name, String::new()),
+    };
+    let what = name.replace('-', " ");
     let remedy = format!(
-        "if the command was interrupted, run it again, or dismiss this finding with `jangada \
-         uploads --abort {}`",
+        "if the command was interrupted, run it again{flag}, or dismiss this finding with \
+         `jangada uploads --abort {}`",
         marker.escape_debug()
     );
     Finding::new("unfinished", &[], format!("the {what} is not finished"), remedy)

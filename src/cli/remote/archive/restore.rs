@@ -95,7 +95,8 @@ impl ClientCommand for Restore {
                         own => own?.is_some_and(|it| it == point.series()),
                     };
                 let source = (&source, "the restore point");
-                self.rules.restore_files((client, screen), source, Some(&bar), is_origin).await
+                let id = Some(point.summary.id.as_str());
+                self.rules.restore_files((client, screen), source, Some(&bar), is_origin, id).await
             }
         };
 

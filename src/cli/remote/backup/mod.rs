@@ -18,7 +18,7 @@ use jangada::client::{
     self, BackupSource, Client, Content, Error, MachineBackup, MachineSource, Verification,
 };
 use jangada_client::internal::prelude::*;
-use jangada_client::internal::{Expired, Procedure, RestoreOptions};
+use jangada_client::internal::{AT_POINT, Expired, Procedure, RestoreOptions};
 use serde_json::{Value, json};
 
 use self::machine::Input;
@@ -120,13 +120,15 @@ impl RestoreRules {
 
     /// Restores a backup whose settings have been [selected](Self::select), and reports on that.
     /// `fetched` is the progress bar of a source that reports the bytes which it fetches.
-    /// `is_origin` says that the cluster is known to be the one that was saved.
+    /// `is_origin` says that the cluster is known to be the one that was saved. `point` is the ID of
+    /// the restore point, if the source is one.
     pub(super) async fn restore_files(
         &self,
         (client, screen): (&Client, &Screen),
         (source, what): (&BackupSource, &str),
         fetched: Option<&ProgressBar>,
         is_origin: bool,
+        point: Option<&str>,
     ) -> Result<(), Failure> {
         let expired = match self.expired {
             None => Expired::Refuse,
@@ -163,15 +165,17 @@ impl RestoreRules {
             None => screen.files("restore"),
         };
         let name = format!("restore-of-{}-files", source.backup().files.len());
-        let procedure = Procedure::new(client, &name);
         if plan.files().count() > 1 {
-            procedure.begin().await;
+            // Once the cluster has restore points of its own, a repetition has to name the point.
+            let at = point.map(|id| format!("{AT_POINT}{id}")).unwrap_or_default();
+            Procedure::new(client, &format!("{name}{at}")).begin().await;
         }
         let done = client.carry_out(plan, progress_on(&bar)).await;
         fetched.unwrap_or(&bar).finish_and_clear();
         let (mut done, credentials) = done?;
         if done.not_tried == 0 {
-            procedure.finish().await;
+            // This removes the marker whether or not it names a point.
+            Procedure::new(client, &name).finish().await;
         }
         if credentials.is_some() {
             done.left_out.keys = Some(Vec::new());
@@ -385,7 +389,13 @@ impl ClientCommand for Restore {
             None => &self.rules.select(BackupSource::folder(&self.dir).await?),
         };
         self.rules
-            .restore_files((client, screen), (source, &jangada_text::name(&self.dir)), None, false)
+            .restore_files(
+                (client, screen),
+                (source, &jangada_text::name(&self.dir)),
+                None,
+                false,
+                None,
+            )
             .await
     }
 }
