@@ -2,28 +2,40 @@
 //!
 //! The contents of files stay in the log's segments, so the most recent ones are in records that a
 //! start reads. Corruption of such a content must cost one file, and not the server. Recovery
-//! therefore skips a corrupted record of entries, and drops the log up to the snapshot, as
-//! compaction would. It trusts only the lengths in that record, and only if they add up.
+//! therefore skips the [holes](super::holes) of the log, and drops the entries up to the snapshot,
+//! as compaction would. It refuses the log unless the hole is known to have had nothing else that
+//! still counts:
+//!
+//! - A hole that is not one record of entries may have had a vote or a snapshot. So a snapshot must
+//!   follow it, which repeats the vote.
+//! - The entries that follow the last hole must begin no later than right after the snapshot. If
+//!   none follow, the lengths in the hole must show that the snapshot covers its entries.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use jangada_raft::Index;
 
-use super::{LogEnd, LogFiles, RecoveredLog, Replay, recover_skipping};
+use super::holes::Content;
+use super::{
+    DamagedLog, Hole, LogEnd, LogFiles, RecoveredLog, Replay, Step, recover, recover_skipping,
+};
 use crate::identity::Identity;
 use crate::memory_log::MemoryLog;
 use crate::segments::Options;
 use crate::segments::extents::Extents;
-use crate::segments::payload::unverified_entries;
 use crate::segments::payload_index::PayloadIndex;
-use crate::segments::record::{self, HEAD, Record, RecordKind};
+use crate::segments::record::{Record, RecordKind};
 use crate::{DiskFiles, FileId, StorageError};
 
-/// The most records that are skipped. The log is read again for each.
-const MAX_SKIPPED: usize = 256;
+/// The holes that a walk passes, by the segment and the offset at which they begin.
+pub(super) type Skips = BTreeMap<(u64, usize), Skip>;
 
-/// The records that are known to be corrupted, by segment and offset.
-pub(super) type Corrupted = BTreeSet<(u64, u64)>;
+#[derive(Clone, Copy)]
+pub(super) struct Skip {
+    hole: Hole,
+    /// The offset of the next valid record, unless that is in another segment.
+    next_record: Option<usize>,
+}
 
 /// Recovers a log, and skips the corrupted entries that its snapshot covers.
 ///
@@ -34,56 +46,80 @@ pub(in crate::segments) fn recover_without_corrupted_entries(
     identity: &Identity,
     options: &Options,
 ) -> Result<RecoveredLog, StorageError> {
-    let mut corrupted = Corrupted::new();
-    let mut first_error = None;
-    loop {
-        let error = match recover_skipping(disk, identity, options, corrupted.clone()) {
-            Ok(found) => return Ok(found),
-            Err(error) => error,
-        };
-
-        // This error proves that the record was fsynced, so it is no torn write.
-        let is_new = match error {
-            StorageError::Damaged { file: FileId::Log(segment), at, .. } => {
-                corrupted.insert((segment, at))
-            }
-            _ => false,
-        };
-        let first_error = first_error.get_or_insert(error);
-        if !is_new || corrupted.len() > MAX_SKIPPED {
-            return Err(first_error.clone());
-        }
+    match recover(disk, identity, options) {
+        Err(error @ StorageError::Damaged { .. }) => find_holes(disk, identity, options)
+            .and_then(|skips| recover_skipping(disk, identity, options, skips))
+            .map_err(|_| error),
+        outcome => outcome,
     }
 }
 
-impl LogFiles {
-    /// Returns the record after `end`, if it is known to be corrupted and has the shape of entries.
-    pub(super) fn corrupted_entries(&self, end: LogEnd) -> Option<Record> {
-        let file = &self.files[end.place];
-        self.corrupted.get(&(file.number, end.at as u64))?;
-        record::unverified_sequence(&file.bytes, end.at).filter(|it| *it == end.next)?;
+fn find_holes(
+    disk: &impl DiskFiles,
+    identity: &Identity,
+    options: &Options,
+) -> Result<Skips, StorageError> {
+    let mut skips = Skips::new();
+    let mut last_hole = None;
+    DamagedLog::read(disk, identity)?.walk(options.segment_bytes, |step| {
+        match step {
+            Step::Hole(hole) => last_hole = Some(hole),
+            Step::Record(file, _, record) => {
+                if let Some(hole @ Hole { file: FileId::Log(segment), .. }) = last_hole.take() {
+                    let next_record = (file == hole.file).then_some(record.at);
+                    skips.insert((segment, hole.at as usize), Skip { hole, next_record });
+                }
+            }
+        }
+        true
+    })?;
+    Ok(skips)
+}
 
-        let (length, kind) = record::unverified_length(&file.bytes[end.at..])?;
-        let (_, _, sum) = unverified_entries(file.bytes.get(end.at + HEAD..)?)?;
-        let record_end = end.at + record::size(length);
-        let fits = kind == RecordKind::Entries && sum == length && record_end <= file.bytes.len();
-        let sequence = end.next;
-        fits.then_some(Record { kind, sequence, synced: 0, at: end.at, end: record_end, length })
+impl LogFiles {
+    /// Passes the hole after `end`, if there is one. Returns a record that stands for it, and the
+    /// end of the log after it.
+    pub(super) fn pass_hole(&self, end: LogEnd) -> Option<(Record, LogEnd)> {
+        let file = &self.files[end.place];
+        let Skip { hole, next_record } = *self.skips.get(&(file.number, end.at))?;
+        if !end.opened || hole.first != end.next {
+            return None;
+        }
+
+        let record = Record {
+            kind: RecordKind::Entries,
+            sequence: hole.last,
+            synced: 0,
+            at: end.at,
+            end: next_record.unwrap_or(file.bytes.len()),
+            length: 0,
+        };
+        let reached = LogEnd { at: record.end, next: hole.last + 1, ..end };
+        Some((record, reached))
+    }
+
+    /// Returns the hole for which this record stands, if it is no real one.
+    pub(super) fn hole_at(&self, segment: u64, record: &Record) -> Option<Hole> {
+        let skip = self.skips.get(&(segment, record.at))?;
+        (skip.hole.last == record.sequence).then_some(skip.hole)
     }
 }
 
 impl Replay {
-    /// Passes a corrupted record of entries. Its first index may be wrong, but it continues or
-    /// replaces the entries before it, and that limits its last index.
-    pub(super) fn skip(&mut self, file: u64, bytes: &[u8], record: &Record) -> bool {
-        let Some((_, count, _)) = unverified_entries(record.payload(bytes)) else { return false };
+    /// Passes a hole, and keeps track of what it may have changed.
+    pub(super) fn skip(&mut self, segment: u64, record: &Record, hole: Hole) {
         let before = self.last_written.unwrap_or(self.log.last.index);
-        self.last_written = Some(Index(before.0 + count));
+        // The first index in the hole may be wrong, but its entries continue or replace earlier ones.
+        let count = match hole.content {
+            Content::Entries(_, count) => count,
+            _ => u64::MAX,
+        };
+        self.last_written = Some(Index(before.0.saturating_add(count)));
         self.is_after_skipped = true;
+        self.may_lack_snapshot |= !matches!(hole.content, Content::Entries(..));
 
-        self.skipped.push((file, record.at as u64..record.end as u64));
+        self.skipped.push((segment, record.at as u64..record.end as u64));
         self.written = record.sequence;
-        true
     }
 
     /// Forgets all entries so far. `log` is the empty log that takes their place.
@@ -102,6 +138,9 @@ impl Replay {
         let covered = snapshot.meta.last_included;
         if self.skipped.is_empty() {
             return true;
+        }
+        if self.may_lack_snapshot {
+            return false;
         }
 
         if self.is_after_skipped {

@@ -54,7 +54,7 @@ use crate::disk::is_zeroed;
 use crate::identity::Identity;
 use crate::memory_log::MemoryLog;
 use crate::{DiskError, DiskFiles, FileId, Snapshot, StorageError, TornTail};
-use covered::Corrupted;
+use covered::Skips;
 pub(super) use covered::recover_without_corrupted_entries;
 pub(super) use holes::{DamagedLog, Hole, Step};
 
@@ -79,8 +79,8 @@ pub(crate) struct LogFiles {
     /// The files before the beginning.
     obsolete: Vec<u64>,
     salt: u32,
-    /// The records that a walk passes although their checksums are wrong.
-    corrupted: Corrupted,
+    /// The holes that a walk passes.
+    skips: Skips,
 }
 
 pub(super) struct LogFile {
@@ -257,8 +257,8 @@ impl LogFiles {
             Ok(LogFile { number, bytes, crc_seed })
         };
         if needed.first().is_some_and(|first| *first == beginning.file || !needs_first) {
-            let corrupted = Corrupted::new();
-            let empty = Self { files: Vec::new(), beginning, obsolete: numbers, salt, corrupted };
+            let skips = Skips::new();
+            let empty = Self { files: Vec::new(), beginning, obsolete: numbers, salt, skips };
             return Ok((empty, needed.into_iter().map(load)));
         }
         // The file is missing, or a header that states a later beginning is.
@@ -313,11 +313,13 @@ impl LogFiles {
         let LogFile { bytes, crc_seed, .. } = &self.files[end.place];
         let next = end.next + 1;
         if end.opened
-            && let Some(record) =
-                Record::read(bytes, end.at, *crc_seed).or_else(|| self.corrupted_entries(end))
+            && let Some(record) = Record::read(bytes, end.at, *crc_seed)
             && (record.sequence, record.kind == RecordKind::Header) == (end.next, false)
         {
             return Some((record, LogEnd { at: record.end, next, ..end }));
+        }
+        if let Some(passed) = self.pass_hole(end) {
+            return Some(passed);
         }
         let later = if end.opened { end.place + 1 } else { 0 };
         self.files.iter().enumerate().skip(later).find_map(|(place, file)| {
@@ -441,6 +443,8 @@ struct Replay {
     /// The corrupted records that were skipped, and whether no entries have followed the last.
     skipped: Vec<(u64, Range<u64>)>,
     is_after_skipped: bool,
+    /// Whether a hole after the last snapshot may have had another one, or a vote.
+    may_lack_snapshot: bool,
 }
 
 impl Replay {
@@ -486,6 +490,7 @@ impl Replay {
         SnapshotRecord { vote, keep_log, snapshot, in_log }: SnapshotRecord,
     ) {
         (self.vote, self.in_log) = (vote, in_log);
+        self.may_lack_snapshot = false;
         if !keep_log {
             self.restart(MemoryLog::starting_after(snapshot.meta.last_included));
             self.last_written = None;
@@ -504,17 +509,17 @@ pub(super) fn recover(
     identity: &Identity,
     options: &Options,
 ) -> Result<RecoveredLog, StorageError> {
-    recover_skipping(disk, identity, options, Corrupted::new())
+    recover_skipping(disk, identity, options, Skips::new())
 }
 
 fn recover_skipping(
     disk: &impl DiskFiles,
     identity: &Identity,
     options: &Options,
-    corrupted: Corrupted,
+    skips: Skips,
 ) -> Result<RecoveredLog, StorageError> {
     let (mut files, unread) = LogFiles::list(disk, identity, true)?;
-    files.corrupted = corrupted;
+    files.skips = skips;
     let mut state = Replay {
         vote: Vote { term: Term(0), voted_for: None, recovering: false },
         snapshot: None,
@@ -527,6 +532,7 @@ fn recover_skipping(
         last_written: None,
         skipped: Vec::new(),
         is_after_skipped: false,
+        may_lack_snapshot: false,
     };
     let (mut segments, mut place, mut end) = (Vec::new(), 0, files.start());
     for file in unread {
@@ -541,8 +547,9 @@ fn recover_skipping(
             }
             // A segment that an older version filled to its end has no space for a link.
             segments[place].wants_link &= record.end + LINK_BYTES <= segments[place].bytes as usize;
-            if files.corrupted.contains(&(number, record.at as u64)) {
-                return record.kind == RecordKind::Entries && state.skip(number, bytes, record);
+            if let Some(hole) = files.hole_at(number, record) {
+                state.skip(number, record, hole);
+                return true;
             }
             state.visit(number, bytes, record)
         })?;

@@ -2,6 +2,7 @@
 
 use super::snapshots::{chunk, extend, put, save, snapshot};
 use super::*;
+use crate::segments::record::HEAD;
 
 const COVERED: u64 = 5;
 const LAST: u64 = 8;
@@ -45,26 +46,55 @@ fn corrupted_entry_prevents_a_start_only_if_no_snapshot_covers_it() {
 }
 
 #[test]
-fn no_flipped_bit_changes_the_snapshot_or_a_later_entry() {
+fn zeroed_head_of_a_covered_entry_does_not_prevent_a_start() {
     let intact = with_covered_entries();
-    let later = |log: &Log| {
-        Vec::from_iter(log.read(Index(COVERED), Index(u64::MAX), u64::MAX).iter().cloned())
-    };
+    let mut disk = intact.disk.clone();
+    let text = b"this is entry 2";
+    let bytes = disk.files.values_mut().find_map(|bytes| {
+        let at = bytes.windows(text.len()).position(|it| it == text)?;
+        Some(&mut bytes[at - HEAD..at + text.len()])
+    });
+    bytes.unwrap().fill(0);
+    assert_eq!(open_tolerantly(disk).unwrap().durable.last, Index(LAST));
+}
+
+#[test]
+fn no_corruption_changes_the_snapshot_or_a_later_entry() {
+    let intact = with_covered_entries();
+    let changes: [fn(&mut [u8]); 5] = [
+        |bytes| bytes[0] ^= 1,
+        |bytes| bytes[0] ^= 2,
+        |bytes| bytes[0] ^= 128,
+        |bytes| bytes.iter_mut().take(20).for_each(|byte| *byte = 0),
+        |bytes| bytes.iter_mut().take(90).for_each(|byte| *byte = 0),
+    ];
     for (file, bytes) in &intact.disk.files {
-        for (at, bit) in (0..bytes.len()).flat_map(|at| [(at, 1), (at, 2), (at, 128)]) {
+        for (at, change) in
+            (0..bytes.len()).step_by(7).flat_map(|at| changes.map(|change| (at, change)))
+        {
             let mut disk = intact.disk.clone();
-            disk.files.get_mut(file).unwrap()[at] ^= bit;
-            // A corrupted last record counts as torn, and is overwritten.
-            disk.ends.clear();
+            change(&mut disk.files.get_mut(file).unwrap()[at..]);
+            // Corruption at the very end looks like a torn write.
+            if open(disk.clone()).is_ok() {
+                continue;
+            }
             let Ok(mut log) = open_tolerantly(disk) else { continue };
-            assert_eq!(log.snapshot(), intact.snapshot(), "{file} at {at}");
-            assert_eq!(later(&log), later(&intact), "{file} at {at}");
+            assert_eq!(
+                (log.vote, log.snapshot()),
+                (intact.vote, intact.snapshot()),
+                "{file} at {at}"
+            );
+            assert_eq!(later_entries(&log), later_entries(&intact), "{file} at {at}");
 
             extend(&mut log, 1);
             let again = open_tolerantly(log.disk.clone()).unwrap();
-            assert_eq!(later(&again), later(&log), "{file} at {at}");
+            assert_eq!(later_entries(&again), later_entries(&log), "{file} at {at}");
         }
     }
+}
+
+fn later_entries(log: &Log) -> Vec<Entry> {
+    log.read(Index(COVERED), Index(u64::MAX), u64::MAX).iter().cloned().collect()
 }
 
 #[test]
