@@ -8,6 +8,7 @@ use jangada_engine::internal::{find_damage, recover_files};
 use jangada_files::FileName;
 use jangada_files::internal::Damage;
 use jangada_host::BootstrapError;
+use jangada_host::internal::CLOCKS_FILE;
 use jangada_raft::MachineName;
 use jangada_raft::internal::prelude::*;
 use jangada_storage::internal::DataPath;
@@ -51,6 +52,13 @@ pub fn salvage_damaged(
         damage = recover_files(storage, lost)?;
         Ok(())
     })?;
+
+    // Without it, the new server would believe a clock that the old one has seen jump.
+    if let Ok(clocks) = old.join(CLOCKS_FILE).read_to_string()
+        && let Err(error) = data.join(CLOCKS_FILE).replace(&clocks)
+    {
+        log::warn!("cannot copy `{CLOCKS_FILE}`, so check the clock before a start: {error}");
+    }
     Ok((salvage, damage))
 }
 

@@ -62,3 +62,4 @@ pub mod prelude {
     pub use crate::config::s3::S3SettingsExt as _;
     pub use crate::http::access::tokens::TokensExt as _;
 }
+pub use crate::serve::clocks::FILE as CLOCKS_FILE;

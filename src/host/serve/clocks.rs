@@ -16,7 +16,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::environment::Environment;
 
-const FILE: &str = "clocks";
+/// The name of the history in the data directory.
+pub const FILE: &str = "clocks";
 const MAX_FILE_BYTES: u64 = 64 << 10;
 /// How soon a new clock is saved.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@
 mod addresses;
 mod archive;
 pub(crate) mod check;
-mod clocks;
+pub(crate) mod clocks;
 pub(crate) mod credentials;
 mod listeners;
 mod native_clients;

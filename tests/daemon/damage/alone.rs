@@ -55,6 +55,9 @@ fn all_damage_is_named_and_others_can_join() {
         assert_eq!(output.contains(advice), command[0] == "log", "{output}");
     }
 
+    let clocks = |directory: &Path| fs::read_to_string(directory.join("clocks")).unwrap();
+    assert_eq!(clocks(&paths[0]), clocks(&paths[1]));
+
     cluster.serve(1, &[]);
     let endpoint = format!("http://{}", cluster.http(1));
     let ask = |command: &[&str]| {
