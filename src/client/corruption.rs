@@ -2,12 +2,12 @@
 
 use easy_ext::ext;
 
-use crate::FileDetails;
 use crate::api::VERIFIED_BYTES;
 use crate::call::Client;
 use crate::call::request::{Request, with_query};
 use crate::error::Error;
 use crate::files::target;
+use crate::{FileDetails, FileInfo};
 
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientCorruptionExt)]
@@ -18,11 +18,15 @@ pub impl Client {
     /// # Errors
     /// If no server responds.
     async fn is_corrupted(&self, listed: &FileDetails) -> Result<bool, Error> {
-        if listed.corrupted {
-            return Ok(true);
-        }
-        let path = target(&listed.file.name, "/stat")?;
-        for offset in (0..listed.file.size).step_by(VERIFIED_BYTES as usize) {
+        Ok(listed.corrupted || self.finds_corruption(&listed.file).await?)
+    }
+}
+
+impl Client {
+    /// Has a server read a file from its disk, and returns whether that has failed.
+    pub(crate) async fn finds_corruption(&self, file: &FileInfo) -> Result<bool, Error> {
+        let path = target(&file.name, "/stat")?;
+        for offset in (0..file.size).step_by(VERIFIED_BYTES as usize) {
             let path = with_query(&path, &[("verify", Some(offset.to_string()))]);
             match self.call_recent_route(Request::get(&path)).await {
                 Ok(_) => {}

@@ -163,7 +163,7 @@ impl Client {
                 Mark::of(&["put", name, &size, &first.to_hex()])
             }
         };
-        let complete = async |upload: &Upload, sent: &[Part]| {
+        let complete = async |upload: &Upload, sent: &[Part], precondition| {
             // The first pass covers all pieces before the second begins.
             let mut pinned = Vec::new();
             for piece in &pieces {
@@ -176,10 +176,10 @@ impl Client {
                     piece.hash().await?;
                 }
             }
-            self.complete_upload(upload, parts, options.precondition).await
+            self.complete_upload(upload, parts, precondition).await
         };
-        let finish = async |upload: Upload, sent: Vec<Part>| {
-            let completed = complete(&upload, &sent).await;
+        let finish = async |upload: Upload, sent: Vec<Part>, precondition| {
+            let completed = complete(&upload, &sent, precondition).await;
             if completed.as_ref().is_err_and(|error| ENDS_UPLOAD.contains(&error.code())) {
                 // If this fails, the upload expires.
                 let _ = self.abort_upload(&upload).await;
@@ -187,15 +187,25 @@ impl Client {
             completed
         };
         let size = content.size();
+        let start_over = async |precondition| {
+            let upload = self.begin_marked(name, size, &attributes, mark).await?;
+            finish(upload, Vec::new(), precondition).await
+        };
+
         let interrupted = self.interrupted_upload(name, &attributes, &pieces[0], mark).await?;
         let (upload, sent) = match interrupted {
             Some(found) => found,
             None => (self.begin_marked(name, size, &attributes, mark).await?, Vec::new()),
         };
-        match finish(upload, sent).await {
-            // Another put of the same name has taken the upload for its own.
+        let has_old_parts = !sent.is_empty();
+        match finish(upload, sent, options.precondition).await {
+            // Another put of the same name has taken the upload for its own, or a part is corrupted.
             Err(error) if matches!(error.code(), "no_such_upload" | "no_such_part") => {
-                finish(self.begin_marked(name, size, &attributes, mark).await?, Vec::new()).await
+                start_over(options.precondition).await
+            }
+            // The hash of an old part says only what was sent. A token may not be allowed to read.
+            Ok(file) if has_old_parts && self.finds_corruption(&file).await.unwrap_or(false) => {
+                start_over(Precondition::Version(file.uuid, file.revision)).await
             }
             stored => stored,
         }

@@ -13,6 +13,7 @@ use jangada_client::internal::FrameReader;
 use jangada_engine::internal::prelude::*;
 use jangada_engine::internal::{OUTDATED_SNAPSHOT, StateSummary};
 use jangada_files::internal::checksum;
+use jangada_files::{Answer, Query};
 use jangada_raft::{ChunkId, Configuration, Index};
 use jangada_storage::internal::{is_list, list_id, listed};
 
@@ -29,6 +30,7 @@ use crate::read::Chunks;
 const MAX_NAMED: usize = 1000;
 /// How often a point is begun, if the server has to replace the snapshot because it is corrupted.
 const MAX_ATTEMPTS: usize = 4;
+const REBUILDING: &str = "the leader is rebuilding its state";
 
 impl Series<'_> {
     /// Adds a point to the next catalogue, if the state has changed. After a failure, the packs
@@ -68,7 +70,7 @@ impl Packer<'_, '_> {
     async fn of_snapshot(&mut self, index: Index, members: &Configuration) -> Result {
         let (archiver, catalogue) = (self.series.archiver, &self.series.catalogue);
         let state = archiver.server.summary().await.filter(|it| it.index >= index);
-        let state = state.ok_or_else(|| unavailable("the leader is rebuilding its state"))?;
+        let state = state.ok_or_else(|| unavailable(REBUILDING))?;
 
         if Some(state.checksum) == catalogue.checksum
             || state.items == 0 && catalogue.points.is_empty()
@@ -108,15 +110,24 @@ impl Packer<'_, '_> {
         let lacking = archiver.progress.status().map(|it| it.corrupted_files).unwrap_or_default();
         !lacking.is_empty()
             && catalogue.points.last().is_some_and(|point| point.index == index.0)
-            && self.corrupted_files().await.is_ok_and(|names| names == lacking)
+            && self.corrupted_files().await == lacking
     }
 
     /// Returns the names of the files that the server cannot read.
-    async fn corrupted_files(&self) -> Result<Vec<String>> {
-        let client = self.series.archiver.server.client();
-        let files = client.corrupted_files("", None, MAX_NAMED).await;
-        let files = files.map_err(|error| unavailable(error.to_string()))?;
-        Ok(files.into_iter().map(|file| file.name.to_string()).collect())
+    async fn corrupted_files(&self) -> Vec<String> {
+        let server = &self.series.archiver.server;
+        let mut names = Vec::new();
+        // A custom state machine has no files.
+        let mut following = self.series.archiver.machine.is_none().then(String::new);
+        while let Some(from) = following.take().filter(|_| names.len() < MAX_NAMED)
+            && let Some(page) = server.peek(Query::Corrupted { from }.encode()).await
+            && let Ok(Answer::Corrupted { files, next }) = Answer::decode(&page)
+        {
+            names.extend(files.iter().map(|file| file.name.to_string()));
+            following = next;
+        }
+        names.truncate(MAX_NAMED);
+        names
     }
 
     /// Takes a point of a program's own machine. Its chunks are the frames of a backup.
@@ -257,8 +268,12 @@ impl Packer<'_, '_> {
                  it",
             ));
         }
-        let is_complete = self.corrupted.is_empty();
-        let lacking = if is_complete { Vec::new() } else { self.corrupted_files().await? };
+        // A small file has no chunk of its own, and the chunk of an unfinished upload has no file.
+        let lacking = self.corrupted_files().await;
+        let is_complete = lacking.is_empty();
+        if !self.corrupted.is_empty() && self.series.archiver.server.summary().await.is_none() {
+            return Err(unavailable(REBUILDING));
+        }
 
         let StateSummary { index, items, bytes, checksum } = state;
         let series = &mut *self.series;
@@ -267,7 +282,7 @@ impl Packer<'_, '_> {
         series.catalogue.checksum = is_complete.then_some(checksum);
         series.is_dirty = true;
 
-        if !is_complete {
+        if !self.corrupted.is_empty() {
             // The next point must look for the missing chunks, even below lists that it knows.
             series.inventory.forget_references();
         }

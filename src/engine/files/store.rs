@@ -80,7 +80,7 @@ impl StateMachine for FileStore {
     }
 
     fn release(&mut self) -> bool {
-        self.evict_next_block() || self.verify_next_duplicate()
+        self.evict_next_block() || self.search_next_lost_block() || self.verify_next_duplicate()
     }
 
     fn restore(&self) -> Option<Box<dyn StateRestorer>> {

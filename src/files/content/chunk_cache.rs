@@ -2,10 +2,10 @@
 //! of its durable snapshot, and a bounded cache keeps those that were read last.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::ops::Range;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
 
@@ -65,6 +65,8 @@ struct ReadThrough {
     recent: RefCell<Recent>,
     sectors: RefCell<Sectors>,
     lost: LostChunks,
+    /// The pieces in memory on which a later write has built. Their copies in the log are unverified.
+    reused: RefCell<BTreeMap<*const Piece, Weak<Piece>>>,
 }
 
 /// Chunks, the most recent last.
@@ -87,6 +89,7 @@ impl ChunkCache {
             recent: RefCell::default(),
             sectors: RefCell::default(),
             lost: LostChunks::default(),
+            reused: RefCell::default(),
         })))
     }
 
@@ -158,12 +161,55 @@ impl ChunkCache {
         }
     }
 
-    /// Checks that a piece is in memory, or intact in the chunk store. The cache does not count.
-    pub(crate) fn verify(&self, piece: &Piece) -> Result<(), LostChunk> {
+    /// Checks that a piece is intact in the chunk store; the cache does not count. A piece that is
+    /// not stored yet is [written anew](Self::bytes_to_store) instead.
+    pub(crate) fn verify(&self, piece: &Rc<Piece>) -> Result<(), LostChunk> {
         if piece.bytes().is_none() {
-            self.read_piece(piece)?;
+            return self.read_piece(piece).map(drop);
+        }
+        if let Some(inner) = &self.0 {
+            inner.reused.borrow_mut().insert(Rc::as_ptr(piece), Rc::downgrade(piece));
         }
         Ok(())
+    }
+
+    /// Like [`verify`](Self::verify), but also reads a piece that is stored and still in memory,
+    /// because the snapshot that has stored it is about to evict it.
+    pub(crate) fn verify_stored(&self, piece: &Rc<Piece>) -> Result<(), LostChunk> {
+        let is_stored = || self.0.as_ref().is_some_and(|it| it.chunks.has_chunk(&piece.hash()));
+        if piece.bytes().is_some() && is_stored() {
+            self.read_uncached(piece.hash())?;
+        }
+        self.verify(piece)
+    }
+
+    /// Returns the bytes of a piece for a snapshot, if they are in memory. The storage recognizes
+    /// the bytes of an entry by their address, and refers to the log without reading it. So it gets
+    /// a copy of a piece on which a later write has built.
+    pub(crate) fn bytes_to_store(&self, piece: &Rc<Piece>) -> Option<Bytes> {
+        let bytes = piece.bytes()?;
+        let is_reused =
+            self.0.as_ref().is_some_and(|it| it.reused.borrow().contains_key(&Rc::as_ptr(piece)));
+        Some(if is_reused { Bytes::copy_from_slice(&bytes) } else { bytes })
+    }
+
+    /// Forgets the reused pieces that are no longer in memory.
+    pub(crate) fn forget_stored_pieces(&self) {
+        let is_in_memory =
+            |piece: &Weak<Piece>| piece.upgrade().is_some_and(|it| it.bytes().is_some());
+        if let Some(inner) = &self.0 {
+            inner.reused.borrow_mut().retain(|_, piece| is_in_memory(piece));
+        }
+    }
+
+    /// Runs a step whose result depends on stored bytes. It asks the chunk store even for chunks that
+    /// are known to be lost, because another server may have got them back.
+    pub(crate) fn insisting<T>(&self, step: impl FnOnce() -> T) -> T {
+        let Some(lost) = self.lost().filter(|lost| !lost.is_empty()) else { return step() };
+        lost.is_insisting.set(true);
+        let result = step();
+        lost.is_insisting.set(false);
+        result
     }
 
     /// Reads a piece, and verifies it by its checksum, which is four times as fast as its hash. If
@@ -224,7 +270,7 @@ impl ChunkCache {
     /// Reads a chunk that will not be needed again.
     pub(crate) fn read_uncached(&self, id: ContentHash) -> Result<Bytes, LostChunk> {
         // A failed read starts a repair, which has already failed for a chunk that is lost.
-        let inner = self.0.as_ref().filter(|inner| !inner.lost.contains(&id));
+        let inner = self.0.as_ref().filter(|inner| inner.lost.may_ask_for(id));
         inner.and_then(|inner| inner.chunks.chunk(&id)).ok_or(LostChunk(id))
     }
 

@@ -24,6 +24,13 @@ use crate::protocol::metadata::ContentHash;
 #[derive(Default)]
 pub(crate) struct LostChunks {
     ids: RefCell<BTreeSet<ContentHash>>,
+    /// Whether reads ask the chunk store for these chunks anyway.
+    pub(super) is_insisting: Cell<bool>,
+    /// Those that were asked for in this way since the last entry. The preparation of an entry is
+    /// repeated after each search, and must not start another.
+    asked_for: RefCell<BTreeSet<ContentHash>>,
+    /// Those that only a restored snapshot has reported, and that the server has yet to confirm.
+    unconfirmed: RefCell<BTreeSet<ContentHash>>,
     /// How often a chunk was lost or came back.
     changes: Cell<u64>,
     /// How many of those changes the latest durable snapshot reflects.
@@ -51,12 +58,38 @@ impl LostChunks {
     }
 
     pub(crate) fn insert(&self, id: ContentHash) {
+        self.unconfirmed.borrow_mut().remove(&id);
         if self.ids.borrow_mut().insert(id) {
             self.changes.update(|changes| changes + 1);
         }
     }
 
+    /// Whether a read may ask the chunk store for this chunk.
+    pub(super) fn may_ask_for(&self, id: ContentHash) -> bool {
+        !self.contains(&id)
+            || self.is_insisting.get() && self.asked_for.borrow_mut().insert(id)
+            || self.unconfirmed.borrow().contains(&id)
+    }
+
+    pub(crate) fn note_entry(&self) {
+        self.asked_for.borrow_mut().clear();
+    }
+
+    /// Adds a chunk of which the server may not know.
+    pub(crate) fn insert_unconfirmed(&self, id: ContentHash) {
+        if !self.contains(&id) {
+            self.insert(id);
+            self.unconfirmed.borrow_mut().insert(id);
+        }
+    }
+
+    /// Returns an unconfirmed chunk that was not asked for since the last entry.
+    pub(crate) fn next_unconfirmed(&self) -> Option<ContentHash> {
+        self.unconfirmed.borrow().difference(&self.asked_for.borrow()).next().copied()
+    }
+
     pub(crate) fn remove(&self, id: &ContentHash) {
+        self.unconfirmed.borrow_mut().remove(id);
         if self.ids.borrow_mut().remove(id) {
             self.changes.update(|changes| changes + 1);
         }
@@ -151,6 +184,10 @@ impl Content {
 }
 
 impl LostTail {
+    pub(crate) fn block(&self) -> ContentHash {
+        self.block
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.length as usize
     }

@@ -218,7 +218,7 @@ impl Content {
             let length = (end - offset) as usize;
             slice.share_piece(match next {
                 Some(whole) if whole.piece.len() == length => whole.piece,
-                _ => Rc::new(match self.read(offset, length, cache) {
+                _ => Rc::new(match cache.insisting(|| self.read(offset, length, cache)) {
                     // A copy, or a few bytes would keep the whole piece in memory.
                     Ok(bytes) => Piece::new(Bytes::copy_from_slice(&bytes)),
                     Err(_) => Piece::placeholder([self.checksum(), offset], length),
@@ -429,8 +429,11 @@ impl Content {
     /// Hashes the pieces and loads the tail, so that something can be appended.
     pub(crate) fn prepare_to_append(&mut self, cache: &ChunkCache) {
         // A restored file that consists of one piece is hashed only now.
-        while self.hash_some(cache) {}
-        if self.load_tail(cache).is_err() {
+        let loaded = cache.insisting(|| {
+            while self.hash_some(cache) {}
+            self.load_tail(cache)
+        });
+        if loaded.is_err() {
             self.freeze_lost_tail();
         }
     }

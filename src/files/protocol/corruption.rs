@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::command::Command;
 use super::name::FileName;
+use super::query::Query;
 
 /// A file that a server cannot read in full, and has found no intact copy of.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +51,15 @@ pub fn dependencies(command: &Command) -> Vec<Dependency<'_>> {
         }
         _ => Vec::new(),
     }
+}
+
+/// Returns the query that checks the parts which a command joins, if it joins any.
+pub fn check_of_parts(command: &Command) -> Option<Query> {
+    let Command::CompleteMultipart { upload, completion } = command.innermost() else {
+        return None;
+    };
+    let numbers = completion.parts.iter().map(|(number, _)| *number).collect();
+    Some(Query::CheckParts { upload: upload.clone(), numbers })
 }
 
 /// Returns whether a command copies stored bytes. Unlike [`dependencies`], this allocates nothing.

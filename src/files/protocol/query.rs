@@ -267,6 +267,14 @@ pub enum Query {
         /// the server knows that the others are corrupted.
         limit: u64,
     },
+    /// Is refused with `NoSuchPart` if the asked server knows that one of some parts is corrupted;
+    /// otherwise answered with `Verified`.
+    CheckParts {
+        /// The upload.
+        upload: Multipart,
+        /// The numbers of the parts.
+        numbers: Vec<u32>,
+    },
 }
 
 /// The first byte of an encoded [`Query::Turn`].

@@ -363,6 +363,7 @@ impl FrozenStore {
             self.sent_pieces.values().filter_map(Weak::upgrade).for_each(|piece| piece.evict());
             self.durable_blocks.borrow_mut().extend(self.sent_blocks);
             self.cache.clear();
+            self.cache.forget_stored_pieces();
             if let Some((lost, changes)) = self.cache.lost().zip(self.unsaved_losses) {
                 lost.mark_saved(changes);
             }
@@ -407,7 +408,7 @@ impl FrozenStore {
         };
         self.pieces_sent += 1;
         self.piece_hashes.add(&piece.hash(), self.version);
-        let bytes = piece.bytes();
+        let bytes = self.cache.bytes_to_store(&piece);
         let was_sent = bytes.is_some()
             && !ahead
             && self.cache.has_store()

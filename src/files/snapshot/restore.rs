@@ -613,6 +613,9 @@ impl Restore {
                     return Err("it has a lost tail that does not fit its file");
                 }
                 file.content_mut().restore_lost_tail(tail);
+                if let Some(lost) = self.store.files.cache.lost() {
+                    lost.insert_unconfirmed(tail.block());
+                }
             }
             Record::SettingsCount(count) => {
                 self.lacks_settings |= count != settings_count(&self.store);

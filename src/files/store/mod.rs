@@ -171,6 +171,9 @@ impl FileStore {
         self.applied = index;
         self.files.locks.clear_touched();
         self.files.duplicates.count_entry(command.len());
+        if let Some(lost) = self.files.cache.lost() {
+            lost.note_entry();
+        }
         let envelope @ Envelope { time, author, scope, .. } = Envelope::of(command);
         if let Some(level) = envelope.level().filter(|level| *level > self.level) {
             self.set_level(level);

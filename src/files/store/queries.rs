@@ -192,6 +192,7 @@ impl FileStore {
             }
             Query::Corrupted { from } => Ok(self.corrupted_files(visible, &from)),
             Query::Verify { file, range, limit } => self.verify(&file, range, limit),
+            Query::CheckParts { upload, numbers } => self.check_parts(&upload, &numbers),
             Query::RecallKey(key) => {
                 self.keys.lookup(key).map_or(Ok(Answer::Unanswered), |it| Answer::decode(&it))
             }

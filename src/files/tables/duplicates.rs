@@ -74,18 +74,26 @@ impl Duplicates {
         for piece in duplicate.shared.pieces_from(duplicate.verified) {
             duplicate.verified += 1;
             bytes += piece.len();
-            if cache.verify(&piece).is_err() || bytes >= HASH_STEP_BYTES {
+            if cache.verify_stored(&piece).is_err() || bytes >= HASH_STEP_BYTES {
                 break;
             }
         }
         true
     }
 
+    /// Whether this chunk is a shared piece that is still to be verified.
+    pub(crate) fn shares(&self, id: &ContentHash) -> bool {
+        let pieces = |duplicate: &Duplicate| {
+            duplicate.shared.pieces_from(duplicate.verified).any(|piece| piece.hash() == *id)
+        };
+        self.waiting.values().any(pieces)
+    }
+
     /// Returns the bytes of a shared piece from an upload, if one has them intact.
     pub(crate) fn find_chunk(&self, id: &ContentHash, cache: &ChunkCache) -> Option<Bytes> {
         self.waiting.values().find_map(|duplicate| {
             let mut pieces = duplicate.shared.pieces_at(0);
-            let placed = pieces.find(|it| it.piece.bytes().is_none() && it.piece.hash() == *id)?;
+            let placed = pieces.find(|it| it.piece.hash() == *id)?;
             let bytes = duplicate.uploaded.read(placed.start, placed.piece.len(), cache).ok()?;
             (*id == blake3::hash(&bytes).into()).then_some(bytes)
         })

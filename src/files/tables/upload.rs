@@ -290,7 +290,7 @@ impl Uploads {
     /// Hashes some of an upload, if not all of it is hashed. Returns whether there is more.
     pub(crate) fn hash_some(&mut self, key: UploadKey, cache: &ChunkCache) -> bool {
         let staged = self.uploads.get_mut(&key).map(Rc::make_mut);
-        staged.is_some_and(|staged| staged.content.hash_some(cache))
+        staged.is_some_and(|staged| cache.insisting(|| staged.content.hash_some(cache)))
     }
 
     /// Removes a complete upload of `size` bytes, which is to be appended to `base`.

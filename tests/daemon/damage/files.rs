@@ -127,6 +127,18 @@ fn server_repairs_a_file_from_its_archive() {
     server.corrupt();
     assert!(server.has("f1", 1));
     assert_eq!(repaired(&server.cluster, 1), Some(1));
+
+    // An archive that is not mounted looks empty.
+    let [archive, unmounted] = ["archive", "unmounted"].map(|name| server.path(name));
+    server.restart_after(|cluster| {
+        fs::rename(&archive, &unmounted).unwrap();
+        let (segment, at) = find(cluster, 1, "log", 2);
+        rot(&segment, at + 1000);
+    });
+    server.expect(&["cat", "f2"], 1, "is corrupted");
+    _ = fs::remove_dir_all(&archive);
+    fs::rename(&unmounted, &archive).unwrap();
+    until("the server asks again", || server.has("f2", 2).then_some(()));
 }
 
 #[test]

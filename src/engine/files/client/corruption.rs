@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use easy_ext::ext;
 use jangada_files::internal::prelude::*;
-use jangada_files::internal::{Dependency, copies, dependencies};
+use jangada_files::internal::{Dependency, check_of_parts, copies, dependencies};
 use jangada_files::{Answer, Command, CorruptedFile, Query, Refusal};
 use jangada_net::Consistency;
 use uuid::Uuid;
@@ -21,8 +21,8 @@ use super::{Client, ClientError, ClientResponse, answer};
 const MAX_VERIFIED_BYTES: u64 = 1 << 30;
 
 impl Client {
-    /// Whether a command may build on corrupted bytes. An append does not need the bytes before it,
-    /// so it is checked only if the server already knows of corruption.
+    /// Whether a command may build on corrupted bytes. An append, or the completion of an upload, is
+    /// checked only if the server already knows of corruption.
     pub(super) fn must_verify(&self, command: &Command) -> bool {
         let transport = &self.shared.requester.transport;
         transport.has_corruption() || copies(command) && transport.verifies_copies()
@@ -35,6 +35,13 @@ impl Client {
         command: Command,
         data: &[u8],
     ) -> Result<ClientResponse, ClientError> {
+        if let Some(query) = check_of_parts(&command)
+            && let Err(ClientError::Refused(refusal @ Refusal::NoSuchPart { .. })) =
+                self.with(Consistency::Linearizable).query(query).await
+        {
+            return self.request(refusal.stand_in(), &[], self.key).await;
+        }
+
         for Dependency { file, range, is_copied } in dependencies(&command) {
             let limit = if is_copied { MAX_VERIFIED_BYTES } else { 0 };
             match self.with(Consistency::Linearizable).verify(file, range, limit).await {

@@ -23,6 +23,9 @@ const MAX_CORRUPTED: usize = 65_536;
 /// How often the server looks for corrupted chunks again, and for how many at a time.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_COUNT: usize = 4;
+/// The first and the longest pause before the archive is asked again, which may have been unmounted.
+const FIRST_ARCHIVE_PAUSE: Duration = Duration::from_secs(15);
+const MAX_ARCHIVE_PAUSE: Duration = Duration::from_secs(3600);
 
 /// The chunks of which the server has found no copy.
 #[derive(Default)]
@@ -34,6 +37,9 @@ pub(super) struct CorruptedChunks {
     /// No snapshot for the sake of these chunks begins before this time.
     next_snapshot: Time,
     next_retry: Time,
+    /// When the last chunk was lost, and when the archive is asked again.
+    lost_at: Time,
+    next_archive_search: Time,
     /// The chunk that was last looked for again.
     last_retried: Option<ChunkId>,
 }
@@ -50,8 +56,10 @@ enum SnapshotState {
 }
 
 impl CorruptedChunks {
-    fn insert(&mut self, chunk: ChunkId) {
+    fn insert(&mut self, chunk: ChunkId, now: Time) {
         self.ids.insert(chunk);
+        self.lost_at = now;
+        self.next_archive_search = now + FIRST_ARCHIVE_PAUSE;
         self.note_change();
     }
 
@@ -64,6 +72,15 @@ impl CorruptedChunks {
     fn note_change(&mut self) {
         self.snapshot = SnapshotState::Outdated;
         self.flag.store(!self.ids.is_empty(), Ordering::Relaxed);
+    }
+
+    /// Returns the chunks to look for in the archive again, if that is due. The pauses double.
+    fn due_for_archive(&mut self, now: Time) -> Vec<ChunkId> {
+        if self.ids.is_empty() || now < self.next_archive_search {
+            return Vec::new();
+        }
+        self.next_archive_search = now + now.since(self.lost_at).min(MAX_ARCHIVE_PAUSE);
+        self.ids.iter().copied().collect()
     }
 
     /// Returns the next few chunks to look for again.
@@ -102,6 +119,10 @@ impl Server {
 
     /// Ends the search for a chunk that no source had.
     pub(super) fn end_search(&mut self, chunk: ChunkId) {
+        // An upload or a peer may have brought the chunk since the search began.
+        if self.storage.chunk(&chunk).is_some() {
+            return self.note_readable(chunk);
+        }
         self.repairs.lost.remove(&chunk);
         if !self.is_corrupted(&chunk) || !self.needs_bytes_to_restore() {
             return self.go_without(chunk);
@@ -143,7 +164,7 @@ impl Server {
             return false;
         }
 
-        corrupted.insert(chunk);
+        corrupted.insert(chunk, self.clock.now());
         self.schedule_log_cleanup(self.clock.now());
         log::warn!(
             "{}: {error}. No intact copy was found, so the files that need this chunk cannot be \
@@ -208,6 +229,7 @@ impl Server {
             && self.node.snapshot_at(self.shared.applied()).is_some();
         let Some(corrupted) = &mut self.repairs.corrupted else { return };
 
+        let for_archive = corrupted.due_for_archive(now);
         let mut retried = Vec::new();
         if now >= corrupted.next_retry {
             corrupted.next_retry = now + RETRY_INTERVAL;
@@ -218,6 +240,9 @@ impl Server {
             self.take_snapshot_now();
         }
 
+        for chunk in for_archive {
+            self.ask_archive(chunk);
+        }
         for chunk in retried {
             if self.storage.chunk(&chunk).is_some() {
                 self.note_readable(chunk);

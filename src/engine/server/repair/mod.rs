@@ -176,9 +176,9 @@ impl Server {
         if self.storage.chunk(&chunk).is_some() {
             return self.note_readable(chunk);
         }
-        // A search has failed before, and is repeated from time to time. Only a restore cannot
-        // wait for that.
-        if self.is_corrupted(&chunk) && !self.needs_bytes_to_restore() {
+        // A search has failed before, and is repeated from time to time. A restore cannot wait
+        // for that, nor can an entry: a peer may have the chunk by now, and get another result.
+        if self.is_corrupted(&chunk) && !self.repairs.state_needs_restore {
             return self.go_without(chunk);
         }
         if self.repairs.corrupted.is_some()
@@ -396,12 +396,15 @@ impl Server {
         }
         let chunk = ChunkId(blake3::hash(&bytes).into());
         let part = SnapshotPart::Chunk(chunk);
-        let is_retry = self.is_corrupted(&chunk) && !self.snapshots.has_requested(&part);
-        if !self.repairs.lost.contains_key(&chunk) && !is_retry {
+        if !self.repairs.lost.contains_key(&chunk) && !self.is_corrupted(&chunk) {
             return self.receive_replacement_part(part, &bytes);
         }
         self.repairs.repaired.insert(chunk);
-        self.store_repaired(chunk, bytes, from);
+        self.cancel_replacement_for(chunk);
+        self.store_repaired(chunk, bytes.clone(), from);
+        if self.snapshots.has_requested(&part) {
+            self.receive_replacement_part(part, &bytes);
+        }
         self.poll_storage(self.clock.now());
     }
 
@@ -420,6 +423,10 @@ impl Server {
     fn store_repaired(&mut self, chunk: ChunkId, bytes: Bytes, from: ServerId) {
         let now = self.clock.now();
         let size = bytes.len();
+        // The peers had no copy, so they may be going without one.
+        if from == self.id {
+            self.broadcast_audit(&Audit::Chunk(bytes.clone()));
+        }
         let write = self.storage.replace_chunk(chunk, bytes);
         self.snapshots.add_unsynced(write, size, now);
         self.needs_sync = true;

@@ -37,8 +37,6 @@ use crate::server::repair::{REQUESTS_BEFORE_ARCHIVE, RETRY_AFTER};
 
 /// How long to wait for the next part of a snapshot before asking another server for its own.
 const PART_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long to wait for the other peers once one has failed to send its snapshot.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 
 /// The search for a snapshot to replace the latest one.
 pub(super) struct Replacement {
@@ -50,9 +48,8 @@ pub(super) struct Replacement {
     requests: usize,
     /// When one was last asked, or last sent a part of its snapshot.
     active_at: Time,
-    /// The peers that could not send a part of their snapshots, and when the first has said so.
+    /// The peers that could not send a part of their snapshots.
     failed_at: BTreeSet<ServerId>,
-    first_failure: Option<Time>,
 }
 
 impl Snapshots {
@@ -67,12 +64,11 @@ impl Snapshots {
     }
 
     /// Stops fetching the snapshot of a server whose own disk has lost part of it.
-    fn abandon_source(&mut self, server: ServerId, now: Time) {
+    fn abandon_source(&mut self, server: ServerId) {
         let abandoned =
             self.fetching.take_if(|it| it.source == Some(server) && !it.fetch.is_complete());
         if let Some(replacement) = self.replacement.as_mut().filter(|_| abandoned.is_some()) {
             replacement.failed_at.insert(server);
-            replacement.first_failure.get_or_insert(now);
         }
     }
 
@@ -110,7 +106,6 @@ impl Server {
             requests: 1,
             active_at: self.clock.now(),
             failed_at: BTreeSet::new(),
-            first_failure: None,
         };
         // A snapshot of the current state would contain the chunk, too.
         (self.snapshots.taking, self.snapshots.replacement) = (None, Some(replacement));
@@ -157,11 +152,12 @@ impl Server {
                 return;
             }
         }
-        self.snapshots.abandon_source(from, now);
+        self.snapshots.abandon_source(from);
         self.give_up_replacement(now);
     }
 
-    /// Turns to the remaining sources of the lost chunk, if no peer can send its snapshot.
+    /// Turns to the remaining sources of the lost chunk, if no peer can send its snapshot. A peer
+    /// that is down is waited for: the next snapshot would overwrite its copy of a small file.
     fn give_up_replacement(&mut self, now: Time) {
         let Some(replacement) = &self.snapshots.replacement else { return };
         let chunk = replacement.lost;
@@ -169,17 +165,13 @@ impl Server {
             return;
         }
 
-        // A peer that is down may have the chunk, and a suspended state must not do without it then.
-        let is_late = replacement.first_failure.is_some_and(|at| now.since(at) >= GIVE_UP_AFTER);
-        let may_go_on = is_late && !self.repairs.state_needs_restore;
-
         // A follower that is waiting for this server's snapshot has none to offer.
         let mut without_copy = replacement.failed_at.clone();
         let local = self.local.at(now);
         let is_waiting = |peer: &ServerId| self.node.sends_snapshot_to(|to| to == *peer, local);
         without_copy.extend(self.node.configuration().members().into_iter().filter(is_waiting));
 
-        if may_go_on || self.are_all_peers(&without_copy) {
+        if self.are_all_peers(&without_copy) {
             self.snapshots.replacement = None;
             self.repair_without_peers(chunk, true);
         }

@@ -9,9 +9,11 @@ use bytes::Bytes;
 use easy_ext::ext;
 
 use super::FileStore;
+use crate::content::lost::LostChunks;
 use crate::protocol::corruption::CorruptedFile;
 use crate::protocol::limits::MAX_PAGE;
 use crate::protocol::metadata::ContentHash;
+use crate::protocol::multipart::Multipart;
 use crate::protocol::name::FileName;
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, Reply};
@@ -76,6 +78,21 @@ impl FileStore {
         }
         Ok(Answer::Verified { next: None })
     }
+
+    /// Refuses the first of these parts of an upload that is known to be corrupted.
+    pub(super) fn check_parts(&self, upload: &Multipart, numbers: &[u32]) -> Reply {
+        let parts = &self.files.multiparts.get(upload)?.parts;
+        let is_corrupted = |number: &&u32| {
+            let part = parts.get(number);
+            part.is_some_and(|it| {
+                it.content.first_lost(0..it.content.size(), &self.files.cache).is_some()
+            })
+        };
+        match numbers.iter().find(is_corrupted) {
+            Some(&number) => Err(Refusal::NoSuchPart { number }),
+            None => Ok(Answer::Verified { next: None }),
+        }
+    }
 }
 
 pub(super) fn corrupted(name: &FileName) -> Refusal {
@@ -85,8 +102,12 @@ pub(super) fn corrupted(name: &FileName) -> Refusal {
 /// The methods of [`FileStore`] that are for the other crates, and not for programs.
 #[ext(FileStoreCorruptionExt)]
 pub impl FileStore {
-    /// Records that a chunk cannot be repaired for now. The store no longer asks for it.
+    /// Records that a chunk cannot be repaired for now. The store no longer asks for it,
+    /// unless an upload has brought its bytes since the search began.
     fn mark_chunk_lost(&self, id: ContentHash) {
+        if self.files.duplicates.shares(&id) {
+            return;
+        }
         if let Some(lost) = self.files.cache.lost() {
             lost.insert(id);
         }
@@ -102,6 +123,17 @@ pub impl FileStore {
     /// Returns the bytes of a chunk, if a recent upload has brought them again.
     fn find_uploaded_chunk(&self, id: &ContentHash) -> Option<Bytes> {
         self.files.duplicates.find_chunk(id, &self.files.cache)
+    }
+
+    /// Reads the next block that a restored snapshot lacks, so that the server looks for it. Returns
+    /// whether there was one.
+    fn search_next_lost_block(&self) -> bool {
+        let cache = &self.files.cache;
+        let Some(id) = cache.lost().and_then(LostChunks::next_unconfirmed) else { return false };
+        if cache.insisting(|| cache.read_uncached(id)).is_ok() {
+            self.mark_chunk_repaired(&id);
+        }
+        true
     }
 
     /// Verifies some of the chunks that recent uploads share with older files. Returns whether

@@ -1,10 +1,10 @@
 use std::fs;
 
 use super::*;
-use crate::FeatureLevel;
 use crate::protocol::command::Command;
 use crate::protocol::query::Query;
 use crate::testing::{Harness, MemoryChunkStore, content, create_from, pattern, uuid};
+use crate::{FeatureLevel, PartLabel};
 
 const PIECE_BYTES: usize = 100_000;
 
@@ -130,6 +130,31 @@ fn duplicate_upload_has_the_bytes_of_a_chunk_that_it_shares() {
 
     while disk.harness.store.verify_next_duplicate() {}
     assert_eq!(disk.harness.store.find_uploaded_chunk(&id), None);
+}
+
+#[test]
+fn corrupted_part_is_reported_as_missing() {
+    let mut disk = Disk::new();
+    let begin = Command::BeginMultipart {
+        upload: Multipart::new("file", uuid(1)),
+        attributes: Default::default(),
+    };
+    disk.harness.run(begin, b"").unwrap();
+    let upload = Multipart::new("file", uuid(1));
+    for (number, piece) in (1..).zip(pieces()) {
+        let label = PartLabel::new(number, "tag");
+        let size = PIECE_BYTES as u64;
+        let put = Command::PutPart { upload: upload.clone(), label, at: 0, size, staged: None };
+        disk.harness.run(put, &piece).unwrap();
+    }
+    disk.take_snapshot();
+    let (id, _) = disk.remove_chunk(&pieces()[1]);
+    disk.harness.store.mark_chunk_lost(id);
+
+    let check =
+        |numbers| disk.harness.query(&Query::CheckParts { upload: upload.clone(), numbers });
+    assert_eq!(check(vec![1, 2, 3]), Err(Refusal::NoSuchPart { number: 2 }));
+    assert_eq!(check(vec![1, 3]), Ok(Answer::Verified { next: None }));
 }
 
 /// Returns a disk that has lost the block of a small file, and has taken a snapshot since.

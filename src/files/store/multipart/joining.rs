@@ -62,7 +62,7 @@ impl Joining {
                 continue;
             };
             if !fits && self.hash.is_known() {
-                cache.add_to_hash(&mut self.hash, &piece);
+                cache.insisting(|| cache.add_to_hash(&mut self.hash, &piece));
                 work += piece.len();
             }
             self.content.share_piece(piece);

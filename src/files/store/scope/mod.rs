@@ -203,7 +203,9 @@ impl FileStore {
             }
             Query::FolderSize { prefix, .. } => scope.require_part_of(prefix),
             Query::Turn { name, .. } => scope.require(name),
-            Query::Parts { upload, .. } => scope.require(&upload.name),
+            Query::Parts { upload, .. } | Query::CheckParts { upload, .. } => {
+                scope.require(&upload.name)
+            }
             Query::InBucket { bucket, .. } | Query::Bucket { name: bucket } => {
                 scope.require_folder(bucket)
             }
