@@ -84,6 +84,11 @@ impl Setup {
         }
     }
 
+    /// Makes the servers keep their logs long enough for a server that was down.
+    pub(crate) fn keep_long_log(&mut self) {
+        self.tuning.retain(|line| !line.starts_with("snapshot-keep"));
+    }
+
     pub(crate) fn scrubs_often(&self) -> bool {
         self.tuning.contains(&format!("scrub = \"{FREQUENT_SCRUB:?}\""))
     }

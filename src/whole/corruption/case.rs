@@ -7,8 +7,7 @@ pub(super) struct Case {
     pub(super) block: Block,
     pub(super) damage: Damage,
     pub(super) servers: u64,
-    /// Whether the servers are stopped when it happens, so that they start from the corrupted disks.
-    pub(super) is_stopped: bool,
+    pub(super) moment: Moment,
     pub(super) archive: Archive,
     /// Whether later writes have retired the log segment in which the block was written.
     pub(super) is_old: bool,
@@ -39,6 +38,18 @@ pub(super) enum Damage {
     ZeroedBytes,
 }
 
+/// What the servers are doing when the corruption happens.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Moment {
+    Running,
+    /// They run, and have taken no snapshot of the block yet.
+    BeforeSnapshot,
+    /// They start from the corrupted disks.
+    Stopped,
+    /// One of them is down for a while, and keeps its intact copy.
+    OneIsAbsent,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Archive {
     Off,
@@ -60,38 +71,46 @@ pub(super) enum Cure {
 const BLOCKS: [Block; 6] =
     [Block::Piece, Block::OnlyPiece, Block::Part, Block::SmallFile, Block::Tail, Block::Metadata];
 
+const CLUSTERS: [(u64, Moment); 6] = [
+    (1, Moment::Running),
+    (1, Moment::BeforeSnapshot),
+    (1, Moment::Stopped),
+    (3, Moment::Running),
+    (3, Moment::Stopped),
+    (3, Moment::OneIsAbsent),
+];
+
 impl Case {
     /// Returns a case for each kind of block, damage, cluster and archive. The rest is drawn.
     pub(super) fn all(rng: &mut Rng) -> Vec<Self> {
         let mut cases = Vec::new();
         for block in BLOCKS {
             for damage in [Damage::FlippedBit, Damage::ZeroedBytes] {
-                for (servers, is_stopped) in [(1, false), (1, true), (3, false), (3, true)] {
+                for (servers, moment) in CLUSTERS {
                     for archive in [Archive::Off, Archive::On, Archive::Late] {
                         let is_old = rng.chance(0.3);
                         let cure =
                             *rng.pick(&[Cure::Upload, Cure::Restore, Cure::Sync, Cure::Delete]);
-                        cases.push(Self {
-                            block,
-                            damage,
-                            servers,
-                            is_stopped,
-                            archive,
-                            is_old,
-                            cure,
-                        });
+                        cases.push(Self { block, damage, servers, moment, archive, is_old, cure });
                     }
                 }
             }
         }
-        cases.retain(|case| !case.needs_salvage());
+        cases.retain(|case| !case.needs_salvage() && !case.is_redundant());
         cases
     }
 
     /// Whether a start cannot tell which files exist, because it finds a block of the snapshot
     /// that nothing can repair. `operator/salvage.rs` covers that.
     fn needs_salvage(&self) -> bool {
-        self.is_stopped && self.is_in_snapshot_block() && self.is_beyond_repair()
+        self.moment == Moment::Stopped && self.is_in_snapshot_block() && self.is_beyond_repair()
+    }
+
+    /// Whether the archive decides the case, or makes it equal to another: a restore point takes a
+    /// snapshot.
+    fn is_redundant(&self) -> bool {
+        matches!(self.moment, Moment::BeforeSnapshot | Moment::OneIsAbsent)
+            && self.archive != Archive::Off
     }
 
     pub(super) fn is_in_snapshot_block(&self) -> bool {
@@ -101,7 +120,7 @@ impl Case {
     /// Whether the servers have no way to get the bytes back by themselves.
     pub(super) fn is_beyond_repair(&self) -> bool {
         let is_correctable = self.is_in_snapshot_block() && self.damage == Damage::FlippedBit;
-        self.archive != Archive::On && !is_correctable
+        self.archive != Archive::On && self.moment != Moment::OneIsAbsent && !is_correctable
     }
 }
 

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use jangada_client::internal::api::{CHECKUP, Checkup};
 use jangada_client::internal::prelude::*;
 use jangada_client::{Backup, BackupSource, Client, Content, Precondition};
 use jangada_engine::Consistency;
 use tokio::time::sleep;
 
-use super::case::{Archive, Case, Cure};
+use super::case::{Archive, Case, Cure, Moment};
 use super::model::{FOLDER, Model, TWIN, VICTIM, succeeds};
 use super::open_archive;
 use crate::archive::points_in;
@@ -77,8 +78,19 @@ impl<'a> Trial<'a> {
         let client = self.cluster.client(rng);
         back_up(&client, &self.backup).await?;
         self.archive_now(&client).await?;
-        self.has_archive |= self.case.archive == Archive::Late && self.case.is_stopped;
+        self.has_archive |=
+            self.case.archive == Archive::Late && self.case.moment == Moment::Stopped;
         Ok(())
+    }
+
+    /// Copies the victim or uploads it again, while its bytes are in memory and in the log alone.
+    pub(super) async fn build_on_recent_file(&mut self, rng: &mut Rng) -> Check {
+        let client = self.cluster.client(rng);
+        if rng.chance(0.5) {
+            self.copy(&client, "kept/early-copy").await
+        } else {
+            self.model.put(&client, "kept/early-duplicate", self.saved[VICTIM].clone()).await
+        }
     }
 
     pub(super) async fn run(&mut self, command: Command, rng: &mut Rng) -> Check {
@@ -87,12 +99,15 @@ impl<'a> Trial<'a> {
         match command {
             Command::Read => self.read_all(rng).await,
             Command::ReadRanges => self.read_ranges(&client, rng).await,
-            Command::Copy => self.copy(&client).await,
+            Command::Copy => self.copy(&client, "kept/copy").await,
             Command::Append => self.append(&client, rng).await,
             // It repairs most kinds of block, so it would leave little to do for the others.
             Command::UploadDuplicate if rng.chance(0.7) => Ok(()),
             Command::UploadDuplicate => {
-                self.model.put(&client, "kept/duplicate", self.saved[VICTIM].clone()).await
+                self.model.put_duplicate(&client, self.case.block).await?;
+                // Until all servers have repaired the older files, one may refuse what another copies.
+                sleep(SETTLING_TIME).await;
+                Ok(())
             }
             Command::Backup => self.back_up(&client).await,
             Command::ArchiveNow => self.archive_now(&client).await,
@@ -170,10 +185,10 @@ impl<'a> Trial<'a> {
     }
 
     /// A copy is a new write, so it must be readable if it is acknowledged.
-    async fn copy(&mut self, client: &Client) -> Check {
-        let copied = client.copy(VICTIM, "kept/copy", None, Precondition::Absent).await;
+    async fn copy(&mut self, client: &Client, to: &str) -> Check {
+        let copied = client.copy(VICTIM, to, None, Precondition::Absent).await;
         if self.model.excuse(VICTIM, copied)?.is_some() {
-            self.model.files.insert("kept/copy".to_owned(), self.saved[VICTIM].clone());
+            self.model.files.insert(to.to_owned(), self.saved[VICTIM].clone());
         }
         Ok(())
     }
@@ -232,11 +247,21 @@ impl<'a> Trial<'a> {
             }
             let is_right = match restored {
                 Some(parts) => parts.concat() == *content,
-                None => self.model.at_risk.contains(name),
+                None => self.model.at_risk.contains(name) && self.archive_names(name).await,
             };
             ensure!(is_right, CONTAINED, "{:?} does not restore `{name}`", latest.summary);
         }
         Ok(())
+    }
+
+    /// Whether the status of the leader's archive says that the last point lacks a file.
+    async fn archive_names(&self, name: &str) -> bool {
+        let Some(leader) = self.cluster.machines().into_iter().find(|it| it.leads()) else {
+            return false;
+        };
+        let checkup = self.cluster.get(&leader, CHECKUP).await.unwrap_or_default();
+        let archive = serde_json::from_str::<Checkup>(&checkup).ok().and_then(|it| it.archive);
+        archive.is_some_and(|status| status.corrupted_files.iter().any(|it| it == name))
     }
 
     /// Restores the backup without `--replace`.

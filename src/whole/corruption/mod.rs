@@ -15,11 +15,11 @@ use jangada_archive::internal::{Bucket, MemoryBucket};
 use jangada_raft::ServerId;
 use tokio::time::sleep;
 
-use self::case::{Archive, Case};
+use self::case::{Archive, Case, Moment};
 use self::commands::{Command, Trial};
-use self::model::Model;
+use self::model::{Model, TWIN, VICTIM};
 use crate::cluster::Cluster;
-use crate::cluster::machine::{DATA, Signal};
+use crate::cluster::machine::{DATA, Machine, Signal};
 use crate::cluster::waiting::heal;
 use crate::operator;
 use crate::random::Rng;
@@ -28,6 +28,8 @@ use crate::violation::{Check, ensure};
 
 /// The servers take a snapshot within this time.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
+/// How long an absent server stays down after the others have noticed the corruption.
+const ABSENCE: Duration = Duration::from_secs(40);
 
 /// An object store without faults.
 #[derive(Default)]
@@ -48,7 +50,15 @@ async fn run(other: &Cluster, case: Case, rng: &mut Rng) -> Check {
     let model = Model::store(cluster, case, rng).await?;
     let mut trial = Trial::new(cluster, case, model);
     trial.prepare(rng).await?;
-    corrupt(cluster, case, trial.model.sample(), rng).await?;
+    if case.moment == Moment::OneIsAbsent {
+        corrupt_all_but_one(cluster, case, &mut trial.model, rng).await?;
+    } else {
+        corrupt(cluster, case, trial.model.sample(), rng).await?;
+    }
+    if case.moment == Moment::BeforeSnapshot {
+        trial.build_on_recent_file(rng).await?;
+        take_snapshots(cluster, rng).await;
+    }
 
     let mut commands = Command::ALL.to_vec();
     while !commands.is_empty() {
@@ -70,6 +80,9 @@ fn setup(case: Case, rng: &mut Rng) -> Setup {
     setup.founders = (1..=case.servers).map(ServerId).collect();
     setup.init_level = None;
     setup.has_replicas_file = false;
+    if case.moment == Moment::OneIsAbsent {
+        setup.keep_long_log();
+    }
     setup.has_archive = case.archive == Archive::On;
     setup
 }
@@ -80,18 +93,16 @@ fn open_archive(cluster: &Cluster, _: &mut Rng) -> Arc<dyn Bucket> {
 
 /// Changes all copies of a sample on all disks.
 async fn corrupt(cluster: &Cluster, case: Case, sample: &[u8], rng: &mut Rng) -> Check {
-    cluster.client(rng).snapshots().await;
-    sleep(SNAPSHOT_TIME).await;
+    if case.moment != Moment::BeforeSnapshot {
+        take_snapshots(cluster, rng).await;
+    }
     let mut downtimes = Vec::new();
-    for machine in cluster.machines().iter().filter(|_| case.is_stopped) {
+    for machine in cluster.machines().iter().filter(|_| case.moment == Moment::Stopped) {
         downtimes.push(machine.stop(Signal::Terminate).await);
     }
 
     for machine in cluster.machines() {
-        let changed = case.damage.apply(sample, rng);
-        let copies = machine.drive.change_copies(machine.data, sample, &changed);
-        ensure!(copies > 0, "corruption_happens", "{machine} has no copy to corrupt");
-        cluster.note(format_args!("on {machine}, {copies} copies are corrupted"));
+        corrupt_disk(cluster, &machine, &case.damage.apply(sample, rng), sample)?;
 
         // The next start reads these settings.
         if case.archive == Archive::Late {
@@ -104,6 +115,47 @@ async fn corrupt(cluster: &Cluster, case: Case, sample: &[u8], rng: &mut Rng) ->
 
     drop(downtimes);
     heal(cluster, rng).await
+}
+
+/// Changes all copies of the sample while the last server is down, and lets the others notice. The
+/// block of the absent server describes other neighbours of the file.
+async fn corrupt_all_but_one(
+    cluster: &Cluster,
+    case: Case,
+    model: &mut Model,
+    rng: &mut Rng,
+) -> Check {
+    take_snapshots(cluster, rng).await;
+    let mut running = cluster.machines();
+    let absent = running.pop().expect("invariant: the cluster has three servers");
+    let downtime = absent.stop(Signal::Terminate).await;
+
+    let client = cluster.client_of(&running, rng);
+    model.put(&client, "kept/neighbour", rng.bytes(20)).await?;
+    take_snapshots(cluster, rng).await;
+    for machine in &running {
+        corrupt_disk(cluster, machine, &case.damage.apply(model.sample(), rng), model.sample())?;
+    }
+    for name in [VICTIM, TWIN] {
+        // The read waits for the absent server in vain.
+        _ = model.read(&client, name, 0..model.files[name].len()).await;
+    }
+    sleep(ABSENCE).await;
+
+    drop(downtime);
+    heal(cluster, rng).await
+}
+
+fn corrupt_disk(cluster: &Cluster, machine: &Machine, changed: &[u8], sample: &[u8]) -> Check {
+    let copies = machine.drive.change_copies(machine.data, sample, changed);
+    ensure!(copies > 0, "corruption_happens", "{machine} has no copy to corrupt");
+    cluster.note(format_args!("on {machine}, {copies} copies are corrupted"));
+    Ok(())
+}
+
+async fn take_snapshots(cluster: &Cluster, rng: &mut Rng) {
+    cluster.client(rng).snapshots().await;
+    sleep(SNAPSHOT_TIME).await;
 }
 
 #[cfg(test)]

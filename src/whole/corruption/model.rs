@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::ops::Range;
 
 use bytes::Bytes;
-use jangada_client::{Client, Content, Error, Precondition, ReadOptions};
+use jangada_client::{Client, Content, Error, Precondition, PutOptions, ReadOptions};
 use jangada_files::Attributes;
 
 use super::case::{Block, Case};
@@ -18,11 +18,14 @@ pub(super) const FOLDER: &str = "kept/";
 /// so both are hit, but each has its own bytes in a block of the snapshot.
 pub(super) const VICTIM: &str = "kept/victim";
 pub(super) const TWIN: &str = "kept/twin";
+/// A later upload of the victim's content.
+const DUPLICATE: &str = "kept/duplicate";
 /// The file whose name is hit.
 const NAMED: &str = "kept/a-name-that-only-this-file-has";
 
 const SAMPLE_BYTES: usize = 16;
-const PART_BYTES: usize = 70_000;
+/// The smallest size of the parts of a `put`.
+const PART_BYTES: usize = 1 << 20;
 const TAIL_BYTES: usize = 500;
 /// This much fills more than two of the largest segments.
 const FILLER_BYTES: usize = 3 << 20;
@@ -62,7 +65,7 @@ impl Model {
         let content = rng.bytes(match block {
             Block::Piece => 1_200_000,
             Block::OnlyPiece | Block::Metadata => 30_000,
-            Block::Part => 2 * PART_BYTES,
+            Block::Part => PART_BYTES + 70_000,
             Block::SmallFile => 0,
             Block::Tail => 100_000,
         });
@@ -118,6 +121,20 @@ impl Model {
         Ok(())
     }
 
+    /// Uploads the victim's content under another name. For a part, this resumes an upload that
+    /// has the corrupted bytes.
+    pub(super) async fn put_duplicate(&mut self, client: &Client, block: Block) -> Check {
+        let mut options = PutOptions::default();
+        if block == Block::Part {
+            options.part_bytes = PART_BYTES as u64;
+        }
+        let content = self.files[VICTIM].clone();
+        let whole = Content::from_bytes(content.clone());
+        succeeds(client.put_with(DUPLICATE, &whole, &options, |_| {}).await)?;
+        self.files.insert(DUPLICATE.to_owned(), content);
+        Ok(())
+    }
+
     /// Reads a range of a file, and returns whether that has worked. It must not return other bytes.
     pub(super) async fn read(
         &self,
@@ -152,6 +169,7 @@ impl Model {
     }
 }
 
+/// Stores the victim in parts, and leaves an unfinished upload with its first part.
 async fn upload_in_parts(client: &Client, content: &[u8]) -> Result<(), Error> {
     let upload = client.begin_upload(VICTIM, None, &Attributes::default()).await?;
     let mut parts = Vec::new();
@@ -160,7 +178,11 @@ async fn upload_in_parts(client: &Client, content: &[u8]) -> Result<(), Error> {
         // A wrong offset leaves the file without a hash, as an S3 client's upload may.
         parts.push(client.put_part(&upload, number, 0, &part, |_| {}).await?);
     }
-    client.complete_upload(&upload, parts, Precondition::Always).await.map(drop)
+    client.complete_upload(&upload, parts, Precondition::Always).await?;
+
+    let unfinished = client.begin_upload(DUPLICATE, None, &Attributes::default()).await?;
+    let first = Content::from_bytes(Bytes::copy_from_slice(&content[..PART_BYTES]));
+    client.put_part(&unfinished, 1, 0, &first, |_| {}).await.map(drop)
 }
 
 async fn download(client: &Client, name: &str, options: ReadOptions) -> Result<Vec<u8>, Error> {

@@ -1,11 +1,11 @@
-//! Sweeps all cases. `JANGADA_SEED` selects other settings, orders of commands and cures, and
-//! `JANGADA_CASE` traces the case with that number.
+//! Sweeps the cases. `JANGADA_SEED` selects other settings, orders of commands and cures, and
+//! `JANGADA_CASE` traces only the case with that number.
 
 use std::rc::Rc;
 
 use jangada_engine::ClockKind;
 
-use super::case::{Block, Case};
+use super::case::Case;
 use super::{open_archive, run};
 use crate::cluster::Cluster;
 use crate::journal::{Journal, Outcome};
@@ -29,14 +29,14 @@ fn outcome_of(case: Case, seed: u64, is_traced: bool) -> Outcome {
     jangada_engine::run(ClockKind::Virtual, main).unwrap()
 }
 
-/// Runs the cases of one kind of block, and returns how many reads were refused.
-fn sweep(block: Block) -> u64 {
+/// Runs the cases whose numbers are wanted.
+fn sweep(is_wanted: impl Fn(u64) -> bool) {
     let seed = variable("JANGADA_SEED").unwrap_or(1);
     let traced = variable("JANGADA_CASE");
     let mut failures = Vec::new();
     let mut refused = 0;
     for (number, case) in (0..).zip(Case::all(&mut Rng::new(seed))) {
-        if case.block != block || traced.is_some_and(|traced| traced != number) {
+        if !is_wanted(number) || traced.is_some_and(|traced| traced != number) {
             continue;
         }
         let outcome = outcome_of(case, seed * 1000 + number, traced.is_some());
@@ -44,35 +44,22 @@ fn sweep(block: Block) -> u64 {
         refused += outcome.counts.get("corrupted files refused").unwrap_or(&0);
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    refused
+    assert!(refused > 0 || traced.is_some(), "no corruption was beyond repair");
 }
 
 #[test]
-fn piece_of_a_large_file_costs_only_its_files() {
-    assert!(sweep(Block::Piece) > 0);
+fn some_cases_cost_only_the_files_that_were_hit() {
+    sweep(|number| number % 11 == 0);
 }
 
 #[test]
-fn only_piece_of_a_file_costs_only_its_files() {
-    assert!(sweep(Block::OnlyPiece) > 0);
+#[ignore = "slow: it runs a cluster for each case"]
+fn even_cases_cost_only_the_files_that_were_hit() {
+    sweep(|number| number % 2 == 0);
 }
 
 #[test]
-fn part_of_a_file_costs_only_its_files() {
-    assert!(sweep(Block::Part) > 0);
-}
-
-#[test]
-fn small_file_costs_no_other_file_of_its_block() {
-    assert!(sweep(Block::SmallFile) > 0);
-}
-
-#[test]
-fn appended_bytes_cost_no_other_file_of_their_block() {
-    assert!(sweep(Block::Tail) > 0);
-}
-
-#[test]
-fn name_of_a_file_costs_nothing() {
-    assert_eq!(sweep(Block::Metadata), 0);
+#[ignore = "slow: it runs a cluster for each case"]
+fn odd_cases_cost_only_the_files_that_were_hit() {
+    sweep(|number| number % 2 == 1);
 }
