@@ -16,7 +16,6 @@ fn all_damage_is_named_and_others_can_join() {
     load(&cluster, 0..1);
     let upload = with_runtime(async {
         let client = patient(&cluster).await;
-        client.copy("f0", "copy", None).await.unwrap();
         let upload = client.begin_multipart("an upload", Attributes::default()).await.unwrap();
         let part = client.upload_part(0, None, &mut Bytes::from(content(PART))).await.unwrap();
         client.put_part(&upload, PartLabel::new(3, "tag"), part).await.unwrap();
@@ -27,6 +26,8 @@ fn all_damage_is_named_and_others_can_join() {
     });
     load(&cluster, 1..MANY);
     until_first_segment_is_retained(&cluster, 1);
+    // A copy before the first snapshot would have the content stored a second time.
+    with_runtime(async { patient(&cluster).await.copy("f0", "copy", None).await.unwrap() });
     // The header of a later segment records on the disk that the log does not need the first one.
     load(&cluster, MANY..MANY + SEGMENT);
     cluster.signal(1, "TERM");
