@@ -53,13 +53,13 @@ fn some_cases_cost_only_the_files_that_were_hit() {
 }
 
 #[test]
-#[ignore = "slow: it runs a cluster for each case"]
+#[ignore = "slow: scripts/check slow_tests"]
 fn even_cases_cost_only_the_files_that_were_hit() {
     sweep(|number| number % 2 == 0);
 }
 
 #[test]
-#[ignore = "slow: it runs a cluster for each case"]
+#[ignore = "slow: scripts/check slow_tests"]
 fn odd_cases_cost_only_the_files_that_were_hit() {
     sweep(|number| number % 2 == 1);
 }
