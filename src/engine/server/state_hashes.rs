@@ -184,7 +184,7 @@ impl Server {
             Audit::DiskFull => self.on_peer_disk_full(from),
             Audit::SpendReserve(index) => self.on_spend_reserve(index),
             Audit::ChunkWanted(chunk) => self.send_chunk(from, chunk),
-            Audit::Chunk(bytes) => self.receive_lost_chunk(from, bytes),
+            Audit::Chunk(bytes) => self.receive_lost_chunk(from, &bytes),
             Audit::NoChunk(chunk) => self.on_missing_chunk(from, chunk),
             Audit::SnapshotWanted { covers, page } => self.send_snapshot_list(from, covers, page),
             Audit::SnapshotList { last_included, page, list } => {

@@ -387,23 +387,23 @@ impl Server {
 
     /// Writes a chunk that another server has sent: one that the disk has lost, or one of the
     /// snapshot that is to replace the latest one.
-    pub(super) fn receive_lost_chunk(&mut self, from: ServerId, bytes: Bytes) {
+    pub(super) fn receive_lost_chunk(&mut self, from: ServerId, bytes: &Bytes) {
         // The message does not say whether the bytes are a data chunk or a chunk list.
         let list = (bytes.len().is_multiple_of(32) && self.snapshots.is_being_replaced())
-            .then(|| SnapshotPart::Chunk(list_id(&bytes)));
+            .then(|| SnapshotPart::Chunk(list_id(bytes)));
         if let Some(list) = list.filter(|list| self.snapshots.has_requested(list)) {
-            return self.receive_replacement_part(list, &bytes);
+            return self.receive_replacement_part(list, bytes);
         }
-        let chunk = ChunkId(blake3::hash(&bytes).into());
+        let chunk = ChunkId(blake3::hash(bytes).into());
         let part = SnapshotPart::Chunk(chunk);
         if !self.repairs.lost.contains_key(&chunk) && !self.is_corrupted(&chunk) {
-            return self.receive_replacement_part(part, &bytes);
+            return self.receive_replacement_part(part, bytes);
         }
         self.repairs.repaired.insert(chunk);
         self.cancel_replacement_for(chunk);
         self.store_repaired(chunk, bytes.clone(), from);
         if self.snapshots.has_requested(&part) {
-            self.receive_replacement_part(part, &bytes);
+            self.receive_replacement_part(part, bytes);
         }
         self.poll_storage(self.clock.now());
     }
