@@ -67,6 +67,8 @@ fn all_damage_is_named_and_others_can_join() {
     };
     assert_eq!(run(&["join", "--id", "2", "--data", second, "--cluster", &uuid]).0, 0);
     cluster.serve(2, &[]);
+    // A leader changes the members only after it has committed an entry, which a read waits for.
+    ask(&["ls"]);
     ask(&["member", "add", "2"]);
     until("the new server votes", || {
         (cluster.status(1)?["members"][1]["membership"] == "voter").then_some(())
