@@ -215,7 +215,8 @@ def a_cluster_is_rebuilt_from_minio_on_a_bad_day():
                 interrupt(restore, between, end)
             between.passes = lambda _: True
             findings = attempt(ENV + "jangada doctor").stdout
-            assert "files is not finished" in findings and f"again with `--at {restore.split()[-1]}`" in findings, findings
+            assert "files is not finished" in findings, findings
+            assert f"again with `--at {restore.split()[-1]}`" in findings, findings
             restored = attempt(ENV + restore + " -o json")
             report = json.loads(restored.stdout)
             # One file has the flipped bit, and at most four had bytes in what was cut off.
