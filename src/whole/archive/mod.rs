@@ -210,8 +210,8 @@ impl Audit {
                 cluster.count("points restored");
                 let writers = self.histories.borrow()[self.store.owner_of(point.series())].clone();
                 let mut differences = Vec::new();
-                for state in writers.iter().map(|it| it.state_at(summary.index)) {
-                    let found = difference(point, &state).await;
+                for history in &writers {
+                    let found = difference(point, history).await;
                     differences.push(found.unwrap_or_else(|it| Some(it.to_string())));
                 }
                 ensure!(differences.contains(&None), RESTORES, "{summary:?}: {differences:?}");
@@ -268,16 +268,20 @@ impl Audit {
     }
 }
 
-/// Restores a point, and says how it differs from a state.
-async fn difference(point: &Point, state: &State) -> Result<Option<String>, Error> {
+/// Restores a point, and says how it differs from the state at its index.
+async fn difference(point: &Point, history: &History) -> Result<Option<String>, Error> {
+    let state = history.state_at(point.summary.index);
     let found = point.files("", &|_| {}).await?;
     let mut expected: BTreeSet<_> =
         state.files_in("").filter(|it| it.1.lock.is_none()).map(|it| it.0).collect();
     for file in &found.files {
-        let (name, content) = (
-            file.details.info.name.as_str(),
-            found.chunks.stream(&file.extents).try_concat().await?.concat(),
-        );
+        let name = file.details.info.name.as_str();
+        if state.file(name).is_some_and(|it| history.is_corrupted(name, it)) {
+            expected.remove(name);
+            continue;
+        }
+
+        let content = found.chunks.stream(&file.extents).try_concat().await?.concat();
         let is_same = state.file(name).is_some_and(|it| {
             (&it.attributes, &it.parts, &it.content[..])
                 == (&file.details.attributes, &file.layout, &content[..])

@@ -56,6 +56,8 @@ struct Timeline {
     restored: Vec<u64>,
     /// How a server first disagreed with the log.
     divergence: Option<String>,
+    /// The files that a salvage has found corrupted, each with the index of its last change.
+    corrupted: BTreeMap<String, u64>,
 }
 
 impl Default for History {
@@ -186,6 +188,7 @@ impl Timeline {
             claims: Vec::new(),
             restored: Vec::new(),
             divergence: None,
+            corrupted: BTreeMap::new(),
         }
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use jangada_files::internal::Damage;
-use jangada_files::{ChunkStore, ContentHash, RestoreError};
+use jangada_files::{ChunkStore, ContentHash, FileName, RestoreError};
 use jangada_raft::Index;
 use jangada_storage::internal::ChunkWalk;
 use jangada_storage::{Salvage, Storage};
@@ -52,7 +52,16 @@ impl History {
         for name in damage.files.clone() {
             self.claim(Claim::AtMostOne(Box::new(move |it| it.deletes(name.as_str()).is_some())));
         }
-        old.explains(&self.latest(), salvage, damage)
+
+        let kept = self.latest();
+        let version = |name: &FileName| Some((name.to_string(), kept.file(name.as_str())?.index));
+        self.0.borrow_mut().corrupted = damage.files.iter().filter_map(version).collect();
+        old.explains(&kept, salvage, damage)
+    }
+
+    /// Whether a salvage has found this version of a file corrupted. Its content is unknown then.
+    pub(crate) fn is_corrupted(&self, name: &str, file: &File) -> bool {
+        self.0.borrow().corrupted.get(name) == Some(&file.index)
     }
 
     fn explains(&self, kept: &State, salvage: &Salvage, damage: &Damage) -> Check {
