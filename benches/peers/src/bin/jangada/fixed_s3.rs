@@ -80,6 +80,7 @@ impl Host for SandboxHost {
 
     fn reserve(
         &self,
+        _: &str,
         _: Direction,
         _: usize,
     ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>> {
