@@ -131,6 +131,10 @@ impl Services for FileServices {
         error.or_else(|| self.missing_data.warning())
     }
 
+    fn refresh(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.missing_data.refresh())
+    }
+
     fn corrupted_files<'a>(&'a self, server: &'a ReplicaHandle) -> BoxFuture<'a, CorruptedFiles> {
         Box::pin(self.corruption.report(server))
     }

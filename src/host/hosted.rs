@@ -80,6 +80,11 @@ pub trait Services: Send + Sync {
         None
     }
 
+    /// Brings what the services report up to date, before a checkup.
+    fn refresh(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// Returns the files that the server cannot read, for `jangada doctor`.
     fn corrupted_files<'a>(&'a self, _server: &'a ReplicaHandle) -> BoxFuture<'a, CorruptedFiles> {
         Box::pin(async { CorruptedFiles::default() })

@@ -44,6 +44,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The longest that a request waits for a decision.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest that a checkup waits for the next checks of the file store.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 const UNDECIDED: &str = "this server started with an empty data directory, and serves no files \
                          until it knows whether the cluster's data is missing";
@@ -178,6 +180,16 @@ impl MissingData {
         let wait = wait.unwrap_or(DECISION_TIMEOUT).clamp(INTERVAL, DECISION_TIMEOUT);
         _ = timeout(wait, decided).await;
         self.last_verdict()
+    }
+
+    /// Gives a waiting server the time to notice a restore that has just begun at another one.
+    pub(crate) async fn refresh(&self) {
+        let noticed = async {
+            while matches!(self.last_verdict(), Verdict::Missing(_)) {
+                sleep(INTERVAL).await;
+            }
+        };
+        _ = timeout(REFRESH_TIMEOUT, noticed).await;
     }
 
     /// Finds out whether the cluster's data is missing, and returns that.

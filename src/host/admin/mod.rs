@@ -233,6 +233,7 @@ impl Admin for AdminService {
 
     fn checkup(&self) -> AdminFuture<'_, Checkup> {
         Box::pin(async {
+            self.services.refresh().await;
             let (status, peers, mut setup) =
                 (self.status().await?, &self.links.peers, (self.examine_setup)());
             setup.warnings.extend(self.audit_log.as_ref().and_then(AuditLog::error));
