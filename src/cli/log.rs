@@ -141,6 +141,7 @@ fn without_other_servers(
          creates from this one";
     let lacks_more =
         damage.missing_files + damage.missing_uploads + damage.missing_parts + damage.staged > 0
+            || damage.lost_entries > 0
             || damage.may_lack_keys;
     let remedy = match damage_remedy(&damage).filter(|_| can_start && !lacks_more) {
         Some(remedy) => format!("{remedy}. If it does not start, use `jangada salvage`"),

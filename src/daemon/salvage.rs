@@ -11,7 +11,7 @@ use jangada_host::BootstrapError;
 use jangada_host::internal::CLOCKS_FILE;
 use jangada_raft::MachineName;
 use jangada_raft::internal::prelude::*;
-use jangada_storage::internal::DataPath;
+use jangada_storage::internal::{DataPath, Tolerance};
 use jangada_storage::{Inspection, Salvage, Storage, StorageError};
 use uuid::Uuid;
 
@@ -29,24 +29,40 @@ pub fn salvage(
     data: &Path,
     cluster: Uuid,
 ) -> Result<(Salvage, u64, Vec<FileName>), BootstrapError> {
-    let (salvage, damage) = salvage_damaged(&DataPath::real(old), &DataPath::real(data), cluster)?;
+    let old = DataPath::real(old);
+    let (salvage, damage) = copy(&old, &DataPath::real(data), cluster, Tolerance::Chunks)?;
     Ok((salvage, damage.missing_files, damage.files))
 }
 
-/// Salvages a directory as [`salvage`] does, and returns all that is missing or damaged.
+/// Salvages a directory as [`salvage`] does, and returns all that is missing or damaged. For a file
+/// store, that may include entries of the log, which the result of [`salvage`] cannot express.
 ///
 /// # Errors
-/// Fails for the same reasons as [`salvage`].
+/// Fails for the other reasons of [`salvage`].
 pub fn salvage_damaged(
     old: &DataPath,
     data: &DataPath,
     cluster: Uuid,
 ) -> Result<(Salvage, Damage), BootstrapError> {
+    copy(old, data, cluster, tolerance_of(old))
+}
+
+fn tolerance_of(data: &DataPath) -> Tolerance {
+    let is_file_store = data.machine().is_ok_and(|name| MachineName::FILES.admits(name));
+    if is_file_store { Tolerance::Structure } else { Tolerance::Chunks }
+}
+
+fn copy(
+    old: &DataPath,
+    data: &DataPath,
+    cluster: Uuid,
+    tolerance: Tolerance,
+) -> Result<(Salvage, Damage), BootstrapError> {
     let mut damage = Damage::default();
     let machine = old.machine()?;
-    let salvage = old.salvage(data, cluster, |storage, lost| {
+    let salvage = old.salvage(data, cluster, tolerance, |storage, lost| {
         // Only the file store can do without a part of its snapshot.
-        if let Some(chunk) = lost.first().filter(|_| !MachineName::FILES.admits(machine)) {
+        if let Some(chunk) = lost.chunks.first().filter(|_| !MachineName::FILES.admits(machine)) {
             return Err(storage.chunk_error(*chunk));
         }
         damage = recover_files(storage, lost)?;
@@ -67,12 +83,12 @@ pub fn salvage_damaged(
 /// # Errors
 /// If the disk has lost something without which it cannot be salvaged.
 pub fn inspect_damage(data: &DataPath, inspection: &Inspection) -> Result<Damage, StorageError> {
-    let (storage, lost) = data.lost_chunks(inspection.identity)?;
-    let is_file_store = data.machine().is_ok_and(|name| MachineName::FILES.admits(name));
-    match lost.first() {
-        None => Ok(Damage::default()),
-        Some(_) if is_file_store => find_damage(&storage, &lost),
-        Some(chunk) => Err(storage.chunk_error(*chunk)),
+    let tolerance = tolerance_of(data);
+    let (storage, lost) = data.find_losses(inspection.identity, tolerance)?;
+    match lost.chunks.first() {
+        Some(chunk) if tolerance == Tolerance::Chunks => Err(storage.chunk_error(*chunk)),
+        _ if lost.is_empty() => Ok(Damage::default()),
+        _ => find_damage(&storage, &lost),
     }
 }
 
@@ -80,6 +96,12 @@ pub fn inspect_damage(data: &DataPath, inspection: &Inspection) -> Result<Damage
 pub fn damage_report(damage: &Damage) -> Vec<String> {
     let nameless = damage.missing_files.saturating_sub(damage.missing_names.len() as u64);
     let counts = [
+        (
+            "log entries lost",
+            damage.lost_entries,
+            "the recent writes in them are undone, although they may have been acknowledged: \
+             repeat them, and check that no revoked token or access key has come back",
+        ),
         ("files lost with their names", nameless, "restore them from the archive or a backup"),
         ("unfinished uploads lost", damage.missing_uploads, "their clients must start them again"),
         (

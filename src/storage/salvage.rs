@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::disk::Disk;
 use super::lists::{ChunkWalk, is_list};
-use super::segments::SegmentLog;
+use super::segments::{LostEntries, SegmentLog};
 use super::{ChunkReader, ChunkWrite, Storage, StorageError};
 use crate::identity::Identity;
 
@@ -35,6 +35,31 @@ pub struct Salvage {
     pub new_cluster: Uuid,
     /// The chunks of its snapshot that could not be read. Some files are damaged or missing then.
     pub lost_chunks: Vec<ChunkId>,
+}
+
+/// Which losses a salvage accepts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Tolerance {
+    /// Only chunks of the snapshot, all of which a [`Salvage`] names.
+    Chunks,
+    /// Also lists of chunks, and records of the log. Only the file store can report what they cost.
+    Structure,
+}
+
+/// What a disk that is being salvaged has lost.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DiskLosses {
+    /// The chunks and lists of its snapshot that cannot be read.
+    pub chunks: Vec<ChunkId>,
+    /// The entries after its snapshot that cannot be read.
+    pub entries: LostEntries,
+}
+
+impl DiskLosses {
+    /// Returns whether nothing is lost.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// Why a disk cannot be salvaged; nothing was changed then.
@@ -122,6 +147,7 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
     fresh: &mut SegmentLog<D>,
     old_identity: &Identity,
     new_cluster: Uuid,
+    tolerance: Tolerance,
 ) -> Result<Salvage, SalvageError> {
     let mut last = fresh.load().persistent.snapshot.last_included.index;
     let mut lost_chunks = Vec::new();
@@ -136,7 +162,9 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
             let bytes = match old.chunk(&id) {
                 Some(bytes) => bytes,
                 None => match old.chunk_error(id) {
-                    error @ StorageError::ChunkLost { .. } if is_list(&id) => {
+                    error @ StorageError::ChunkLost { .. }
+                        if is_list(&id) && tolerance == Tolerance::Chunks =>
+                    {
                         return Err(SalvageError::NeedsChunk(error));
                     }
                     StorageError::ChunkLost { .. } => {

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::corruption::{can_corrupt, corrupt};
 use super::salvage::{
-    Salvage, SalvageError, copy_to_new_cluster, force_new_cluster, salvaged_state,
+    Salvage, SalvageError, Tolerance, copy_to_new_cluster, force_new_cluster, salvaged_state,
 };
 use super::segments::{Options, SegmentLog};
 use super::simulated::{Faults, SimulatedDisk};
@@ -303,7 +303,8 @@ impl Simulated {
         let mut disk = self.disk.new_empty();
         SegmentLog::format(&mut disk, &identity, &salvaged_state(&old), Options::default())?;
         let mut fresh = SegmentLog::open(disk.clone(), identity, Options::default())?;
-        let salvage = copy_to_new_cluster(&old, &mut fresh, &self.identity, new_cluster)?;
+        let salvage =
+            copy_to_new_cluster(&old, &mut fresh, &self.identity, new_cluster, Tolerance::Chunks)?;
         self.disk.take_files(&disk);
         self.identity = identity;
         self.log = open(&self.disk, identity);

@@ -304,13 +304,13 @@ fn cluster_create_follows_an_edited_record_of_the_settings() {
     run("grep -F -f moved prod/1/tokens; ! grep '^s3 = .*:9100' prod/1/1.toml");
 }
 
-/// Flips a bit of each copy of the text `MARK` in the log.
+/// Changes two bytes of each copy of the text `MARK` in the log, which no server can correct.
 fn corrupt_marks(folder: &TempDir) {
     let segment = folder.path().join("data/log/00000001.log");
     let mut bytes = fs::read(&segment).unwrap();
     for at in 0..bytes.len() {
         if bytes[at..].starts_with(b"MARK") {
-            bytes[at] ^= 1;
+            bytes[at..at + 2].copy_from_slice(b"??");
         }
     }
     fs::write(segment, bytes).unwrap();
@@ -352,7 +352,7 @@ fn a_failed_start_names_only_the_cures_for_a_single_server() {
     };
     check(SERVE, "`jangada log verify data`");
     check(&with_archive, "`jangada archive restore --credentials`");
-    check("jangada log verify data", "`jangada archive restore`");
+    check("jangada log verify data", "`jangada salvage`");
 
     // The error about a corrupted UUID leads to the right one.
     let cluster = first.announced["cluster"].as_str().unwrap();

@@ -32,6 +32,8 @@ pub struct Damage {
     pub files: Vec<FileName>,
     /// The uploads in parts that have lost content, and the numbers of the damaged parts.
     pub uploads: Vec<(Multipart, Vec<u32>)>,
+    /// How many entries after the snapshot are lost. Nothing tells which writes they were.
+    pub lost_entries: u64,
     /// Whether idempotency keys may be lost, so that the retry of a write is applied again.
     pub may_lack_keys: bool,
     /// How many entries after the snapshot may have had another effect than at their time. The first

@@ -5,13 +5,14 @@ use std::cell::RefCell;
 use std::path::Path;
 use std::rc::Rc;
 
+use jangada_raft::MachineName;
 use jangada_raft::internal::prelude::*;
-use jangada_raft::{ChunkId, MachineName};
 
-use super::disk::ReadOnlyDisk;
 use super::reader::Reader;
+use super::salvage::OldLog;
 use super::{DataDirError, DataPath, ExpectedIdentity, Identity, LOG};
-use crate::segments::{LogDumpLine, LogSummary, SegmentLog, summarize};
+use crate::salvage::{DiskLosses, Tolerance};
+use crate::segments::{LogDumpLine, LogSummary, opens_despite_corruption, summarize};
 use crate::{Storage, StorageError};
 
 /// The contents of a data directory.
@@ -63,24 +64,25 @@ impl DataPath {
     /// Whether a file server starts from this directory, although the log may be corrupted.
     pub fn starts_despite_corruption(&self, identity: Identity) -> bool {
         let is_file_store = self.machine().is_ok_and(|name| MachineName::FILES.admits(name));
-        let disk = ReadOnlyDisk(Reader::read_only(&self.join(LOG)));
-        is_file_store
-            && SegmentLog::open_without_corrupted_entries(disk, identity, self.options).is_ok()
+        let disk = Reader::read_only(&self.join(LOG));
+        is_file_store && opens_despite_corruption(disk, &identity, &self.options)
     }
 
-    /// Opens the directory of this server, only to read it. Returns its storage, and all chunks
-    /// of its snapshot that are missing or damaged.
+    /// Opens the directory of this server as a salvage does, only to read it. Returns its storage,
+    /// and what that has lost.
     ///
     /// # Errors
     /// If the log itself is so damaged that it cannot be salvaged.
-    pub fn lost_chunks(
+    pub fn find_losses(
         &self,
         identity: Identity,
-    ) -> Result<(impl Storage, Vec<ChunkId>), StorageError> {
-        let disk = ReadOnlyDisk(Reader::read_only(&self.join(LOG)));
-        let log = SegmentLog::open_to_salvage(disk, identity, self.options)?;
-        let lost = log.unreadable_chunks();
-        Ok((Rc::new(RefCell::new(log)), lost))
+        tolerance: Tolerance,
+    ) -> Result<(impl Storage, DiskLosses), StorageError> {
+        let reader = Reader::read_only(&self.join(LOG));
+        let OldLog { log, lost_entries, .. } =
+            OldLog::open(reader, identity, self.options, tolerance)?;
+        let losses = DiskLosses { chunks: log.unreadable_chunks(), entries: lost_entries };
+        Ok((Rc::new(RefCell::new(log)), losses))
     }
 }
 

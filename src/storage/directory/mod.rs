@@ -50,9 +50,9 @@ use jangada_raft::{ChunkId, PersistentState, ServerId, Time};
 use uuid::Uuid;
 
 use super::label::Label;
-use super::salvage::Salvage;
+use super::salvage::{DiskLosses, Salvage, Tolerance};
 use super::segments::{Options, SegmentLog};
-use super::{DiskUsage, Reserve, Storage, StorageError, TornTail};
+use super::{DiskUsage, FileId, Reserve, Storage, StorageError, TornTail};
 use crate::identity::Identity;
 use disk::FileDisk;
 pub use error::DataDirError;
@@ -151,7 +151,8 @@ impl DataDir {
         cluster: Uuid,
         mend: impl FnOnce(&mut dyn Storage, &[ChunkId]) -> Result<(), StorageError>,
     ) -> Result<Salvage, DataDirError> {
-        DataPath::real(old).salvage(&DataPath::real(path), cluster, mend)
+        let mend = |storage: &mut dyn Storage, lost: &DiskLosses| mend(storage, &lost.chunks);
+        DataPath::real(old).salvage(&DataPath::real(path), cluster, Tolerance::Chunks, mend)
     }
 
     /// Opens a data directory and reads its log.
@@ -292,6 +293,11 @@ pub impl DataDir {
         self.levels.founding
     }
 
+    /// Returns the places of the corrupted bytes that were corrected when the directory was opened.
+    fn corrected_bytes(&self) -> Vec<(FileId, u64)> {
+        self.log.borrow().corrected.clone()
+    }
+
     /// Returns a function that durably closes the directory to programs that do not understand a
     /// feature level. Any thread may call it.
     fn level_writer(&self) -> Box<dyn Fn(u32) -> Result<(), DataDirError> + Send> {
@@ -324,7 +330,7 @@ impl DataPath {
         let options = Options { shares_payloads: label.shares_payloads(), ..self.options };
         // A custom state machine may need its covered entries, to return to its previous binary.
         let opened = if options.shares_payloads {
-            SegmentLog::open_without_corrupted_entries(disk, identity, options)
+            SegmentLog::open_despite_corruption(disk, identity, options)
         } else {
             SegmentLog::open(disk, identity, options)
         };

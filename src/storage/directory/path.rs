@@ -66,9 +66,14 @@ impl DataPath {
 
     /// Replaces the file atomically and durably, by way of one with the extension `new`.
     pub fn replace(&self, text: &str) -> io::Result<()> {
+        self.replace_with_bytes(text.as_bytes())
+    }
+
+    /// Does the same as [`replace`](Self::replace) with any bytes.
+    pub fn replace_with_bytes(&self, bytes: &[u8]) -> io::Result<()> {
         let new = self.path.with_extension("new");
         let file = self.volume.open(&new, Access::Create)?;
-        file.write_at(0, text.as_bytes())?;
+        file.write_at(0, bytes)?;
         file.sync_all()?;
         self.volume.rename(&new, &self.path)?;
         self.parent().sync_dir()

@@ -4,7 +4,6 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use jangada_raft::ChunkId;
 use uuid::Uuid;
 
 use super::creation::{create_directory, create_log};
@@ -13,8 +12,10 @@ use super::identity_file::{self, Founders, Levels};
 use super::reader::Reader;
 use super::{DataDirError, DataPath, ExpectedIdentity, LOG, NEW_LOG, lock_existing, node_files};
 use crate::identity::Identity;
-use crate::salvage::{Salvage, SalvageError, copy_to_new_cluster, flush_log, salvaged_state};
-use crate::segments::SegmentLog;
+use crate::salvage::{
+    DiskLosses, Salvage, SalvageError, Tolerance, copy_to_new_cluster, flush_log, salvaged_state,
+};
+use crate::segments::{CorrectedDisk, LostEntries, Options, SegmentLog};
 use crate::{Storage, StorageError};
 
 impl DataPath {
@@ -23,10 +24,11 @@ impl DataPath {
         &self,
         new: &Self,
         cluster: Uuid,
-        mend: impl FnOnce(&mut dyn Storage, &[ChunkId]) -> Result<(), StorageError>,
+        tolerance: Tolerance,
+        mend: impl FnOnce(&mut dyn Storage, &DiskLosses) -> Result<(), StorageError>,
     ) -> Result<Salvage, DataDirError> {
         let (_lock, old_identity) = lock_existing(self, ExpectedIdentity::default())?;
-        let storage = open_to_salvage(self, old_identity)?;
+        let old = open_to_salvage(self, old_identity, tolerance)?;
         let lacks = |what: &str| {
             let error = format!("the new cluster needs a {what} of its own");
             Err(DataDirError::SalvageFailed { path: self.path.clone(), error })
@@ -43,14 +45,14 @@ impl DataPath {
         }
         let identity = Identity { cluster, ..old_identity };
         // The new cluster begins in the next term. A later one shows that a server has run.
-        let charter = format!("salvaged {}", storage.load().persistent.current_term.0 + 1);
+        let charter = format!("salvaged {}", old.log.load().persistent.current_term.0 + 1);
         let (servers, charter) = (vec![old_identity.server], Some(charter));
         let founders = Founders { servers, unanimous: false, charter };
         let levels = Levels { founding: None, ..identity_file::levels(self)? };
         create_directory(new, &identity, &founders, levels, self.machine()?, || {
-            create_log(new, &identity, &salvaged_state(&storage))?;
+            create_log(new, &identity, &salvaged_state(&old.log))?;
             let folder = new.join(NEW_LOG);
-            let copied = copy_log(&folder, &storage, &old_identity, cluster, mend);
+            let copied = copy_log(&folder, &old, &old_identity, cluster, mend);
             let failed = |error: SalvageError| DataDirError::SalvageFailed {
                 path: self.path.clone(),
                 error: error.to_string(),
@@ -67,42 +69,68 @@ impl DataPath {
     }
 }
 
-/// Opens the log of a directory that is to be salvaged. Nothing is written to it.
+/// The log of a directory that is to be salvaged. Nothing is written to it.
+pub(super) struct OldLog {
+    pub(super) log: SegmentLog<CorrectedDisk<ReadOnlyDisk>>,
+    pub(super) lost_entries: LostEntries,
+    tolerance: Tolerance,
+}
+
+impl OldLog {
+    pub(super) fn open(
+        reader: Reader,
+        identity: Identity,
+        options: Options,
+        tolerance: Tolerance,
+    ) -> Result<Self, StorageError> {
+        let mut disk = CorrectedDisk::new(ReadOnlyDisk(reader));
+        disk.correct_log(&identity, &options);
+        disk.correct_packs(&identity);
+
+        let (log, lost_entries) = SegmentLog::open_to_salvage(disk, identity, options, tolerance)?;
+        Ok(Self { log, lost_entries, tolerance })
+    }
+}
+
 fn open_to_salvage(
     data: &DataPath,
     identity: Identity,
-) -> Result<SegmentLog<ReadOnlyDisk>, DataDirError> {
+    tolerance: Tolerance,
+) -> Result<OldLog, DataDirError> {
     let folder = data.join(LOG);
     if !folder.is_dir() {
         return Err(DataDirError::storage(&folder, identity, StorageError::NotFormatted));
     }
-    let disk = ReadOnlyDisk(Reader::new(&folder));
-    SegmentLog::open_to_salvage(disk, identity, data.options).map_err(|error| match error {
-        StorageError::RecordLost { .. } => {
-            let error = SalvageError::NeedsRecord(error).to_string();
-            DataDirError::SalvageFailed { path: data.path.clone(), error }
+    OldLog::open(Reader::new(&folder), identity, data.options, tolerance).map_err(|error| {
+        match error {
+            StorageError::RecordLost { .. } => {
+                let error = SalvageError::NeedsRecord(error).to_string();
+                DataDirError::SalvageFailed { path: data.path.clone(), error }
+            }
+            error => DataDirError::storage(&folder, identity, error),
         }
-        error => DataDirError::storage(&folder, identity, error),
     })
 }
 
-/// Copies everything that a server has to a new log, which belongs to another cluster. If chunks
-/// are lost, `mend` makes the server able to start without them.
+/// Copies everything that a server has to a new log, which belongs to another cluster. If anything
+/// is lost, `mend` makes the server able to start without it.
 fn copy_log(
     folder: &DataPath,
-    old: &SegmentLog<ReadOnlyDisk>,
+    OldLog { log: old, lost_entries, tolerance }: &OldLog,
     old_identity: &Identity,
     cluster: Uuid,
-    mend: impl FnOnce(&mut dyn Storage, &[ChunkId]) -> Result<(), StorageError>,
+    mend: impl FnOnce(&mut dyn Storage, &DiskLosses) -> Result<(), StorageError>,
 ) -> Result<Salvage, SalvageError> {
     let disk = InlineDisk::open(folder).map_err(StorageError::from)?;
     let mut log = SegmentLog::open(disk, Identity { cluster, ..*old_identity }, folder.options)?;
-    let salvage = copy_to_new_cluster(old, &mut log, old_identity, cluster)?;
+    let salvage = copy_to_new_cluster(old, &mut log, old_identity, cluster, *tolerance)?;
     // An entry that could not be read looked like the end of the log.
     old.check_reads()?;
-    if !salvage.lost_chunks.is_empty() {
+
+    let losses = DiskLosses { chunks: salvage.lost_chunks.clone(), entries: *lost_entries };
+    if !losses.is_empty() {
         let mut log = Rc::new(RefCell::new(log));
-        let mended = mend(&mut log, &salvage.lost_chunks);
+        let mended = mend(&mut log, &losses);
         mended.map_err(|error| match error {
             // Report where the chunk was on the old disk.
             StorageError::ChunkLost { chunk, .. } => {

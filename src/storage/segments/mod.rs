@@ -3,10 +3,11 @@
 //! all. The chunks of the snapshots are stored beside it.
 //!
 //! A segment is a file of a fixed size that is written from front to back, never twice in the same
-//! place. The submodules divide the work:
+//! place, except to correct a corrupted byte. The submodules divide the work:
 //!
 //! - `record.rs`: the format of a record, byte by byte; `payload.rs`: the payloads.
 //! - `recovery/`: how a log is read, and how corruption is distinguished from a torn write.
+//! - `correction/`: how a record with one wrong byte is corrected.
 //! - `compaction.rs`: how the beginning of a log is removed; `removals.rs`: how fast.
 //! - `extents.rs`: where the entries are on the disk.
 //! - `packs/`: where the chunks are; `payload_index.rs`: which of them are in the log itself.
@@ -35,6 +36,7 @@
 
 mod batches;
 mod compaction;
+mod correction;
 mod disk_full;
 mod extents;
 mod free_space;
@@ -57,6 +59,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use compaction::Segments;
+pub(super) use correction::CorrectedDisk;
 use disk_full::Purpose;
 use extents::Extents;
 use packs::Packs;
@@ -67,7 +70,10 @@ use payload_index::{LogLocation, PayloadIndex};
 use record::{Beginning, CrcSeed, HEADER_BYTES, Header, LINK_BYTES};
 pub(super) use record::{Record, RecordKind};
 pub(super) use recovery::LogFiles;
+pub use recovery::LostEntries;
 use recovery::RecoveredLog;
+#[cfg(feature = "disk")]
+pub(super) use recovery::opens_despite_corruption;
 use removals::RemovalClock;
 #[cfg(any(test, feature = "disk", feature = "fuzzing"))]
 pub(super) use summary::summarize;
@@ -142,6 +148,8 @@ pub(crate) struct SegmentLog<D> {
     segments: Segments,
     packs: Packs,
     torn: Option<TornTail>,
+    /// The places of the bytes that were corrected when the log was opened.
+    pub(crate) corrected: Vec<(FileId, u64)>,
     segment: Segment,
     /// The number of the last record written.
     sequence: u64,
@@ -282,40 +290,31 @@ impl<D: Disk> SegmentLog<D> {
         Self::with_recovered(disk, identity, options, found)
     }
 
-    /// Opens a log like [`open`](Self::open), but accepts corruption of entries that its snapshot
-    /// covers. The log then begins after that snapshot.
-    ///
-    /// # Errors
-    /// If the server must not start from this disk.
-    pub(crate) fn open_without_corrupted_entries(
-        disk: D,
-        identity: Identity,
-        options: Options,
-    ) -> Result<Self, StorageError> {
-        let mut found = recovery::recover_without_corrupted_entries(&disk, &identity, &options)?;
-        let skipped = std::mem::take(&mut found.skipped);
-        let mut log = Self::with_recovered(disk, identity, options, found)?;
-        for (segment, range) in skipped {
-            log.segments.note_damage(segment);
-            log.packs.check_range(&log.disk, segment, &range);
-        }
-        Ok(log)
-    }
-
     /// Opens a log whose records have been read.
     fn with_recovered(
         disk: D,
         identity: Identity,
         options: Options,
-        mut found: RecoveredLog,
+        found: RecoveredLog,
     ) -> Result<Self, StorageError> {
+        let packs = Packs::find(&disk, &identity, &options, &found)?;
+        Ok(Self::with_packs(disk, identity, options, found, packs))
+    }
+
+    /// Opens a log whose records have been read, and whose chunks have been found.
+    fn with_packs(
+        disk: D,
+        identity: Identity,
+        options: Options,
+        mut found: RecoveredLog,
+        packs: Packs,
+    ) -> Self {
         // Entries covered by the snapshot are not applied again. `load` reads them from the disk
         // once more, which costs less than the heap fragmentation that copies of them would leave
         // behind.
         let covered = found.snapshot.meta.last_included.index;
         found.log.evict_entries(covered, options.cached_bytes);
         found.log.pack();
-        let packs = Packs::find(&disk, &identity, &options, &found)?;
         let obsolete = found.obsolete.into_iter();
         let kept: BTreeSet<_> = packs.kept_segments().collect();
         let obsolete_files = obsolete.filter(|segment| !kept.contains(segment)).map(FileId::Log);
@@ -353,6 +352,7 @@ impl<D: Disk> SegmentLog<D> {
             segments,
             packs,
             torn: found.torn,
+            corrected: Vec::new(),
             segment,
             sequence,
             written,
@@ -383,7 +383,7 @@ impl<D: Disk> SegmentLog<D> {
         log.link();
         log.mark_at = (!log.is_protected()).then_some(Time::default());
         log.reclaim_space();
-        Ok(log)
+        log
     }
 
     /// Returns the torn tail that was cut off when the log was opened.

@@ -4,7 +4,7 @@
 //! | kind | payload |
 //! |---|---|
 //! | vote | term (8), server or 0 (8), whether recovering (8) |
-//! | entries | index of the first (8), count (4), zeros (4), the entries |
+//! | entries | index of the first (8), count (4), second checksum (4), the entries |
 //! | an entry | term (8), length (4), kind (4), bytes |
 //! | snapshot | a vote, whether the log is kept (4), length (4), metadata, chunk IDs (32 each) |
 //! | snapshot on the log | number of its chunks in the log (8), these, then as a snapshot |
@@ -14,6 +14,9 @@
 //! | where in the log | segment (8), offset (4), length (4); zeros if it is not there |
 //!
 //! Configurations and the metadata of snapshots are in the wire format of postcard.
+//!
+//! The [second checksum](second_checksum) of entries serves only to confirm a
+//! [correction](super::correction). Releases up to 0.1.2 write zeros there, and ignore it.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -21,13 +24,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use jangada_raft::{ChunkId, Entries, Entry, Index, Payload, ServerId, SnapshotMeta, Term};
 use serde::Serialize;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::record::{Gap, HEAD, PayloadReader, Record, RecordKind, unverified_length};
 use crate::Snapshot;
 use crate::lists::{listed, matches_id};
 
 pub(super) const VOTE_LENGTH: usize = 24;
-/// The bytes before the entries of a record: the first index, the count, and four zeros.
+/// The bytes before the entries of a record: the first index, the count, and the second checksum.
 const ENTRIES_HEAD: usize = 16;
 /// The bytes before the payload of an entry: its term, length and kind.
 const ENTRY_HEAD: usize = 16;
@@ -208,7 +212,7 @@ pub(super) fn encode_entries(
 ) {
     out.extend(first.0.to_le_bytes());
     out.extend((entries.len() as u32).to_le_bytes());
-    out.extend([0; 4]);
+    out.extend(second_checksum(first, entries).to_le_bytes());
     for entry in entries.iter() {
         let (kind, bytes) = bytes_of(entry);
         out.extend(entry.term.0.to_le_bytes());
@@ -221,6 +225,25 @@ pub(super) fn encode_entries(
             _ => out.extend_from_slice(&bytes),
         }
     }
+}
+
+/// Returns a checksum of entries that is independent of their record's CRC, and is never 0.
+fn second_checksum(first: Index, entries: &Entries) -> u32 {
+    let mut hash = first.0;
+    for entry in entries.iter() {
+        let (kind, bytes) = bytes_of(entry);
+        let seed = hash ^ entry.term.0.rotate_left(32) ^ u64::from(kind).rotate_left(16);
+        hash = xxh3_64_with_seed(&bytes, seed);
+    }
+    (hash as u32).max(1)
+}
+
+/// Returns whether a record of entries matches its second checksum; `None` if it has none.
+pub(super) fn matches_second_checksum(record: &Record, file: &Bytes) -> Option<bool> {
+    let Some((first, entries)) = decode_entries(record, file) else { return Some(false) };
+    let mut field = PayloadReader(&record.payload(file)[ENTRIES_HEAD - size_of::<u32>()..]);
+    let stored = field.take().map(u32::from_le_bytes).filter(|stored| *stored != 0)?;
+    Some(stored == second_checksum(first, &entries))
 }
 
 fn bytes_of(entry: &Entry) -> (u32, Cow<'_, [u8]>) {

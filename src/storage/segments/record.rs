@@ -47,6 +47,8 @@ use crate::identity::Identity;
 
 /// The bytes of a record before its payload.
 pub(super) const HEAD: usize = 24;
+/// The size of the checksum with which a record begins.
+pub(super) const CRC_BYTES: usize = 4;
 const ALIGNMENT: usize = 8;
 const MAGIC: [u8; 8] = *b"jangada\n";
 pub(super) const FORMAT: u32 = 1;
@@ -159,6 +161,11 @@ impl CrcSeed {
         Self { crc: crc_seed.crc ^ salt, ..crc_seed }
     }
 
+    /// Returns the seed for a salt that differs in these bits.
+    pub(super) fn with_salt_error(self, bits: u32) -> Self {
+        Self { crc: self.crc ^ bits, ..self }
+    }
+
     /// The seed for headers.
     pub(super) const HEADER: Self = Self { crc: 0, start: 0 };
 
@@ -208,6 +215,11 @@ pub(super) fn size(length: usize) -> usize {
 pub(super) fn checksum_difference(record: &[u8], crc_seed: CrcSeed) -> Option<u32> {
     let (stored, rest) = record.split_first_chunk()?;
     Some(u32::from_le_bytes(*stored) ^ crc_seed.crc(0, rest))
+}
+
+/// Returns how many bytes the checksum of this record covers, including its offset.
+pub(super) fn checksummed_length(record: &[u8]) -> usize {
+    size_of::<u64>() + record.len() - CRC_BYTES
 }
 
 /// Appends a record to `out`. Its offset in the file will be `at`.
@@ -424,10 +436,15 @@ pub(super) fn unverified_sequence(file: &[u8], at: usize) -> Option<u64> {
     PayloadReader(file.get(at + 8..)?).read_u64()
 }
 
+/// Returns the length that the record at the beginning of these bytes states, whatever else it has.
+pub(super) fn stated_length(record: &[u8]) -> Option<u32> {
+    PayloadReader(record.get(CRC_BYTES..)?).take().map(u32::from_le_bytes)
+}
+
 /// Returns the length and the kind of the record that begins with these bytes, without verifying
 /// its checksum.
 pub(super) fn unverified_length(header: &[u8]) -> Option<(usize, RecordKind)> {
-    let length = u32::from_le_bytes(PayloadReader(header.get(4..)?).take()?);
+    let length = stated_length(header)?;
     let kind = u32::from_le_bytes(PayloadReader(header.get(20..)?).take()?);
     Some((length as usize, RecordKind::of(kind)?))
 }

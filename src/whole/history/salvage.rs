@@ -68,7 +68,8 @@ impl History {
         // The entries after the snapshot may never have been committed, and have other effects if
         // files are missing. Then only the files that those entries left alone can be compared.
         let last = self.0.borrow().log.get(&salvage.last.index.0).map(|entry| entry.term);
-        let is_exact = last == Some(salvage.last.term) && damage.missing_files == 0;
+        let is_exact =
+            last == Some(salvage.last.term) && damage.missing_files + damage.lost_entries == 0;
         let index = if is_exact { salvage.last.index.0 } else { salvage.snapshot.index.0 };
         let expected = self.state_at(index);
         // A salvage applies entries with the shipped limit, and so may give more files a hash.
@@ -87,7 +88,7 @@ impl History {
                 "`{name}` was {was:?} at index {index}, and is {is:?} after the salvage"
             );
         }
-        let is_certain = damage.uncertain_writes == 0;
+        let is_certain = damage.uncertain_writes + damage.lost_entries == 0;
         let missing = expected.files.keys().filter(|name| kept.file(name).is_none()).count() as u64;
         ensure!(
             missing == damage.missing_files || index < salvage.last.index.0 || !is_certain,

@@ -78,7 +78,7 @@ fn all_damage_is_named_and_others_can_join() {
 
 /// The log still needs the corrupted segment.
 #[test]
-fn damaged_log_is_salvaged_only_where_a_snapshot_covers_it() {
+fn damaged_log_costs_only_the_files_in_its_bad_records() {
     let mut cluster = Cluster::alone(&[]);
     load(&cluster, 0..3);
     let index = |name: &str| cluster.status(1).and_then(|status| status[name].as_u64());
@@ -98,16 +98,16 @@ fn damaged_log_is_salvaged_only_where_a_snapshot_covers_it() {
     let log = cluster.log(1);
     assert!(log.contains("unless `jangada log verify` suggests a simpler fix"), "{log}");
 
-    let paths = [cluster.data(1), cluster.path("old"), cluster.path("refused")];
-    let [data, old, refused] = paths.each_ref().map(|path| path.to_str().unwrap());
-    for (command, expected) in [(["log", "verify", data], 1), (["salvage", data, refused], 3)] {
+    let paths = [cluster.data(1), cluster.path("old"), cluster.path("partial")];
+    let [data, old, partial] = paths.each_ref().map(|path| path.to_str().unwrap());
+    for (command, expected) in [(["log", "verify", data], 1), (["salvage", data, partial], 0)] {
         let (code, output, error) = run(&command);
         let said = output + &error;
-        assert!(code == expected && said.contains("entries that no snapshot covers"), "{said}");
+        assert!(code == expected && said.contains("\nlog entries lost: "), "{said}");
+        assert!(said.contains("\nuncertain: f4\n") && !said.contains("uncertain: f3"), "{said}");
     }
-    assert!(!paths[2].exists());
-    // The same flip again repairs it.
-    rot(&uncovered.0, uncovered.1 + 1000);
+    // One of the two bytes is right again, and the other can be corrected.
+    flip(&uncovered.0, uncovered.1 + 1000);
 
     fs::rename(data, old).unwrap();
     let (code, output, _) = run(&["log", "verify", old]);
@@ -121,4 +121,19 @@ fn damaged_log_is_salvaged_only_where_a_snapshot_covers_it() {
     for file in [0, 2, 3] {
         assert!(cluster.get(1, &format!("/v1/files/f{file}")).unwrap() == (200, content(file)));
     }
+}
+
+#[test]
+fn flipped_bit_in_a_recent_write_costs_nothing_after_a_crash() {
+    let mut cluster = Cluster::alone(&[]);
+    load(&cluster, 0..2);
+    cluster.kill(1);
+    let (segment, at) = find(&cluster, 1, "log", 0);
+    flip(&segment, at + 1000);
+
+    cluster.serve(1, &[]);
+    assert_eq!(cluster.leader(), 1);
+    assert!(cluster.get(1, "/v1/files/f0").unwrap() == (200, content(0)));
+    let warning = format!("corrected the corrupted byte {} of 00000001.log", at + 1000);
+    assert!(cluster.log(1).contains(&warning), "{}", cluster.log(1));
 }

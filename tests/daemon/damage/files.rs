@@ -1,4 +1,4 @@
-//! In these tests, one bit of a file flips on the disk of the only server.
+//! In these tests, a file is corrupted on the disk of the only server.
 
 use super::*;
 

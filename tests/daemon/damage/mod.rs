@@ -68,8 +68,14 @@ fn try_find(cluster: &Cluster, id: u64, kind: &str, file: usize) -> Option<(Path
     files.into_iter().find_map(|path| place(&path).map(|at| (path, at)))
 }
 
-/// Flips one bit, as a failing disk might.
+/// Changes two bytes, which is more than a server can correct by itself.
 fn rot(file: &Path, at: usize) {
+    flip(file, at);
+    flip(file, at + 1);
+}
+
+/// Flips one bit, as a failing disk might.
+fn flip(file: &Path, at: usize) {
     let file = fs::File::options().read(true).write(true).open(file).expect("a file");
     let mut byte = [0];
     file.read_exact_at(&mut byte, at as u64).expect("a byte");
@@ -210,9 +216,11 @@ fn server_with_damaged_log_rejoins() {
     let victim = cluster.leader() % 3 + 1;
     let path = format!("/v1/files/f{}?consistency=stale", FEW - 1);
     until("all of it is there", || cluster.get(victim, &path).filter(|(code, _)| *code == 200));
-    // After a clean shutdown, later records prove that the damaged one had been synced.
-    cluster.signal(victim, "TERM");
-    assert!(cluster.wait(victim).0.success());
+    // A later record proves that the damaged one had been synced.
+    load(&cluster, FEW..FEW + 1);
+    until("the victim has all entries", || has_all(&cluster, cluster.leader(), victim));
+    // An orderly stop would take a snapshot that covers the damage.
+    cluster.kill(victim);
     let (segment, at) = find(&cluster, victim, "log", 0);
     rot(&segment, at);
     cluster.spawn(victim, &[]);

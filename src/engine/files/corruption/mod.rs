@@ -11,7 +11,7 @@ use jangada_files::{
     Answer, ChangeKind, ContentHash, FileStore, Refusal, RestoreError, close_session,
 };
 use jangada_raft::{ChunkId, Index, Payload, Position, SnapshotMeta, Time};
-use jangada_storage::internal::{ChunkWalk, is_list, listed};
+use jangada_storage::internal::{ChunkWalk, DiskLosses, is_list, listed};
 use jangada_storage::{ChunkReader, ChunkWrite, Snapshot, Storage, StorageError};
 
 use crate::seam::machine::{StateMachine, restorable_snapshot};
@@ -34,11 +34,11 @@ impl ChunkReader for WithLost {
 }
 
 /// Returns what is missing or damaged after the last entry of a storage that has `lost` these
-/// chunks.
+/// chunks and entries.
 ///
 /// # Errors
 /// If the outcome of the entries after the snapshot cannot be known without a lost chunk.
-pub fn find_damage(storage: &dyn Storage, lost: &[ChunkId]) -> Result<Damage, StorageError> {
+pub fn find_damage(storage: &dyn Storage, lost: &DiskLosses) -> Result<Damage, StorageError> {
     Ok(replay(storage, lost)?.2)
 }
 
@@ -48,7 +48,7 @@ pub fn find_damage(storage: &dyn Storage, lost: &[ChunkId]) -> Result<Damage, St
 ///
 /// # Errors
 /// Fails for the same reasons as [`find_damage`], or if the snapshot cannot be written.
-pub fn recover_files(storage: &mut dyn Storage, lost: &[ChunkId]) -> Result<Damage, StorageError> {
+pub fn recover_files(storage: &mut dyn Storage, lost: &DiskLosses) -> Result<Damage, StorageError> {
     let (mut store, meta, damage) = replay(storage, lost)?;
     for session in &damage.sessions {
         store.apply_without_reply(meta.last_included.index.0, &close_session(*session));
@@ -86,11 +86,14 @@ fn flush(storage: &mut dyn Storage, write: ChunkWrite, bytes: u64) -> Result<(),
 /// lacks.
 fn replay(
     storage: &dyn Storage,
-    lost: &[ChunkId],
+    lost: &DiskLosses,
 ) -> Result<(FileStore, SnapshotMeta, Damage), StorageError> {
     let snapshot = storage.snapshot().unwrap_or_default();
-    let lost: BTreeSet<_> = lost.iter().copied().collect();
+    let lost_entries = lost.entries;
+    let lost: BTreeSet<_> = lost.chunks.iter().copied().collect();
     let (mut store, mut damage, skipped) = restore(storage, &snapshot, &lost)?;
+    damage.lost_entries = lost_entries.count;
+
     let lacks_uploads = damage.staged + damage.missing_uploads + damage.missing_parts > 0;
     let mut meta = snapshot.meta;
     let covered = meta.last_included.index;
@@ -99,13 +102,20 @@ fn replay(
         meta.last_included = Position::new(entry.term, Index(index));
         match &entry.payload {
             Payload::Command(command) => {
+                let description = store.describe(command);
                 // The write may have succeeded at its time, and would be left out without a word.
                 let refusal = Answer::decode(&store.apply(index, command)).err();
                 let of_uploads = skipped.filter(|_| lacks_uploads);
                 if let Some(chunk) = refusal.as_ref().and_then(|it| cause(it, of_uploads)) {
                     return Err(storage.chunk_error(chunk));
                 }
-                note_if_uncertain(&mut damage, &store, (index, command), refusal.is_some());
+
+                let is_refused = refusal.is_some();
+                let follows_gap = lost_entries.first.is_some_and(|first| first.0 < index);
+                if follows_gap || depends_on_lost_chunk(&damage, command, is_refused) {
+                    note_uncertain(&mut damage, &store, index);
+                    damage.uncertain_refusals.extend(is_refused.then_some(description));
+                }
             }
             Payload::Configuration(members) => {
                 (meta.configuration, meta.configured_at) = ((**members).clone(), Index(index));
@@ -119,24 +129,18 @@ fn replay(
     Ok((store, meta, damage))
 }
 
-/// Records the entry that the store has just applied, if a loss may have changed its effect. With a
-/// lost idempotency key, the retry of a write is applied again. With a lost file, a copy or a whole
-/// batch is refused.
-fn note_if_uncertain(
-    damage: &mut Damage,
-    store: &FileStore,
-    (index, command): (u64, &Bytes),
-    is_refused: bool,
-) {
+/// Returns whether a lost chunk may have changed the effect of a command. With a lost idempotency
+/// key, the retry of a write is applied again. With a lost file, a copy or a whole batch is refused.
+fn depends_on_lost_chunk(damage: &Damage, command: &Bytes, is_refused: bool) -> bool {
     let has_key = || request_of(command).is_some_and(|it| it.key.is_some());
-    let is_uncertain = damage.uncertain_writes > 0
+    damage.uncertain_writes > 0
         || damage.may_lack_keys && has_key()
-        || damage.missing_files > 0 && is_refused;
-    if !is_uncertain {
-        return;
-    }
+        || damage.missing_files > 0 && is_refused
+}
+
+/// Records that the entry which the store has just applied may have had another effect at its time.
+fn note_uncertain(damage: &mut Damage, store: &FileStore, index: u64) {
     damage.uncertain_writes += 1;
-    damage.uncertain_refusals.extend(is_refused.then(|| store.describe(command)));
     for change in store.changes_since(index - 1) {
         damage.uncertain_files.insert(change.name.clone());
         if let ChangeKind::Renamed { from } = &change.kind {
@@ -168,15 +172,17 @@ fn restore(
     if let Some(stored) = storage.chunks() {
         empty.set_chunk_reader(Box::new(WithLost { stored, lost: lost.clone() }));
     }
+    if snapshot.chunks.is_empty() {
+        return Ok((empty, Damage::default(), None));
+    }
+
     let invalid = |error: RestoreError| StorageError::Snapshot(error.to_string());
     let (mut restore, mut skipped) = (empty.restore(), None);
     let mut walk = ChunkWalk::new(snapshot.chunks.clone());
     while let Some(id) = walk.next_leaf(storage) {
         let hash = ContentHash(id.0);
-        if is_list(&id) {
-            return Err(storage.chunk_error(id));
-        }
-        if restore.skip(hash).map_err(invalid)? {
+        // The walk returns a list only if it cannot enter it.
+        if !is_list(&id) && restore.skip(hash).map_err(invalid)? {
             continue;
         }
         match storage.chunk(&id) {

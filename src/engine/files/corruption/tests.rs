@@ -92,10 +92,11 @@ impl Log {
     /// Recovers such a disk. Afterwards, it must have no other damage than files and parts.
     fn recovered(&self, is_lost: impl Fn(&[u8]) -> bool) -> Result<Damage, StorageError> {
         let (mut storage, lost) = self.disk(is_lost);
-        let damage = recover_files(&mut *storage, &[lost])?;
+        let lost = DiskLosses { chunks: vec![lost], ..DiskLosses::default() };
+        let damage = recover_files(&mut *storage, &lost)?;
         let mut rest = Damage::default();
         (rest.files, rest.uploads) = (damage.files.clone(), damage.uploads.clone());
-        assert_eq!(find_damage(&*storage, &[lost]), Ok(rest));
+        assert_eq!(find_damage(&*storage, &lost), Ok(rest));
         Ok(damage)
     }
 }

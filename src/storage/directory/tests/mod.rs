@@ -471,7 +471,7 @@ fn trap_73_damaged_header_is_reported_in_its_own_segment() {
         let place = path.join(LOG).join(file.to_string());
         let sound = fs::read(&place).unwrap();
         // The checksum, the salt, a sector.
-        for harmed in [0..1, 36..37, 0..512] {
+        for harmed in [0..2, 36..38, 0..512] {
             let mut bytes = sound.clone();
             bytes[harmed.clone()].iter_mut().for_each(|byte| *byte ^= 0x5a);
             fs::write(&place, bytes).unwrap();
@@ -493,7 +493,7 @@ fn reformat_moves_damaged_log_aside() {
     for number in 1..3 {
         let file = path.join(LOG).join("00000001.log");
         let mut bytes = fs::read(&file).unwrap();
-        bytes[150] ^= 1;
+        bytes[150] ^= 3;
         fs::write(&file, &bytes).unwrap();
         let refused = open(&path).err().unwrap();
         assert!(matches!(refused, DataDirError::Storage { .. }), "{refused}");

@@ -15,7 +15,6 @@
 //! everything again when a server starts. Nothing else visits all chunks or all files.
 
 mod chunks;
-mod correction;
 mod files;
 mod garbage;
 mod scan;
@@ -27,6 +26,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use jangada_raft::ChunkId;
 
+use super::correction::correct;
 use super::disk_full::SHORT_FILE_PART;
 use super::payload::{CHUNK_NAME, ChunkInLog, encode_chunk, encode_list, list_length};
 use super::payload_index::LogLocation;
@@ -34,7 +34,7 @@ use super::record::{self, CrcSeed, HEAD, Record, RecordKind};
 use crate::disk::{Buffer, Change, DiskError, DiskFiles};
 use crate::identity::Identity;
 use crate::lists::{is_list, is_placeholder, listed, matches_id};
-use crate::{ChunkWrite, FileId, Snapshot, StorageError};
+use crate::{ChunkWrite, FileId, MAX_CHUNK_BYTES, Snapshot, StorageError};
 use chunks::Chunks;
 use files::{Files, Pack};
 #[cfg(test)]
@@ -225,6 +225,18 @@ impl Packs {
                 None
             }
         }
+    }
+
+    /// Returns the bytes of a chunk whose record in a pack has one wrong byte.
+    pub(super) fn reconstruct(&self, disk: &impl DiskFiles, id: &ChunkId) -> Option<Bytes> {
+        let place = self.chunks.place(id).filter(|it| matches!(it.pack, FileId::Pack(_)))?;
+        let at = place.record_at();
+        // The wrong byte may be in the length from which the place was derived.
+        let longest = record_bytes(place.length.max(MAX_CHUNK_BYTES));
+        let stored = disk.read_range(place.pack, at, longest as usize).ok()?;
+
+        let crc_seed = CrcSeed::new(&self.identity, place.pack).at_offset(at);
+        correct(&stored, crc_seed)?.chunk().filter(|chunk| matches_id(id, chunk))
     }
 
     /// Returns whether the record of a list is on the disk, and damaged. Nothing but the next start

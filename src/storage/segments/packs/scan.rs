@@ -63,11 +63,16 @@ impl Packs {
             Ok::<_, DiskError>(packs)
         };
         let packs = find(ScanDepth::Headers)?;
-        if packs.chunks.without_place().next().is_none() {
+        if !packs.lacks_chunk() {
             return Ok(packs);
         }
         drop(packs);
         find(ScanDepth::Records)
+    }
+
+    /// Returns whether a chunk or a list of the snapshot was not found.
+    pub(in crate::segments) fn lacks_chunk(&self) -> bool {
+        self.chunks.without_place().next().is_some()
     }
 
     /// Returns whether a list of the snapshot is lost. Then it is not known which files it needs.

@@ -1,4 +1,5 @@
-//! Lets a server start although entries that its snapshot covers are corrupted.
+//! Lets a file server start from a corrupted disk: it [corrects](crate::segments::correction) the
+//! records that it can, and does without corrupted entries that its snapshot covers.
 //!
 //! The contents of files stay in the log's segments, so the most recent ones are in records that a
 //! start reads. Corruption of such a content must cost one file, and not the server. Recovery
@@ -19,12 +20,14 @@ use super::holes::Content;
 use super::{
     DamagedLog, Hole, LogEnd, LogFiles, RecoveredLog, Replay, Step, recover, recover_skipping,
 };
+use crate::disk::Disk;
 use crate::identity::Identity;
 use crate::memory_log::MemoryLog;
-use crate::segments::Options;
 use crate::segments::extents::Extents;
+use crate::segments::packs::Packs;
 use crate::segments::payload_index::PayloadIndex;
 use crate::segments::record::{Record, RecordKind};
+use crate::segments::{CorrectedDisk, Options, SegmentLog};
 use crate::{DiskFiles, FileId, StorageError};
 
 /// The holes that a walk passes, by the segment and the offset at which they begin.
@@ -37,11 +40,67 @@ pub(super) struct Skip {
     next_record: Option<usize>,
 }
 
+impl<D: Disk> SegmentLog<D> {
+    /// Opens a log like [`open`](Self::open), but corrects what it can, and accepts corruption of
+    /// entries that its snapshot covers. The log then begins after that snapshot.
+    ///
+    /// # Errors
+    /// If the server must not start from this disk.
+    pub(crate) fn open_despite_corruption(
+        disk: D,
+        identity: Identity,
+        options: Options,
+    ) -> Result<Self, StorageError> {
+        let mut disk = CorrectedDisk::new(disk);
+        let mut found = recover_with_corrections(&mut disk, &identity, &options)?;
+
+        let mut packs = Packs::find(&disk, &identity, &options, &found)?;
+        if packs.lacks_chunk() {
+            disk.correct_packs(&identity);
+            packs = Packs::find(&disk, &identity, &options, &found)?;
+        }
+        let (disk, corrected) = disk.write_back()?;
+
+        let skipped = std::mem::take(&mut found.skipped);
+        let mut log = Self::with_packs(disk, identity, options, found, packs);
+        log.corrected = corrected;
+        for (segment, range) in skipped {
+            log.segments.note_damage(segment);
+            log.packs.check_range(&log.disk, segment, &range);
+        }
+        Ok(log)
+    }
+}
+
+/// Returns whether [`SegmentLog::open_despite_corruption`] accepts the log on this disk.
+#[cfg(feature = "disk")]
+pub(crate) fn opens_despite_corruption(
+    disk: impl DiskFiles,
+    identity: &Identity,
+    options: &Options,
+) -> bool {
+    recover_with_corrections(&mut CorrectedDisk::new(disk), identity, options).is_ok()
+}
+
+fn recover_with_corrections(
+    disk: &mut CorrectedDisk<impl DiskFiles>,
+    identity: &Identity,
+    options: &Options,
+) -> Result<RecoveredLog, StorageError> {
+    match recover(disk, identity, options) {
+        Err(error) if error.is_damaged_log() => {
+            disk.correct_log(identity, options);
+            recover_without_corrupted_entries(disk, identity, options)
+        }
+        outcome => outcome,
+    }
+}
+
 /// Recovers a log, and skips the corrupted entries that its snapshot covers.
 ///
 /// # Errors
 /// If anything else is corrupted. The error is that of the first corrupted record.
-pub(in crate::segments) fn recover_without_corrupted_entries(
+fn recover_without_corrupted_entries(
     disk: &impl DiskFiles,
     identity: &Identity,
     options: &Options,

@@ -11,9 +11,13 @@ use jangada_raft::Index;
 use super::tolerant_reader::TolerantReader;
 use super::{LogEnd, LogFile, LogFiles};
 use crate::identity::Identity;
+use crate::segments::correction::initial_difference;
 use crate::segments::payload::{SnapshotRecord, VOTE_LENGTH, unverified_entries};
-use crate::segments::record::{self, HEAD, HEADER_BYTES, Record, RecordKind};
+use crate::segments::record::{self, CrcSeed, HEAD, HEADER_BYTES, Record, RecordKind};
 use crate::{DiskFiles, FileId, StorageError, TornTail};
+
+/// How many records are tried to derive a lost salt.
+const MAX_SALT_CANDIDATES: usize = 16;
 
 /// The files of a damaged log, in memory.
 pub(in crate::segments) struct DamagedLog {
@@ -62,8 +66,14 @@ impl DamagedLog {
         identity: &Identity,
     ) -> Result<Self, StorageError> {
         let disk = TolerantReader::new(disk);
-        let files = LogFiles::read_from(&disk, identity, false)?;
+        let mut files = LogFiles::read_from(&disk, identity, false)?;
+        files.restore_salt(identity);
         Ok(Self { files, unreadable: disk.unreadable.get() })
+    }
+
+    /// Returns the segments, each with its bytes and the seed of its checksums.
+    pub(in crate::segments) fn segments(&self) -> impl Iterator<Item = (FileId, &Bytes, CrcSeed)> {
+        self.files.files.iter().map(|file| (FileId::Log(file.number), &file.bytes, file.crc_seed))
     }
 
     /// Visits the records and the holes in order. `visit` returns whether it could decode a record.
@@ -148,7 +158,37 @@ impl DamagedLog {
     }
 }
 
+impl LogFiles {
+    /// Derives the salt from the records, if all headers are lost. No record is valid without it.
+    fn restore_salt(&mut self, identity: &Identity) {
+        if !self.obsolete.is_empty() || self.files.iter().any(|file| file.header().is_some()) {
+            return;
+        }
+        let Some(error) = self.files.first().and_then(LogFile::error_of_salt) else { return };
+
+        self.salt ^= error;
+        for file in &mut self.files {
+            file.crc_seed = CrcSeed::for_segment(identity, self.salt, file.number);
+        }
+    }
+}
+
 impl LogFile {
+    /// Returns the change of the salt with which two consecutive records near the beginning of the
+    /// file are valid. Some change makes any one record valid, so the second confirms it.
+    fn error_of_salt(&self) -> Option<u32> {
+        let candidates = Record::search_unverified(&self.bytes, HEADER_BYTES, 1);
+        candidates.take(MAX_SALT_CANDIDATES).find_map(|(record, _)| {
+            let bytes = &self.bytes[record.at..record.end];
+            let crc_seed = self.crc_seed.at_offset(record.at as u64);
+            let difference = record::checksum_difference(bytes, crc_seed)?;
+            let error = initial_difference(record::checksummed_length(bytes), difference);
+
+            Record::read(&self.bytes, record.end, self.crc_seed.with_salt_error(error))?;
+            Some(error)
+        })
+    }
+
     /// Returns the numbered records that are valid, in order.
     fn valid_records(&self) -> Vec<Record> {
         let header = self.header().map(|(_, record)| record);

@@ -25,10 +25,11 @@
 //! them were replaced later, and are skipped until then.
 //!
 //! A server does not start from a corrupted log, except as `covered.rs` allows. For a salvage,
-//! `tolerant_reader.rs` reads what the disk still returns, `holes.rs` walks past the corruption, and
-//! `rescue.rs` decides whether enough is left.
+//! `tolerant_reader.rs` reads what the disk still returns, `holes.rs` walks past the corruption,
+//! `rescue.rs` decides whether enough is left, and `gaps.rs` does without entries that are lost.
 
 mod covered;
+mod gaps;
 mod holes;
 mod rescue;
 mod tolerant_reader;
@@ -55,7 +56,9 @@ use crate::identity::Identity;
 use crate::memory_log::MemoryLog;
 use crate::{DiskError, DiskFiles, FileId, Snapshot, StorageError, TornTail};
 use covered::Skips;
-pub(super) use covered::recover_without_corrupted_entries;
+#[cfg(feature = "disk")]
+pub(crate) use covered::opens_despite_corruption;
+pub use gaps::LostEntries;
 pub(super) use holes::{DamagedLog, Hole, Step};
 
 /// How much is read of a file without a header: a segment of the usual size.

@@ -19,37 +19,45 @@
 use bytes::Bytes;
 use jangada_raft::{Entries, Index, Position, Term};
 
+use super::gaps::{LostEntries, recover_with_gaps};
 use super::holes::{Content, DamagedLog, Hole, Step};
-use super::{LogFiles, RecoveredLog, recover};
+use super::{LogEnd, LogFiles, RecoveredLog, recover};
 use crate::disk::Disk;
 use crate::identity::Identity;
 use crate::memory_log::MemoryLog;
+use crate::salvage::Tolerance;
 use crate::segments::compaction::SegmentFile;
 use crate::segments::extents::Extents;
-use crate::segments::payload::{SnapshotRecord, Vote, decode_entries};
+use crate::segments::payload::{ChunkInLog, SnapshotRecord, Vote, decode_entries};
 use crate::segments::payload_index::PayloadIndex;
 use crate::segments::record::{Record, RecordKind};
 use crate::segments::{Options, SegmentLog};
-use crate::{DiskFiles, FileId, StorageError};
+use crate::{DiskFiles, FileId, Snapshot, StorageError, TornTail};
 
 impl<D: Disk> SegmentLog<D> {
     /// Opens a log only to read it, for a salvage. If it is damaged, it has no entries but those
-    /// after its snapshot.
+    /// after its snapshot. Also returns which of those are lost.
     ///
     /// # Errors
-    /// If its latest vote, its latest snapshot or an entry after that may be lost.
+    /// If its latest vote, its latest snapshot or an entry after that may be lost, and the
+    /// `tolerance` does not allow that.
     pub(crate) fn open_to_salvage(
         disk: D,
         identity: Identity,
         options: Options,
-    ) -> Result<Self, StorageError> {
-        let found = match recover(&disk, &identity, &options) {
-            Err(error) if error.is_damaged_log() => {
-                rescue(&disk, &identity, options.segment_bytes)?
-            }
-            found => found?,
+        tolerance: Tolerance,
+    ) -> Result<(Self, LostEntries), StorageError> {
+        let whole = match recover(&disk, &identity, &options) {
+            Err(error) if error.is_damaged_log() => rescue(&disk, &identity, options.segment_bytes),
+            outcome => outcome,
         };
-        Self::with_recovered(disk, identity, options, found)
+        let (found, lost) = match whole {
+            Err(error @ StorageError::RecordLost { .. }) if tolerance == Tolerance::Structure => {
+                recover_with_gaps(&disk, &identity, options.segment_bytes).ok_or(error)?
+            }
+            whole => (whole?, LostEntries::default()),
+        };
+        Ok((Self::with_recovered(disk, identity, options, found)?, lost))
     }
 
     /// Returns an error if entries could not be read. Unlike `durable`, this never writes.
@@ -213,24 +221,41 @@ fn rescue(
     };
     let mut log = MemoryLog::starting_after(covered);
     log.append(covered.index.next(), entries);
-    let LogFiles { files, beginning, salt, .. } = damaged.files;
-    let last_segment = files[end.place].number;
-    Ok(RecoveredLog {
-        vote,
-        snapshot,
-        in_log,
-        log,
-        extents: Extents::default(),
-        payloads: PayloadIndex::default(),
-        written: end.next - 1,
-        end,
-        beginning,
-        segments: files.iter().map(SegmentFile::of).collect(),
-        last_segment,
-        obsolete: Vec::new(),
-        snapshot_file: beginning.file,
-        torn,
-        skipped: Vec::new(),
-        salt,
-    })
+    Ok(Remains { vote, snapshot, in_log, log, end, torn }.into_recovered(damaged))
+}
+
+/// What a salvage takes from a damaged log.
+pub(super) struct Remains {
+    pub(super) vote: Vote,
+    pub(super) snapshot: Snapshot,
+    pub(super) in_log: Vec<ChunkInLog>,
+    /// The entries after the snapshot.
+    pub(super) log: MemoryLog,
+    pub(super) end: LogEnd,
+    pub(super) torn: Option<TornTail>,
+}
+
+impl Remains {
+    pub(super) fn into_recovered(self, damaged: DamagedLog) -> RecoveredLog {
+        let Self { vote, snapshot, in_log, log, end, torn } = self;
+        let LogFiles { files, beginning, salt, .. } = damaged.files;
+        RecoveredLog {
+            vote,
+            snapshot,
+            in_log,
+            log,
+            extents: Extents::default(),
+            payloads: PayloadIndex::default(),
+            written: end.next - 1,
+            end,
+            beginning,
+            segments: files.iter().map(SegmentFile::of).collect(),
+            last_segment: files[end.place].number,
+            obsolete: Vec::new(),
+            snapshot_file: beginning.file,
+            torn,
+            skipped: Vec::new(),
+            salt,
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::snapshots::{chunk, extend, put, save, snapshot};
 use super::*;
+use crate::salvage::Tolerance;
 use crate::segments::record::HEAD;
 
 const COVERED: u64 = 5;
@@ -20,8 +21,9 @@ fn with_covered_entries() -> Log {
     log
 }
 
-fn open_tolerantly(disk: TestDisk) -> Result<Log, StorageError> {
-    SegmentLog::open_without_corrupted_entries(disk, identity(), SMALL)
+fn open_tolerantly(mut disk: TestDisk) -> Result<Log, StorageError> {
+    disk.allows_corrections = true;
+    SegmentLog::open_despite_corruption(disk, identity(), SMALL)
 }
 
 /// Returns a copy of a disk on which the first byte of a text is changed by these bits.
@@ -39,9 +41,74 @@ fn changed(disk: &TestDisk, text: &str, bits: &[u8]) -> TestDisk {
 fn corrupted_entry_prevents_a_start_only_if_no_snapshot_covers_it() {
     let intact = with_covered_entries();
     for index in 1..=LAST {
-        let disk = changed(&intact.disk, &format!("this is entry {index}"), &[1]);
+        let disk = changed(&intact.disk, &format!("this is entry {index}"), &[1, 1]);
         assert!(open(disk.clone()).is_err());
         assert_eq!(open_tolerantly(disk).is_ok(), index <= COVERED, "entry {index}");
+    }
+}
+
+#[test]
+fn every_flipped_bit_of_a_durable_record_is_corrected_on_the_disk() {
+    let intact = with_covered_entries();
+    let mut records = single_copy_chunks(&intact.disk, &identity()).unwrap();
+    let files = LogFiles::read(&intact.disk, &identity()).unwrap();
+    let mut in_log = Vec::new();
+    let walked = files.walk(|file, _, record| {
+        in_log.push((file, *record));
+        true
+    });
+    let synced = walked.unwrap().synced;
+    records.extend(in_log.into_iter().filter(|(_, record)| record.sequence <= synced));
+
+    for (file, record) in records {
+        // The correction of a header takes long. Its salt is at byte 36.
+        let step = if record.kind == RecordKind::Header { 36 } else { 1 };
+        for at in (record.at..record.end).step_by(step) {
+            let mut disk = intact.disk.clone();
+            disk.files.get_mut(&file).unwrap()[at] ^= 1 << (at % 8);
+            let log = open_tolerantly(disk).unwrap_or_else(|it| panic!("{file} at {at}: {it}"));
+
+            let (id, bytes) = chunk("hold");
+            let found = log.chunk(&id).or_else(|| log.reconstruct_chunk(&id));
+            assert_eq!(found, Some(bytes), "{file} at {at}");
+            if matches!(file, FileId::Log(_)) {
+                assert_eq!(log.corrected, [(file, at as u64)]);
+                assert!(log.disk.files == intact.disk.files, "{file} at {at}");
+            }
+        }
+    }
+}
+
+/// The generator polynomial of the CRC is an error that the CRC does not see. Together with one
+/// flipped bit, it passes for that bit alone.
+#[test]
+fn larger_error_with_the_crc_of_a_flipped_bit_is_not_corrected() {
+    const INVISIBLE: [u8; 5] = [0x41, 0x06, 0x71, 0xdb, 0x01];
+    let intact = with_covered_entries();
+    let text = format!("this is entry {LAST}");
+    assert!(open(changed(&intact.disk, &text, &INVISIBLE)).is_ok());
+
+    let error = [&INVISIBLE[..], &[1]].concat();
+    assert!(open_tolerantly(changed(&intact.disk, &text, &error)).is_err());
+}
+
+#[test]
+fn salvage_replaces_lost_entries_by_no_ops_and_counts_them() {
+    let intact = with_covered_entries();
+    for index in COVERED + 1..=LAST {
+        let disk = changed(&intact.disk, &format!("this is entry {index}"), &[1, 1]);
+        let salvage =
+            |tolerance| SegmentLog::open_to_salvage(disk.clone(), identity(), SMALL, tolerance);
+        assert!(salvage(Tolerance::Chunks).is_err());
+
+        let (log, lost) = salvage(Tolerance::Structure).unwrap();
+        assert_eq!(lost, LostEntries { first: Some(Index(index)), count: 1 });
+        let mut expected = later_entries(&intact);
+        expected[(index - COVERED - 1) as usize].payload = Payload::NoOp;
+        if index == LAST {
+            expected.pop();
+        }
+        assert_eq!(later_entries(&log), expected);
     }
 }
 

@@ -39,6 +39,8 @@ struct TestDisk {
     /// The error with which reads fail.
     refuses: Option<DiskError>,
     unreadable: Option<FileId>,
+    /// Whether corrupted bytes may be written again.
+    allows_corrections: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -87,7 +89,7 @@ impl TestDisk {
                     FileId::Log(_) => self.ends.get(&file).is_none_or(|end| *end <= at),
                     FileId::Pack(_) => there.iter().all(|byte| *byte == 0),
                 };
-                assert!(is_new, "written twice: {file} at {at}");
+                assert!(is_new || self.allows_corrections, "written twice: {file} at {at}");
                 there.copy_from_slice(&bytes);
             }
             Change::Remove { file } => {
@@ -128,10 +130,11 @@ impl DiskFiles for TestDisk {
 
     fn read_range(&self, file: FileId, at: u64, length: usize) -> Result<Bytes, DiskError> {
         self.reads.set(self.reads.get() + 1);
-        match &self.refuses {
-            Some(error) => Err(error.clone()),
-            None => Ok(self.read(file)?.slice(at as usize..at as usize + length)),
+        if let Some(error) = &self.refuses {
+            return Err(error.clone());
         }
+        let bytes = self.read(file)?;
+        Ok(bytes.slice(at as usize..bytes.len().min(at as usize + length)))
     }
 }
 

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 
 use super::snapshots::{chunk, put, snapshot};
 use super::*;
+use crate::salvage::Tolerance;
 
 /// Segments with a few records each, and one segment for all.
 const SEGMENT_SIZES: [u64; 2] = [560, 2048];
@@ -131,11 +132,12 @@ impl Sample {
             disk.files.iter().any(|(file, bytes)| disk.unreadable != Some(*file) && has(bytes))
         };
         let intact = CONTENTS.map(is_intact);
-        let log = match SegmentLog::open_to_salvage(disk, identity(), self.options) {
-            Ok(log) => log,
-            Err(StorageError::RecordLost { .. } | StorageError::NotFormatted) => return false,
-            Err(error) => panic!("{error}"),
-        };
+        let log =
+            match SegmentLog::open_to_salvage(disk, identity(), self.options, Tolerance::Chunks) {
+                Ok((log, _)) => log,
+                Err(StorageError::RecordLost { .. } | StorageError::NotFormatted) => return false,
+                Err(error) => panic!("{error}"),
+            };
         assert_eq!(found(&log), self.sound);
         assert_eq!(CONTENTS.map(|text| log.chunk(&chunk(text).0).is_some()), intact);
         true
@@ -212,6 +214,15 @@ fn salvage_does_without_all_covered_records_at_once() {
         let flips: Vec<_> = covered.map(|(file, record)| (*file, record.end - 8, 1)).collect();
         assert!(sample.is_salvaged(sample.flipped(&flips)));
     }
+}
+
+/// The header of the only segment has the only copy of the salt.
+#[test]
+fn salvage_does_without_the_only_header() {
+    let sample = going_on(SEGMENT_SIZES[1]);
+    let mut disk = sample.disk.clone();
+    disk.files.get_mut(&FileId::Log(1)).unwrap()[..HEADER_BYTES + 8].fill(0);
+    assert!(sample.is_salvaged(disk));
 }
 
 /// A crash has left valid records after a torn one, and their numbers were used again.

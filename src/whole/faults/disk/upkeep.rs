@@ -9,6 +9,7 @@ use bytes::Bytes;
 use jangada_client::{Client, Error, Precondition};
 use jangada_files::Attributes;
 use jangada_raft::Limits;
+use jangada_storage::internal::Tolerance;
 use tokio::time::sleep;
 
 use super::note_damage;
@@ -164,7 +165,8 @@ pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
 
 fn has_all_chunks(cluster: &Cluster, machine: &Machine) -> Result<(), String> {
     let data = machine.drive.locate(machine.data);
-    let (_, lost) = data.lost_chunks(machine.identity(cluster)).map_err(|it| it.to_string())?;
+    let found = data.find_losses(machine.identity(cluster), Tolerance::Chunks);
+    let (_, lost) = found.map_err(|it| it.to_string())?;
     if lost.is_empty() { Ok(()) } else { Err(format!("{machine} lacks the chunks {lost:?}")) }
 }
 

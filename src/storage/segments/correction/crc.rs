@@ -1,0 +1,54 @@
+//! Runs a CRC backwards.
+//!
+//! A CRC is linear: the difference between the stored and the computed checksum depends only on the
+//! error, and on its distance from the end. So undoing the CRC's steps, starting from that
+//! difference, arrives at the error.
+
+/// The polynomial of CRC-32 (IEEE), with its bits in reverse order.
+const POLYNOMIAL: u32 = 0xedb8_8320;
+
+/// Returns each change of one byte that makes the CRC of `length` bytes differ by `difference`, as
+/// the offset of that byte and its flipped bits.
+pub(super) fn single_byte_errors(
+    length: usize,
+    mut difference: u32,
+) -> impl Iterator<Item = (usize, u8)> {
+    (0..length).rev().filter_map(move |offset| {
+        difference = undo_byte(difference);
+        let error = u8::try_from(difference).ok().filter(|error| *error != 0)?;
+        Some((offset, error))
+    })
+}
+
+/// Returns the change of the initial value that makes the CRC of `length` bytes differ by
+/// `difference`.
+pub(in crate::segments) fn initial_difference(length: usize, difference: u32) -> u32 {
+    (0..length).fold(difference, |difference, _| undo_byte(difference))
+}
+
+/// Undoes the steps of a CRC for one byte.
+fn undo_byte(mut crc: u32) -> u32 {
+    for _ in 0..u8::BITS {
+        crc = if crc >> 31 == 1 { (crc ^ POLYNOMIAL) << 1 | 1 } else { crc << 1 };
+    }
+    crc
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_change_of_one_byte_is_located() {
+        let intact: Vec<u8> = (0..40).collect();
+        for offset in 0..intact.len() {
+            for error in 1..=u8::MAX {
+                let mut changed = intact.clone();
+                changed[offset] ^= error;
+                let difference = crc32fast::hash(&intact) ^ crc32fast::hash(&changed);
+                let found: Vec<_> = single_byte_errors(intact.len(), difference).collect();
+                assert_eq!(found, [(offset, error)]);
+            }
+        }
+    }
+}

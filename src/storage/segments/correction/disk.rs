@@ -1,0 +1,198 @@
+//! [`CorrectedDisk`] finds the wrong bytes of a disk that can be corrected, and hides them from its
+//! readers. A starting server then writes the right bytes, whereas a salvage leaves the disk as it is.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use jangada_raft::Time;
+
+use super::correct;
+use crate::disk::{Change, Disk, Outcome, is_zeroed};
+use crate::identity::Identity;
+use crate::segments::Options;
+use crate::segments::record::{CrcSeed, HEADER_BYTES, Record};
+use crate::segments::recovery::{DamagedLog, Hole, Step};
+use crate::{DiskError, DiskFiles, FileId, StorageError};
+
+/// The most bytes that are corrected. A disk with more errors needs to be replaced.
+const MAX_CORRECTIONS: usize = 4096;
+
+/// The right values of bytes, by their files and offsets.
+type Corrections = BTreeMap<(FileId, u64), u8>;
+
+/// A disk whose reads return corrected bytes.
+pub(crate) struct CorrectedDisk<D> {
+    disk: D,
+    corrections: Corrections,
+}
+
+impl<D: DiskFiles> CorrectedDisk<D> {
+    pub(crate) fn new(disk: D) -> Self {
+        Self { disk, corrections: Corrections::new() }
+    }
+
+    /// Corrects records of the log that are known to have been durable. Any other may be a torn
+    /// write, whose sequence number a later record has used again.
+    pub(crate) fn correct_log(&mut self, identity: &Identity, options: &Options) {
+        // A hole may go on in the next segment, which only the next walk shows.
+        while self.corrections.len() < MAX_CORRECTIONS
+            && let Ok(log) = DamagedLog::read(self, identity)
+        {
+            let mut found = self.correct_headers(&log);
+            // An error at the end of the log does not affect the holes before it.
+            _ = log.walk(options.segment_bytes, |step| {
+                if let Step::Hole(hole) = step {
+                    correct_hole(&log, hole, &mut found);
+                }
+                true
+            });
+
+            let before = self.corrections.len();
+            self.corrections.append(&mut found);
+            if self.corrections.len() == before {
+                return;
+            }
+        }
+    }
+
+    /// Returns the bytes in which the headers on the disk differ from those in `log`, whose reader
+    /// has corrected them.
+    fn correct_headers(&self, log: &DamagedLog) -> Corrections {
+        let mut found = Corrections::new();
+        for (file, bytes, _) in log.segments() {
+            let stored = self.read_range(file, 0, HEADER_BYTES).unwrap_or_default();
+            for (at, (stored, right)) in (0..).zip(stored.iter().zip(bytes)) {
+                if stored != right {
+                    found.insert((file, at), *right);
+                }
+            }
+        }
+        found
+    }
+
+    /// Corrects the records of all packs.
+    pub(crate) fn correct_packs(&mut self, identity: &Identity) {
+        let files = self.disk.files().unwrap_or_default();
+        for file in files.into_iter().filter(|file| matches!(file, FileId::Pack(_))) {
+            let bytes = self.disk.read(file).unwrap_or_default();
+            self.correct_pack(file, &bytes, CrcSeed::new(identity, file));
+        }
+    }
+
+    fn correct_pack(&mut self, file: FileId, bytes: &[u8], crc_seed: CrcSeed) {
+        let mut at = 0;
+        while self.corrections.len() < MAX_CORRECTIONS {
+            if let Some(record) = Record::read(bytes, at, crc_seed) {
+                at = record.end;
+            } else if is_zeroed(&bytes[at..]) {
+                return;
+            } else if let Some(size) = correct_at(file, bytes, at, crc_seed, &mut self.corrections)
+            {
+                at += size;
+            } else if let Some(next) = Record::search(bytes, at, crc_seed, 1).next() {
+                at = next.end;
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Applies the corrections to bytes that were read from offset `start` of a file.
+    fn apply(&self, file: FileId, start: u64, bytes: Bytes) -> Bytes {
+        let end = start + bytes.len() as u64;
+        let mut corrections = self.corrections.range((file, start)..(file, end)).peekable();
+        if corrections.peek().is_none() {
+            return bytes;
+        }
+
+        let mut bytes = Vec::from(bytes);
+        for ((_, at), right) in corrections {
+            bytes[(at - start) as usize] = *right;
+        }
+        bytes.into()
+    }
+}
+
+impl<D: Disk> CorrectedDisk<D> {
+    /// Writes the corrected bytes. Returns the disk, and the places of those bytes.
+    ///
+    /// # Errors
+    /// If the disk fails, or is full.
+    pub(crate) fn write_back(self) -> Result<(D, Vec<(FileId, u64)>), StorageError> {
+        let Self { mut disk, corrections } = self;
+        if corrections.is_empty() {
+            return Ok((disk, Vec::new()));
+        }
+
+        let write = |(&(file, at), &right)| Change::Write { file, at, bytes: vec![right].into() };
+        disk.submit(corrections.iter().map(write).collect(), Time::default());
+        match disk.wait() {
+            Outcome::Done => Ok((disk, corrections.into_keys().collect())),
+            // A file system that copies on write needs space even for this.
+            Outcome::Full(_) => Err(StorageError::NoRoom { bytes: corrections.len() as u64 }),
+            Outcome::Failed(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Corrects the records of a hole, from its first one on, as far as that is possible.
+fn correct_hole(log: &DamagedLog, hole: Hole, found: &mut Corrections) {
+    let segment = log.segments().find(|(file, ..)| *file == hole.file);
+    let Some((file, bytes, crc_seed)) = segment else { return };
+
+    let mut at = hole.at as usize;
+    for _ in hole.first..=hole.last {
+        let Some(size) = correct_at(file, bytes, at, crc_seed, found) else { return };
+        at += size;
+    }
+}
+
+/// Corrects the record at offset `at` of a file, if it can, and returns its size.
+fn correct_at(
+    file: FileId,
+    bytes: &[u8],
+    at: usize,
+    crc_seed: CrcSeed,
+    found: &mut Corrections,
+) -> Option<usize> {
+    let correction = correct(bytes.get(at..)?, crc_seed.at_offset(at as u64))?;
+    let place = (file, (at + correction.offset) as u64);
+    found.insert(place, correction.bytes[correction.offset]);
+    Some(correction.bytes.len())
+}
+
+impl<D: DiskFiles> DiskFiles for CorrectedDisk<D> {
+    fn files(&self) -> Result<Vec<FileId>, DiskError> {
+        self.disk.files()
+    }
+
+    fn read(&self, file: FileId) -> Result<Bytes, DiskError> {
+        Ok(self.apply(file, 0, self.disk.read(file)?))
+    }
+
+    fn read_prefix(&self, file: FileId, length: usize) -> Result<Bytes, DiskError> {
+        Ok(self.apply(file, 0, self.disk.read_prefix(file, length)?))
+    }
+
+    fn size(&self, file: FileId) -> Result<u64, DiskError> {
+        self.disk.size(file)
+    }
+
+    fn read_range(&self, file: FileId, at: u64, length: usize) -> Result<Bytes, DiskError> {
+        Ok(self.apply(file, at, self.disk.read_range(file, at, length)?))
+    }
+}
+
+impl<D: Disk> Disk for CorrectedDisk<D> {
+    fn submit(&mut self, changes: Vec<Change>, now: Time) {
+        self.disk.submit(changes, now);
+    }
+
+    fn poll(&mut self, now: Time) -> Option<Outcome> {
+        self.disk.poll(now)
+    }
+
+    fn wait(&mut self) -> Outcome {
+        self.disk.wait()
+    }
+}

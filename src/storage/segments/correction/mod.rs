@@ -1,0 +1,111 @@
+//! Corrects a record in which a single byte has changed. A single server may have no other copy of
+//! a record that it needs to start.
+//!
+//! The record's CRC locates the error (`crc.rs`). But a larger error can have the same CRC as a
+//! small one, so something else must confirm the result:
+//!
+//! | record | what confirms a correction |
+//! |---|---|
+//! | a chunk or a list | its ID, which is its hash |
+//! | entries | their second checksum, unless an earlier release has written them |
+//! | any other | nothing; only a single bit of a short record is corrected |
+//!
+//! `disk.rs` finds the records of a disk that need a correction.
+
+mod crc;
+mod disk;
+
+use bytes::Bytes;
+
+use super::payload::{CHUNK_NAME, decode_chunk_id, decode_list, matches_second_checksum};
+use super::record::{self, CRC_BYTES, CrcSeed, Record, RecordKind};
+use crate::lists::matches_id;
+pub(super) use crc::initial_difference;
+pub(crate) use disk::CorrectedDisk;
+
+/// The size up to which a flipped bit is corrected without confirmation. A random error then passes
+/// for a flipped bit at most once in 65,536 times, and an error of two bits never does.
+const MAX_UNCONFIRMED_BYTES: usize = 8 << 10;
+
+/// A record in which one byte was corrected.
+pub(super) struct Correction {
+    /// The record, which begins at offset 0 of `bytes`.
+    pub(super) record: Record,
+    pub(super) bytes: Bytes,
+    /// The offset of the corrected byte.
+    offset: usize,
+}
+
+/// A change of one byte that may explain why a record is not valid.
+#[derive(Clone, Copy)]
+struct Suspect {
+    offset: usize,
+    flipped_bits: u8,
+    /// The size of the record without that change.
+    record_size: usize,
+}
+
+/// Corrects the record at the beginning of `stored`, if only one of its bytes is wrong.
+pub(super) fn correct(stored: &[u8], crc_seed: CrcSeed) -> Option<Correction> {
+    let length = record::stated_length(stored)?;
+    let with_stated_length = stored.get(..record::size(length as usize)).unwrap_or_default();
+    let mut suspects = suspects_by_crc(with_stated_length, crc_seed).chain(wrong_lengths(length));
+
+    suspects.find_map(|Suspect { offset, flipped_bits, record_size }| {
+        let mut bytes = stored.get(..record_size)?.to_vec();
+        bytes[offset] ^= flipped_bits;
+
+        let record = Record::read(&bytes, 0, crc_seed)?;
+        let correction = Correction { record, bytes: bytes.into(), offset };
+        correction.is_confirmed(flipped_bits).then_some(correction)
+    })
+}
+
+/// Returns the changes of one byte that would give a record of the right length its wrong CRC.
+fn suspects_by_crc(record: &[u8], crc_seed: CrcSeed) -> impl Iterator<Item = Suspect> {
+    let record_size = record.len();
+    let difference = record::checksum_difference(record, crc_seed).unwrap_or(0);
+
+    let in_crc = difference.to_le_bytes().into_iter().enumerate();
+    let in_crc =
+        in_crc.filter(move |(offset, bits)| u32::from(*bits) << (8 * offset) == difference);
+    let in_rest = crc::single_byte_errors(record_size.saturating_sub(CRC_BYTES), difference);
+    let in_rest = in_rest.map(|(offset, bits)| (CRC_BYTES + offset, bits));
+
+    let errors = in_crc.chain(in_rest).filter(|(_, bits)| *bits != 0);
+    errors.map(move |(offset, flipped_bits)| Suspect { offset, flipped_bits, record_size })
+}
+
+/// Returns the flips of each bit of a record's length, which follows its CRC. The CRC cannot locate
+/// those, because they change which bytes it covers.
+fn wrong_lengths(length: u32) -> impl Iterator<Item = Suspect> {
+    (0..u32::BITS).map(move |bit| Suspect {
+        offset: CRC_BYTES + bit as usize / 8,
+        flipped_bits: 1 << (bit % 8),
+        record_size: record::size((length ^ 1 << bit) as usize),
+    })
+}
+
+impl Correction {
+    /// Returns the bytes of the chunk, if the record is that of a chunk.
+    pub(super) fn chunk(&self) -> Option<Bytes> {
+        let payload = self.record.payload(&self.bytes);
+        let chunk = payload.get(CHUNK_NAME..).filter(|_| self.record.kind == RecordKind::Chunk)?;
+        Some(self.bytes.slice_ref(chunk))
+    }
+
+    fn is_confirmed(&self, flipped_bits: u8) -> bool {
+        let Self { record, bytes, .. } = self;
+        let id = decode_chunk_id(record, bytes);
+        let is_likely = flipped_bits.count_ones() == 1 && bytes.len() <= MAX_UNCONFIRMED_BYTES;
+
+        match record.kind {
+            RecordKind::Chunk => id.zip(self.chunk()).is_some_and(|(id, it)| matches_id(&id, &it)),
+            RecordKind::List => {
+                id.is_some_and(|id| decode_list(&id, record.payload(bytes)).is_some())
+            }
+            RecordKind::Entries => matches_second_checksum(record, bytes).unwrap_or(is_likely),
+            _ => is_likely,
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Recovers a log for a salvage although entries after its snapshot are lost. Otherwise, one bad
+//! sector among the recent writes of a single server would cost all of its files.
+//!
+//! Recovery takes the latest snapshot that it can read, and puts a no-op in the place of each later
+//! entry that it cannot. The result is a state that the cluster may never have had. So no server
+//! starts from it by itself, and the salvage reports the loss.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use jangada_raft::{Entry, Index, Payload};
+
+use super::RecoveredLog;
+use super::holes::{Content, DamagedLog, Hole, Step};
+use super::rescue::Remains;
+use crate::DiskFiles;
+use crate::identity::Identity;
+use crate::memory_log::MemoryLog;
+use crate::segments::payload::{SnapshotRecord, Vote, decode_entries};
+use crate::segments::record::{Record, RecordKind};
+
+/// The most entries that are replaced by no-ops. A longer gap is not one of a few bad sectors.
+const MAX_LOST_ENTRIES: u64 = 1 << 20;
+
+/// The entries after its snapshot that a salvaged log lacks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LostEntries {
+    /// The index of the first one, if any is or may be lost.
+    pub first: Option<Index>,
+    /// How many are lost. A loss of unknown size at the end of the log counts as one entry.
+    pub count: u64,
+}
+
+/// The result of the valid records so far.
+#[derive(Default)]
+struct Replay {
+    vote: Option<Vote>,
+    snapshot: Option<SnapshotRecord>,
+    entries: BTreeMap<Index, Entry>,
+    /// Whether a hole after the last record of entries may have had further ones.
+    is_end_lost: bool,
+}
+
+impl Replay {
+    fn visit(&mut self, bytes: &Bytes, record: &Record) -> Option<()> {
+        match record.kind {
+            RecordKind::Header | RecordKind::SyncMark => {}
+            RecordKind::Vote => self.vote = Some(Vote::of(record, bytes)?),
+            RecordKind::Entries => {
+                let (first, entries) = decode_entries(record, bytes)?;
+                self.entries.split_off(&first);
+                self.entries.extend((first.0..).map(Index).zip(entries.iter().cloned()));
+                self.is_end_lost = false;
+            }
+            RecordKind::Snapshot | RecordKind::SnapshotOnLog => {
+                let saved = SnapshotRecord::of(record, bytes)?;
+                if !saved.keep_log {
+                    self.entries.clear();
+                    self.is_end_lost = false;
+                }
+                self.vote = Some(saved.vote);
+                self.snapshot = Some(saved);
+            }
+            RecordKind::Chunk | RecordKind::List | RecordKind::Link => return None,
+        }
+        Some(())
+    }
+
+    fn skip(&mut self, hole: Hole) {
+        self.is_end_lost |= matches!(hole.content, Content::Entries(..) | Content::Unknown);
+    }
+}
+
+/// Recovers what is left of a damaged log, if that includes a snapshot and the end of the log.
+pub(super) fn recover_with_gaps(
+    disk: &impl DiskFiles,
+    identity: &Identity,
+    segment_bytes: u64,
+) -> Option<(RecoveredLog, LostEntries)> {
+    let damaged = DamagedLog::read(disk, identity).ok()?;
+    let mut state = Replay::default();
+    let walked = damaged.walk(segment_bytes, |step| match step {
+        Step::Record(_, bytes, record) => state.visit(bytes, record).is_some(),
+        Step::Hole(hole) => {
+            state.skip(hole);
+            true
+        }
+    });
+    let (end, torn) = walked.ok()?;
+    let SnapshotRecord { snapshot, in_log, .. } = state.snapshot?;
+
+    let covered = snapshot.meta.last_included;
+    let mut log = MemoryLog::starting_after(covered);
+    let mut lost = LostEntries::default();
+    for (index, entry) in state.entries.split_off(&covered.index.next()) {
+        let next = log.last.index.next();
+        lost.add(next, index - next);
+        if lost.count > MAX_LOST_ENTRIES {
+            return None;
+        }
+
+        let no_op = Entry { term: log.last.term, payload: Payload::NoOp };
+        let mut entries = vec![no_op; (index - next) as usize];
+        entries.push(entry);
+        log.append(next, entries.into());
+    }
+    lost.add(log.last.index.next(), state.is_end_lost.into());
+
+    // The latest vote may be lost, and the new cluster's term must be above those of all entries.
+    let mut vote = state.vote?;
+    vote.term = vote.term.max(log.last.term);
+    let remains = Remains { vote, snapshot, in_log, log, end, torn };
+    Some((remains.into_recovered(damaged), lost))
+}
+
+impl LostEntries {
+    fn add(&mut self, first: Index, count: u64) {
+        if count > 0 {
+            self.first.get_or_insert(first);
+            self.count = self.count.saturating_add(count);
+        }
+    }
+}
