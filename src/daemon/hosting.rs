@@ -187,7 +187,7 @@ impl Services for FileServices {
                     if let Some(s3) = &self.s3 {
                         s3.buckets.defer();
                     }
-                    self.missing_data.wait_for_restore(&client).await;
+                    self.missing_data.wait_for_restore(admin, &client).await;
                 }
                 if let Some(s3) = &self.s3 {
                     s3.buckets.create(client.clone()).await;

@@ -20,7 +20,7 @@ use crate::Result;
 const FRAME_OVERHEAD: usize = 4 + blake3::OUT_LEN;
 
 impl Point {
-    /// Passes the point of a program's own machine to `write`, as the file of `jangada backup`.
+    /// Passes the point of a custom state machine to `write`, as the file of `jangada backup`.
     pub async fn write_backup(&self, write: &mut dyn FnMut(&[u8]) -> Result) -> Result {
         let (chunks, leaves) = self.chunks().await?;
         write_frames(&chunks, &leaves, FrameWriter::default(), write).await

@@ -338,8 +338,8 @@ fn of_postponed_expiry(checkup: &Checkup) -> Option<Finding> {
         "expiry waits for up to {hours} h, because the clock of S{id} has jumped forward by {days} \
          d, or the server was off for that long (files and uploads kept: {count})"
     );
-    let remedy = "correct the clock if it is wrong. Otherwise expiry resumes by itself, or sooner if \
-                  you follow docs/buckets.md#wrong-clocks-and-downtime";
+    let remedy = "correct the clock if it is wrong. Otherwise expiry resumes by itself; see \
+                  docs/buckets.md#wrong-clocks-and-downtime";
     Some(Finding::new("expiry_waits", &[id], problem, remedy))
 }
 

@@ -6,8 +6,9 @@
 //! meanwhile, and an empty store gets no restore points.
 //!
 //! One empty server may only have a new disk, so the replicated state decides: a cluster that has a
-//! file, an upload or restore points of its own is in use. The server keeps a file in its data
-//! directory until it knows that, so a restart changes nothing, even one without the archive.
+//! file, an upload or restore points of its own is in use. So is an empty one of which another member
+//! knows that, as after a salvage. The server keeps a file in its data directory until it knows that,
+//! so a restart changes nothing, even one without the archive.
 
 mod not_restored;
 mod revocations;
@@ -200,7 +201,7 @@ impl MissingData {
 
         let examine = async {
             // A server learns the bootstrap ID, which is part of the identity, from its first leader.
-            while !has_joined(admin).await || self.check_store(client).await != Some(false) {
+            while !has_joined(admin).await || self.check_use(admin, client).await != Some(false) {
                 sleep(INTERVAL).await;
             }
             let Some((archive, identity)) = self.archive.get() else {
@@ -216,7 +217,7 @@ impl MissingData {
         };
         tokio::select! {
             biased;
-            () = self.wait_for_use(client) => {}
+            () = self.wait_for_use(admin, client) => {}
             () = examine => {}
         }
 
@@ -228,8 +229,8 @@ impl MissingData {
     }
 
     /// Returns when a restore has begun, and has ended.
-    pub(crate) async fn wait_for_restore(&self, client: &Client) {
-        self.wait_for_use(client).await;
+    pub(crate) async fn wait_for_restore(&self, admin: &dyn Admin, client: &Client) {
+        self.wait_for_use(admin, client).await;
         log::info!("a restore has begun, so this server serves files now");
         self.remove_file().await;
 
@@ -247,10 +248,20 @@ impl MissingData {
         self.not_restored.watch(archive, &identity(), client).await;
     }
 
-    async fn wait_for_use(&self, client: &Client) {
-        while !self.may_serve() && self.check_store(client).await != Some(true) {
+    async fn wait_for_use(&self, admin: &dyn Admin, client: &Client) {
+        while !self.may_serve() && self.check_use(admin, client).await != Some(true) {
             sleep(INTERVAL).await;
         }
+    }
+
+    /// Does the same as [`check_store`](Self::check_store), but also asks the other members about an
+    /// empty store.
+    async fn check_use(&self, admin: &dyn Admin, client: &Client) -> Option<bool> {
+        let is_in_use = self.check_store(client).await? || admin.has_peer_with_data().await.ok()?;
+        if is_in_use {
+            self.set(Verdict::Serve);
+        }
+        Some(is_in_use)
     }
 
     /// Returns whether the store has a file or an upload, if a leader responds. Lets the server

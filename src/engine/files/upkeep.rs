@@ -29,8 +29,10 @@ use crate::seam::owner::Owner;
 use crate::seam::shared_status::SharedStatus;
 use crate::seam::{Treatment, Upkeep};
 
-/// How often a leader looks for abandoned uploads in parts, while any upload is open.
+/// How often a leader looks for abandoned multipart uploads, while any upload is open.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+/// How often a leader checks whether it has learned the clocks of its peers.
+const CLOCKS_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The [`Upkeep`] of a file server.
 pub(crate) struct FileUpkeep {
@@ -44,7 +46,7 @@ pub(crate) struct FileUpkeep {
     applied_term: Term,
     /// The waiters know of the changes up to this entry.
     seen: Index,
-    /// When a leader next looks for abandoned uploads in parts, by the sandbox's clock.
+    /// When a leader next looks for abandoned multipart uploads, by the sandbox's clock.
     next_sweep: Time,
     sweeper: Sweeper,
     /// The term and the checksum of the rules when the server was last told of their buckets.
@@ -217,6 +219,12 @@ impl FileUpkeep {
         (self.shared.clock_history().is_none() || term == self.applied_term).then_some(term)
     }
 
+    /// Returns when to look again, if the server has yet to learn which clocks its peers have seen.
+    fn waits_for_clocks(&self) -> Option<Time> {
+        let awaits_peers = self.shared.clock_history()?.awaits_peers();
+        awaits_peers.then(|| self.server.clock.now() + CLOCKS_RETRY_INTERVAL)
+    }
+
     /// Withdraws the report of a search that this server no longer makes.
     fn clear_postponed(&self, search: Search) {
         if let Some(history) = self.shared.clock_history() {
@@ -258,13 +266,16 @@ impl FileUpkeep {
         Some(self.server.local.when(next))
     }
 
-    /// Proposes to expire abandoned uploads in parts, if this server leads. The entry has only the
+    /// Proposes to expire abandoned multipart uploads, if this server leads. The entry has only the
     /// time, so a part that gets into the log before it keeps its upload. Returns when to look
     /// again.
     fn expire_multiparts(&mut self, store: &FileStore) -> Option<Time> {
         if !store.has_multiparts() || self.searching_term().is_none() {
             self.clear_postponed(Search::AbandonedUploads);
             return None;
+        }
+        if let Some(retry) = self.waits_for_clocks() {
+            return Some(retry);
         }
         let now = self.server.clock.now();
         if now >= self.next_sweep {
@@ -297,6 +308,10 @@ impl FileUpkeep {
             self.clear_postponed(Search::LifecycleRules);
             return None;
         };
+        if let Some(retry) = self.waits_for_clocks() {
+            return Some(retry);
+        }
+
         let history = self.shared.clock_history();
         let date = self.shared.agreed_date().map(AgreedDate::for_expiry);
         if let Some(entry) = self.sweeper.step(store, term, self.server.clock.now(), date, history)

@@ -8,7 +8,8 @@
 //! That is safe because the clock which dated a file is either among those, or was last seen N days
 //! of running time ago. It delays expiry by N days at most, because older clocks no longer count.
 //!
-//! The history is not replicated. It only narrows what a leader proposes.
+//! The history is not replicated, and only narrows what a leader proposes. A server that is new or
+//! was down has missed some clocks, so it [adopts](ClockHistory::adopt) those of its peers.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -60,6 +61,8 @@ struct History {
     started: i64,
     /// Whether this process continues the history of an earlier one.
     is_continued: bool,
+    /// Whether the server has yet to learn which clocks its peers have seen.
+    awaits_peers: bool,
     last_tick: Option<Time>,
     /// The clocks, ordered by their offsets.
     clocks: Vec<SeenClock>,
@@ -129,6 +132,31 @@ impl ClockHistory {
         all
     }
 
+    /// Adds the clocks that a peer has seen. Its history must have been encoded a moment ago.
+    pub fn adopt(&self, peer: &Self) {
+        let peer = lock(&peer.0);
+        let mut history = lock(&self.0);
+        let lead = history.now() - peer.now();
+        for clock in &peer.clocks {
+            history.adopt(SeenClock {
+                offset: clock.offset - lead,
+                highest_offset: clock.highest_offset - lead,
+                rank: clock.rank,
+                last_seen: clock.last_seen + lead,
+            });
+        }
+    }
+
+    /// Says whether the server must learn its peers' clocks before it expires anything.
+    pub fn set_awaits_peers(&self, awaits_peers: bool) {
+        lock(&self.0).awaits_peers = awaits_peers;
+    }
+
+    /// Returns what was [set](Self::set_awaits_peers) last.
+    pub fn awaits_peers(&self) -> bool {
+        lock(&self.0).awaits_peers
+    }
+
     /// Counts the running time. Must be called far more often than every [`LONGEST_TICK`].
     pub(crate) fn tick(&self, now: Time) {
         let mut history = lock(&self.0);
@@ -182,9 +210,9 @@ impl ClockHistory {
         // Another one counts only if it can have given the date. So a host that boots in 1970
         // delays only the files from 1970.
         let recent = history.clocks.iter().filter(|clock| now - clock.last_seen <= length);
-        let oldest = recent.clone().min_by_key(|clock| clock.rank)?;
-        let counting =
-            recent.filter(|clock| *clock == oldest || start <= now + clock.highest_offset + DAY);
+        let oldest = recent.clone().map(|clock| clock.rank).min()?;
+        let counting = recent
+            .filter(|clock| clock.rank == oldest || start <= now + clock.highest_offset + DAY);
 
         let mut reason = None;
         for clock in counting {
@@ -234,10 +262,27 @@ impl History {
 
         let rank = self.clocks.iter().map(|clock| clock.rank + 1).max().unwrap_or(0);
         let clock = SeenClock { offset, highest_offset: offset, rank, last_seen: running };
+        self.insert(clock)
+    }
+
+    fn adopt(&mut self, new: SeenClock) {
+        let covers = |known: &&mut SeenClock| {
+            known.offset - TOLERANCE <= new.offset
+                && new.highest_offset <= known.highest_offset + TOLERANCE
+        };
+        if let Some(known) = self.clocks.iter_mut().find(covers) {
+            known.rank = known.rank.min(new.rank);
+            known.last_seen = known.last_seen.max(new.last_seen);
+        } else {
+            self.insert(new);
+        }
+    }
+
+    fn insert(&mut self, clock: SeenClock) -> &mut SeenClock {
         if self.clocks.len() >= MAX_CLOCKS {
             self.merge_closest();
         }
-        let place = self.clocks.partition_point(|clock| clock.offset < offset);
+        let place = self.clocks.partition_point(|known| known.offset < clock.offset);
         self.clocks.insert(place, clock);
         self.revision += 1;
         &mut self.clocks[place]
@@ -365,6 +410,25 @@ mod tests {
             host.set_error(0);
             assert!(host.expires(Timestamp::from_seconds(file.seconds() - LIFETIME)));
         }
+    }
+
+    #[test]
+    fn a_new_server_adopts_each_clock_of_its_peer_once() {
+        let mut old = Host::new(0);
+        let file = old.date();
+        old.run(DAY);
+        old.set_error(8 * YEAR);
+        let mut new = Host { history: ClockHistory::default(), ..old };
+        new.run(0);
+        assert!(new.expires(file));
+
+        new.history.adopt(&old.history);
+        new.history.adopt(&old.history);
+        assert!(!new.expires(file));
+        assert_eq!(lock(&new.history.0).clocks.len(), 2);
+
+        new.run(LIFETIME - DAY + TOLERANCE);
+        assert!(new.expires(file));
     }
 
     #[test]

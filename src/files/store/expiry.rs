@@ -93,7 +93,7 @@ pub impl FileStore {
         (due, rest.or_else(|| files.sweep_after(&bucket)))
     }
 
-    /// Returns, for each upload in parts, the time from its last part until it counts as abandoned.
+    /// Returns, for each multipart upload, the time from its last part until it is abandoned.
     fn idle_lifetimes(&self) -> impl Iterator<Item = Lifetime> {
         let seconds = MULTIPART_LIFETIME.as_secs().cast_signed();
         let starts = self.files.multiparts.iter().filter_map(|(_, upload)| upload.touched);
@@ -101,8 +101,8 @@ pub impl FileStore {
     }
 
     /// Returns the time at which a leader has logged the last change of a file, if that came after
-    /// the entry at `index`. If no file has such a time, it is that of the latest upload in parts.
-    /// Visits every file.
+    /// the entry at `index`. If no file has such a time, it is that of the latest multipart
+    /// upload. Visits every file.
     fn last_logged_time_after(&self, index: u64) -> Option<Timestamp> {
         let files = self.files.catalogue.iter();
         let stamps = files.filter_map(|(_, file)| Some((file.index(), file.stamp.as_ref()?.time)));

@@ -36,6 +36,7 @@ use crate::bootstrap::level;
 use crate::hosted::Services;
 use crate::http::admin::{Admin, AdminFuture, HealthResult, MachineAdmin};
 use crate::http::problem::{Code, Leader, Problem, unanswered};
+use crate::members::peer_state;
 use crate::members::relay::{self, Declined, Relay};
 use crate::monitoring::audit::AuditLog;
 use crate::monitoring::health::HealthMonitor;
@@ -48,7 +49,7 @@ pub(crate) struct AdminService {
     pub(crate) handle: ReplicaHandle,
     /// The name of the state machine, unless it is the file store.
     pub(crate) machine: Option<MachineName>,
-    /// Manages the versions and backups of a program's own machine.
+    /// Manages the versions and backups of a custom state machine.
     pub(crate) machine_admin: Option<Arc<dyn MachineAdmin>>,
     /// Takes orders to the leader if the machine is a program's own. A file server forwards them by
     /// HTTP.
@@ -265,6 +266,19 @@ impl Admin for AdminService {
     fn connected_servers(&self) -> Vec<ServerId> {
         let peers = &self.links.peers;
         peers.known().into_iter().filter(|id| peers.is_connected(*id)).collect()
+    }
+
+    fn has_peer_with_data(&self) -> AdminFuture<'_, bool> {
+        Box::pin(async {
+            let mut peers = self.handle.cluster_view().members;
+            peers.retain(|peer| self.links.peers.is_connected(*peer));
+            for peer in peers {
+                if peer_state::ask(&self.handle, peer).await.is_some_and(|it| it.has_its_data) {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        })
     }
 
     fn keeps_authors(&self) -> bool {

@@ -61,6 +61,11 @@ pub trait Admin: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Whether another member has an archive, and knows that the cluster need not be restored.
+    fn has_peer_with_data(&self) -> AdminFuture<'_, bool> {
+        Box::pin(async { Ok(false) })
+    }
+
     /// Whether all servers understand changes that name their authors.
     fn keeps_authors(&self) -> bool {
         false

@@ -1,13 +1,15 @@
-//! Keeps a file server's [`ClockHistory`] in its data directory, and reports what it postpones.
+//! Keeps a file server's [`ClockHistory`] in its data directory, adds the clocks that its peers have
+//! seen, and reports what the history postpones.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jangada_client::internal::api::PostponedExpiry;
-use jangada_engine::Replica;
 use jangada_engine::internal::ClockHistory;
 use jangada_engine::internal::prelude::*;
+use jangada_engine::{Replica, ReplicaHandle};
+use jangada_raft::ServerId;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
@@ -15,6 +17,7 @@ use prometheus_client::registry::Registry;
 use tokio::time::{Instant, sleep};
 
 use crate::environment::Environment;
+use crate::members::peer_state;
 
 /// The name of the history in the data directory.
 pub const FILE: &str = "clocks";
@@ -23,6 +26,9 @@ const MAX_FILE_BYTES: u64 = 64 << 10;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the running time is saved. What a crash loses of it counts as downtime.
 const SAVE_INTERVAL: Duration = Duration::from_secs(300);
+/// How often a follower adopts the clocks of its leader, and how often it tries after a start.
+const ADOPTION_INTERVAL: Duration = Duration::from_secs(5);
+const FIRST_ADOPTION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The file with the history. Clones share the history.
 #[derive(Clone)]
@@ -48,9 +54,50 @@ impl ClockFile {
             log::warn!("ignoring the history of the clock in {}: {why}", path.display());
             ClockHistory::default()
         });
+        history.set_awaits_peers(true);
         server.keep_clock_history(history.clone());
         registry.register_collector(Box::new(PostponedCollector(history.clone())));
         Self { environment: environment.clone(), path, history }
+    }
+
+    /// Returns the history for a peer.
+    pub(super) fn encode(&self) -> String {
+        self.history.encode()
+    }
+
+    /// Adopts the clocks of the leader from time to time. A server that leads before it has had a
+    /// leader asks all members instead, because a majority was running whenever a file was written.
+    /// Runs until it is dropped.
+    pub(super) async fn keep_adopting(&self, server: ReplicaHandle) {
+        loop {
+            let view = server.cluster_view();
+            match view.leader {
+                Some(leader) if leader != server.id() => {
+                    if self.adopt(&server, leader).await {
+                        self.history.set_awaits_peers(false);
+                    }
+                }
+                Some(leader) if self.history.awaits_peers() && !view.members.is_empty() => {
+                    for peer in view.members.into_iter().filter(|member| *member != leader) {
+                        self.adopt(&server, peer).await;
+                    }
+                    self.history.set_awaits_peers(false);
+                }
+                _ => {}
+            }
+
+            let is_first = self.history.awaits_peers();
+            sleep(if is_first { FIRST_ADOPTION_INTERVAL } else { ADOPTION_INTERVAL }).await;
+        }
+    }
+
+    /// Adopts the clocks of a peer, and returns whether that has responded.
+    async fn adopt(&self, server: &ReplicaHandle, peer: ServerId) -> bool {
+        let Some(state) = peer_state::ask(server, peer).await else { return false };
+        if let Some(history) = ClockHistory::decode(&state.clocks) {
+            self.history.adopt(&history);
+        }
+        true
     }
 
     /// Saves the history after each jump of the clock, and from time to time. Runs until it is

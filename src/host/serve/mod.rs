@@ -34,7 +34,7 @@ use listeners::{advertised_http, listen_error, listen_for_http, peers_config, st
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use reload::{Reloader, WatchedFiles};
-use replica::{cover_log_if_alone, open_directory, start_server, watch_failures};
+use replica::{cover_log, open_directory, start_server, watch_failures};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -51,6 +51,7 @@ use crate::hosted::{Hosted, Services};
 use crate::http::admin::Admin;
 use crate::http::server::HttpAddresses;
 use crate::members::address_book::AddressBook;
+use crate::members::peer_state::{self, PeerState};
 use crate::members::relay::{self, Relay};
 use crate::members::removed::RemovedServers;
 use crate::members::{replicas, stale_peers};
@@ -211,6 +212,15 @@ impl Process {
             inbound,
         );
         let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
+        let own_state = clocks.clone().map(|clocks| {
+            let has_archive = archiving.is_some();
+            let services = services.clone();
+            move || PeerState {
+                clocks: clocks.encode(),
+                has_its_data: has_archive && services.admits_native_clients(),
+            }
+        });
+        let inbound = peer_state::intercept(own_state, inbound);
         let health = HealthMonitor::default();
         let gate = non_members::MemberGate {
             server: server.handle(),
@@ -424,6 +434,7 @@ impl Process {
             () = replicas::follow(files, replicas_file, handle.clone(), peers) => None,
             () = self.removed.follow(handle.id(), peers, members) => None,
             () = if_any(self.clocks.as_ref().map(ClockFile::keep_saving)) => None,
+            () = if_any(self.clocks.as_ref().map(|it| it.keep_adopting(handle.clone()))) => None,
             () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,
         };
         failure.unwrap_or_else(unexpected_end)
@@ -467,7 +478,7 @@ impl Process {
         }
         if self.admin.machine.is_none() {
             let rest = patience.saturating_sub(began.elapsed() + DISK_RESERVE);
-            _ = tokio::time::timeout(rest, cover_log_if_alone(&self.server.handle())).await;
+            _ = tokio::time::timeout(rest, cover_log(&self.server.handle())).await;
         }
         self.server.end(DISK_RESERVE).await;
         self.book.save().await;

@@ -4,6 +4,7 @@
 
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use jangada_engine::internal::claim_disk;
 use jangada_engine::internal::prelude::*;
@@ -16,6 +17,7 @@ use jangada_storage::internal::prelude::*;
 use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
 use prometheus_client::registry::Registry;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 use uuid::Uuid;
 
 use crate::config::{ConfigError, Settings};
@@ -44,11 +46,16 @@ pub(super) fn open_directory(
     if let Some(tail) = directory.torn() {
         log::warn!(server = id.0; "{id} truncated {tail}");
     }
+    for (file, at) in directory.corrected_bytes() {
+        log::warn!(server = id.0; "{id} corrected the corrupted byte {at} of {file}: check its disk");
+    }
     warn_if_shared(files, &settings.data);
     Ok(directory)
 }
 
-const PRESENCE_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
+const PRESENCE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a stopping server with peers waits for its snapshot. Its peers have its entries, too.
+const MEMBER_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Warns if others than its owner have access to a data directory. That is no error, because
 /// platforms set the modes of a volume at each mount.
@@ -173,15 +180,18 @@ pub(super) async fn watch_directory(directory: &DataDir) -> ServerError {
     }
 }
 
-/// Waits for a snapshot of all that a file server has applied, if that server is the only member.
-/// Its next start then survives the corruption of any entry, which no peer could replace.
-pub(super) async fn cover_log_if_alone(server: &ReplicaHandle) {
+/// Waits for a snapshot of all that a file server has applied. Its next start then survives the
+/// corruption of any of those entries.
+pub(super) async fn cover_log(server: &ReplicaHandle) {
     let Some(seen) = server.observe().await else { return };
-    if seen.raft.configuration.members() != [server.id()] {
+    let Some(summary) = server.summary().await else { return };
+    if seen.catching_up || summary.index <= seen.raft.snapshot {
         return;
     }
-    let Some(summary) = server.summary().await else { return };
-    if let Err(reason) = server.borrow_snapshot(summary.index).await {
+
+    let is_alone = seen.raft.configuration.members() == [server.id()];
+    let limit = if is_alone { Duration::MAX } else { MEMBER_SNAPSHOT_TIMEOUT };
+    if let Ok(Err(reason)) = timeout(limit, server.borrow_snapshot(summary.index)).await {
         log::info!("the server stops without a final snapshot: {reason}");
     }
 }

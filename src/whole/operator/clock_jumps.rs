@@ -75,6 +75,10 @@ pub(crate) async fn jump_clocks(main: &Cluster, rng: &mut Rng) -> Check {
         trial.work(phase, rng).await?;
     }
 
+    if trial.cluster.machines().len() == 3 {
+        trial.jump_while_one_is_away(rng).await?;
+    }
+
     trial.set_clocks(0, rng);
     trial.check_witness_expires().await?;
     trial.check_nothing_is_early()?;
@@ -94,7 +98,7 @@ fn no_archive(_: &Cluster, _: &mut Rng) -> Arc<dyn Bucket> {
 impl Trial {
     fn found(main: &Cluster, rng: &mut Rng) -> Check<Self> {
         let mut setup = Setup::draw(rng);
-        setup.founders = (1..=*rng.pick(&[1, 1, 1, 2, 3])).map(ServerId).collect();
+        setup.founders = (1..=*rng.pick(&[1, 1, 1, 2, 3, 3])).map(ServerId).collect();
         setup.init_level = None;
         setup.has_archive = false;
         let cluster = main.unrelated(setup, no_archive, rng);
@@ -114,6 +118,10 @@ impl Trial {
     /// Makes one clock wrong by so many days, or all of them, as on one host. The others are right.
     fn set_clocks(&self, error: i64, rng: &mut Rng) {
         let only = Some(self.cluster.any_machine(rng).id).filter(|_| rng.chance(0.5));
+        self.set_clocks_of(only, error);
+    }
+
+    fn set_clocks_of(&self, only: Option<ServerId>, error: i64) {
         for machine in self.cluster.machines() {
             let days = if only.is_none_or(|id| id == machine.id) { error } else { 0 };
             self.cluster.note(format_args!("the clock of {machine} is off by {days} days"));
@@ -138,6 +146,36 @@ impl Trial {
             self.shift += DAYS_OFF * DAY;
         }
         self.set_clocks(error, rng);
+    }
+
+    /// Makes all clocks jump while one server is down, or gets a new disk. That server then leads.
+    async fn jump_while_one_is_away(&mut self, rng: &mut Rng) -> Check {
+        let lifetime = i64::from(RULE_DAYS) * DAY;
+        let absent = self.cluster.any_machine(rng);
+        let downtime = absent.stop(Signal::Terminate).await;
+        if rng.chance(0.5) {
+            absent.rejoin(&self.cluster).await;
+        }
+
+        // The files are written by one clock, and the absent server sees only the next.
+        let error = random_error(rng);
+        for (number, error) in [error.min(0), error.max(0)].into_iter().enumerate() {
+            self.set_clocks_of(None, error);
+            sleep(SWEEP_TIME).await;
+            self.put(&format!("{BUCKET}/unseen-{number}"), None, lifetime).await?;
+        }
+
+        drop(downtime);
+        heal(&self.cluster, rng).await?;
+        eventually("heals", async || {
+            _ = self.client.transfer(Some(absent.id.0)).await;
+            if absent.leads() { Ok(()) } else { Err(format!("{absent} does not lead")) }
+        })
+        .await?;
+        self.cluster.count("absent servers lead");
+
+        sleep(SWEEP_TIME).await;
+        self.check_nothing_is_early()
     }
 
     /// Writes, unless the cluster is idle in this phase, and lets the leader sweep.
@@ -299,7 +337,9 @@ mod tests {
         }
 
         assert!(violations.is_empty(), "{violations:#?}");
-        for event in ["months off", "expired after clock jumps", "expiry waits"] {
+        for event in
+            ["months off", "absent servers lead", "expired after clock jumps", "expiry waits"]
+        {
             assert!(seen.contains(event), "{event}");
         }
     }

@@ -1,0 +1,52 @@
+//! Lets a file server ask a peer for what that has seen and the log does not record. A server that
+//! is new, or was down, needs this to agree with the others.
+//!
+//! The question is a query that consists of [`QUESTION`]. It is accepted only from servers, and never
+//! reaches the state machine. A server of release 0.1.2 or earlier refuses it as malformed.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_engine::ReplicaHandle;
+use jangada_net::{Consistency, Delivery, Request, Response, Role};
+use jangada_raft::{Index, ServerId};
+use serde::{Deserialize, Serialize};
+
+const QUESTION: &[u8] = b"\xff\xffjangada state 1\n";
+/// How long a peer may take to respond.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The response, which travels as JSON.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct PeerState {
+    /// The encoded history of the server's clocks.
+    pub(crate) clocks: String,
+    /// Whether the server has an archive, and has no reason to wait for a restore from it.
+    pub(crate) has_its_data: bool,
+}
+
+/// Returns a function that responds to the question with the current `state`, unless that is `None`,
+/// and passes all other deliveries on to `server`.
+pub(crate) fn intercept(
+    state: Option<impl Fn() -> PeerState + Send + Sync>,
+    server: impl Fn(Delivery) + Send + Sync,
+) -> impl Fn(Delivery) + Send + Sync {
+    move |delivery| match (delivery, &state) {
+        (Delivery::Call { caller, request: Request::Read(query, _) }, Some(state))
+            if query == QUESTION && matches!(caller.from(), Role::Server(_)) =>
+        {
+            let json = serde_json::to_vec(&state()).expect("invariant: text and flags serialize");
+            caller.answer(Ok(Response { index: Index(0), answer: json.into() }));
+        }
+        (delivery, _) => server(delivery),
+    }
+}
+
+/// Returns the state of a peer, if that responds. The state of an older release is empty.
+pub(crate) async fn ask(server: &ReplicaHandle, peer: ServerId) -> Option<PeerState> {
+    let proposer = server.proposer(peer);
+    let question = proposer.query(Bytes::from_static(QUESTION), Consistency::Stale);
+    let response = tokio::time::timeout(TIMEOUT, question).await.ok()?.ok()?;
+    Some(serde_json::from_slice(&response.answer).unwrap_or_default())
+}
