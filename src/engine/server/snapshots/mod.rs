@@ -209,7 +209,7 @@ impl Snapshots {
 
     /// Whether a snapshot is being fetched or restored that is newer than the state.
     pub(super) fn is_catching_up(&self) -> bool {
-        self.fetching.as_ref().is_some_and(|it| it.source.is_none()) || self.restoring.is_some()
+        self.is_fetching_from_leader() || self.restoring.is_some()
     }
 
     /// Handles the leader's offer of a snapshot, which may have been made before.

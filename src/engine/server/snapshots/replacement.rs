@@ -84,6 +84,10 @@ impl Snapshots {
         })
     }
 
+    pub(super) fn is_fetching_from_leader(&self) -> bool {
+        self.fetching.as_ref().is_some_and(|it| it.source.is_none())
+    }
+
     /// Begins to fetch another server's snapshot, unless it ends too early, or one is being saved,
     /// or fetched from a third server.
     fn fetch_replacement(&mut self, source: ServerId, last_included: Position) {
@@ -140,9 +144,7 @@ impl Server {
     /// Handles a peer's report that it cannot send a chunk of its snapshot.
     pub(in super::super) fn on_missing_snapshot_part(&mut self, from: ServerId, chunk: ChunkId) {
         let now = self.clock.now();
-        let is_from_leader = self.node.leader() == Some(from)
-            && self.snapshots.fetching.as_ref().is_some_and(|it| it.source.is_none());
-        if is_from_leader {
+        if self.node.leader() == Some(from) && self.snapshots.is_fetching_from_leader() {
             return self.fetch_without(chunk, now);
         }
         // The peer's response to a routine search for a corrupted chunk says nothing new.
@@ -165,7 +167,8 @@ impl Server {
             return;
         }
 
-        // A follower that is waiting for this server's snapshot has none to offer.
+        // A follower that is waiting for this server's snapshot has none to offer. One of release
+        // 0.1.2 or earlier does not say so.
         let mut without_copy = replacement.failed_at.clone();
         let local = self.local.at(now);
         let is_waiting = |peer: &ServerId| self.node.sends_snapshot_to(|to| to == *peer, local);
@@ -220,15 +223,38 @@ impl Server {
     }
 
     /// Responds to a peer that is replacing its snapshot. If this server's latest snapshot is too
-    /// old, the server takes a new one, and the peer asks again.
+    /// old, the server takes a new one, and the peer asks again. A server that is waiting for the
+    /// leader's snapshot cannot do that, and says so.
     pub(in super::super) fn send_snapshot_list(&mut self, to: ServerId, covers: Index, page: u32) {
         let latest = self.snapshots.latest.as_ref();
         let Some(latest) = latest.filter(|it| it.meta.last_included.index >= covers) else {
+            if self.snapshots.is_fetching_from_leader() {
+                return self.deny_snapshot(to, Position::default());
+            }
             return self.take_snapshot_now();
         };
         if let Some(list) = encode_page(latest, page) {
             let last_included = latest.meta.last_included;
             self.network.audit(self.id, to, Audit::SnapshotList { last_included, page, list });
+        }
+    }
+
+    /// Tells a peer that this server does not have the snapshot that the peer wants. The message is
+    /// an empty page, which releases up to 0.1.2 ignore.
+    pub(super) fn deny_snapshot(&self, to: ServerId, last_included: Position) {
+        let empty = Audit::SnapshotList { last_included, page: 0, list: Bytes::new() };
+        self.network.audit(self.id, to, empty);
+    }
+
+    fn on_snapshot_denied(&mut self, from: ServerId, last_included: Position) {
+        let is_leaders =
+            |it: &mut FetchState| it.source.is_none() && it.fetch.last_included() == last_included;
+        if self.snapshots.fetching.take_if(is_leaders).is_some() {
+            // The leader has another snapshot of the same entries, so the download starts over.
+            self.snapshots.offered(last_included);
+            self.poll_storage(self.clock.now());
+        } else if let Some(replacement) = &mut self.snapshots.replacement {
+            replacement.failed_at.insert(from);
         }
     }
 
@@ -241,6 +267,9 @@ impl Server {
         page: u32,
         list: &Bytes,
     ) {
+        if list.is_empty() {
+            return self.on_snapshot_denied(from, last_included);
+        }
         if self.snapshots.is_fetching(from, last_included) {
             return self.receive_replacement_part(SnapshotPart::List(page), list);
         }

@@ -85,7 +85,8 @@ impl Server {
     /// Returns the requested part of a snapshot, or an empty attachment if it is unreadable. An
     /// unreadable part of the latest snapshot is repaired, and the follower requests it again. If
     /// the part belongs to the previous snapshot, the server stops offering that snapshot. If it is
-    /// a file's content that cannot be repaired, the follower is told to do without it.
+    /// a file's content that cannot be repaired, the follower is told to do without it. If a
+    /// repair has replaced the snapshot by another of the same entries, the follower starts over.
     pub(in crate::server) fn read_snapshot_part(
         &mut self,
         to: ServerId,
@@ -103,6 +104,7 @@ impl Server {
                 let is_lost =
                     bytes.is_none() && self.snapshots.ending_with(install.last_included).is_some();
                 let needs = |it: &Snapshot| is_lost && may_contain(it, &id, &*self.storage);
+                let has_same_end = |it: &Snapshot| it.meta.last_included == install.last_included;
                 if self.snapshots.latest.as_ref().is_some_and(needs) {
                     // A current snapshot needs no corrupted chunks but the contents of files.
                     if self.is_corrupted(&id) && !self.is_snapshot_outdated() {
@@ -111,6 +113,8 @@ impl Server {
                         // The follower will ask for the chunk again.
                         self.repair(id);
                     }
+                } else if is_lost && self.snapshots.latest.as_ref().is_some_and(has_same_end) {
+                    self.deny_snapshot(to, install.last_included);
                 } else if self.snapshots.previous.as_ref().is_some_and(needs) {
                     self.snapshots.retire_previous();
                 }

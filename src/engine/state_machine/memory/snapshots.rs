@@ -190,6 +190,8 @@ impl InMemory {
             self.base.recorder.report(&Fact::Restored { server, index, digest });
         }
         self.base.server.snapshots.do_send(SnapshotReply::Restored(index));
+        // This also starts the search for the blocks that the snapshot lacks.
+        self.release(ctx);
         self.base.waiting.append(&mut self.awaiting_repair);
         self.answer_waiting(ctx);
         self.apply_queued(ctx);
