@@ -2,11 +2,14 @@
 //!
 //! A server learns of corruption only when it reads, and its scrub takes a week. So the list is
 //! saved in the data directory, and those files are read again after a restart.
+//!
+//! If the server had the end of such a file before it installed a snapshot, it saves that, too.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use jangada_client::internal::api::CorruptedFiles;
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError, Consistency, ReplicaHandle};
@@ -107,6 +110,9 @@ impl CorruptionMonitor {
             let began = Instant::now();
             if let Ok(files) = client.corrupted_files("", None, MAX_FILES).await {
                 self.count.set(files.len() as i64);
+                for file in &files {
+                    self.save_former_end(file).await;
+                }
 
                 let place = |file: &CorruptedFile| Place { uuid: file.uuid, offset: file.offset };
                 let places: Vec<_> = files.iter().map(place).collect();
@@ -132,13 +138,34 @@ impl CorruptionMonitor {
 
     /// Replaces the saved list, and returns whether that has worked.
     async fn save(&self, places: &[Place]) -> bool {
-        let text = encode(places);
-        let file = self.environment.files.locate(&self.path);
-        let (done, written) = oneshot::channel();
-        let write = move || _ = done.send(file.replace(&text));
-        self.environment.threads.run_blocking(Box::new(write)).await;
+        self.write(&self.path, encode(places).into()).await
+    }
 
-        // The disk may be full. The next search tries again.
+    /// Saves the only intact copy of a file's end for the operator, unless that was done before.
+    async fn save_former_end(&self, file: &CorruptedFile) {
+        let Some(bytes) = &file.former_end else { return };
+        let path = self.path.with_file_name(format!("rescued-{}", file.uuid));
+        if self.environment.files.status(&path).is_some() {
+            return;
+        }
+
+        if self.write(&path, bytes.clone()).await {
+            log::warn!(
+                "the other servers have lost the last {} bytes of `{}`. This server has saved its \
+                 copy of them as {}",
+                bytes.len(),
+                file.name,
+                path.display()
+            );
+        }
+    }
+
+    /// Returns whether the file was written. The disk may be full, and the next search tries again.
+    async fn write(&self, path: &Path, bytes: Bytes) -> bool {
+        let file = self.environment.files.locate(path);
+        let (done, written) = oneshot::channel();
+        let write = move || _ = done.send(file.replace_with_bytes(&bytes));
+        self.environment.threads.run_blocking(Box::new(write)).await;
         matches!(written.await, Ok(Ok(())))
     }
 }

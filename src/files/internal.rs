@@ -5,7 +5,7 @@ pub use crate::content::checksum;
 pub use crate::protocol::attributes::is_playable;
 pub use crate::protocol::author::Author;
 pub use crate::protocol::bucket::{DELETED, is_bucket_name};
-pub use crate::protocol::corruption::{Dependency, check_of_parts, copies, dependencies};
+pub use crate::protocol::corruption::{Dependency, dependencies, joined_parts, reuses_bytes};
 pub use crate::protocol::envelope::{timed, without_author, without_scope};
 pub use crate::protocol::escape::is_control;
 pub use crate::protocol::limits::{LARGE_CHUNK_BYTES, MAX_AGES, MAX_EXPIRED};

@@ -7,6 +7,7 @@ use jangada_raft::{MachineName, ServerId};
 
 use super::{NotDone, UploadWindow};
 use crate::messages::call::Call;
+use crate::runtime::clock::Timestamp;
 use crate::runtime::watch;
 
 /// Builds a transport on the thread that will use it.
@@ -47,10 +48,15 @@ pub(crate) trait ClientTransport {
         false
     }
 
-    /// Whether a copy has its source verified first. A sandbox does without that query, so that its
-    /// traces and lessons show only the command.
-    fn verifies_copies(&self) -> bool {
+    /// Whether a command has the stored bytes verified that it reuses. A sandbox does without that
+    /// query, so that its traces and lessons show only the command.
+    fn verifies_reused_bytes(&self) -> bool {
         true
+    }
+
+    /// Returns the time of the wall clock, if the client runs beside a server.
+    fn date(&self) -> Option<Timestamp> {
+        None
     }
 
     /// Whether the client runs beside a server that has found corruption which it cannot repair.

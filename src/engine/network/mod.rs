@@ -526,7 +526,7 @@ impl Links for Network {
 }
 
 impl ClientTransport for Network {
-    fn verifies_copies(&self) -> bool {
+    fn verifies_reused_bytes(&self) -> bool {
         false
     }
 

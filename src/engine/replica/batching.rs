@@ -21,6 +21,7 @@ use super::ReplicaHandle;
 use crate::client::upload_window::UploadWindow;
 use crate::client::{BUSY_WITHIN, ClientTransport, NotDone, PortableTransport};
 use crate::messages::call::{Call, Reply, ReplySender};
+use crate::runtime::clock::Timestamp;
 use crate::runtime::current_thread::has_actor_system;
 use crate::runtime::system::has_local_set;
 use crate::runtime::watch;
@@ -113,6 +114,10 @@ impl ClientTransport for BatchingTransport {
 
     fn has_corruption(&self) -> bool {
         self.handle.0.has_corruption.load(Ordering::Relaxed)
+    }
+
+    fn date(&self) -> Option<Timestamp> {
+        Some(Timestamp::from_seconds((self.handle.0.wall_clock)().as_secs().cast_signed()))
     }
 
     fn leader(&self) -> Option<&watch::Receiver<Option<ServerId>>> {

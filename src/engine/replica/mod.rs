@@ -144,6 +144,7 @@ struct Shared {
     call_queue: Arc<CallQueue>,
     /// Whether the server knows of chunks that it cannot repair.
     has_corruption: Arc<AtomicBool>,
+    wall_clock: WallClock,
     /// The transport, which the server owns. It holds a handle to deliver to, and a cycle of strong
     /// references would never be freed.
     transport: OnceLock<Weak<dyn PeerTransport>>,
@@ -306,7 +307,7 @@ pub impl Replica {
             network: Box::new(network.clone()),
             recorder: recorder.clone(),
             clock,
-            local: LocalClock::with_date_of(wall_clock),
+            local: LocalClock::with_date_of(wall_clock.clone()),
             rng: seeded_rng(seed, &RngStream::Server { id, incarnation: 0 }),
             machine,
             seam: choose_seam,
@@ -324,6 +325,7 @@ pub impl Replica {
             gate,
             call_queue: running.call_queue.clone(),
             has_corruption: running.has_corruption.clone(),
+            wall_clock,
             transport: OnceLock::new(),
             leader: watch::Sender::new(None),
             members: Mutex::default(),

@@ -267,6 +267,11 @@ impl ChunkCache {
         Ok(part.expect("invariant: a chunk with the right name has what was found in it before"))
     }
 
+    /// Reads part of a chunk, whose bytes the caller must verify.
+    pub(super) fn read_unverified(&self, id: ContentHash, place: Range<usize>) -> Option<Bytes> {
+        self.0.as_ref()?.chunks.chunk_range(&id, place)
+    }
+
     /// Reads a chunk that will not be needed again.
     pub(crate) fn read_uncached(&self, id: ContentHash) -> Result<Bytes, LostChunk> {
         // A failed read starts a repair, which has already failed for a chunk that is lost.

@@ -7,18 +7,27 @@
 //! lost, and is only being replayed. It has its usual effect on names and sizes. A hash that
 //! depends on the lost bytes becomes unknown, and a *placeholder* stands for each piece that the
 //! command would have made of them.
+//!
+//! A server that lags may have a tail that all others have lost, and then install their snapshot.
+//! It must not use that tail, because the others may have applied commands without it. It only keeps
+//! the bytes for the operator.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::chunk_cache::{ChunkCache, DurableBlock};
 use super::tree_hash::TreeHash;
-use super::{Content, Piece, StoredTail, Tail};
+use super::{Content, Piece, StoredTail, Tail, TailBuffer};
 use crate::protocol::metadata::ContentHash;
+
+/// The most bytes of former tails that are kept, which is the size of a block.
+const MAX_FORMER_BYTES: usize = 1 << 20;
 
 /// The chunks that the server has failed to repair. The server limits their number.
 #[derive(Default)]
@@ -35,6 +44,8 @@ pub(crate) struct LostChunks {
     changes: Cell<u64>,
     /// How many of those changes the latest durable snapshot reflects.
     saved_changes: Cell<u64>,
+    /// The tails that a restored snapshot lacks, and the state before it had, by their files.
+    former_tails: RefCell<BTreeMap<Uuid, Bytes>>,
 }
 
 /// Describes the end of a file that a snapshot cannot contain, because its block is corrupted.
@@ -103,6 +114,17 @@ impl LostChunks {
     pub(crate) fn mark_saved(&self, changes: u64) {
         self.saved_changes.set(changes);
     }
+
+    pub(crate) fn keep_former_tail(&self, file: Uuid, tail: Bytes) {
+        let mut tails = self.former_tails.borrow_mut();
+        if tails.values().map(Bytes::len).sum::<usize>() + tail.len() <= MAX_FORMER_BYTES {
+            tails.insert(file, tail);
+        }
+    }
+
+    pub(crate) fn former_tail(&self, file: Uuid) -> Option<Bytes> {
+        self.former_tails.borrow().get(&file).cloned()
+    }
 }
 
 impl Piece {
@@ -145,6 +167,20 @@ impl Content {
             checksum: tail.checksum,
             hash: tail.hash,
         })
+    }
+
+    /// Returns the bytes of a lost tail, if this content is the same and has them. A failed read
+    /// starts no repair.
+    pub(crate) fn copy_of(&self, lost: &LostTail, cache: &ChunkCache) -> Option<Bytes> {
+        let bytes = match &self.tail {
+            Tail::InMemory(tail) => Bytes::copy_from_slice(&tail.bytes),
+            Tail::OnDisk(StoredTail { block, start, length, .. }) => {
+                cache.read_unverified(block.id, *start as usize..(start + length) as usize)?
+            }
+        };
+        let mut tail = TailBuffer::default();
+        tail.add(&bytes);
+        (self.checksum_with(&tail) == lost.checksum).then_some(bytes)
     }
 
     /// Sets the tail of a restored content to one that its snapshot does not contain.

@@ -3,12 +3,13 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::command::Command;
+use super::multipart::Multipart;
 use super::name::FileName;
-use super::query::Query;
 
 /// A file that a server cannot read in full, and has found no intact copy of.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +21,9 @@ pub struct CorruptedFile {
     pub uuid: Uuid,
     /// The offset of the first byte that cannot be read.
     pub offset: u64,
+    /// The end of the file, or all of a small one, as the server had it before it installed a
+    /// snapshot that lacks those bytes.
+    pub former_end: Option<Bytes>,
 }
 
 /// Stored bytes that become part of what a command writes.
@@ -53,20 +57,22 @@ pub fn dependencies(command: &Command) -> Vec<Dependency<'_>> {
     }
 }
 
-/// Returns the query that checks the parts which a command joins, if it joins any.
-pub fn check_of_parts(command: &Command) -> Option<Query> {
+/// Returns the upload and the numbers of the parts that a command joins, if it joins any.
+pub fn joined_parts(command: &Command) -> Option<(&Multipart, Vec<u32>)> {
     let Command::CompleteMultipart { upload, completion } = command.innermost() else {
         return None;
     };
-    let numbers = completion.parts.iter().map(|(number, _)| *number).collect();
-    Some(Query::CheckParts { upload: upload.clone(), numbers })
+    Some((upload, completion.parts.iter().map(|(number, _)| *number).collect()))
 }
 
-/// Returns whether a command copies stored bytes. Unlike [`dependencies`], this allocates nothing.
-pub fn copies(command: &Command) -> bool {
+/// Returns whether a command makes a file or a part of stored bytes. This allocates nothing.
+pub fn reuses_bytes(command: &Command) -> bool {
     match command.innermost() {
-        Command::Batch { parts } => parts.iter().any(|part| copies(&part.command)),
-        Command::Copy { .. } | Command::CopyObject { .. } | Command::CopyPart { .. } => true,
+        Command::Batch { parts } => parts.iter().any(|part| reuses_bytes(&part.command)),
+        Command::Copy { .. }
+        | Command::CopyObject { .. }
+        | Command::CopyPart { .. }
+        | Command::CompleteMultipart { .. } => true,
         _ => false,
     }
 }

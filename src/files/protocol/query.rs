@@ -15,6 +15,7 @@ use super::multipart::Multipart;
 use super::nested;
 use super::refusal::Refusal;
 use super::scope::Scope;
+use super::timestamp::Timestamp;
 
 /// A query to [`FileStore::query`](crate::FileStore::query). `file` is a reference as in
 /// [`Command`](crate::Command). New variants are only ever added at the end.
@@ -267,13 +268,18 @@ pub enum Query {
         /// the server knows that the others are corrupted.
         limit: u64,
     },
-    /// Is refused with `NoSuchPart` if the asked server knows that one of some parts is corrupted;
-    /// otherwise answered with `Verified`.
-    CheckParts {
+    /// Makes the asked server read those parts of an upload from its disk that were sent before a
+    /// pause or a restart; answered with `Verified`, or refused with `NoSuchPart`.
+    VerifyParts {
         /// The upload.
         upload: Multipart,
-        /// The numbers of the parts.
+        /// The numbers of the parts. The query is also refused if the server knows that one of the
+        /// recent ones is corrupted.
         numbers: Vec<u32>,
+        /// The present time. Without it, all parts are read.
+        now: Option<Timestamp>,
+        /// The offset in these parts at which to continue: 0, and then the last answer's `next`.
+        from: u64,
     },
 }
 

@@ -104,7 +104,7 @@ impl FileStore {
         let mut empty = Self::new(self.first_limits.clone()).with_history(limits);
         empty.files.cache = self.files.cache.clone();
         empty.files.max_rehash = self.files.max_rehash;
-        Restore::new(empty)
+        Restore::new(empty, self.files.catalogue.files().clone())
     }
 }
 

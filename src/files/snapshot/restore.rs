@@ -33,6 +33,7 @@ use crate::tables::file::File;
 use crate::tables::locks::Lock;
 use crate::tables::multiparts::{OpenMultipart, Part};
 use crate::tables::session::Session;
+use crate::tables::shards::Shards;
 use crate::tables::upload::{Base, Upload, UploadKey};
 
 /// A store that is being rebuilt from a snapshot; see [`FileStore::restore`]. Feed it the chunks in
@@ -40,6 +41,8 @@ use crate::tables::upload::{Base, Upload, UploadKey};
 #[derive(Debug)]
 pub struct Restore {
     store: FileStore,
+    /// The files of the store that is being replaced.
+    former_files: Shards,
     version: u32,
     /// How many chunks were fed or skipped so far.
     chunks: u64,
@@ -349,9 +352,10 @@ impl PendingContent {
 }
 
 impl Restore {
-    pub(super) fn new(store: FileStore) -> Self {
+    pub(super) fn new(store: FileStore, former_files: Shards) -> Self {
         Self {
             store,
+            former_files,
             version: VERSION,
             chunks: 0,
             last: Position::Start,
@@ -575,6 +579,7 @@ impl Restore {
             Record::Multipart { id, name, attributes, began, touched } => {
                 let mut upload = OpenMultipart::new(name, *attributes, began);
                 upload.touched = touched;
+                upload.is_restored = true;
                 self.store.files.multiparts.insert(id, upload);
             }
             Record::Part { upload, info, at, hash, content: parts } => {
@@ -608,13 +613,19 @@ impl Restore {
             }
             Record::LostTail(tail) => {
                 let owner = self.pending.back_mut().map(|pending| &mut pending.owner);
-                let Some(ContentOwner::File(_, file, _)) = owner else { return Err(NO_FILE) };
+                let Some(ContentOwner::File(uuid, file, _)) = owner else { return Err(NO_FILE) };
                 if file.size() > 0 || !(1..=TAIL_BYTES).contains(&tail.len()) {
                     return Err("it has a lost tail that does not fit its file");
                 }
                 file.content_mut().restore_lost_tail(tail);
-                if let Some(lost) = self.store.files.cache.lost() {
+
+                let cache = &self.store.files.cache;
+                if let Some(lost) = cache.lost() {
                     lost.insert_unconfirmed(tail.block());
+                    let former = self.former_files.get(*uuid);
+                    if let Some(bytes) = former.and_then(|it| it.content().copy_of(&tail, cache)) {
+                        lost.keep_former_tail(*uuid, bytes);
+                    }
                 }
             }
             Record::SettingsCount(count) => {

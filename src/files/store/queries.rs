@@ -192,7 +192,9 @@ impl FileStore {
             }
             Query::Corrupted { from } => Ok(self.corrupted_files(visible, &from)),
             Query::Verify { file, range, limit } => self.verify(&file, range, limit),
-            Query::CheckParts { upload, numbers } => self.check_parts(&upload, &numbers),
+            Query::VerifyParts { upload, numbers, now, from } => {
+                self.verify_parts(&upload, &numbers, now, from)
+            }
             Query::RecallKey(key) => {
                 self.keys.lookup(key).map_or(Ok(Answer::Unanswered), |it| Answer::decode(&it))
             }

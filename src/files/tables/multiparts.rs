@@ -39,6 +39,8 @@ pub(crate) struct OpenMultipart {
     /// When its last part arrived, or else when it began.
     pub(crate) touched: Option<Timestamp>,
     pub(crate) parts: BTreeMap<u32, Rc<Part>>,
+    /// Whether this server has restored it from a snapshot. That is not replicated.
+    pub(crate) is_restored: bool,
     bytes: u64,
     /// The sum of the checksums of its parts, and that of what never changes.
     checksum: u64,
@@ -69,7 +71,16 @@ impl OpenMultipart {
     pub(crate) fn new(name: FileName, attributes: Attributes, began: Option<Timestamp>) -> Self {
         let checksum = checksum::of(&encode(&(&name, &attributes, began)));
         let (attributes, parts) = (Rc::new(attributes), BTreeMap::new());
-        Self { name, attributes, began, touched: began, parts, bytes: 0, checksum }
+        Self {
+            name,
+            attributes,
+            began,
+            touched: began,
+            parts,
+            is_restored: false,
+            bytes: 0,
+            checksum,
+        }
     }
 
     pub(crate) fn bytes(&self) -> u64 {

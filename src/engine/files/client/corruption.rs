@@ -2,30 +2,32 @@
 //!
 //! A command must have the same result on every server, so the store cannot refuse one because of
 //! its own disk. The client therefore has a server verify the old bytes on which a command builds,
-//! before it sends that command.
+//! before it sends that command. The verification ends after the client's timeout, because the
+//! caller would give up. Only corruption that the server knows of is noticed in the rest.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use easy_ext::ext;
 use jangada_files::internal::prelude::*;
-use jangada_files::internal::{Dependency, check_of_parts, copies, dependencies};
-use jangada_files::{Answer, Command, CorruptedFile, Query, Refusal};
+use jangada_files::internal::{Dependency, dependencies, joined_parts, reuses_bytes};
+use jangada_files::{Answer, Command, CorruptedFile, Multipart, Query, Refusal};
 use jangada_net::Consistency;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::session::ClientSessionExt;
 use super::{Client, ClientError, ClientResponse, answer};
 
-/// A copy has at most this much of its source read, so that it finishes within a client's timeout.
-/// Only corruption that the server knows of is noticed in the rest.
-const MAX_VERIFIED_BYTES: u64 = 1 << 30;
+/// The limit for a client whose timeout is longer, or too long to add to a time.
+const MAX_VERIFICATION_TIME: Duration = Duration::from_secs(3600);
 
 impl Client {
-    /// Whether a command may build on corrupted bytes. An append, or the completion of an upload, is
-    /// checked only if the server already knows of corruption.
+    /// Whether a command may build on corrupted bytes. The bytes of an append stay readable whatever
+    /// precedes them, so an append is checked only if the server already knows of corruption.
     pub(super) fn must_verify(&self, command: &Command) -> bool {
         let transport = &self.shared.requester.transport;
-        transport.has_corruption() || copies(command) && transport.verifies_copies()
+        transport.has_corruption() || reuses_bytes(command) && transport.verifies_reused_bytes()
     }
 
     /// Sends a command, unless it builds on corrupted bytes. Then it sends a stand-in, which is
@@ -35,25 +37,85 @@ impl Client {
         command: Command,
         data: &[u8],
     ) -> Result<ClientResponse, ClientError> {
-        if let Some(query) = check_of_parts(&command)
-            && let Err(ClientError::Refused(refusal @ Refusal::NoSuchPart { .. })) =
-                self.with(Consistency::Linearizable).query(query).await
-        {
-            return self.request(refusal.stand_in(), &[], self.key).await;
+        match self.with(Consistency::Linearizable).find_corruption(&command).await? {
+            Some(refusal) => self.request(refusal.stand_in(), &[], self.key).await,
+            None => self.request(command, data, self.key).await,
+        }
+    }
+
+    /// Returns why a command must be refused, if it builds on corrupted bytes.
+    async fn find_corruption(&self, command: &Command) -> Result<Option<Refusal>, ClientError> {
+        let deadline = Instant::now() + self.timeout().min(MAX_VERIFICATION_TIME);
+        if let Some((upload, numbers)) = joined_parts(command) {
+            return corruption_in(self.verify_parts(upload, &numbers, deadline).await);
         }
 
-        for Dependency { file, range, is_copied } in dependencies(&command) {
-            let limit = if is_copied { MAX_VERIFIED_BYTES } else { 0 };
-            match self.with(Consistency::Linearizable).verify(file, range, limit).await {
-                Err(ClientError::Refused(refusal @ Refusal::Corrupted { .. })) => {
-                    return self.request(refusal.stand_in(), &[], self.key).await;
-                }
-                // Any other refusal is for the command to get.
-                Ok(()) | Err(ClientError::Refused(_)) => {}
-                Err(error) => return Err(error),
+        for Dependency { file, range, is_copied } in dependencies(command) {
+            let limit = if is_copied { u64::MAX } else { 0 };
+            let verified = self.verify_until(file, range, limit, Some(deadline)).await;
+            if let Some(refusal) = corruption_in(verified)? {
+                return Ok(Some(refusal));
             }
         }
-        self.request(command, data, self.key).await
+        Ok(None)
+    }
+
+    async fn verify_parts(
+        &self,
+        upload: &Multipart,
+        numbers: &[u32],
+        deadline: Instant,
+    ) -> Result<(), ClientError> {
+        let now = self.shared.requester.transport.date();
+        let mut from = 0;
+        loop {
+            let query =
+                Query::VerifyParts { upload: upload.clone(), numbers: numbers.to_vec(), now, from };
+            match self.query(query).await?.answer {
+                Answer::Verified { next: Some(next) } if Instant::now() < deadline => from = next,
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    /// Does the work of [`verify`](ClientCorruptionExt::verify), but reads no more after a deadline.
+    async fn verify_until(
+        &self,
+        file: &str,
+        range: Range<u64>,
+        limit: u64,
+        deadline: Option<Instant>,
+    ) -> Result<(), ClientError> {
+        let stop = range.start.saturating_add(limit);
+        let has_time = || deadline.is_none_or(|deadline| Instant::now() < deadline);
+        let mut start = range.start;
+        loop {
+            let query = Query::Verify {
+                file: file.to_owned(),
+                range: start..range.end,
+                limit: stop - start,
+            };
+            let response = match self.query(query).await {
+                Err(ClientError::Refused(Refusal::Malformed { .. })) => return Ok(()),
+                response => response?,
+            };
+            match response.answer {
+                Answer::Verified { next: Some(next) } if next < stop && has_time() => start = next,
+                _ => return Ok(()),
+            }
+        }
+    }
+}
+
+/// Returns the refusal with which a verification has reported corruption. Any other refusal is for
+/// the command to get.
+fn corruption_in(verified: Result<(), ClientError>) -> Result<Option<Refusal>, ClientError> {
+    match verified {
+        Err(ClientError::Refused(
+            it @ (Refusal::Corrupted { .. } | Refusal::NoSuchPart { .. }),
+        )) => Ok(Some(it)),
+        Ok(()) | Err(ClientError::Refused(_)) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 
@@ -67,23 +129,7 @@ pub impl Client {
     /// [`Refusal::Corrupted`] if those bytes cannot be repaired, or if the server knows that others
     /// in the range are corrupted; else as [`ClientError`] says.
     async fn verify(&self, file: &str, range: Range<u64>, limit: u64) -> Result<(), ClientError> {
-        let stop = range.start.saturating_add(limit);
-        let mut start = range.start;
-        loop {
-            let query = Query::Verify {
-                file: file.to_owned(),
-                range: start..range.end,
-                limit: stop - start,
-            };
-            let response = match self.query(query).await {
-                Err(ClientError::Refused(Refusal::Malformed { .. })) => return Ok(()),
-                response => response?,
-            };
-            match response.answer {
-                Answer::Verified { next: Some(next) } if next < stop => start = next,
-                _ => return Ok(()),
-            }
-        }
+        self.verify_until(file, range, limit, None).await
     }
 
     /// Refuses a range of which the server in this process knows some bytes to be corrupted. A

@@ -4,6 +4,7 @@
 //! snapshot has it. [`lost`](crate::content::lost) explains what becomes of the contents.
 
 use std::ops::{Bound, Range};
+use std::rc::Rc;
 
 use bytes::Bytes;
 use easy_ext::ext;
@@ -18,11 +19,18 @@ use crate::protocol::name::FileName;
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, Reply};
 use crate::protocol::scope::Scope;
+use crate::protocol::timestamp::Timestamp;
+use crate::tables::multiparts::{OpenMultipart, Part};
 
 /// One query looks at about this many files and pieces, which takes some milliseconds.
 const SEARCH_STEP: u64 = if cfg!(test) { 4 } else { 16_384 };
 /// One query reads at most about this many bytes to verify them.
 const VERIFY_STEP_BYTES: u64 = if cfg!(test) { 100_000 } else { 4 << 20 };
+
+/// An upload has paused if no part has arrived for longer than this, apart from the time that the
+/// next part takes at a low rate. To read a slower upload again takes little of its time.
+const MAX_PAUSE_SECONDS: i64 = 2;
+const SLOW_UPLOAD_BYTES_PER_SECOND: u64 = 4 << 20;
 
 impl FileStore {
     /// Returns the corrupted ones among some of the files, from this name on.
@@ -39,7 +47,8 @@ impl FileStore {
                 return Answer::Corrupted { files, next: Some(file.name.to_string()) };
             }
             if let Some(offset) = file.content().first_lost(0..file.size(), cache) {
-                files.push(CorruptedFile { name: file.name.clone(), uuid, offset });
+                let former_end = cache.lost().and_then(|lost| lost.former_tail(uuid));
+                files.push(CorruptedFile { name: file.name.clone(), uuid, offset, former_end });
             }
             let (pieces, ..) = file.content().frozen();
             work += 1 + pieces;
@@ -79,20 +88,64 @@ impl FileStore {
         Ok(Answer::Verified { next: None })
     }
 
-    /// Refuses the first of these parts of an upload that is known to be corrupted.
-    pub(super) fn check_parts(&self, upload: &Multipart, numbers: &[u32]) -> Reply {
-        let parts = &self.files.multiparts.get(upload)?.parts;
-        let is_corrupted = |number: &&u32| {
-            let part = parts.get(number);
-            part.is_some_and(|it| {
-                it.content.first_lost(0..it.content.size(), &self.files.cache).is_some()
-            })
-        };
-        match numbers.iter().find(is_corrupted) {
-            Some(&number) => Err(Refusal::NoSuchPart { number }),
-            None => Ok(Answer::Verified { next: None }),
+    /// Reads some of the old ones among these parts of an upload from the disk, beginning at the
+    /// offset `from` in all of them, and says where to go on.
+    pub(super) fn verify_parts(
+        &self,
+        upload: &Multipart,
+        numbers: &[u32],
+        now: Option<Timestamp>,
+        from: u64,
+    ) -> Reply {
+        let cache = &self.files.cache;
+        let upload = self.files.multiparts.get(upload)?;
+        let parts = Vec::from_iter(numbers.iter().filter_map(|number| upload.parts.get(number)));
+        let refusal = |part: &Part| Refusal::NoSuchPart { number: part.info.label.number };
+        let is_lost = |part: &Part| part.content.first_lost(0..part.info.size, cache).is_some();
+        if let Some(part) = parts.iter().find(|part| is_lost(part)) {
+            return Err(refusal(part));
         }
+
+        let resumed_at = now.filter(|_| !upload.is_restored).map(|now| resumed_at(upload, now));
+        let is_old = |part: &Part| resumed_at.is_none_or(|at| part.info.modified < Some(at));
+
+        let mut part_end = 0;
+        let mut verified = 0;
+        for part in parts {
+            let part_start = part_end;
+            part_end += part.info.size;
+            if part_end <= from || !is_old(part) {
+                continue;
+            }
+            for placed in part.content.pieces_at(from.saturating_sub(part_start)) {
+                if verified >= VERIFY_STEP_BYTES {
+                    return Ok(Answer::Verified { next: Some(part_start + placed.start) });
+                }
+                cache.verify(&placed.piece).map_err(|_| refusal(part))?;
+                verified += placed.piece.len() as u64;
+            }
+        }
+        Ok(Answer::Verified { next: None })
     }
+}
+
+/// Returns the end of the last pause in an upload. The parts since then are as fresh as the bytes of
+/// a single long request, and to read them again would slow down every upload.
+fn resumed_at(upload: &OpenMultipart, now: Timestamp) -> Timestamp {
+    let arrival = |part: &Rc<Part>| Some((part.info.modified?, part.info.size));
+    let mut arrivals = Vec::from_iter(upload.parts.values().filter_map(arrival));
+    arrivals.sort_unstable();
+
+    let mut resumed_at = now;
+    let mut sending_seconds = 0;
+    for (arrived, size) in arrivals.into_iter().rev() {
+        if resumed_at.seconds() - arrived.seconds() > MAX_PAUSE_SECONDS + sending_seconds {
+            break;
+        }
+        resumed_at = arrived;
+        sending_seconds = (size / SLOW_UPLOAD_BYTES_PER_SECOND).cast_signed();
+    }
+    resumed_at
 }
 
 pub(super) fn corrupted(name: &FileName) -> Refusal {

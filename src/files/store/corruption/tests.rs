@@ -1,6 +1,7 @@
 use std::fs;
 
 use super::*;
+use crate::internal::timed;
 use crate::protocol::command::Command;
 use crate::protocol::query::Query;
 use crate::testing::{Harness, MemoryChunkStore, content, create_from, pattern, uuid};
@@ -132,29 +133,70 @@ fn duplicate_upload_has_the_bytes_of_a_chunk_that_it_shares() {
     assert_eq!(disk.harness.store.find_uploaded_chunk(&id), None);
 }
 
-#[test]
-fn corrupted_part_is_reported_as_missing() {
+/// Returns a disk with an upload whose three parts have arrived at these seconds. It has lost the
+/// second part, which the store does not know yet.
+fn without_second_part(arrivals: [i64; 3]) -> (Disk, ContentHash) {
     let mut disk = Disk::new();
-    let begin = Command::BeginMultipart {
-        upload: Multipart::new("file", uuid(1)),
-        attributes: Default::default(),
-    };
-    disk.harness.run(begin, b"").unwrap();
     let upload = Multipart::new("file", uuid(1));
-    for (number, piece) in (1..).zip(pieces()) {
+    let begin = Command::BeginMultipart { upload: upload.clone(), attributes: Box::default() };
+    disk.harness.run(begin, b"").unwrap();
+    for ((number, piece), arrival) in (1..).zip(pieces()).zip(arrivals) {
         let label = PartLabel::new(number, "tag");
         let size = PIECE_BYTES as u64;
         let put = Command::PutPart { upload: upload.clone(), label, at: 0, size, staged: None };
-        disk.harness.run(put, &piece).unwrap();
+        let request = disk.harness.request(put, &piece);
+        disk.harness.apply(timed(request, Timestamp::from_seconds(arrival))).unwrap();
     }
     disk.take_snapshot();
     let (id, _) = disk.remove_chunk(&pieces()[1]);
-    disk.harness.store.mark_chunk_lost(id);
+    (disk, id)
+}
 
-    let check =
-        |numbers| disk.harness.query(&Query::CheckParts { upload: upload.clone(), numbers });
-    assert_eq!(check(vec![1, 2, 3]), Err(Refusal::NoSuchPart { number: 2 }));
-    assert_eq!(check(vec![1, 3]), Ok(Answer::Verified { next: None }));
+impl Disk {
+    /// Returns whether a completion of these parts at this second is refused because of the second.
+    fn refuses_parts(&self, numbers: &[u32], now: i64) -> bool {
+        let mut from = 0;
+        loop {
+            let query = Query::VerifyParts {
+                upload: Multipart::new("file", uuid(1)),
+                numbers: numbers.to_vec(),
+                now: Some(Timestamp::from_seconds(now)),
+                from,
+            };
+            match self.harness.query(&query) {
+                Ok(Answer::Verified { next: Some(next) }) => from = next,
+                Ok(Answer::Verified { next: None }) => return false,
+                Err(Refusal::NoSuchPart { number: 2 }) => return true,
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn parts_are_read_again_only_if_the_upload_has_paused_since() {
+    let all = [1, 2, 3];
+    assert!(!without_second_part([0, 2, 4]).0.refuses_parts(&all, 6));
+    assert!(!without_second_part([0, 60, 61]).0.refuses_parts(&all, 61));
+    assert!(without_second_part([0, 1, 60]).0.refuses_parts(&all, 60));
+    assert!(without_second_part([0, 1, 2]).0.refuses_parts(&all, 5));
+    assert!(!without_second_part([0, 1, 2]).0.refuses_parts(&[1, 3], 5));
+}
+
+#[test]
+fn recent_part_is_refused_if_it_is_known_to_be_corrupted() {
+    let (disk, id) = without_second_part([0; 3]);
+    disk.harness.store.mark_chunk_lost(id);
+    assert!(disk.refuses_parts(&[1, 2, 3], 0));
+}
+
+#[test]
+fn recent_parts_are_read_again_after_a_restart() {
+    let (mut disk, id) = without_second_part([0; 3]);
+    disk.chunks.chunks.borrow_mut().insert(id, pieces()[1].clone().into());
+    disk.harness.store = disk.chunks.restored(&disk.harness.store, disk.harness.log.len() as u64);
+    disk.remove_chunk(&pieces()[1]);
+    assert!(disk.refuses_parts(&[1, 2, 3], 0));
 }
 
 /// Returns a disk that has lost the block of a small file, and has taken a snapshot since.

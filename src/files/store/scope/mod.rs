@@ -203,7 +203,7 @@ impl FileStore {
             }
             Query::FolderSize { prefix, .. } => scope.require_part_of(prefix),
             Query::Turn { name, .. } => scope.require(name),
-            Query::Parts { upload, .. } | Query::CheckParts { upload, .. } => {
+            Query::Parts { upload, .. } | Query::VerifyParts { upload, .. } => {
                 scope.require(&upload.name)
             }
             Query::InBucket { bucket, .. } | Query::Bucket { name: bucket } => {
