@@ -89,6 +89,17 @@ impl Setup {
         self.tuning.retain(|line| !line.starts_with("snapshot-keep"));
     }
 
+    /// Makes the servers send a snapshot to a server that has missed a few entries.
+    pub(crate) fn keep_short_log(&mut self) {
+        self.keep_long_log();
+        self.tuning.push("snapshot-keep = \"1\"".to_owned());
+    }
+
+    /// Makes the servers of a small store take a snapshot only when they are asked to.
+    pub(crate) fn take_few_snapshots(&mut self) {
+        self.tuning.retain(|line| !line.starts_with("snapshot-"));
+    }
+
     pub(crate) fn scrubs_often(&self) -> bool {
         self.tuning.contains(&format!("scrub = \"{FREQUENT_SCRUB:?}\""))
     }

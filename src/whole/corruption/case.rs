@@ -48,6 +48,8 @@ pub(super) enum Moment {
     Stopped,
     /// One of them is down for a while, and keeps its intact copy.
     OneIsAbsent,
+    /// The same, but for so long that it needs a snapshot.
+    OneIsFarBehind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,13 +73,14 @@ pub(super) enum Cure {
 const BLOCKS: [Block; 6] =
     [Block::Piece, Block::OnlyPiece, Block::Part, Block::SmallFile, Block::Tail, Block::Metadata];
 
-const CLUSTERS: [(u64, Moment); 6] = [
+const CLUSTERS: [(u64, Moment); 7] = [
     (1, Moment::Running),
     (1, Moment::BeforeSnapshot),
     (1, Moment::Stopped),
     (3, Moment::Running),
     (3, Moment::Stopped),
     (3, Moment::OneIsAbsent),
+    (3, Moment::OneIsFarBehind),
 ];
 
 impl Case {
@@ -101,7 +104,7 @@ impl Case {
     }
 
     /// Whether a start cannot tell which files exist, because it finds a block of the snapshot
-    /// that nothing can repair. `operator/salvage.rs` covers that.
+    /// that nothing can repair. `records.rs` covers that.
     fn needs_salvage(&self) -> bool {
         self.moment == Moment::Stopped && self.is_in_snapshot_block() && self.is_beyond_repair()
     }
@@ -109,8 +112,12 @@ impl Case {
     /// Whether the archive decides the case, or makes it equal to another: a restore point takes a
     /// snapshot.
     fn is_redundant(&self) -> bool {
-        matches!(self.moment, Moment::BeforeSnapshot | Moment::OneIsAbsent)
+        (self.moment == Moment::BeforeSnapshot || self.has_absent_server())
             && self.archive != Archive::Off
+    }
+
+    pub(super) fn has_absent_server(&self) -> bool {
+        matches!(self.moment, Moment::OneIsAbsent | Moment::OneIsFarBehind)
     }
 
     pub(super) fn is_in_snapshot_block(&self) -> bool {
@@ -120,7 +127,12 @@ impl Case {
     /// Whether the servers have no way to get the bytes back by themselves.
     pub(super) fn is_beyond_repair(&self) -> bool {
         let is_correctable = self.is_in_snapshot_block() && self.damage == Damage::FlippedBit;
-        self.archive != Archive::On && self.moment != Moment::OneIsAbsent && !is_correctable
+        let has_peer_copy = match self.moment {
+            Moment::OneIsAbsent => true,
+            Moment::OneIsFarBehind => !self.is_in_snapshot_block(),
+            _ => false,
+        };
+        self.archive != Archive::On && !has_peer_copy && !is_correctable
     }
 }
 

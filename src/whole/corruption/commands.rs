@@ -28,6 +28,8 @@ const CONTAINED: &str = "corruption_is_contained";
 const REPORTED: &str = "corruption_is_reported";
 /// A server that has noticed corruption has saved a snapshot without it after this time.
 const SETTLING_TIME: Duration = Duration::from_secs(5);
+/// The parts of an upload count as old bytes after a pause of this length.
+const UPLOAD_PAUSE: Duration = Duration::from_secs(3);
 
 /// Any of these may be the first to meet the corruption.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +38,7 @@ pub(super) enum Command {
     ReadRanges,
     Copy,
     Append,
+    CompleteUpload,
     UploadDuplicate,
     Backup,
     ArchiveNow,
@@ -43,11 +46,12 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub(super) const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::Read,
         Self::ReadRanges,
         Self::Copy,
         Self::Append,
+        Self::CompleteUpload,
         Self::UploadDuplicate,
         Self::Backup,
         Self::ArchiveNow,
@@ -101,14 +105,13 @@ impl<'a> Trial<'a> {
             Command::ReadRanges => self.read_ranges(&client, rng).await,
             Command::Copy => self.copy(&client, "kept/copy").await,
             Command::Append => self.append(&client, rng).await,
+            Command::CompleteUpload => {
+                sleep(UPLOAD_PAUSE).await;
+                self.model.complete_upload(&client).await
+            }
             // It repairs most kinds of block, so it would leave little to do for the others.
             Command::UploadDuplicate if rng.chance(0.7) => Ok(()),
-            Command::UploadDuplicate => {
-                self.model.put_duplicate(&client, self.case.block).await?;
-                // Until all servers have repaired the older files, one may refuse what another copies.
-                sleep(SETTLING_TIME).await;
-                Ok(())
-            }
+            Command::UploadDuplicate => self.model.put_duplicate(&client, self.case.block).await,
             Command::Backup => self.back_up(&client).await,
             Command::ArchiveNow => self.archive_now(&client).await,
             Command::Restart => self.restart(rng).await,

@@ -2,11 +2,13 @@
 //! files in that block. No server may exit, every command must either work or name a corrupted
 //! file, and good bytes must repair it.
 //!
-//! A plan runs one [`Case`]. The tests of this module sweep them all.
+//! A plan runs one [`Case`], or one of the cases in `records.rs`. The tests of this module sweep them
+//! all.
 
 mod case;
 mod commands;
 mod model;
+mod records;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +20,10 @@ use tokio::time::sleep;
 use self::case::{Archive, Case, Moment};
 use self::commands::{Command, Trial};
 use self::model::{Model, TWIN, VICTIM};
+use self::records::RecordCase;
 use crate::cluster::Cluster;
 use crate::cluster::machine::{DATA, Machine, Signal};
-use crate::cluster::waiting::heal;
+use crate::cluster::waiting::{eventually, heal};
 use crate::operator;
 use crate::random::Rng;
 use crate::setup::Setup;
@@ -36,6 +39,10 @@ const ABSENCE: Duration = Duration::from_secs(40);
 struct ObjectStore(Arc<MemoryBucket>);
 
 pub(crate) async fn any_case(cluster: &Cluster, rng: &mut Rng) -> Check {
+    if rng.chance(0.25) {
+        let case = *rng.pick(&RecordCase::all());
+        return records::run(cluster, case, rng).await;
+    }
     let cases = Case::all(rng);
     let case = *rng.pick(&cases);
     run(cluster, case, rng).await
@@ -50,7 +57,7 @@ async fn run(other: &Cluster, case: Case, rng: &mut Rng) -> Check {
     let model = Model::store(cluster, case, rng).await?;
     let mut trial = Trial::new(cluster, case, model);
     trial.prepare(rng).await?;
-    if case.moment == Moment::OneIsAbsent {
+    if case.has_absent_server() {
         corrupt_all_but_one(cluster, case, &mut trial.model, rng).await?;
     } else {
         corrupt(cluster, case, trial.model.sample(), rng).await?;
@@ -82,6 +89,8 @@ fn setup(case: Case, rng: &mut Rng) -> Setup {
     setup.has_replicas_file = false;
     if case.moment == Moment::OneIsAbsent {
         setup.keep_long_log();
+    } else if case.moment == Moment::OneIsFarBehind {
+        setup.keep_short_log();
     }
     setup.has_archive = case.archive == Archive::On;
     setup
@@ -93,7 +102,8 @@ fn open_archive(cluster: &Cluster, _: &mut Rng) -> Arc<dyn Bucket> {
 
 /// Changes all copies of a sample on all disks.
 async fn corrupt(cluster: &Cluster, case: Case, sample: &[u8], rng: &mut Rng) -> Check {
-    if case.moment != Moment::BeforeSnapshot {
+    // A server takes a snapshot when it stops.
+    if case.moment == Moment::Running || case.moment == Moment::Stopped && case.is_old {
         take_snapshots(cluster, rng).await;
     }
     let mut downtimes = Vec::new();
@@ -131,8 +141,10 @@ async fn corrupt_all_but_one(
     let downtime = absent.stop(Signal::Terminate).await;
 
     let client = cluster.client_of(&running, rng);
-    model.put(&client, "kept/neighbour", rng.bytes(20)).await?;
-    take_snapshots(cluster, rng).await;
+    for _ in 0..3 {
+        model.put(&client, "kept/neighbour", rng.bytes(20)).await?;
+        take_snapshots(cluster, rng).await;
+    }
     for machine in &running {
         corrupt_disk(cluster, machine, &case.damage.apply(model.sample(), rng), model.sample())?;
     }
@@ -143,7 +155,26 @@ async fn corrupt_all_but_one(
     sleep(ABSENCE).await;
 
     drop(downtime);
-    heal(cluster, rng).await
+    heal(cluster, rng).await?;
+
+    let client = cluster.client_of(std::slice::from_ref(&absent), rng);
+    for name in &model.at_risk {
+        if !model.is_intact(&client, name).await? {
+            eventually("last_copy_is_kept", async || has_rescued(&absent, model.sample())).await?;
+            cluster.count("last copies rescued");
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a server has saved the end of a file for the operator, and that this has the sample.
+fn has_rescued(machine: &Machine, sample: &[u8]) -> Result<(), String> {
+    let mut rescued = machine.drive.read_files(machine.data);
+    rescued.retain(|name, _| name.starts_with("rescued-"));
+    if rescued.values().any(|bytes| bytes.windows(sample.len()).any(|it| it == sample)) {
+        return Ok(());
+    }
+    Err(format!("{machine} had the only intact copy, and has saved only {:?}", rescued.keys()))
 }
 
 fn corrupt_disk(cluster: &Cluster, machine: &Machine, changed: &[u8], sample: &[u8]) -> Check {

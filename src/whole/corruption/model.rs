@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::ops::Range;
 
 use bytes::Bytes;
-use jangada_client::{Client, Content, Error, Precondition, PutOptions, ReadOptions};
+use jangada_client::{Client, Content, Error, Part, Precondition, PutOptions, ReadOptions, Upload};
 use jangada_files::Attributes;
 
 use super::case::{Block, Case};
@@ -20,6 +20,8 @@ pub(super) const VICTIM: &str = "kept/victim";
 pub(super) const TWIN: &str = "kept/twin";
 /// A later upload of the victim's content.
 const DUPLICATE: &str = "kept/duplicate";
+/// The file of an upload that is completed only after the corruption.
+const COMPLETED: &str = "kept/completed";
 /// The file whose name is hit.
 const NAMED: &str = "kept/a-name-that-only-this-file-has";
 
@@ -30,20 +32,22 @@ const TAIL_BYTES: usize = 500;
 /// This much fills more than two of the largest segments.
 const FILLER_BYTES: usize = 3 << 20;
 
+#[derive(Default)]
 pub(super) struct Model {
     pub(super) files: BTreeMap<String, Bytes>,
     /// The files that may be unreadable.
     pub(super) at_risk: BTreeSet<String>,
     /// The stored bytes that are to be corrupted.
     sample: Bytes,
+    /// An upload whose only part is the first one of the victim, until it is completed.
+    unfinished: Option<(Upload, Part)>,
 }
 
 impl Model {
     /// Stores the victim of a case between other files of all sizes.
     pub(super) async fn store(cluster: &Cluster, case: Case, rng: &mut Rng) -> Check<Self> {
         let client = cluster.client(rng);
-        let mut model =
-            Self { files: BTreeMap::new(), at_risk: BTreeSet::new(), sample: Bytes::new() };
+        let mut model = Self::default();
         model.put(&client, "kept/small", rng.bytes(300)).await?;
         model.put(&client, "kept/medium", rng.bytes(20_000)).await?;
         model.put(&client, NAMED, rng.bytes(100)).await?;
@@ -70,7 +74,7 @@ impl Model {
             Block::Tail => 100_000,
         });
         if block == Block::Part {
-            succeeds(upload_in_parts(client, &content).await)?;
+            self.unfinished = Some(succeeds(upload_in_parts(client, &content).await)?);
         } else {
             succeeds(client.put_bytes(VICTIM, content.clone(), Attributes::default()).await)?;
         }
@@ -135,6 +139,34 @@ impl Model {
         Ok(())
     }
 
+    /// Completes the unfinished upload. That is a new write, so it must be readable if it is
+    /// acknowledged.
+    pub(super) async fn complete_upload(&mut self, client: &Client) -> Check {
+        let Some((upload, part)) = self.unfinished.take() else { return Ok(()) };
+        match client.complete_upload(&upload, vec![part], Precondition::Always).await {
+            Err(error) if error.code() == "no_such_part" && self.at_risk.contains(VICTIM) => {
+                return succeeds(client.abort_upload(&upload).await);
+            }
+            completed => succeeds(completed)?,
+        };
+        self.files.insert(COMPLETED.to_owned(), self.files[VICTIM].slice(..PART_BYTES));
+        Ok(())
+    }
+
+    /// Returns whether a file exists, and can be read. It must not have other bytes.
+    pub(super) async fn is_intact(&self, client: &Client, name: &str) -> Check<bool> {
+        let found = match download(client, name, ReadOptions::default()).await {
+            Err(error) if matches!(error.code(), "no_such_file" | "damaged") => return Ok(false),
+            found => succeeds(found)?,
+        };
+        ensure!(
+            found == self.files[name],
+            "corruption_is_never_served",
+            "`{name}` has other bytes"
+        );
+        Ok(true)
+    }
+
     /// Reads a range of a file, and returns whether that has worked. It must not return other bytes.
     pub(super) async fn read(
         &self,
@@ -169,8 +201,9 @@ impl Model {
     }
 }
 
-/// Stores the victim in parts, and leaves an unfinished upload with its first part.
-async fn upload_in_parts(client: &Client, content: &[u8]) -> Result<(), Error> {
+/// Stores the victim in parts, and leaves two unfinished uploads with its first part. Returns the one
+/// that no `put` resumes.
+async fn upload_in_parts(client: &Client, content: &[u8]) -> Result<(Upload, Part), Error> {
     let upload = client.begin_upload(VICTIM, None, &Attributes::default()).await?;
     let mut parts = Vec::new();
     for (number, bytes) in (1..).zip(content.chunks(PART_BYTES)) {
@@ -180,9 +213,14 @@ async fn upload_in_parts(client: &Client, content: &[u8]) -> Result<(), Error> {
     }
     client.complete_upload(&upload, parts, Precondition::Always).await?;
 
-    let unfinished = client.begin_upload(DUPLICATE, None, &Attributes::default()).await?;
     let first = Content::from_bytes(Bytes::copy_from_slice(&content[..PART_BYTES]));
-    client.put_part(&unfinished, 1, 0, &first, |_| {}).await.map(drop)
+    let begin = async |name| {
+        let upload = client.begin_upload(name, None, &Attributes::default()).await?;
+        let part = client.put_part(&upload, 1, 0, &first, |_| {}).await?;
+        Ok::<_, Error>((upload, part))
+    };
+    begin(DUPLICATE).await?;
+    begin(COMPLETED).await
 }
 
 async fn download(client: &Client, name: &str, options: ReadOptions) -> Result<Vec<u8>, Error> {

@@ -6,25 +6,31 @@ use std::rc::Rc;
 use jangada_engine::ClockKind;
 
 use super::case::Case;
+use super::records::{self, RecordCase};
 use super::{open_archive, run};
 use crate::cluster::Cluster;
 use crate::journal::{Journal, Outcome};
 use crate::network::Network;
 use crate::random::Rng;
 use crate::setup::Setup;
+use crate::violation::Check;
 
 fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())
 }
 
-fn outcome_of(case: Case, seed: u64, is_traced: bool) -> Outcome {
+fn outcome_of(
+    run: impl AsyncFnOnce(&Cluster, &mut Rng) -> Check + 'static,
+    seed: u64,
+    is_traced: bool,
+) -> Outcome {
     let main = async {
         let rng = &mut Rng::new(seed);
         let print: fn(String) = |line| eprint!("{line}");
         let journal = Rc::new(Journal::new(is_traced.then_some(print)));
         let network = Network::new(rng.fork());
         let other = Cluster::new(Setup::draw(rng), network, journal.clone(), open_archive);
-        journal.outcome_of(Box::pin(run(&other, case, rng))).await
+        journal.outcome_of(Box::pin(run(&other, rng))).await
     };
     jangada_engine::run(ClockKind::Virtual, main).unwrap()
 }
@@ -39,12 +45,39 @@ fn sweep(is_wanted: impl Fn(u64) -> bool) {
         if !is_wanted(number) || traced.is_some_and(|traced| traced != number) {
             continue;
         }
-        let outcome = outcome_of(case, seed * 1000 + number, traced.is_some());
+        let run = async move |other: &Cluster, rng: &mut Rng| run(other, case, rng).await;
+        let outcome = outcome_of(run, seed * 1000 + number, traced.is_some());
         failures.extend(outcome.violation.map(|it| format!("case {number}, {case:?}:\n  {it}")));
         refused += outcome.counts.get("corrupted files refused").unwrap_or(&0);
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(refused > 0 || traced.is_some(), "no corruption was beyond repair");
+}
+
+fn sweep_records(is_wanted: impl Fn(u64) -> bool) {
+    let seed = variable("JANGADA_SEED").unwrap_or(1);
+    let traced = variable("JANGADA_CASE");
+    let mut failures = Vec::new();
+    for (number, case) in (0..).zip(RecordCase::all()) {
+        if !is_wanted(number) || traced.is_some_and(|traced| traced != number) {
+            continue;
+        }
+        let run = async move |other: &Cluster, rng: &mut Rng| records::run(other, case, rng).await;
+        let outcome = outcome_of(run, seed * 1000 + number, traced.is_some());
+        failures.extend(outcome.violation.map(|it| format!("case {number}, {case:?}:\n  {it}")));
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn some_corrupted_records_are_corrected_or_salvaged() {
+    sweep_records(|number| number < 40 && number % 2 == 0);
+}
+
+#[test]
+#[ignore = "slow: scripts/check slow_tests"]
+fn all_corrupted_records_are_corrected_or_salvaged() {
+    sweep_records(|_| true);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! after its last sync mark is spared, because corruption there is indistinguishable from a torn
 //! write.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -75,10 +76,7 @@ impl Drive {
         let mut count = 0;
         for (_, file) in self.log_files(data).unwrap_or_default() {
             let mut file = lock(&file);
-            let end = file.written_sectors().last().map_or(0, |sector| sector.end);
-            let mut bytes = Vec::new();
-            file.read(0, end, &mut bytes);
-
+            let bytes = written_bytes(&file);
             for (offset, _) in bytes.windows(sample.len()).enumerate().filter(|it| it.1 == sample) {
                 file.write(offset, changed);
                 file.sync();
@@ -88,11 +86,33 @@ impl Drive {
         count
     }
 
+    /// Returns the bytes of the files in a directory, by their names.
+    pub(crate) fn read_files(&self, directory: &Path) -> BTreeMap<String, Vec<u8>> {
+        let files = self.files_in(directory).unwrap_or_default().into_iter();
+        files.map(|(name, file)| (name, written_bytes(&lock(&file)))).collect()
+    }
+
+    /// Overwrites some bytes of a segment or a pack.
+    pub(crate) fn overwrite(&self, data: &Path, name: &str, offset: usize, bytes: &[u8]) {
+        let files = self.log_files(data).unwrap_or_default();
+        for (_, file) in files.iter().filter(|(found, _)| found == name) {
+            let mut file = lock(file);
+            file.write(offset, bytes);
+            file.sync();
+        }
+    }
+
     fn log_files(&self, data: &Path) -> Option<Vec<(String, Arc<Mutex<File>>)>> {
-        let log = self.state().root.find(&data.join("log")).ok()?;
+        self.files_in(&data.join("log"))
+    }
+
+    fn files_in(&self, directory: &Path) -> Option<Vec<(String, Arc<Mutex<File>>)>> {
+        let directory = self.state().root.find(directory).ok()?;
         let mut files = Vec::new();
-        for (name, node) in lock(log.folder().ok()?).names() {
-            files.push((name.to_str()?.to_owned(), node.file().ok()?.clone()));
+        for (name, node) in lock(directory.folder().ok()?).names() {
+            if let Ok(file) = node.file() {
+                files.push((name.to_str()?.to_owned(), file.clone()));
+            }
         }
         Some(files)
     }
@@ -120,6 +140,13 @@ impl Drive {
         }
         Some(exposed)
     }
+}
+
+fn written_bytes(file: &File) -> Vec<u8> {
+    let end = file.written_sectors().last().map_or(0, |sector| sector.end);
+    let mut bytes = Vec::new();
+    file.read(0, end, &mut bytes);
+    bytes
 }
 
 impl Exposed {

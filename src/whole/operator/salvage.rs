@@ -32,7 +32,7 @@ pub(crate) async fn salvage(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     let machines: Vec<_> =
         old.machines().into_iter().filter(|it| !it.is_unreliable.get()).collect();
     let (survivor, uuid, rots) = (rng.pick(&machines), rng.uuid(), rng.chance(0.7));
-    // Only what a snapshot covers can be damaged without making the salvage fail.
+    // Corruption that a snapshot covers is the usual case.
     if rots && rng.chance(0.8) {
         take_snapshots(old, rng).await;
     }
@@ -40,23 +40,38 @@ pub(crate) async fn salvage(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     let sound = (FROM_SOUND, salvage_sound(survivor, uuid, rng)?);
     let rotten = if rots { salvage_rotten(old, survivor, uuid, rng)? } else { None };
     let (data, (salvage, damage)) = rotten.map_or(sound, |made| (FROM_ROTTEN, made));
-    old.note(format_args!("{survivor} {salvage}: {:?}", damage_report(&damage)));
 
-    let (id, drive, mut setup) = (survivor.id, survivor.drive.clone(), old.setup.clone());
-    (setup.uuid, setup.founders, setup.init_level) = (uuid, vec![id], Some(NEWEST_LEVEL));
-    setup.has_replicas_file = false;
-    setup.has_rotated_secret = true;
-    setup.install(&drive, id, data, &[id]);
-    let new = old.successor(setup);
-    let directory = drive.locate(Path::new(data)).open(ExpectedIdentity::default());
-    new.history.inherit(&old.history, &*directory.map_err(failed)?.storage(), &salvage, &damage)?;
-    Machine::add(&new, id, drive, data, rng);
-    heal(&new, rng).await?;
+    let new = start_salvaged(old, survivor, data, &salvage, &damage, rng).await?;
     if damage_remedy(&damage).is_some() {
         remove_damaged(&new, rng, &damage).await?;
         new.shared::<DamagedBefore>().0.set(new.history.committed());
     }
     members::add(&new, rng).await?;
+    Ok(new)
+}
+
+/// Starts the cluster that a salvage has created in the directory `data` of the survivor.
+pub(crate) async fn start_salvaged(
+    old: &Cluster,
+    survivor: &Machine,
+    data: &'static str,
+    salvage: &Salvage,
+    damage: &Damage,
+    rng: &mut Rng,
+) -> Check<Cluster> {
+    old.note(format_args!("{survivor} {salvage}: {:?}", damage_report(damage)));
+
+    let (id, drive, mut setup) = (survivor.id, survivor.drive.clone(), old.setup.clone());
+    (setup.uuid, setup.founders, setup.init_level) =
+        (salvage.new_cluster, vec![id], Some(NEWEST_LEVEL));
+    setup.has_replicas_file = false;
+    setup.has_rotated_secret = true;
+    setup.install(&drive, id, data, &[id]);
+    let new = old.successor(setup);
+    let directory = drive.locate(Path::new(data)).open(ExpectedIdentity::default());
+    new.history.inherit(&old.history, &*directory.map_err(failed)?.storage(), salvage, damage)?;
+    Machine::add(&new, id, drive, data, rng);
+    heal(&new, rng).await?;
     Ok(new)
 }
 

@@ -1,0 +1,272 @@
+//! Crashes a cluster, and corrupts one kind of record on all of its disks. These are the records that
+//! a start reads, so no server can repair them while it runs.
+//!
+//! A flipped bit must cost nothing. After a larger error, a salvage must keep the files that the
+//! record did not hold, and account for all others.
+
+use std::ops::Range;
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use jangada_client::{Client, Precondition};
+use jangada_files::internal::Damage as Report;
+use jangada_raft::ServerId;
+use tokio::time::sleep;
+
+use super::case::Damage;
+use super::model::{Model, succeeds};
+use super::{open_archive, take_snapshots};
+use crate::cluster::Cluster;
+use crate::cluster::machine::{Machine, Signal};
+use crate::cluster::waiting::heal;
+use crate::operator;
+use crate::operator::disasters::switch_off;
+use crate::operator::salvage::start_salvaged;
+use crate::random::Rng;
+use crate::setup::Setup;
+use crate::violation::{Check, ensure};
+
+const PROPERTY: &str = "corruption_is_contained";
+const SALVAGED: &str = "/var/lib/salvaged";
+/// The file that only the snapshot has, and the one that only the log has.
+const OLD: &str = "kept/only-in-the-snapshot";
+const RECENT: &str = "kept/only-in-the-log";
+/// A snapshot has lists of chunks from about this many files on.
+const MANY_FILES: usize = 1040;
+/// After this time, the log shows that the last write was durable.
+const MARK_TIME: Duration = Duration::from_millis(500);
+/// How many bytes a larger error changes.
+const ZEROED_BYTES: usize = 16;
+
+/// The layout of a record's head, and the kinds of records; see `storage/segments/record.rs`.
+const HEAD_BYTES: usize = 24;
+const LENGTH_FIELD: Range<usize> = 4..8;
+const KIND_FIELD: usize = 20;
+const HEADER: u8 = 1;
+const VOTE: u8 = 2;
+const ENTRIES: u8 = 3;
+const SNAPSHOTS: [u8; 2] = [5, 7];
+const CHUNK: u8 = 6;
+const LIST: u8 = 9;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RecordCase {
+    target: Target,
+    /// Whether the error is in the head of the record, and not in its payload.
+    is_in_head: bool,
+    damage: Damage,
+    servers: u64,
+}
+
+/// The record that is hit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Target {
+    Header,
+    Vote,
+    Snapshot,
+    /// The entry of a file that no snapshot has.
+    RecentEntry,
+    /// The block of the snapshot that describes the first files.
+    Block,
+    List,
+}
+
+/// A record on a disk.
+struct Place {
+    file: String,
+    offset: usize,
+    bytes: Vec<u8>,
+}
+
+impl RecordCase {
+    pub(super) fn all() -> Vec<Self> {
+        use Target::{Block, Header, List, RecentEntry, Snapshot, Vote};
+
+        let mut cases = Vec::new();
+        for target in [Header, Vote, Snapshot, RecentEntry, Block, List] {
+            for is_in_head in [false, true] {
+                for damage in [Damage::FlippedBit, Damage::ZeroedBytes] {
+                    for servers in [1, 3] {
+                        cases.push(Self { target, is_in_head, damage, servers });
+                    }
+                }
+            }
+        }
+        cases
+    }
+
+    /// The most files that the case may cost.
+    fn most_lost(&self) -> usize {
+        match (self.damage, self.target) {
+            (Damage::FlippedBit, _) | (_, Target::Header | Target::Vote | Target::Snapshot) => 0,
+            (_, Target::RecentEntry) => 1,
+            // All files but those that the log has.
+            (_, Target::Block | Target::List) => usize::MAX,
+        }
+    }
+}
+
+pub(super) async fn run(other: &Cluster, case: RecordCase, rng: &mut Rng) -> Check {
+    other.note(format_args!("{case:?}"));
+    let cluster = &other.unrelated(setup(case, rng), open_archive, rng);
+    operator::found(cluster, rng)?;
+    heal(cluster, rng).await?;
+    let model = store(cluster, case, rng).await?;
+
+    let mut downtimes = Vec::new();
+    for machine in cluster.machines() {
+        downtimes.push(machine.stop(Signal::Kill).await);
+    }
+    for machine in cluster.machines() {
+        corrupt(cluster, &machine, case, rng)?;
+    }
+
+    if case.damage == Damage::ZeroedBytes {
+        return salvage(cluster, case, &model, rng).await;
+    }
+    drop(downtimes);
+    heal(cluster, rng).await?;
+    for machine in cluster.machines() {
+        let unreadable = unreadable_files(&cluster.client_of(&[machine], rng), &model).await?;
+        ensure!(unreadable.is_empty(), PROPERTY, "a flipped bit has cost {unreadable:?}");
+    }
+    switch_off(cluster).await;
+    Ok(())
+}
+
+fn setup(case: RecordCase, rng: &mut Rng) -> Setup {
+    let mut setup = Setup::draw(rng);
+    setup.founders = (1..=case.servers).map(ServerId).collect();
+    setup.init_level = None;
+    setup.has_replicas_file = false;
+    setup.has_archive = false;
+    setup.take_few_snapshots();
+    setup
+}
+
+/// Stores files before and after a snapshot.
+async fn store(cluster: &Cluster, case: RecordCase, rng: &mut Rng) -> Check<Model> {
+    let client = cluster.client(rng);
+    let mut model = Model::default();
+    model.put(&client, OLD, rng.bytes(20_000)).await?;
+    model.put(&client, "kept/small", rng.bytes(300)).await?;
+    if case.target == Target::List {
+        copy_many_times(&client, &mut model).await?;
+    }
+    take_snapshots(cluster, rng).await;
+
+    let size = *rng.pick(&[100, 100_000]);
+    model.put(&client, "kept/before", rng.bytes(100)).await?;
+    model.put(&client, RECENT, rng.bytes(size)).await?;
+    model.put(&client, "kept/after", rng.bytes(30_000)).await?;
+    sleep(MARK_TIME).await;
+    Ok(model)
+}
+
+/// Fills the store with copies, of which the model checks a sample.
+async fn copy_many_times(client: &Client, model: &mut Model) -> Check {
+    let names = Vec::from_iter((0..MANY_FILES).map(|number| format!("kept/copy-{number}")));
+    for group in names.chunks(40) {
+        let copies = group.iter().map(|name| client.copy(OLD, name, None, Precondition::Absent));
+        succeeds(try_join_all(copies).await)?;
+        model.files.insert(group[0].clone(), model.files[OLD].clone());
+    }
+    Ok(())
+}
+
+fn corrupt(cluster: &Cluster, machine: &Machine, case: RecordCase, rng: &mut Rng) -> Check {
+    let mut places = records_of(machine);
+    places.retain(|place| place.is(case.target));
+    // The last list has the block with the cluster's settings, which no salvage can do without.
+    let place = if case.target == Target::List { places.first() } else { places.last() };
+    let place = succeeds(place.ok_or("the disk has no such record"))?;
+
+    let area = if case.is_in_head { 0..HEAD_BYTES } else { HEAD_BYTES..place.bytes.len() };
+    let start = rng.range(area.start as u64..(area.end - ZEROED_BYTES + 1) as u64) as usize;
+    let changed = case.damage.apply(&place.bytes[start..start + ZEROED_BYTES], rng);
+    machine.drive.overwrite(machine.data, &place.file, place.offset + start, &changed);
+
+    let Place { file, offset, .. } = place;
+    cluster.note(format_args!("on {machine}, {file} is corrupted at {offset} + {start}"));
+    cluster.count("records corrupted");
+    Ok(())
+}
+
+/// Returns the records of all segments and packs, in order.
+fn records_of(machine: &Machine) -> Vec<Place> {
+    let mut places = Vec::new();
+    for (file, bytes) in machine.drive.read_files(&machine.data.join("log")) {
+        let mut offset = 0;
+        while let Some(record) = first_record(&bytes[offset..]) {
+            places.push(Place { file: file.clone(), offset, bytes: record.to_vec() });
+            offset += record.len();
+        }
+    }
+    places
+}
+
+fn first_record(bytes: &[u8]) -> Option<&[u8]> {
+    let head = bytes.get(..HEAD_BYTES).filter(|head| head[KIND_FIELD] != 0)?;
+    let length = u32::from_le_bytes(head[LENGTH_FIELD].try_into().ok()?);
+    bytes.get(..(HEAD_BYTES + length as usize).next_multiple_of(8))
+}
+
+impl Place {
+    fn is(&self, target: Target) -> bool {
+        let kind = self.bytes[KIND_FIELD];
+        let names = |name: &str| self.bytes.windows(name.len()).any(|it| it == name.as_bytes());
+        match target {
+            Target::Header => kind == HEADER,
+            Target::Vote => kind == VOTE,
+            Target::Snapshot => SNAPSHOTS.contains(&kind),
+            Target::RecentEntry => kind == ENTRIES && names(RECENT),
+            Target::Block => kind == CHUNK && names(OLD),
+            Target::List => kind == LIST,
+        }
+    }
+}
+
+async fn salvage(cluster: &Cluster, case: RecordCase, model: &Model, rng: &mut Rng) -> Check {
+    let survivor = cluster.any_machine(rng);
+    switch_off(cluster).await;
+    let foreseen = succeeds(survivor.drive.find_damage(survivor.data))?;
+    let made = survivor.drive.salvage(survivor.data, Path::new(SALVAGED), rng.uuid());
+    let (salvage, report) = succeeds(made)?;
+    ensure!(foreseen == report, PROPERTY, "`log verify` finds {foreseen:?}, `salvage` {report:?}");
+
+    let new = start_salvaged(cluster, &survivor, SALVAGED, &salvage, &report, rng).await?;
+    let lost = unreadable_files(&new.client(rng), model).await?;
+    switch_off(&new).await;
+
+    let has_recent_files = !lost.contains(&"kept/before") && !lost.contains(&"kept/after");
+    let is_contained = has_recent_files && lost.len() <= case.most_lost();
+    ensure!(is_contained, PROPERTY, "the salvage has lost {lost:?}");
+    ensure!(
+        accounts_for(&report, &lost),
+        "corruption_is_reported",
+        "the salvage has lost {lost:?}, but reports {report:?}"
+    );
+    Ok(())
+}
+
+/// Returns whether a report names or counts all these files.
+fn accounts_for(report: &Report, lost: &[&str]) -> bool {
+    let is_named = |name: &str| {
+        report.files.iter().any(|it| it.as_str() == name)
+            || report.uncertain_refusals.iter().any(|it| it.ends_with(name))
+    };
+    let unnamed = lost.iter().filter(|name| !is_named(name)).count() as u64;
+    unnamed <= report.missing_files + report.lost_entries
+}
+
+/// Returns the files that are missing or corrupted. No file may have other bytes.
+async fn unreadable_files<'a>(client: &Client, model: &'a Model) -> Check<Vec<&'a str>> {
+    let mut unreadable = Vec::new();
+    for name in model.files.keys() {
+        if !model.is_intact(client, name).await? {
+            unreadable.push(name.as_str());
+        }
+    }
+    Ok(unreadable)
+}
