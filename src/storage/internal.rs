@@ -12,8 +12,8 @@ pub use crate::directory::{
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::fuzzing::log_recovery;
 pub use crate::lists::{ChunkWalk, is_list, list_id, listed, matches_id};
-pub use crate::salvage::{DiskLosses, SalvageError, Tolerance};
-pub use crate::segments::LostEntries;
+pub use crate::salvage::{DiskLosses, SalvageError};
+pub use crate::segments::{LostEntries, Tolerance};
 pub use crate::server_disk::{ServerDisk, ServerDiskError};
 
 /// Reads all entries after an index in batches of 4 MiB, because they may not fit into memory.

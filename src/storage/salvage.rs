@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::disk::Disk;
 use super::lists::{ChunkWalk, is_list};
-use super::segments::{LostEntries, SegmentLog};
+use super::segments::{LostEntries, SegmentLog, Tolerance};
 use super::{ChunkReader, ChunkWrite, Storage, StorageError};
 use crate::identity::Identity;
 
@@ -35,15 +35,6 @@ pub struct Salvage {
     pub new_cluster: Uuid,
     /// The chunks of its snapshot that could not be read. Some files are damaged or missing then.
     pub lost_chunks: Vec<ChunkId>,
-}
-
-/// Which losses a salvage accepts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Tolerance {
-    /// Only chunks of the snapshot, all of which a [`Salvage`] names.
-    Chunks,
-    /// Also lists of chunks, and records of the log. Only the file store can report what they cost.
-    Structure,
 }
 
 /// What a disk that is being salvaged has lost.

@@ -13,9 +13,9 @@ use uuid::Uuid;
 
 use super::corruption::{can_corrupt, corrupt};
 use super::salvage::{
-    Salvage, SalvageError, Tolerance, copy_to_new_cluster, force_new_cluster, salvaged_state,
+    Salvage, SalvageError, copy_to_new_cluster, force_new_cluster, salvaged_state,
 };
-use super::segments::{Options, SegmentLog};
+use super::segments::{Options, SegmentLog, Tolerance};
 use super::simulated::{Faults, SimulatedDisk};
 use super::{DiskFault, DiskFiles, DiskKind, DiskSpeed, MemoryDisk, Storage, StorageError};
 use crate::disk::DiskUsage;

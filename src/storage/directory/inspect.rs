@@ -11,8 +11,8 @@ use jangada_raft::internal::prelude::*;
 use super::reader::Reader;
 use super::salvage::OldLog;
 use super::{DataDirError, DataPath, ExpectedIdentity, Identity, LOG};
-use crate::salvage::{DiskLosses, Tolerance};
-use crate::segments::{LogDumpLine, LogSummary, opens_despite_corruption, summarize};
+use crate::salvage::DiskLosses;
+use crate::segments::{CorrectedDisk, LogDumpLine, LogSummary, Tolerance, summarize};
 use crate::{Storage, StorageError};
 
 /// The contents of a data directory.
@@ -64,8 +64,8 @@ impl DataPath {
     /// Whether a file server starts from this directory, although the log may be corrupted.
     pub fn starts_despite_corruption(&self, identity: Identity) -> bool {
         let is_file_store = self.machine().is_ok_and(|name| MachineName::FILES.admits(name));
-        let disk = Reader::read_only(&self.join(LOG));
-        is_file_store && opens_despite_corruption(disk, &identity, &self.options)
+        let mut disk = CorrectedDisk::new(Reader::read_only(&self.join(LOG)));
+        is_file_store && disk.has_usable_log(&identity, &self.options)
     }
 
     /// Opens the directory of this server as a salvage does, only to read it. Returns its storage,

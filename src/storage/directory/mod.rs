@@ -50,8 +50,8 @@ use jangada_raft::{ChunkId, PersistentState, ServerId, Time};
 use uuid::Uuid;
 
 use super::label::Label;
-use super::salvage::{DiskLosses, Salvage, Tolerance};
-use super::segments::{Options, SegmentLog};
+use super::salvage::{DiskLosses, Salvage};
+use super::segments::{Options, SegmentLog, Tolerance};
 use super::{DiskUsage, FileId, Reserve, Storage, StorageError, TornTail};
 use crate::identity::Identity;
 use disk::FileDisk;

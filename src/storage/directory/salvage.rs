@@ -13,9 +13,9 @@ use super::reader::Reader;
 use super::{DataDirError, DataPath, ExpectedIdentity, LOG, NEW_LOG, lock_existing, node_files};
 use crate::identity::Identity;
 use crate::salvage::{
-    DiskLosses, Salvage, SalvageError, Tolerance, copy_to_new_cluster, flush_log, salvaged_state,
+    DiskLosses, Salvage, SalvageError, copy_to_new_cluster, flush_log, salvaged_state,
 };
-use crate::segments::{CorrectedDisk, LostEntries, Options, SegmentLog};
+use crate::segments::{CorrectedDisk, LostEntries, Options, SegmentLog, Tolerance};
 use crate::{Storage, StorageError};
 
 impl DataPath {

@@ -70,10 +70,8 @@ use payload_index::{LogLocation, PayloadIndex};
 use record::{Beginning, CrcSeed, HEADER_BYTES, Header, LINK_BYTES};
 pub(super) use record::{Record, RecordKind};
 pub(super) use recovery::LogFiles;
-pub use recovery::LostEntries;
 use recovery::RecoveredLog;
-#[cfg(feature = "disk")]
-pub(super) use recovery::opens_despite_corruption;
+pub use recovery::{LostEntries, Tolerance};
 use removals::RemovalClock;
 #[cfg(any(test, feature = "disk", feature = "fuzzing"))]
 pub(super) use summary::summarize;

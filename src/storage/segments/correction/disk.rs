@@ -11,7 +11,7 @@ use crate::disk::{Change, Disk, Outcome, is_zeroed};
 use crate::identity::Identity;
 use crate::segments::Options;
 use crate::segments::record::{CrcSeed, HEADER_BYTES, Record};
-use crate::segments::recovery::{DamagedLog, Hole, Step};
+use crate::segments::recovery::{DamagedLog, Hole, Step, recover};
 use crate::{DiskError, DiskFiles, FileId, StorageError};
 
 /// The most bytes that are corrected. A disk with more errors needs to be replaced.
@@ -36,6 +36,7 @@ impl<D: DiskFiles> CorrectedDisk<D> {
     pub(crate) fn correct_log(&mut self, identity: &Identity, options: &Options) {
         // A hole may go on in the next segment, which only the next walk shows.
         while self.corrections.len() < MAX_CORRECTIONS
+            && recover(self, identity, options).is_err()
             && let Ok(log) = DamagedLog::read(self, identity)
         {
             let mut found = self.correct_headers(&log);

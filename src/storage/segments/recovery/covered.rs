@@ -52,7 +52,7 @@ impl<D: Disk> SegmentLog<D> {
         options: Options,
     ) -> Result<Self, StorageError> {
         let mut disk = CorrectedDisk::new(disk);
-        let mut found = recover_with_corrections(&mut disk, &identity, &options)?;
+        let mut found = disk.recover_log(&identity, &options)?;
 
         let mut packs = Packs::find(&disk, &identity, &options, &found)?;
         if packs.lacks_chunk() {
@@ -72,27 +72,25 @@ impl<D: Disk> SegmentLog<D> {
     }
 }
 
-/// Returns whether [`SegmentLog::open_despite_corruption`] accepts the log on this disk.
-#[cfg(feature = "disk")]
-pub(crate) fn opens_despite_corruption(
-    disk: impl DiskFiles,
-    identity: &Identity,
-    options: &Options,
-) -> bool {
-    recover_with_corrections(&mut CorrectedDisk::new(disk), identity, options).is_ok()
-}
+impl<D: DiskFiles> CorrectedDisk<D> {
+    /// Returns whether [`SegmentLog::open_despite_corruption`] accepts the log on this disk.
+    #[cfg(feature = "disk")]
+    pub(crate) fn has_usable_log(&mut self, identity: &Identity, options: &Options) -> bool {
+        self.recover_log(identity, options).is_ok()
+    }
 
-fn recover_with_corrections(
-    disk: &mut CorrectedDisk<impl DiskFiles>,
-    identity: &Identity,
-    options: &Options,
-) -> Result<RecoveredLog, StorageError> {
-    match recover(disk, identity, options) {
-        Err(error) if error.is_damaged_log() => {
-            disk.correct_log(identity, options);
-            recover_without_corrupted_entries(disk, identity, options)
+    fn recover_log(
+        &mut self,
+        identity: &Identity,
+        options: &Options,
+    ) -> Result<RecoveredLog, StorageError> {
+        match recover(self, identity, options) {
+            Err(error) if error.is_damaged_log() => {
+                self.correct_log(identity, options);
+                recover_without_corrupted_entries(self, identity, options)
+            }
+            outcome => outcome,
         }
-        outcome => outcome,
     }
 }
 

@@ -22,6 +22,15 @@ use crate::segments::record::{Record, RecordKind};
 /// The most entries that are replaced by no-ops. A longer gap is not one of a few bad sectors.
 const MAX_LOST_ENTRIES: u64 = 1 << 20;
 
+/// Which losses a salvage accepts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Tolerance {
+    /// Only chunks of the snapshot, all of which its report names.
+    Chunks,
+    /// Also lists of chunks, and records of the log. Only the file store can report what they cost.
+    Structure,
+}
+
 /// The entries after its snapshot that a salvaged log lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LostEntries {

@@ -56,9 +56,7 @@ use crate::identity::Identity;
 use crate::memory_log::MemoryLog;
 use crate::{DiskError, DiskFiles, FileId, Snapshot, StorageError, TornTail};
 use covered::Skips;
-#[cfg(feature = "disk")]
-pub(crate) use covered::opens_despite_corruption;
-pub use gaps::LostEntries;
+pub use gaps::{LostEntries, Tolerance};
 pub(super) use holes::{DamagedLog, Hole, Step};
 
 /// How much is read of a file without a header: a segment of the usual size.

@@ -19,13 +19,12 @@
 use bytes::Bytes;
 use jangada_raft::{Entries, Index, Position, Term};
 
-use super::gaps::{LostEntries, recover_with_gaps};
+use super::gaps::{LostEntries, Tolerance, recover_with_gaps};
 use super::holes::{Content, DamagedLog, Hole, Step};
 use super::{LogEnd, LogFiles, RecoveredLog, recover};
 use crate::disk::Disk;
 use crate::identity::Identity;
 use crate::memory_log::MemoryLog;
-use crate::salvage::Tolerance;
 use crate::segments::compaction::SegmentFile;
 use crate::segments::extents::Extents;
 use crate::segments::payload::{ChunkInLog, SnapshotRecord, Vote, decode_entries};

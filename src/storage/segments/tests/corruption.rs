@@ -2,7 +2,6 @@
 
 use super::snapshots::{chunk, extend, put, save, snapshot};
 use super::*;
-use crate::salvage::Tolerance;
 use crate::segments::record::HEAD;
 
 const COVERED: u64 = 5;

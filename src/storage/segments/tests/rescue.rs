@@ -4,7 +4,6 @@ use proptest::prelude::*;
 
 use super::snapshots::{chunk, put, snapshot};
 use super::*;
-use crate::salvage::Tolerance;
 
 /// Segments with a few records each, and one segment for all.
 const SEGMENT_SIZES: [u64; 2] = [560, 2048];
