@@ -24,6 +24,8 @@ use super::clock::Timestamp;
 const DAY: i64 = 24 * 60 * 60;
 /// Two readings that differ by no more than this many seconds are of the same clock.
 const TOLERANCE: i64 = 30;
+/// A peer that has run for this many seconds longer did not start together with this server.
+const MIN_SENIORITY: i64 = 5;
 /// The most running time between two ticks. The monotonic clock of a virtual machine can jump, too.
 const LONGEST_TICK: Duration = Duration::from_secs(10);
 /// Beyond this many clocks, the two that are closest become one, which can only delay expiry.
@@ -59,7 +61,7 @@ struct History {
     running: Duration,
     /// The running time at which this process started, in seconds.
     started: i64,
-    /// Whether this process continues the history of an earlier one.
+    /// Whether this process continues the history of an earlier one, or that of a peer.
     is_continued: bool,
     /// Whether the server has yet to learn which clocks its peers have seen.
     awaits_peers: bool,
@@ -137,6 +139,16 @@ impl ClockHistory {
         let peer = lock(&peer.0);
         let mut history = lock(&self.0);
         let lead = history.now() - peer.now();
+
+        // Whatever a new server has seen first, a peer that ran before it knows the older clocks.
+        if !history.is_continued && lead < -MIN_SENIORITY {
+            history.is_continued = true;
+            let following = peer.clocks.iter().map(|clock| clock.rank + 1).max().unwrap_or(0);
+            for clock in &mut history.clocks {
+                clock.rank = following + clock.rank.max(0);
+            }
+        }
+
         for clock in &peer.clocks {
             history.adopt(SeenClock {
                 offset: clock.offset - lead,

@@ -73,7 +73,8 @@ impl ClockFile {
             let view = server.cluster_view();
             match view.leader {
                 Some(leader) if leader != server.id() => {
-                    if self.adopt(&server, leader).await {
+                    let has_responded = self.adopt(&server, leader).await;
+                    if has_responded {
                         self.history.set_awaits_peers(false);
                     }
                 }
