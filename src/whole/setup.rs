@@ -100,6 +100,11 @@ impl Setup {
         self.tuning.retain(|line| !line.starts_with("snapshot-"));
     }
 
+    pub(crate) fn scrub_often(&mut self) {
+        self.tuning.retain(|line| !line.starts_with("scrub"));
+        self.tuning.push(format!("scrub = \"{FREQUENT_SCRUB:?}\""));
+    }
+
     pub(crate) fn scrubs_often(&self) -> bool {
         self.tuning.contains(&format!("scrub = \"{FREQUENT_SCRUB:?}\""))
     }

@@ -106,7 +106,13 @@ impl Case {
     /// Whether a start cannot tell which files exist, because it finds a block of the snapshot
     /// that nothing can repair. `records.rs` covers that.
     fn needs_salvage(&self) -> bool {
-        self.moment == Moment::Stopped && self.is_in_snapshot_block() && self.is_beyond_repair()
+        self.moment == Moment::Stopped && self.must_be_noticed()
+    }
+
+    /// Whether the servers can restart only after they have noticed the corruption, and have taken
+    /// another snapshot. A start needs all blocks of its snapshot.
+    pub(super) fn must_be_noticed(&self) -> bool {
+        self.is_in_snapshot_block() && self.is_beyond_repair()
     }
 
     /// Whether the archive decides the case, or makes it equal to another: a restore point takes a

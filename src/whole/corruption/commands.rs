@@ -21,6 +21,7 @@ use crate::cluster::Cluster;
 use crate::cluster::machine::Signal;
 use crate::cluster::waiting::{eventually, heal};
 use crate::random::Rng;
+use crate::setup::FREQUENT_SCRUB;
 use crate::tools::{Folder, sync_up};
 use crate::violation::{Check, ensure};
 
@@ -278,10 +279,9 @@ impl<'a> Trial<'a> {
     }
 
     async fn restart(&mut self, rng: &mut Rng) -> Check {
-        // A start needs all blocks of its snapshot, so the servers must first notice a lost one.
-        if self.case.is_in_snapshot_block() && self.case.is_beyond_repair() {
-            self.read_all(rng).await?;
-            sleep(SETTLING_TIME).await;
+        // Reads may be answered from memory, so only the scrub is sure to notice.
+        if self.case.must_be_noticed() {
+            sleep(2 * FREQUENT_SCRUB + SETTLING_TIME).await;
         }
 
         let signal = *rng.pick(&[Signal::Terminate, Signal::Kill, Signal::PowerOff]);

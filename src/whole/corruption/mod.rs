@@ -92,6 +92,9 @@ fn setup(case: Case, rng: &mut Rng) -> Setup {
     } else if case.moment == Moment::OneIsFarBehind {
         setup.keep_short_log();
     }
+    if case.must_be_noticed() {
+        setup.scrub_often();
+    }
     setup.has_archive = case.archive == Archive::On;
     setup
 }

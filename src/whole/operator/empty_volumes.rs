@@ -30,7 +30,11 @@ pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check
     if !old.setup.has_archive {
         return Ok(());
     }
-    let has_revocations = has_level(&old.setup, FeatureLevel::BUCKET_SETTINGS);
+    // A cluster whose disks were full at its bootstrap has a lower level than its settings say.
+    let client = old.client(rng);
+    let level = eventually("heals", async || client.level().await.map_err(|it| it.to_string()));
+    let has_revocations = has_level(&old.setup, FeatureLevel::BUCKET_SETTINGS)
+        && level.await?.level >= FeatureLevel::BUCKET_SETTINGS.get();
     if has_revocations {
         revoke_a_token(old, rng).await?;
     }

@@ -163,10 +163,20 @@ impl User<'_> {
         let Some(reply) = reply else { return Ok(()) };
         self.cluster.count("S3 writes repeated");
         ensure!(
-            reply.repeats(&first),
+            reply.repeats(&first) || self.is_unverifiable(&reply),
             "retry_gets_first_answer",
             "{request} got {first:?}, and its retry {reply:?}"
         );
         operation.check_applied_once(&self.cluster.history.transitions_since(call.began), &first)
+    }
+
+    /// Whether a retry was refused because no server can check its signature. The previous secret
+    /// is valid only for the keys that it has created, and nothing says that of a revoked key.
+    fn is_unverifiable(&self, reply: &Reply) -> bool {
+        let keys = &self.cluster.history.latest().access_keys;
+        let is_revoked = keys.iter().all(|key| key.id != self.key.id);
+        is_revoked
+            && self.cluster.setup.has_rotated_secret
+            && reply.last("Code") == "InvalidAccessKeyId"
     }
 }
