@@ -77,9 +77,11 @@ async fn check_large_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
     ballast.delete(PROPERTY).await?;
     within(FREEING_TIME, PROPERTY, || {
         cluster.machines().iter().try_for_each(|machine| {
-            // The log keeps entries for servers that lag. Besides, there are its two partly used
-            // segments, the reserve, three spare segments, two packs, and the snapshot's sessions.
-            let limit = Limits::default().kept_bytes + 8 * machine.drive.segment_bytes();
+            // The log keeps entries for servers that lag, and those may fill only two thirds of
+            // such small segments. Besides, there are its two partly used segments, the reserve,
+            // three spare segments, two packs, and the snapshot's sessions.
+            let kept = Limits::default().kept_bytes / 2 * 3;
+            let limit = kept + 8 * machine.drive.segment_bytes();
             let used = machine.drive.used(machine.data);
             if used <= limit + MIB / 2 {
                 Ok(())
