@@ -104,11 +104,12 @@ impl Services for FileServices {
         };
 
         let shared = Arc::clone(&worker.shared);
-        let gateway = Arc::clone(&s3).responder(StoreClients::new(worker.shared, server.client()));
+        let client = server.client();
+        let gateway = Arc::clone(&s3).responder(StoreClients::new(worker.shared, client.clone()));
         if missing_data.may_serve() {
             return gateway;
         }
-        Rc::new(Barrier { gateway, port: s3, missing_data, shared, client: server.client() })
+        Rc::new(Barrier { gateway, port: s3, missing_data, shared, client })
     }
 
     fn warnings(&self) -> Vec<String> {
