@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
+use std::task::Poll;
 use std::time::Duration;
 
 use actix_service::{Service, ServiceFactory};
@@ -238,12 +239,12 @@ async fn serve_port(mut listener: Listener, workers: Rc<Workers>, stop: Cancella
     sleep(Duration::from_millis(2)).await;
     let mut open = JoinSet::new();
     for service in services.iter().cycle() {
-        let Some(Some((socket, from))) =
-            stop.run_until_cancelled(listener.connections.recv()).await
-        else {
-            break;
-        };
-        while open.try_join_next().is_some() {}
+        // A task that has ended keeps its memory until it is joined.
+        let accept = poll_fn(|context| {
+            while let Poll::Ready(Some(_)) = open.poll_join_next(context) {}
+            listener.connections.poll_recv(context)
+        });
+        let Some(Some((socket, from))) = stop.run_until_cancelled(accept).await else { break };
         if poll_fn(|context| service.poll_ready(context)).await.is_ok() {
             let served = service.call((Box::new(socket), from));
             open.spawn_local(async { drop(served.await) });

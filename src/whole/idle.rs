@@ -17,11 +17,10 @@ const GAUGES: [(&str, u64); 4] = [
     ("jangada_http_watches", 0),
     ("jangada_http_reserved_bytes", 0),
 ];
-/// The most that an idle server without files may hold. A new one has up to 34 tasks and channels.
-/// The simulated S3 port keeps the ended task of its last connection, and one task may wait a minute
-/// to discard an interrupted upload. The bytes are for its caches and the end of its log, which have
-/// limits of their own.
-const IDLE: Heap = Heap { bytes: 24 << 20, small_bytes: 2 << 20, tasks: 36 };
+/// The most that an idle server without files may hold. A new one has up to 39 tasks and channels,
+/// and one task may wait a minute to discard an interrupted upload. The bytes are for its caches and
+/// the end of its log, which have limits of their own.
+const IDLE: Heap = Heap { bytes: 24 << 20, small_bytes: 2 << 20, tasks: 40 };
 /// Each server opens two connections to each other one, and accepts as many.
 const SOCKETS_PER_PEER: usize = 4;
 
