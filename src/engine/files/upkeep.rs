@@ -174,7 +174,7 @@ impl Upkeep for FileUpkeep {
     }
 
     fn find_chunk(&self, machine: &dyn StateMachine, chunk: ChunkId) -> Option<Bytes> {
-        machine.file_store()?.find_uploaded_chunk(&ContentHash(chunk.0))
+        machine.file_store()?.find_copy_of_chunk(&ContentHash(chunk.0))
     }
 }
 

@@ -227,15 +227,19 @@ impl ChunkCache {
         id: ContentHash,
         read: impl FnOnce() -> Result<Bytes, LostChunk>,
     ) -> Result<Bytes, LostChunk> {
-        let recent = self.0.as_ref().map(|inner| &inner.recent);
-        if let Some(bytes) = recent.and_then(|recent| recent.borrow().get(&id)) {
+        if let Some(bytes) = self.recent(&id) {
             return Ok(bytes);
         }
         let bytes = read()?;
-        if let Some(recent) = recent {
-            recent.borrow_mut().add(id, bytes.clone());
+        if let Some(inner) = &self.0 {
+            inner.recent.borrow_mut().add(id, bytes.clone());
         }
         Ok(bytes)
+    }
+
+    /// Returns a chunk if it is in the cache.
+    pub(crate) fn recent(&self, id: &ContentHash) -> Option<Bytes> {
+        self.0.as_ref()?.recent.borrow().get(id)
     }
 
     /// Reads part of a chunk, which `read` decodes; it returns `None` if the bytes are wrong. If

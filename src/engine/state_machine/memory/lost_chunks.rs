@@ -95,15 +95,18 @@ impl InMemory {
 
     /// Sends the report of a lost chunk, after its bytes if the state machine has them elsewhere.
     fn report_lost(&mut self, chunk: ChunkId, report: fn(ChunkId) -> SnapshotReply) {
+        self.send_copy_of(chunk);
+        self.base.server.snapshots.do_send(report(chunk));
+    }
+
+    fn send_copy_of(&mut self, chunk: ChunkId) {
         let found = self.upkeep.as_ref().and_then(|it| it.find_chunk(&*self.base.machine, chunk));
         // The search may have failed to read further chunks, which nothing needs.
         self.lost.take();
 
-        let server = &self.base.server.snapshots;
         if let Some(bytes) = found {
-            server.do_send(SnapshotReply::Found(bytes));
+            self.base.server.snapshots.do_send(SnapshotReply::Found(bytes));
         }
-        server.do_send(report(chunk));
     }
 
     /// Keeps a query until the search for a chunk has ended, or the state is restored.
@@ -124,6 +127,8 @@ impl InMemory {
 
     /// Lets the state machine go on without a chunk.
     pub(super) fn go_without_chunk(&mut self, chunk: ChunkId, ctx: &mut Context) {
+        // Otherwise this server would go on with bytes from its cache that its peers lack.
+        self.send_copy_of(chunk);
         if let Some(upkeep) = &self.upkeep {
             upkeep.note_lost_chunk(&*self.base.machine, chunk);
         }

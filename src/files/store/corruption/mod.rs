@@ -173,9 +173,11 @@ pub impl FileStore {
         }
     }
 
-    /// Returns the bytes of a chunk, if a recent upload has brought them again.
-    fn find_uploaded_chunk(&self, id: &ContentHash) -> Option<Bytes> {
-        self.files.duplicates.find_chunk(id, &self.files.cache)
+    /// Returns the bytes of a chunk, if they are in the cache, or a recent upload has brought them
+    /// again.
+    fn find_copy_of_chunk(&self, id: &ContentHash) -> Option<Bytes> {
+        let cache = &self.files.cache;
+        cache.recent(id).or_else(|| self.files.duplicates.find_chunk(id, cache))
     }
 
     /// Reads the next block that a restored snapshot lacks, so that the server looks for it. Returns

@@ -119,6 +119,17 @@ fn verification_reads_the_disk_and_not_the_cache() {
 }
 
 #[test]
+fn cache_has_the_bytes_of_a_chunk_that_was_read_before_it_was_lost() {
+    let mut disk = Disk::new();
+    disk.upload(1, "file");
+    disk.take_snapshot();
+    disk.harness.cat("file").unwrap();
+
+    let (id, bytes) = disk.remove_chunk(&pieces()[1]);
+    assert_eq!(disk.harness.store.find_copy_of_chunk(&id), Some(bytes));
+}
+
+#[test]
 fn duplicate_upload_has_the_bytes_of_a_chunk_that_it_shares() {
     let mut disk = Disk::new();
     disk.upload(1, "old");
@@ -127,10 +138,10 @@ fn duplicate_upload_has_the_bytes_of_a_chunk_that_it_shares() {
 
     disk.upload(2, "new");
     assert!(disk.harness.store.verify_next_duplicate());
-    assert_eq!(disk.harness.store.find_uploaded_chunk(&id), Some(bytes));
+    assert_eq!(disk.harness.store.find_copy_of_chunk(&id), Some(bytes));
 
     while disk.harness.store.verify_next_duplicate() {}
-    assert_eq!(disk.harness.store.find_uploaded_chunk(&id), None);
+    assert_eq!(disk.harness.store.find_copy_of_chunk(&id), None);
 }
 
 /// Returns a disk with an upload whose three parts have arrived at these seconds. It has lost the
