@@ -114,7 +114,7 @@ impl FileApi {
         }
         let permits = self.shared.acquire_watch(auth.token.as_deref())?;
         let start = Start::of(request, from, founding)?;
-        let last = freshness::confirm(self).await?;
+        let mut last = freshness::confirm(self).await?;
         // A server that is current knows its founding.
         let founding = self.shared.admin.founding();
         let start = start.index_in(founding)?;
@@ -132,7 +132,16 @@ impl FileApi {
         }
         // If these changes are gone, fail now, while the status of the response can still say so.
         let query = Query::Changes { after: start.unwrap_or(last), limit: 0 };
-        let applied = self.store.reader(Consistency::Stale).query(query).await?.index.0;
+        let reader = self.store.reader(Consistency::Stale);
+        let applied = match reader.query(query).await {
+            // The server has just installed a snapshot. A watch without a start begins after that.
+            Err(ClientError::Refused(Refusal::HistoryGone { .. })) if start.is_none() => {
+                last = reader.query(Query::Level).await?.index.0;
+                last
+            }
+            response => response?.index.0,
+        };
+
         let mut response = HttpResponse::Ok();
         response.insert_header((CONTENT_TYPE, "text/event-stream"));
         response.insert_header((CACHE_CONTROL, "no-store"));
