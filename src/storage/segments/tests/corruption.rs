@@ -78,6 +78,14 @@ fn every_flipped_bit_of_a_durable_record_is_corrected_on_the_disk() {
     }
 }
 
+/// Later releases need the same checksum to confirm a correction of this release's entries.
+#[test]
+fn second_checksum_does_not_change() {
+    let mut payload = Vec::new();
+    payload::encode_entries(&mut payload, &mut Vec::new(), Index(7), &entries(3, &["", "sail"]));
+    assert_eq!(payload[12..16], [197, 213, 53, 97]);
+}
+
 /// The generator polynomial of the CRC is an error that the CRC does not see. Together with one
 /// flipped bit, it passes for that bit alone.
 #[test]
