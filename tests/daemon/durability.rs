@@ -34,11 +34,14 @@ fn last_server_is_salvaged_as_a_new_cluster() {
     let path = "/v1/files/notes.txt";
     let stale = format!("{path}?consistency=stale");
     until("the server has it", || cluster.get(1, &stale).filter(|(code, _)| *code == 200));
-    // A clean shutdown writes it to the disk, too.
-    cluster.signal(1, "TERM");
-    assert!(cluster.wait(1).0.success());
-    cluster.kill(2);
-    cluster.kill(3);
+    until("the server has written it", || {
+        let segment = std::fs::read(cluster.data(1).join("log/00000001.log")).ok()?;
+        segment.windows(8).any(|bytes| bytes == b"precious").then_some(())
+    });
+    // A clean shutdown would take a snapshot, which shows what was committed.
+    for id in [1, 2, 3] {
+        cluster.kill(id);
+    }
     cluster.serve(1, &[]);
     assert_eq!(cluster.get(1, &stale).map(|(code, _)| code), Some(404));
     cluster.kill(1);

@@ -69,6 +69,9 @@ def load(s3, written):
 
 
 def one_command_serves_the_sdks_through_kill_9_and_grows_to_three_under_load(_):
+    # tests/daemon/missing_data.rs rebuilds a server from its archive.
+    block("JANGADA_ARCHIVE=")
+    block("archive restore --credentials")
     start, use = block("--standalone --data ./data"), block("aws s3 cp - s3://media")
     assert start in (ROOT / "README.md").read_text()
     block("docker compose")  # tests/containers.py runs it.
