@@ -21,6 +21,9 @@ const GAUGES: [(&str, u64); 4] = [
 /// and one task may wait a minute to discard an interrupted upload. The bytes are for its caches and
 /// the end of its log, which have limits of their own.
 const IDLE: Heap = Heap { bytes: 24 << 20, small_bytes: 2 << 20, tasks: 40 };
+/// Each worker of actix-web keeps up to 128 requests for reuse, with buffers of some 16 KiB. Only a
+/// crowd of clients fills these pools, for two ports with two workers each.
+const REQUEST_POOL_BYTES: i64 = 2 * 2 * 128 * (16 << 10);
 /// Each server opens two connections to each other one, and accepts as many.
 const SOCKETS_PER_PEER: usize = 4;
 
@@ -37,7 +40,7 @@ pub(crate) async fn check(cluster: &Cluster, rng: &mut Rng) -> Check {
     .await?;
     let _downtimes: Vec<_> = machines.iter().map(|it| it.prevent_starts()).collect();
     if rng.chance(0.5) {
-        check_heap(&cluster.any_machine(rng)).await?;
+        check_heap(cluster, &cluster.any_machine(rng)).await?;
     }
     for machine in &machines {
         machine.signal(Signal::Terminate);
@@ -53,13 +56,16 @@ pub(crate) async fn check(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 /// Kills an idle server, and checks how much it has held.
-async fn check_heap(machine: &Machine) -> Check {
+async fn check_heap(cluster: &Cluster, machine: &Machine) -> Check {
     machine.retire(Signal::Kill).await;
     let held = machine.last_heap.get();
-    let fits = held.tasks <= IDLE.tasks
-        && held.small_bytes <= IDLE.small_bytes
-        && held.bytes <= IDLE.bytes;
-    ensure!(fits, "nothing_leaks", "{machine} holds {held:?}, and the limit is {IDLE:?}");
+    let pooled = if cluster.has_happened("slow-uploads") { REQUEST_POOL_BYTES } else { 0 };
+    let limit = Heap { small_bytes: IDLE.small_bytes + pooled, ..IDLE };
+
+    let fits = held.tasks <= limit.tasks
+        && held.small_bytes <= limit.small_bytes
+        && held.bytes <= limit.bytes;
+    ensure!(fits, "nothing_leaks", "{machine} holds {held:?}, and the limit is {limit:?}");
     Ok(())
 }
 

@@ -21,7 +21,9 @@ pub(crate) async fn cut_links(cluster: &Cluster, rng: &mut Rng) -> Check {
 
 pub(crate) async fn slow_links(cluster: &Cluster, rng: &mut Rng) -> Check {
     let (delay, bytes_per_ms) = (rng.millis(0..200), *rng.pick(&[100, 1000, 100_000]));
-    disturb_links(cluster, rng, Effect::Slow { delay, bytes_per_ms }).await
+    disturb_links(cluster, rng, Effect::Slow { delay, bytes_per_ms }).await?;
+    cluster.network.drain().await;
+    Ok(())
 }
 
 pub(crate) async fn reset_connections(cluster: &Cluster, rng: &mut Rng) -> Check {

@@ -18,7 +18,7 @@ pub(crate) use requests::NoAnswer;
 use socket::End;
 pub(crate) use socket::Socket;
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 
 use crate::random::Rng;
 
@@ -119,6 +119,14 @@ impl Network {
     /// Begins a fault in both directions.
     pub(crate) fn between(&self, these: Hosts, those: Hosts, effect: Effect) -> [Fault; 2] {
         [self.one_way(these, those, effect), self.one_way(those, these, effect)]
+    }
+
+    /// Waits until the bytes that were sent so far are due. A slow link may hold seconds of them.
+    pub(crate) async fn drain(&self) {
+        let last = self.state().connections.values().flatten().filter_map(End::last_arrival).max();
+        if let Some(last) = last {
+            sleep_until(last).await;
+        }
     }
 
     /// Returns how many connected sockets a host has open.

@@ -99,7 +99,12 @@ impl End {
     /// Returns when something arrives that is sent now. It overtakes nothing.
     fn arrival_after(&self, delay: Duration) -> Instant {
         let earliest = Instant::now() + delay;
-        self.incoming.back().map_or(earliest, |(last, _)| earliest.max(*last))
+        self.last_arrival().map_or(earliest, |last| earliest.max(last))
+    }
+
+    /// Returns when the last bytes arrive that are on their way to this end.
+    pub(super) fn last_arrival(&self) -> Option<Instant> {
+        self.incoming.back().map(|(time, _)| *time)
     }
 
     /// Returns when the next bytes or the end of the input arrive, if they are on their way.
