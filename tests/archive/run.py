@@ -559,11 +559,12 @@ def a_restore_goes_on_with_the_hash_of_a_file_that_has_none():
 def the_download_of_a_failed_file_gives_way_if_the_disk_is_full():
     Path("spools").mkdir()
     with cluster(IN_FOLDER):
-        for name, size in ("refused", 14), ("taken", 12):
-            shell(ENV + f"head -c {size}M /dev/urandom | jangada put - {name}")
+        # Files of more than 128 MiB are downloaded one after the other, the larger one first.
+        for name, size in ("refused", 131), ("taken", 129):
+            shell(ENV + f"head -c {size}M /dev/zero | jangada put - {name}")
         restore = ENV + f"TMPDIR=$PWD/spools jangada archive restore --at {point()}"
-        shell(ENV + "jangada rm refused taken; jangada limits --file-size 13MiB")
-        shell("mount -t tmpfs -o size=20m none spools")
+        shell(ENV + "jangada rm refused taken; jangada limits --file-size 130MiB")
+        shell("mount -t tmpfs -o size=200m none spools")
         attempt(restore)
         shell(ENV + "jangada stat taken; umount spools")
 
