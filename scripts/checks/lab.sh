@@ -66,6 +66,7 @@ check_whole() {
     as_test "a key of the previous secret is revoked before a retry" "${sim[@]}" --seeds 94001456 || failed=1
     as_test "only the cache of one server has a block" "${sim[@]}" --seeds 94203148 --steps 23 || failed=1
     as_test "a watch begins while a snapshot is installed" "${sim[@]}" --seeds 94202857 || failed=1
+    as_test "a peer corrects a chunk during a replacement" "${sim[@]}" --seeds 94303806 --steps 21 || failed=1
     as_test "a server joins a salvaged cluster without files" "${sim[@]}" --seeds 177 --steps 7,13 || failed=1
     as_test "seeds of $day" "${sim[@]}" --seeds "${day}0000..${day}0040" || failed=1
     return "$failed"

@@ -396,7 +396,12 @@ impl Server {
         }
         let chunk = ChunkId(blake3::hash(bytes).into());
         let part = SnapshotPart::Chunk(chunk);
-        if !self.repairs.lost.contains_key(&chunk) && !self.is_corrupted(&chunk) {
+        // A peer that has found the chunk by itself sends it unasked, also during a replacement.
+        let ends_replacement = self.tolerates_loss()
+            && self.snapshots.lost_chunk() == Some(chunk)
+            && !self.snapshots.has_requested(&part);
+        let is_missed = self.repairs.lost.contains_key(&chunk) || self.is_corrupted(&chunk);
+        if !is_missed && !ends_replacement {
             return self.receive_replacement_part(part, bytes);
         }
         self.repairs.repaired.insert(chunk);

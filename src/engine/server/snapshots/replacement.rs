@@ -59,7 +59,7 @@ impl Snapshots {
     }
 
     /// Returns the lost chunk that caused the replacement.
-    pub(super) fn lost_chunk(&self) -> Option<ChunkId> {
+    pub(in super::super) fn lost_chunk(&self) -> Option<ChunkId> {
         self.replacement.as_ref().map(|replacement| replacement.lost)
     }
 
