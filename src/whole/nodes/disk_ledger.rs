@@ -28,7 +28,9 @@ struct Stored {
 impl DiskLedger {
     /// Changes the first row in the folder of a stopped node.
     pub(super) fn corrupt(folder: &Path) -> DiskResult {
-        let Self { file, mut committed, .. } = Self::open(&folder.join("state"))?;
+        // A node that has stopped during a rebuild starts from its previous database again.
+        let name = if folder.join("previous").try_exists()? { "previous" } else { "state" };
+        let Self { file, mut committed, .. } = Self::open(&folder.join(name))?;
         committed.rows.first_mut().ok_or("the database is empty")?.1 += 1;
         Ok(fs::write(file, serde_json::to_vec(&committed)?)?)
     }
