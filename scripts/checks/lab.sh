@@ -67,6 +67,8 @@ check_whole() {
     as_test "only the cache of one server has a block" "${sim[@]}" --seeds 94203148 --steps 23 || failed=1
     as_test "a watch begins while a snapshot is installed" "${sim[@]}" --seeds 94202857 || failed=1
     as_test "a peer corrects a chunk during a replacement" "${sim[@]}" --seeds 94303806 --steps 21 || failed=1
+    as_test "a server stops before it has applied a corrupted part" "${sim[@]}" --seeds 94403921 --steps 23 || failed=1
+    as_test "a database is corrupted during a rebuild" "${sim[@]}" --seeds 94403864 --steps 13 || failed=1
     as_test "a server joins a salvaged cluster without files" "${sim[@]}" --seeds 177 --steps 7,13 || failed=1
     as_test "seeds of $day" "${sim[@]}" --seeds "${day}0000..${day}0040" || failed=1
     return "$failed"

@@ -50,6 +50,8 @@ pub(super) enum Moment {
     OneIsAbsent,
     /// The same, but for so long that it needs a snapshot.
     OneIsFarBehind,
+    /// One of them has yet to apply an append, which the others have applied to the intact bytes.
+    OneLags,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,12 +86,21 @@ const CLUSTERS: [(u64, Moment); 7] = [
 ];
 
 impl Case {
-    /// Returns a case for each kind of block, damage, cluster and archive. The rest is drawn.
+    /// Returns the cases in which all running servers have applied the same entries.
     pub(super) fn all(rng: &mut Rng) -> Vec<Self> {
+        Self::in_clusters(&CLUSTERS, rng)
+    }
+
+    pub(super) fn with_lagging_server(rng: &mut Rng) -> Vec<Self> {
+        Self::in_clusters(&[(3, Moment::OneLags)], rng)
+    }
+
+    /// Returns a case for each kind of block, damage, cluster and archive. The rest is drawn.
+    fn in_clusters(clusters: &[(u64, Moment)], rng: &mut Rng) -> Vec<Self> {
         let mut cases = Vec::new();
         for block in BLOCKS {
             for damage in [Damage::FlippedBit, Damage::ZeroedBytes] {
-                for (servers, moment) in CLUSTERS {
+                for &(servers, moment) in clusters {
                     for archive in [Archive::Off, Archive::On, Archive::Late] {
                         let is_old = rng.chance(0.3);
                         let cure =
@@ -118,8 +129,13 @@ impl Case {
     /// Whether the archive decides the case, or makes it equal to another: a restore point takes a
     /// snapshot.
     fn is_redundant(&self) -> bool {
-        (self.moment == Moment::BeforeSnapshot || self.has_absent_server())
-            && self.archive != Archive::Off
+        match self.moment {
+            Moment::Running | Moment::Stopped => false,
+            Moment::OneLags => self.archive == Archive::Late,
+            Moment::BeforeSnapshot | Moment::OneIsAbsent | Moment::OneIsFarBehind => {
+                self.archive != Archive::Off
+            }
+        }
     }
 
     pub(super) fn has_absent_server(&self) -> bool {

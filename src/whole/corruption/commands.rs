@@ -33,7 +33,7 @@ const SETTLING_TIME: Duration = Duration::from_secs(5);
 const UPLOAD_PAUSE: Duration = Duration::from_secs(3);
 
 /// Any of these may be the first to meet the corruption.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Command {
     Read,
     ReadRanges,
@@ -198,7 +198,7 @@ impl<'a> Trial<'a> {
     }
 
     /// The bytes of an acknowledged append must be readable, whatever became of those before them.
-    async fn append(&mut self, client: &Client, rng: &mut Rng) -> Check {
+    pub(super) async fn append(&mut self, client: &Client, rng: &mut Rng) -> Check {
         let size = *rng.pick(&[10, 100_000]);
         let added = rng.bytes(size);
         let content = Content::from_bytes(added.clone());
@@ -207,9 +207,9 @@ impl<'a> Trial<'a> {
             return Ok(());
         }
 
-        let before = &self.saved[TWIN];
+        let before = self.model.files[TWIN].clone();
         let range = before.len()..before.len() + size;
-        self.model.files.insert(TWIN.to_owned(), [before.clone(), added].concat().into());
+        self.model.files.insert(TWIN.to_owned(), [before, added.into()].concat().into());
         let is_readable = self.model.read(client, TWIN, range).await?;
         ensure!(is_readable, CONTAINED, "the bytes that were just appended are corrupted");
         Ok(())

@@ -23,7 +23,8 @@ use self::model::{Model, TWIN, VICTIM};
 use self::records::RecordCase;
 use crate::cluster::Cluster;
 use crate::cluster::machine::{DATA, Machine, Signal};
-use crate::cluster::waiting::{eventually, heal};
+use crate::cluster::waiting::{catch_up, eventually, heal};
+use crate::network::{Effect, Hosts};
 use crate::operator;
 use crate::random::Rng;
 use crate::setup::Setup;
@@ -33,17 +34,22 @@ use crate::violation::{Check, ensure};
 const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
 /// How long an absent server stays down after the others have noticed the corruption.
 const ABSENCE: Duration = Duration::from_secs(40);
+/// Three idle servers write to their sockets at most this often in a second.
+const MAX_IDLE_WRITES: u64 = 300;
 
 /// An object store without faults.
 #[derive(Default)]
 struct ObjectStore(Arc<MemoryBucket>);
 
 pub(crate) async fn any_case(cluster: &Cluster, rng: &mut Rng) -> Check {
-    if rng.chance(0.25) {
+    let cases = if !rng.chance(0.25) {
+        Case::all(rng)
+    } else if rng.chance(0.4) {
+        Case::with_lagging_server(rng)
+    } else {
         let case = *rng.pick(&RecordCase::all());
         return records::run(cluster, case, rng).await;
-    }
-    let cases = Case::all(rng);
+    };
     let case = *rng.pick(&cases);
     run(cluster, case, rng).await
 }
@@ -59,6 +65,8 @@ async fn run(other: &Cluster, case: Case, rng: &mut Rng) -> Check {
     trial.prepare(rng).await?;
     if case.has_absent_server() {
         corrupt_all_but_one(cluster, case, &mut trial.model, rng).await?;
+    } else if case.moment == Moment::OneLags {
+        corrupt_after_append(cluster, case, &mut trial, rng).await?;
     } else {
         corrupt(cluster, case, trial.model.sample(), rng).await?;
     }
@@ -71,6 +79,9 @@ async fn run(other: &Cluster, case: Case, rng: &mut Rng) -> Check {
     while !commands.is_empty() {
         let command = commands.swap_remove(rng.below(commands.len() as u64) as usize);
         trial.run(command, rng).await?;
+        if command == Command::Append {
+            check_quiet(cluster).await?;
+        }
     }
     trial.cure(rng).await?;
 
@@ -87,7 +98,7 @@ fn setup(case: Case, rng: &mut Rng) -> Setup {
     setup.founders = (1..=case.servers).map(ServerId).collect();
     setup.init_level = None;
     setup.has_replicas_file = false;
-    if case.moment == Moment::OneIsAbsent {
+    if matches!(case.moment, Moment::OneIsAbsent | Moment::OneLags) {
         setup.keep_long_log();
     } else if case.moment == Moment::OneIsFarBehind {
         setup.keep_short_log();
@@ -105,13 +116,19 @@ fn open_archive(cluster: &Cluster, _: &mut Rng) -> Arc<dyn Bucket> {
 
 /// Changes all copies of a sample on all disks.
 async fn corrupt(cluster: &Cluster, case: Case, sample: &[u8], rng: &mut Rng) -> Check {
-    // A server takes a snapshot when it stops.
     if case.moment == Moment::Running || case.moment == Moment::Stopped && case.is_old {
         take_snapshots(cluster, rng).await;
     }
     let mut downtimes = Vec::new();
-    for machine in cluster.machines().iter().filter(|_| case.moment == Moment::Stopped) {
-        downtimes.push(machine.stop(Signal::Terminate).await);
+    if case.moment == Moment::Stopped {
+        // A server takes a snapshot of what it has applied when it stops. `records.rs` corrupts
+        // the entries after a snapshot.
+        for machine in cluster.machines() {
+            catch_up(cluster, &machine).await?;
+        }
+        for machine in cluster.machines() {
+            downtimes.push(machine.stop(Signal::Terminate).await);
+        }
     }
 
     for machine in cluster.machines() {
@@ -128,6 +145,49 @@ async fn corrupt(cluster: &Cluster, case: Case, sample: &[u8], rng: &mut Rng) ->
 
     drop(downtimes);
     heal(cluster, rng).await
+}
+
+/// Appends to a file while one server is cut off, and then changes all copies of the sample. That
+/// server must get the same result as the others, although it cannot read what they have read.
+async fn corrupt_after_append(
+    cluster: &Cluster,
+    case: Case,
+    trial: &mut Trial<'_>,
+    rng: &mut Rng,
+) -> Check {
+    take_snapshots(cluster, rng).await;
+    let mut others = cluster.machines();
+    let lagging = others.swap_remove(rng.below(case.servers) as usize);
+    let cut = cluster.network.between(Hosts::only(lagging.id.0), Hosts::ALL, Effect::Cut);
+
+    let client = cluster.client_of(&others, rng);
+    trial.append(&client, rng).await?;
+    if rng.chance(0.5) {
+        client.snapshots().await;
+        sleep(SNAPSHOT_TIME).await;
+    }
+    let sample = trial.model.sample();
+    for machine in cluster.machines() {
+        corrupt_disk(cluster, &machine, &case.damage.apply(sample, rng), sample)?;
+    }
+
+    drop(cut);
+    catch_up(cluster, &lagging).await?;
+    heal(cluster, rng).await
+}
+
+/// Checks that the servers do not keep asking each other for a chunk, which an append may have
+/// made garbage.
+async fn check_quiet(cluster: &Cluster) -> Check {
+    let mut fewest = u64::MAX;
+    // A repair may still be under way in any one second.
+    for _ in 0..3 {
+        let before = cluster.network.writes();
+        sleep(Duration::from_secs(1)).await;
+        fewest = fewest.min(cluster.network.writes() - before);
+    }
+    ensure!(fewest <= MAX_IDLE_WRITES, "search_ends", "idle servers write {fewest} times a second");
+    Ok(())
 }
 
 /// Changes all copies of the sample while the last server is down, and lets the others notice. The

@@ -36,12 +36,12 @@ fn outcome_of(
 }
 
 /// Runs the cases whose numbers are wanted.
-fn sweep(is_wanted: impl Fn(u64) -> bool) {
+fn sweep(cases: fn(&mut Rng) -> Vec<Case>, is_wanted: impl Fn(u64) -> bool) {
     let seed = variable("JANGADA_SEED").unwrap_or(1);
     let traced = variable("JANGADA_CASE");
     let mut failures = Vec::new();
     let mut refused = 0;
-    for (number, case) in (0..).zip(Case::all(&mut Rng::new(seed))) {
+    for (number, case) in (0..).zip(cases(&mut Rng::new(seed))) {
         if !is_wanted(number) || traced.is_some_and(|traced| traced != number) {
             continue;
         }
@@ -82,17 +82,22 @@ fn all_corrupted_records_are_corrected_or_salvaged() {
 
 #[test]
 fn some_cases_cost_only_the_files_that_were_hit() {
-    sweep(|number| number % 11 == 0);
+    sweep(Case::all, |number| number % 11 == 0);
+}
+
+#[test]
+fn a_lagging_server_gets_the_same_result_from_an_append_to_lost_bytes() {
+    sweep(Case::with_lagging_server, |_| true);
 }
 
 #[test]
 #[ignore = "slow: scripts/check slow_tests"]
 fn even_cases_cost_only_the_files_that_were_hit() {
-    sweep(|number| number % 2 == 0);
+    sweep(Case::all, |number| number % 2 == 0);
 }
 
 #[test]
 #[ignore = "slow: scripts/check slow_tests"]
 fn odd_cases_cost_only_the_files_that_were_hit() {
-    sweep(|number| number % 2 == 1);
+    sweep(Case::all, |number| number % 2 == 1);
 }

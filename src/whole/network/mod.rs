@@ -50,6 +50,8 @@ struct State {
 struct Links {
     rng: Rng,
     faults: BTreeMap<u64, (Hosts, Hosts, Effect)>,
+    /// How often a socket was written to.
+    writes: u64,
 }
 
 /// The process that a socket belongs to.
@@ -96,7 +98,7 @@ jangada_engine::impl_debug!(Interface);
 impl Network {
     pub(crate) fn new(rng: Rng) -> Self {
         let (faults, listeners, connections, processes) = Default::default();
-        let links = Links { rng, faults };
+        let links = Links { rng, faults, writes: 0 };
         Self(Arc::new(Mutex::new(State { links, last_id: 0, listeners, connections, processes })))
     }
 
@@ -127,6 +129,11 @@ impl Network {
         if let Some(last) = last {
             sleep_until(last).await;
         }
+    }
+
+    /// Returns how often a socket was written to so far.
+    pub(crate) fn writes(&self) -> u64 {
+        self.state().links.writes
     }
 
     /// Returns how many connected sockets a host has open.

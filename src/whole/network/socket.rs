@@ -115,6 +115,7 @@ impl End {
 
     /// Sends bytes that fit into the window of the other end.
     fn send(&mut self, other: &mut Self, links: &mut Links, mut bytes: Bytes) {
+        links.writes += 1;
         let length = bytes.len() as u64;
         let (mut latency, mut transfer, mut risk) = (LATENCY, Duration::ZERO, 0.0);
         for effect in links.effects(self.owner.host, other.owner.host) {

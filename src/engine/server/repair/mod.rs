@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_net::Audit;
-use jangada_raft::{ChunkId, Input, RoleKind, ServerId, SnapshotPart, Time};
+use jangada_raft::{ChunkId, Index, Input, RoleKind, ServerId, SnapshotPart, Time};
 use jangada_storage::internal::{is_list, list_id};
 
 use super::snapshots::download::BUSY_PATIENCE;
@@ -54,6 +54,9 @@ const MAX_LOST_CHUNKS: usize = 64;
 const MAX_REPAIRED_CHUNKS: usize = 1024;
 /// After this many requests to peers, a chunk is also looked for in the archive.
 pub(super) const REQUESTS_BEFORE_ARCHIVE: usize = 8;
+/// After a search has failed, a peer's request starts no new one for this long. Servers that all lack
+/// a chunk would otherwise keep each other searching.
+const SEARCH_PAUSE: Duration = Duration::from_secs(10);
 /// How many times to try to discard a corrupted log. A leader keeps it while a follower needs it.
 const LOG_ATTEMPTS: u32 = 30;
 
@@ -62,6 +65,9 @@ pub(super) struct Repairs {
     lost: BTreeMap<ChunkId, LostChunk>,
     /// The chunks that were repaired since the server started.
     repaired: BTreeSet<ChunkId>,
+    /// The chunks that nothing needs and no peer had, and when their searches ended. Each stays for
+    /// [`SEARCH_PAUSE`], and there are at most [`MAX_REPAIRED_CHUNKS`].
+    abandoned: BTreeMap<ChunkId, Time>,
     /// Whether the state machine has stopped because it could not read a chunk. It is restored when
     /// all chunks that something needs are repaired.
     pub(super) state_needs_restore: bool,
@@ -108,6 +114,7 @@ impl Repairs {
         Self {
             lost: BTreeMap::new(),
             repaired: BTreeSet::new(),
+            abandoned: BTreeMap::new(),
             state_needs_restore: false,
             is_state_suspended: false,
             corrupted: tolerates_loss.then(CorruptedChunks::default),
@@ -159,6 +166,7 @@ impl Server {
         self.snapshots.suspend();
         self.repairs.state_needs_restore = true;
         self.repairs.is_state_suspended = true;
+        self.restart_replacement();
         self.repair(chunk);
         self.restore_if_repaired();
     }
@@ -201,6 +209,12 @@ impl Server {
         self.repairs.state_needs_restore && !self.repairs.is_state_suspended
     }
 
+    /// Returns the entry that waits for a lost chunk, if there is one.
+    pub(super) fn suspended_entry(&self) -> Option<Index> {
+        let is_waiting = self.repairs.state_needs_restore && self.repairs.is_state_suspended;
+        is_waiting.then(|| self.shared.applied().next())
+    }
+
     /// Whether a peer may repair a chunk: there is one, and the disk is not failing repeatedly.
     pub(super) fn can_repair(&self, chunk: &ChunkId) -> bool {
         let Repairs { lost, repaired, corrupted, .. } = &self.repairs;
@@ -221,8 +235,13 @@ impl Server {
         // The file store has small files in its blocks, so a block that nothing reads matters, too.
         let is_denied_by_all = lost.is_some_and(|lost| self.are_all_peers(&lost.missing_at));
         let is_wanted = is_in_snapshot && (needed || tolerates_loss && is_denied_by_all);
+        let is_for_entry = needed && self.suspended_entry().is_some() && !is_list(&chunk);
 
-        if is_wanted && self.can_repair(&chunk) {
+        if is_for_entry && self.can_repair(&chunk) {
+            // An entry waits for a peer that is down only if that peer may have the last copy.
+            let awaits_peers = is_denied_by_all || is_in_snapshot && !self.is_corrupted(&chunk);
+            self.repair_for_entry(chunk, awaits_peers);
+        } else if is_wanted && self.can_repair(&chunk) {
             self.repair_from_snapshot(chunk);
         } else if tolerates_loss && !is_list(&chunk) && (is_alone || needed && !is_in_snapshot) {
             self.repair_without_peers(chunk, needed);
@@ -235,7 +254,22 @@ impl Server {
                 self.id,
                 self.storage.chunk_error(chunk)
             );
+            if self.repairs.abandoned.len() < MAX_REPAIRED_CHUNKS {
+                self.repairs.abandoned.insert(chunk, self.clock.now());
+            }
             self.restore_if_repaired();
+        }
+    }
+
+    /// Turns to the next source of a chunk that an entry needs. The server first tries to correct
+    /// its own copy, because the peers go on without the chunk once it has denied them a snapshot.
+    fn repair_for_entry(&mut self, chunk: ChunkId, awaits_peers: bool) {
+        if !awaits_peers {
+            self.repair_without_peers(chunk, true);
+        } else if let Some(bytes) = self.storage.reconstruct_chunk(&chunk) {
+            self.store_repaired(chunk, bytes, self.id);
+        } else {
+            self.repair_from_snapshot(chunk);
         }
     }
 
@@ -301,6 +335,7 @@ impl Server {
         {
             self.start_repair(chunk, false);
         }
+        self.repairs.abandoned.retain(|_, ended| now.since(*ended) < SEARCH_PAUSE);
         self.poll_archive(now);
         self.poll_corrupted(now);
         let is_due = |lost: &LostChunk| {
@@ -358,7 +393,7 @@ impl Server {
             Some(bytes) => self.network.audit(self.id, to, Audit::Chunk(bytes)),
             None => {
                 self.network.audit(self.id, to, Audit::NoChunk(chunk));
-                if self.storage.has_chunk(&chunk) {
+                if self.storage.has_chunk(&chunk) && !self.repairs.abandoned.contains_key(&chunk) {
                     // This server's copy is corrupted too.
                     self.start_repair(chunk, false);
                 }

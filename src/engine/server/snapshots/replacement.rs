@@ -17,6 +17,10 @@
 //! be down or have less data. If none of them ever has a snapshot, an operator can delete the data
 //! that needs the chunk, and request a snapshot of the state without it.
 //!
+//! If an entry waits for the chunk, the other snapshot must cover that entry. A peer may have
+//! applied it with bytes that it has lost since, or has only in memory, and this server must end up
+//! with the same result. A peer that waits at an entry, too, says that it has no such snapshot.
+//!
 //! The peers' snapshots may be corrupted, too. A file server then stops the replacement, and turns
 //! to its remaining sources.
 
@@ -87,18 +91,6 @@ impl Snapshots {
     pub(super) fn is_fetching_from_leader(&self) -> bool {
         self.fetching.as_ref().is_some_and(|it| it.source.is_none())
     }
-
-    /// Begins to fetch another server's snapshot, unless it ends too early, or one is being saved,
-    /// or fetched from a third server.
-    fn fetch_replacement(&mut self, source: ServerId, last_included: Position) {
-        let is_free = self.saving.is_none()
-            && self.fetching.as_ref().is_none_or(|it| it.source == Some(source));
-        if self.is_being_replaced() && is_free && last_included.index >= self.end() {
-            self.taking = None;
-            let fetch = SnapshotDownload::new(last_included, self.lost_chunk());
-            self.fetching = Some(FetchState { fetch, source: Some(source), offered: false });
-        }
-    }
 }
 
 impl Server {
@@ -114,7 +106,37 @@ impl Server {
         // A snapshot of the current state would contain the chunk, too.
         (self.snapshots.taking, self.snapshots.replacement) = (None, Some(replacement));
         // A peer that has no suitable snapshot takes one.
-        self.broadcast_audit(&Audit::SnapshotWanted { covers: self.snapshots.end(), page: 0 });
+        self.broadcast_audit(&Audit::SnapshotWanted { covers: self.wanted_end(), page: 0 });
+    }
+
+    /// Asks all peers again, because the replacement now has to cover a suspended entry.
+    pub(in super::super) fn restart_replacement(&mut self) {
+        if let Some(chunk) = self.snapshots.lost_chunk() {
+            self.snapshots.fetching.take_if(|it| it.source.is_some());
+            self.replace_snapshot(chunk);
+        }
+    }
+
+    /// Returns the entry that a replacement has to cover.
+    fn wanted_end(&self) -> Index {
+        self.snapshots.end().max(self.suspended_entry().unwrap_or_default())
+    }
+
+    /// Begins to fetch another server's snapshot, unless it ends too early, or one is being saved,
+    /// or fetched from a third server.
+    fn fetch_replacement(&mut self, source: ServerId, last_included: Position) {
+        let snapshots = &self.snapshots;
+        let is_free = snapshots.saving.is_none()
+            && snapshots.fetching.as_ref().is_none_or(|it| it.source == Some(source));
+        if !snapshots.is_being_replaced() || !is_free || last_included.index < self.wanted_end() {
+            return;
+        }
+
+        // A snapshot that has the result of the suspended entry is of use even without the chunk.
+        let required = snapshots.lost_chunk().filter(|_| self.suspended_entry().is_none());
+        let fetch = SnapshotDownload::new(last_included, required);
+        self.snapshots.taking = None;
+        self.snapshots.fetching = Some(FetchState { fetch, source: Some(source), offered: false });
     }
 
     /// Stops waiting for a peer's snapshot, so that the server can take its own if its state is
@@ -206,7 +228,7 @@ impl Server {
             self.ask_archive(chunk);
         }
         if let Some(peer) = self.peer(turn) {
-            self.request_parts(peer, self.snapshots.end(), &[SnapshotPart::List(0)]);
+            self.request_parts(peer, self.wanted_end(), &[SnapshotPart::List(0)]);
         }
         self.hand_over_without_state(now);
     }
@@ -224,11 +246,12 @@ impl Server {
 
     /// Responds to a peer that is replacing its snapshot. If this server's latest snapshot is too
     /// old, the server takes a new one, and the peer asks again. A server that is waiting for the
-    /// leader's snapshot cannot do that, and says so.
+    /// leader's snapshot, or for a replacement at a suspended entry, cannot do that, and says so.
     pub(in super::super) fn send_snapshot_list(&mut self, to: ServerId, covers: Index, page: u32) {
         let latest = self.snapshots.latest.as_ref();
         let Some(latest) = latest.filter(|it| it.meta.last_included.index >= covers) else {
-            if self.snapshots.is_fetching_from_leader() {
+            let is_stuck = self.suspended_entry().is_some() && self.snapshots.is_being_replaced();
+            if is_stuck || self.snapshots.is_fetching_from_leader() {
                 return self.deny_snapshot(to, Position::default());
             }
             return self.take_snapshot_now();
@@ -273,7 +296,7 @@ impl Server {
         if self.snapshots.is_fetching(from, last_included) {
             return self.receive_replacement_part(SnapshotPart::List(page), list);
         }
-        self.snapshots.fetch_replacement(from, last_included);
+        self.fetch_replacement(from, last_included);
         self.poll_storage(self.clock.now());
     }
 

@@ -11,7 +11,8 @@
 //! | an entry | the state is suspended | the state is restored | the state is resumed |
 //!
 //! The entry was applied without the lost bytes, so its result may differ from that on a server
-//! which had them. That result therefore counts only if no server has them.
+//! which had them. That result therefore counts only if no server has them, and none can send a
+//! snapshot that covers the entry.
 
 use std::mem;
 
