@@ -69,6 +69,7 @@ check_whole() {
     as_test "a peer corrects a chunk during a replacement" "${sim[@]}" --seeds 94303806 --steps 21 || failed=1
     as_test "a server stops before it has applied a corrupted part" "${sim[@]}" --seeds 94403921 --steps 23 || failed=1
     as_test "a database is corrupted during a rebuild" "${sim[@]}" --seeds 94403864 --steps 13 || failed=1
+    as_test "the archive has only the block of another server" "${sim[@]}" --seeds 94503381 --steps 19 || failed=1
     as_test "a server joins a salvaged cluster without files" "${sim[@]}" --seeds 177 --steps 7,13 || failed=1
     as_test "seeds of $day" "${sim[@]}" --seeds "${day}0000..${day}0040" || failed=1
     return "$failed"

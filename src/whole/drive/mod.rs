@@ -104,6 +104,10 @@ impl Drive {
         Arc::new(Mount::new(self))
     }
 
+    pub(crate) fn is_slow(&self) -> bool {
+        self.state().latency > Self::LATENCY
+    }
+
     /// Makes a state machine keep its database in this real folder.
     pub(crate) fn keep_database_in(&self, folder: &Path) {
         self.state().database = Some(folder.to_owned());

@@ -166,7 +166,10 @@ pub(crate) async fn delete_data(cluster: &Cluster, rng: &mut Rng) -> Check {
     while machine.process().is_some() {
         ensure!(running < 3 * NOTICE_WITHIN, "loss_is_noticed", "{machine} runs without its data");
         sleep(POLL_INTERVAL).await;
-        running += if machine.is_paused() { Duration::ZERO } else { POLL_INTERVAL };
+        // A server that has noticed the loss waits for its disk before it exits.
+        if !machine.is_paused() && !machine.drive.is_slow() {
+            running += POLL_INTERVAL;
+        }
     }
     machine.is_deleted.set(false);
     machine.is_damaged.set(false);

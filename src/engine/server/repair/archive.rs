@@ -49,6 +49,13 @@ impl Server {
         is_sent
     }
 
+    /// Whether the archive may send this chunk soon.
+    pub(super) fn is_awaiting_archive(&self, chunk: &ChunkId) -> bool {
+        let began = self.repairs.archive.began.get(chunk);
+        let is_recent = began.is_some_and(|began| self.clock.now().since(*began) < TIMEOUT);
+        is_recent && !self.is_corrupted(chunk)
+    }
+
     /// Stops waiting for an archive that is slow or down, unless there is no state to go on with.
     pub(super) fn poll_archive(&mut self, now: Time) {
         let is_overdue = |(chunk, began): &(&ChunkId, &Time)| {

@@ -118,12 +118,18 @@ impl Server {
     }
 
     /// Ends the search for a chunk that no source had.
-    pub(super) fn end_search(&mut self, chunk: ChunkId) {
+    pub(in crate::server) fn end_search(&mut self, chunk: ChunkId) {
         // An upload or a peer may have brought the chunk since the search began.
         if self.storage.chunk(&chunk).is_some() {
             return self.note_readable(chunk);
         }
         self.repairs.lost.remove(&chunk);
+        if self.repairs.last_round.take_if(|lost| *lost == chunk).is_some()
+            && self.can_repair(&chunk)
+            && !self.snapshots.is_being_replaced()
+        {
+            return self.begin_last_round(chunk);
+        }
         if !self.is_corrupted(&chunk) || !self.needs_bytes_to_restore() {
             return self.go_without(chunk);
         }
@@ -203,6 +209,13 @@ impl Server {
         self.repairs.corrupted.as_ref().is_some_and(|it| it.snapshot != SnapshotState::Current)
     }
 
+    fn may_renew_snapshot(&self) -> bool {
+        self.is_snapshot_outdated()
+            && !self.is_state_stopped()
+            && !self.is_out_of_space()
+            && self.node.snapshot_at(self.shared.applied()).is_some()
+    }
+
     /// Records that the state machine is asked for a snapshot. It knows of all corrupted chunks.
     pub(in crate::server) fn note_snapshot_begun(&mut self) {
         if let Some(corrupted) = &mut self.repairs.corrupted
@@ -223,10 +236,7 @@ impl Server {
 
     /// Renews an outdated snapshot, and looks for some corrupted chunks again.
     pub(super) fn poll_corrupted(&mut self, now: Time) {
-        let may_take_snapshot = self.is_snapshot_outdated()
-            && !self.is_state_stopped()
-            && !self.is_out_of_space()
-            && self.node.snapshot_at(self.shared.applied()).is_some();
+        let may_take_snapshot = self.may_renew_snapshot();
         let Some(corrupted) = &mut self.repairs.corrupted else { return };
 
         let for_archive = corrupted.due_for_archive(now);

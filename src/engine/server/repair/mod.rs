@@ -8,7 +8,8 @@
 //! 2. A whole snapshot of a peer, because the blocks of snapshots differ between servers
 //!    (`snapshots/replacement.rs`). A lost chunk list is always repaired in this way, because it
 //!    also recorded where its chunks are in the local log.
-//! 3. For the file store, the rest of the corrupted copy, and then the archive (`archive.rs`).
+//! 3. For the file store, the rest of the corrupted copy, the archive (`archive.rs`), and then the
+//!    snapshots of its peers again.
 //!
 //! A follower that needed the chunk requests it again. If an entry needed it, the state is restored
 //! from the snapshot, and replays the log from there.
@@ -53,7 +54,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
 const MAX_LOST_CHUNKS: usize = 64;
 const MAX_REPAIRED_CHUNKS: usize = 1024;
 /// After this many requests to peers, a chunk is also looked for in the archive.
-pub(super) const REQUESTS_BEFORE_ARCHIVE: usize = 8;
+const REQUESTS_BEFORE_ARCHIVE: usize = 8;
 /// After a search has failed, a peer's request starts no new one for this long. Servers that all lack
 /// a chunk would otherwise keep each other searching.
 const SEARCH_PAUSE: Duration = Duration::from_secs(10);
@@ -76,6 +77,8 @@ pub(super) struct Repairs {
     /// The chunks that nobody had; `None` if the state machine cannot do without any.
     corrupted: Option<CorruptedChunks>,
     archive: ArchiveSearches,
+    /// The chunk for which the peers are asked again if the server's own sources fail.
+    pub(super) last_round: Option<ChunkId>,
     /// When to try next to discard a corrupted log, and how many attempts are left.
     pub(super) log_cleanup: Option<(Time, u32)>,
 }
@@ -119,6 +122,7 @@ impl Repairs {
             is_state_suspended: false,
             corrupted: tolerates_loss.then(CorruptedChunks::default),
             archive: ArchiveSearches::default(),
+            last_round: None,
             log_cleanup: None,
         }
     }
@@ -205,7 +209,7 @@ impl Server {
     }
 
     /// Whether the state machine has no state to go on with.
-    fn needs_bytes_to_restore(&self) -> bool {
+    pub(super) fn needs_bytes_to_restore(&self) -> bool {
         self.repairs.state_needs_restore && !self.repairs.is_state_suspended
     }
 
@@ -287,6 +291,10 @@ impl Server {
         );
         self.repairs.lost.clear();
         self.replace_snapshot(chunk);
+        // The peers may be down, or lose the same bytes, and then offer a snapshot without them.
+        if !is_list(&chunk) {
+            self.ask_archive(chunk);
+        }
     }
 
     /// Whether these servers include all other members.
@@ -391,6 +399,8 @@ impl Server {
     pub(super) fn send_chunk(&mut self, to: ServerId, chunk: ChunkId) {
         match self.storage.chunk(&chunk) {
             Some(bytes) => self.network.audit(self.id, to, Audit::Chunk(bytes)),
+            // The peer asks again, and would give up after a denial.
+            None if self.is_awaiting_archive(&chunk) => {}
             None => {
                 self.network.audit(self.id, to, Audit::NoChunk(chunk));
                 if self.storage.has_chunk(&chunk) && !self.repairs.abandoned.contains_key(&chunk) {

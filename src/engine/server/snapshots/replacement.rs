@@ -22,7 +22,8 @@
 //! with the same result. A peer that waits at an entry, too, says that it has no such snapshot.
 //!
 //! The peers' snapshots may be corrupted, too. A file server then stops the replacement, and turns
-//! to its remaining sources.
+//! to its remaining sources. If those fail, it asks for the peers' snapshots once more: the first
+//! round has made the peers repair their own blocks, which the archive may have.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -37,7 +38,7 @@ use super::download::{BUSY_PATIENCE, SnapshotDownload, encode_page};
 use super::{FetchState, Snapshots};
 use crate::messages::SnapshotRequest;
 use crate::server::Server;
-use crate::server::repair::{REQUESTS_BEFORE_ARCHIVE, RETRY_AFTER};
+use crate::server::repair::RETRY_AFTER;
 
 /// How long to wait for the next part of a snapshot before asking another server for its own.
 const PART_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,6 +55,21 @@ pub(super) struct Replacement {
     active_at: Time,
     /// The peers that could not send a part of their snapshots.
     failed_at: BTreeSet<ServerId>,
+    /// Whether all other sources have failed since a first round.
+    is_last_round: bool,
+}
+
+impl Replacement {
+    fn new(lost: ChunkId, now: Time) -> Self {
+        Self {
+            lost,
+            discards_state: false,
+            requests: 1,
+            active_at: now,
+            failed_at: BTreeSet::new(),
+            is_last_round: false,
+        }
+    }
 }
 
 impl Snapshots {
@@ -96,17 +112,19 @@ impl Snapshots {
 impl Server {
     /// Begins to replace the latest snapshot, because no other server has this chunk of it.
     pub(in super::super) fn replace_snapshot(&mut self, chunk: ChunkId) {
-        let replacement = Replacement {
-            lost: chunk,
-            discards_state: false,
-            requests: 1,
-            active_at: self.clock.now(),
-            failed_at: BTreeSet::new(),
-        };
+        let replacement = Replacement::new(chunk, self.clock.now());
         // A snapshot of the current state would contain the chunk, too.
         (self.snapshots.taking, self.snapshots.replacement) = (None, Some(replacement));
         // A peer that has no suitable snapshot takes one.
         self.broadcast_audit(&Audit::SnapshotWanted { covers: self.wanted_end(), page: 0 });
+    }
+
+    /// Begins the last round of a replacement. Its first request follows after a pause.
+    pub(in super::super) fn begin_last_round(&mut self, chunk: ChunkId) {
+        let mut replacement = Replacement::new(chunk, self.clock.now());
+        replacement.is_last_round = true;
+        self.snapshots.taking = None;
+        self.snapshots.replacement = Some(replacement);
     }
 
     /// Asks all peers again, because the replacement now has to cover a suspended entry.
@@ -176,8 +194,30 @@ impl Server {
                 return;
             }
         }
+        if self.takes_incomplete_snapshot(from, chunk) {
+            return self.fetch_without(chunk, now);
+        }
         self.snapshots.abandon_source(from);
         self.give_up_replacement(now);
+    }
+
+    /// Whether to complete a peer's snapshot without a chunk that the peer has lost, too. If that is
+    /// a block, the restore fails, and the server fetches the next snapshot, which does without it.
+    fn takes_incomplete_snapshot(&self, from: ServerId, chunk: ChunkId) -> bool {
+        let is_source = self.snapshots.fetching.as_ref().is_some_and(|it| it.source == Some(from));
+        let is_requested = self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
+        let has_nothing_to_lose =
+            self.is_snapshot_unusable() && self.snapshots.lost_chunk() != Some(chunk);
+        is_source
+            && is_requested
+            && !is_list(&chunk)
+            && (self.suspended_entry().is_some() || has_nothing_to_lose)
+    }
+
+    /// Whether the server has no state, and all sources have failed for a block of its snapshot.
+    fn is_snapshot_unusable(&self) -> bool {
+        let is_beyond_repair = self.snapshots.lost_chunk().is_some_and(|it| self.is_corrupted(&it));
+        is_beyond_repair && self.needs_bytes_to_restore()
     }
 
     /// Turns to the remaining sources of the lost chunk, if no peer can send its snapshot. A peer
@@ -196,8 +236,16 @@ impl Server {
         let is_waiting = |peer: &ServerId| self.node.sends_snapshot_to(|to| to == *peer, local);
         without_copy.extend(self.node.configuration().members().into_iter().filter(is_waiting));
 
-        if self.are_all_peers(&without_copy) {
-            self.snapshots.replacement = None;
+        if !self.are_all_peers(&without_copy) {
+            return;
+        }
+
+        let is_last_round = replacement.is_last_round;
+        self.snapshots.replacement = None;
+        if is_last_round {
+            self.end_search(chunk);
+        } else {
+            self.repairs.last_round = Some(chunk);
             self.repair_without_peers(chunk, true);
         }
     }
@@ -222,11 +270,6 @@ impl Server {
         let turn = replacement.requests;
         (replacement.requests, replacement.active_at) = (turn + 1, now);
         self.snapshots.fetching.take_if(|it| it.source.is_some());
-        if turn == REQUESTS_BEFORE_ARCHIVE
-            && let Some(chunk) = self.snapshots.lost_chunk().filter(|chunk| !is_list(chunk))
-        {
-            self.ask_archive(chunk);
-        }
         if let Some(peer) = self.peer(turn) {
             self.request_parts(peer, self.wanted_end(), &[SnapshotPart::List(0)]);
         }
@@ -248,6 +291,10 @@ impl Server {
     /// old, the server takes a new one, and the peer asks again. A server that is waiting for the
     /// leader's snapshot, or for a replacement at a suspended entry, cannot do that, and says so.
     pub(in super::super) fn send_snapshot_list(&mut self, to: ServerId, covers: Index, page: u32) {
+        if self.is_snapshot_unusable() {
+            return self.deny_snapshot(to, Position::default());
+        }
+
         let latest = self.snapshots.latest.as_ref();
         let Some(latest) = latest.filter(|it| it.meta.last_included.index >= covers) else {
             let is_stuck = self.suspended_entry().is_some() && self.snapshots.is_being_replaced();

@@ -67,7 +67,7 @@ impl Server {
         }
     }
 
-    /// Completes the leader's snapshot without a chunk of which the leader has found no copy.
+    /// Completes a snapshot without a chunk of which its sender has found no copy.
     pub(super) fn fetch_without(&mut self, chunk: ChunkId, now: Time) {
         let is_requested = self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
         if !is_requested || !self.tolerates_loss() || is_list(&chunk) {
