@@ -209,7 +209,7 @@ impl<'a> Trial<'a> {
 
         let before = self.model.files[TWIN].clone();
         let range = before.len()..before.len() + size;
-        self.model.files.insert(TWIN.to_owned(), [before, added.into()].concat().into());
+        self.model.files.insert(TWIN.to_owned(), [before, added].concat().into());
         let is_readable = self.model.read(client, TWIN, range).await?;
         ensure!(is_readable, CONTAINED, "the bytes that were just appended are corrupted");
         Ok(())
